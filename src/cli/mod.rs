@@ -10,6 +10,7 @@ mod report;
 mod serve;
 mod simulate;
 mod status;
+pub mod transfer;
 
 use std::error::Error;
 use std::io::{self, ErrorKind, Write};

@@ -1,8 +1,11 @@
 //! Commands that wait for the whole cluster, such as DBSIZE, FLUSHALL and SCAN, or for keys of several slots.
 
+use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
@@ -67,6 +70,38 @@ pub(crate) enum DeferredCommand {
     Update(Box<UpdateCommand>),
     /// SCRIPT LOAD and SCRIPT FLUSH.
     ChangeScripts(CacheChange),
+    /// Any command that needs nothing of its connection while it waits.
+    Task(Task),
+}
+
+type ReplyFuture = Pin<Box<dyn Future<Output = Vec<u8>> + Send>>;
+
+/// Work that ends with a command's reply. Its clones are the same work, which is done once.
+#[derive(Clone)]
+pub(crate) struct Task(Arc<Mutex<Option<ReplyFuture>>>);
+
+impl Task {
+    pub(super) fn new(reply: impl Future<Output = Vec<u8>> + Send + 'static) -> Self {
+        Self(Arc::new(Mutex::new(Some(Box::pin(reply)))))
+    }
+
+    fn into_future(self) -> ReplyFuture {
+        self.0.lock().take().expect("a command is run once")
+    }
+}
+
+impl PartialEq for Task {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Task {}
+
+impl fmt::Debug for Task {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Task")
+    }
 }
 
 impl DeferredCommand {
@@ -118,6 +153,10 @@ pub(crate) async fn run_deferred(
         }
         DeferredCommand::ChangeScripts(change) => {
             scripting::change_caches(server, change, out).await;
+            Ok(())
+        }
+        DeferredCommand::Task(task) => {
+            out.extend_from_slice(&task.into_future().await);
             Ok(())
         }
         DeferredCommand::Exec(execution) => {

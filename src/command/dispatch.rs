@@ -11,6 +11,7 @@ use crate::time::UnixMs;
 
 use super::batch::RequestBatch;
 use super::client_registry::Client;
+use super::deferred::Task;
 use super::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
 use super::expiry::ExpiryUnit;
 use super::metrics::error_code;
@@ -26,6 +27,9 @@ use super::{
 };
 
 pub(super) use super::deferred::DeferredCommand;
+
+/// Serves a command that needs the node or the connection.
+pub(super) type Serve = fn(&mut Context<'_>) -> Result<Flow, CommandError>;
 
 /// What the session does after a command was dispatched.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,6 +56,11 @@ impl Flow {
     /// hardly any is deferred.
     pub(super) fn defer(command: DeferredCommand) -> Self {
         Self::Defer(Box::new(command))
+    }
+
+    /// Ends the batch and awaits `reply`, which returns the command's encoded reply.
+    pub(super) fn task(reply: impl Future<Output = Vec<u8>> + Send + 'static) -> Self {
+        Self::defer(DeferredCommand::Task(Task::new(reply)))
     }
 }
 
@@ -353,6 +362,7 @@ impl Context<'_> {
             Id::ClusterCountKeysInSlot => cluster::count_keys_in_slot(self),
             Id::CommandInfo => Ok(self.command_info()),
             Id::GetDel | Id::GetSet => self.read_and_write(spec),
+            _ if let Some(serve) = spec.serve => serve(self),
             _ if spec.flags.contains(Flags::PUBSUB) => pubsub::dispatch(self, spec),
             // Updates, and what reads one key; otherwise COMMAND and HELP, which need only the command table.
             _ => match self.update(spec).or_else(|| self.read_one(spec)) {

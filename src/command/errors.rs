@@ -9,6 +9,8 @@
 //! spaces, and at most [`QUOTE_BYTES_MAX`] of them are repeated. (Redis has that limit only for names and arguments of
 //! unknown commands; here it holds everywhere.) Bytes that are not UTF-8 appear as U+FFFD.
 
+use std::borrow::Cow;
+
 use thiserror::Error;
 
 use crate::command::scan::KEYS_BYTES_MAX;
@@ -389,9 +391,21 @@ pub enum CommandError {
     /// length.
     #[error("ERR the '{0}' command is too long: at most {SLOW_REQUEST_BYTES_MAX} bytes")]
     TooLong(&'static str),
+    /// The key holds another kind of value than the command works on.
+    #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
+    WrongType,
+    /// An error that only one family of commands has, with its whole text.
+    #[error("{0}")]
+    Text(Cow<'static, str>),
 }
 
 impl CommandError {
+    /// An error with this text, which begins with its code.
+    #[must_use]
+    pub fn text(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::Text(text.into())
+    }
+
     /// No command is called `name`, which came with these arguments.
     #[must_use]
     pub fn unknown_command<'a>(name: &[u8], arguments: impl IntoIterator<Item = &'a [u8]>) -> Self {

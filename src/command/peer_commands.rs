@@ -23,6 +23,9 @@ pub(super) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         return Ok(handshake(context));
     }
     let peer = context.state.peer.ok_or(CommandError::HandshakeRequired(spec.name))?;
+    if let Some(serve) = spec.serve {
+        return serve(context);
+    }
     if spec.id == CommandId::RValue {
         value_transfer::dispatch(context, peer);
         return Ok(Flow::Next);

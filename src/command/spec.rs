@@ -1,8 +1,13 @@
-//! Descriptions of commands: everything but their code.
+//! Descriptions of commands.
 //!
 //! One description serves the dispatcher (arity, keys), clients that route by COMMAND INFO, and people who read COMMAND
 //! DOCS and HELP. Properties that Redis derives are derived here too ([`CommandSpec::categories`]), so a description
 //! cannot contradict itself. Descriptions are constants, written with the chainable functions below.
+
+use smallvec::SmallVec;
+
+use super::dispatch::Serve;
+use super::updates::Handler;
 
 pub use super::argument::{Argument, ArgumentKind};
 
@@ -23,6 +28,33 @@ pub enum CommandId {
     Object, ObjectEncoding, ObjectFreq, ObjectHelp, ObjectIdleTime, ObjectRefCount, Memory, MemoryHelp, MemoryUsage,
     Scan, Keys, RandomKey,
     Wait,
+    Move, Sort, SortRo,
+    // Hashes.
+    HDel, HExists, HGet, HGetAll, HIncrBy, HIncrByFloat, HKeys, HLen, HMGet, HMSet, HRandField, HScan, HSet, HSetNx,
+    HStrLen, HVals,
+    // Lists.
+    BLMove, BLMPop, BLPop, BRPop, BRPopLPush, LIndex, LInsert, LLen, LMove, LMPop, LPop, LPos, LPush, LPushX, LRange,
+    LRem, LSet, LTrim, RPop, RPopLPush, RPush, RPushX,
+    // Sets.
+    SAdd, SCard, SDiff, SDiffStore, SInter, SInterCard, SInterStore, SIsMember, SMembers, SMIsMember, SMove, SPop,
+    SRandMember, SRem, SScan, SUnion, SUnionStore,
+    // Sorted sets, and positions in them.
+    BZMPop, BZPopMax, BZPopMin, ZAdd, ZCard, ZCount, ZDiff, ZDiffStore, ZIncrBy, ZInter, ZInterCard, ZInterStore,
+    ZLexCount, ZMPop, ZMScore, ZPopMax, ZPopMin, ZRandMember, ZRange, ZRangeByLex, ZRangeByScore, ZRangeStore, ZRank,
+    ZRem, ZRemRangeByLex, ZRemRangeByRank, ZRemRangeByScore, ZRevRange, ZRevRangeByLex, ZRevRangeByScore, ZRevRank,
+    ZScan, ZScore, ZUnion, ZUnionStore,
+    GeoAdd, GeoDist, GeoHash, GeoPos, GeoRadius, GeoRadiusByMember, GeoRadiusByMemberRo, GeoRadiusRo, GeoSearch,
+    GeoSearchStore,
+    // HyperLogLogs.
+    PfAdd, PfCount, PfMerge,
+    // Streams.
+    XAck, XAdd, XAutoClaim, XClaim, XDel, XLen, XPending, XRange, XRead, XReadGroup, XRevRange, XSetId, XTrim,
+    XGroup, XGroupCreate, XGroupCreateConsumer, XGroupDelConsumer, XGroupDestroy, XGroupHelp, XGroupSetId,
+    XInfo, XInfoConsumers, XInfoGroups, XInfoHelp, XInfoStream,
+    // The disk.
+    Save, BgSave, BgRewriteAof, LastSave, WaitAof,
+    // Users.
+    AclCat, AclDelUser, AclDryRun, AclGenPass, AclGetUser, AclLoad, AclLog, AclSave, AclSetUser,
     // The server.
     DbSize, FlushAll, FlushDb, Time, Info,
     Config, ConfigGet, ConfigHelp, ConfigResetStat,
@@ -57,6 +89,7 @@ pub enum CommandId {
     RPick,
     RSets, RAgain, RGets, RValue, RTxn, RExec, REval, RScript,
     RPublish, RSubs,
+    RBlock, RRead, RSync, RUsers, RProof, RDisk, REvict,
 }
 
 impl CommandId {
@@ -75,6 +108,20 @@ pub enum Group {
     String,
     /// Values used as bitmaps.
     Bitmap,
+    /// Hashes.
+    Hash,
+    /// Lists.
+    List,
+    /// Sets.
+    Set,
+    /// Sorted sets.
+    SortedSet,
+    /// Positions in sorted sets.
+    Geo,
+    /// Estimates of cardinality.
+    HyperLogLog,
+    /// Streams.
+    Stream,
     /// The server as a whole.
     Server,
     /// The client's connection.
@@ -99,6 +146,13 @@ impl Group {
             Self::Generic => "generic",
             Self::String => "string",
             Self::Bitmap => "bitmap",
+            Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "sorted-set",
+            Self::Geo => "geo",
+            Self::HyperLogLog => "hyperloglog",
+            Self::Stream => "stream",
             Self::Server => "server",
             Self::Connection => "connection",
             Self::Cluster => "cluster",
@@ -150,8 +204,11 @@ impl Flags {
     pub const SKIP_MONITOR: Self = Self(1 << 14);
     /// It says itself how many of its arguments are keys: see [`CommandSpec::counted_keys`].
     pub const COUNTED_KEYS: Self = Self(1 << 15);
+    /// May wait for other clients.
+    pub const BLOCKING: Self = Self(1 << 16);
 
-    const NAMES: [(Self, &'static str); 16] = [
+    const NAMES: [(Self, &'static str); 17] = [
+        (Self::BLOCKING, "blocking"),
         (Self::SKIP_MONITOR, "skip_monitor"),
         (Self::COUNTED_KEYS, "no_mandatory_keys"),
         (Self::COUNTED_KEYS, "movablekeys"),
@@ -190,7 +247,7 @@ impl Flags {
 
 /// A set of ACL categories.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Categories(u16);
+pub struct Categories(u32);
 
 impl Categories {
     /// No category.
@@ -222,8 +279,24 @@ impl Categories {
 
     /// Scripts.
     pub const SCRIPTING: Self = Self(1 << 12);
+    /// Hashes.
+    pub const HASH: Self = Self(1 << 13);
+    /// Lists.
+    pub const LIST: Self = Self(1 << 14);
+    /// Sets.
+    pub const SET: Self = Self(1 << 15);
+    /// Sorted sets.
+    pub const SORTED_SET: Self = Self(1 << 16);
+    /// Positions in sorted sets.
+    pub const GEO: Self = Self(1 << 17);
+    /// Estimates of cardinality.
+    pub const HYPERLOGLOG: Self = Self(1 << 18);
+    /// Streams.
+    pub const STREAM: Self = Self(1 << 19);
+    /// May wait for other clients.
+    pub const BLOCKING: Self = Self(1 << 20);
 
-    const NAMES: [(Self, &'static str); 13] = [
+    const NAMES: [(Self, &'static str); 21] = [
         (Self::SCRIPTING, "@scripting"),
         (Self::KEYSPACE, "@keyspace"),
         (Self::READ, "@read"),
@@ -237,6 +310,14 @@ impl Categories {
         (Self::CONNECTION, "@connection"),
         (Self::BITMAP, "@bitmap"),
         (Self::TRANSACTION, "@transaction"),
+        (Self::HASH, "@hash"),
+        (Self::LIST, "@list"),
+        (Self::SET, "@set"),
+        (Self::SORTED_SET, "@sortedset"),
+        (Self::GEO, "@geo"),
+        (Self::HYPERLOGLOG, "@hyperloglog"),
+        (Self::STREAM, "@stream"),
+        (Self::BLOCKING, "@blocking"),
     ];
 
     /// The categories of both.
@@ -325,7 +406,7 @@ impl KeySpec {
 }
 
 /// The description of one command or subcommand.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct CommandSpec {
     /// Which command it is.
     pub id: CommandId,
@@ -356,9 +437,27 @@ pub struct CommandSpec {
     pub batch_timed: bool,
     /// The subcommands of a container.
     pub subcommands: &'static [CommandSpec],
+    /// What it does to its keys, if it is a plain function of their values.
+    pub(super) handler: Option<Handler>,
+    /// What serves it, if it needs the node or the connection and the dispatcher does not name it.
+    pub(super) serve: Option<Serve>,
 }
 
+impl PartialEq for CommandSpec {
+    fn eq(&self, other: &Self) -> bool {
+        self.id == other.id
+    }
+}
+
+impl Eq for CommandSpec {}
+
 impl CommandSpec {
+    /// The positions of the keys among the arguments of a request, counted from the command's name.
+    #[must_use]
+    pub fn key_positions(&self, args: &[impl AsRef<[u8]>]) -> SmallVec<[usize; 4]> {
+        self.keys.into_iter().flat_map(|keys| keys.positions(args.len())).collect()
+    }
+
     /// Whether a request of `len` arguments, names included, has as many as this command wants.
     #[must_use]
     pub fn accepts(&self, len: usize) -> bool {
@@ -414,6 +513,7 @@ impl CommandSpec {
             .union(implied(Flags::READONLY, reads))
             .union(implied(Flags::PUBSUB, Categories::PUBSUB))
             .union(implied(Flags::ADMIN, Categories::ADMIN.union(Categories::DANGEROUS)))
+            .union(implied(Flags::BLOCKING, Categories::BLOCKING))
             .union(speed)
     }
 
@@ -434,6 +534,8 @@ impl CommandSpec {
             arguments: &[],
             batch_timed: false,
             subcommands: &[],
+            handler: None,
+            serve: None,
         }
     }
 
@@ -461,6 +563,14 @@ impl CommandSpec {
 
     pub(super) const fn arguments(self, arguments: &'static [Argument]) -> Self {
         Self { arguments, ..self }
+    }
+
+    pub(super) const fn handler(self, handler: Handler) -> Self {
+        Self { handler: Some(handler), ..self }
+    }
+
+    pub(super) const fn served_by(self, serve: Serve) -> Self {
+        Self { serve: Some(serve), ..self }
     }
 
     pub(super) const fn subcommands(self, subcommands: &'static [Self]) -> Self {

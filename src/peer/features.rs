@@ -45,12 +45,35 @@ pub enum Feature {
     Transactions,
     /// Messages to subscribers of other nodes: `RPUBLISH` and `RSUBS`.
     Publish,
+    /// Hashes, lists, sets, sorted sets and streams; deltas in place of values; clients that wait for elements.
+    Collections,
+    /// Keys of other databases than 0.
+    Databases,
+    /// A node that is syncing shows what it holds, since it may have loaded it from its disk.
+    Disk,
+    /// Limits of memory, and eviction on all replicas alike.
+    Eviction,
+    /// Users and their rights, which nodes pass on to each other.
+    Users,
+    /// Nodes prove that they know the secret without sending it.
+    SecretProof,
 }
 
 impl Feature {
     /// All features of this release. Their order means nothing to other nodes.
-    const ALL: &[Self] =
-        &[Self::ChunkedValues, Self::UnlimitedDrift, Self::OmittedValues, Self::Transactions, Self::Publish];
+    const ALL: &[Self] = &[
+        Self::ChunkedValues,
+        Self::UnlimitedDrift,
+        Self::OmittedValues,
+        Self::Transactions,
+        Self::Publish,
+        Self::Collections,
+        Self::Databases,
+        Self::Disk,
+        Self::Eviction,
+        Self::Users,
+        Self::SecretProof,
+    ];
 
     /// Its name in a [`Hello`](super::Hello): lower case and without commas.
     fn name(self) -> &'static str {
@@ -60,6 +83,12 @@ impl Feature {
             Self::OmittedValues => "known-record",
             Self::Transactions => "transactions",
             Self::Publish => "publish",
+            Self::Collections => "collections",
+            Self::Databases => "databases",
+            Self::Disk => "disk",
+            Self::Eviction => "eviction",
+            Self::Users => "users",
+            Self::SecretProof => "secret-proof",
         }
     }
 

@@ -23,6 +23,7 @@ mod strings;
 mod transactions;
 
 use crate::command::spec::CommandSpec;
+use crate::command::{collections, persistence};
 
 /// Every command, internal ones and those with subcommands included.
 pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
@@ -41,6 +42,15 @@ pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
         pubsub::COMMANDS,
         transactions::COMMANDS,
         scripting::COMMANDS,
+        collections::geo::COMMANDS,
+        collections::hash::COMMANDS,
+        collections::hyperloglog::COMMANDS,
+        collections::list::COMMANDS,
+        collections::set::COMMANDS,
+        collections::sort::COMMANDS,
+        collections::sorted_set::COMMANDS,
+        collections::stream::COMMANDS,
+        persistence::COMMANDS,
         internal::COMMANDS,
     ];
     subjects.into_iter().flatten()

@@ -186,7 +186,7 @@ impl<'a> TransactionContext<'a> {
         protocol: Protocol,
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
-        let handler = updates::handler_of(spec.id).ok_or(CommandError::NotInUpdate(spec.name))?;
+        let handler = updates::handler_of(spec).ok_or(CommandError::NotInUpdate(spec.name))?;
         let changes = {
             let names: SmallVec<[&[u8]; 4]> = key_names(spec, args).collect();
             let current: SmallVec<[Option<CurrentValue<'_>>; 4]> = keys.iter().map(|&key| self.current(key)).collect();
@@ -236,7 +236,7 @@ impl<'a> TransactionContext<'a> {
 
 /// The keys of a command, in order.
 pub(in crate::command) fn key_names<'a>(spec: &CommandSpec, args: &[&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
-    spec.keys.into_iter().flat_map(|keys| keys.positions(args.len())).map(|argument| args[argument])
+    spec.key_positions(args).into_iter().map(|argument| args[argument])
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "an error is a reply, so the command was carried out")]

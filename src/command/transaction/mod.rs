@@ -13,6 +13,7 @@ mod watch;
 mod words;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::codec::reply;
 use crate::peer::Feature;
@@ -128,12 +129,8 @@ impl Context<'_> {
         }
         if !transaction.has_failed {
             transaction.queue.push(spec, self.request)?;
-            for argument in spec
-                .keys
-                .filter(|_| queue::is_in_update(spec))
-                .into_iter()
-                .flat_map(|keys| keys.positions(self.request.len()))
-            {
+            let args: SmallVec<[&[u8]; 8]> = self.request.args().collect();
+            for argument in spec.key_positions(&args).into_iter().filter(|_| queue::is_in_update(spec)) {
                 transaction.slots = transaction.slots.with(Slot::of_key(self.request.arg(argument)));
             }
         }

@@ -61,12 +61,9 @@ impl Execution {
             for &length in &part.lengths {
                 let command: SmallVec<[&[u8]; 8]> = words[..length].iter().map(|word| &**word).collect();
                 words = &words[length..];
-                let keys = table::resolve(command.iter().copied()).ok().and_then(|spec| spec.keys);
-                slots.extend(
-                    keys.into_iter()
-                        .flat_map(|keys| keys.positions(length))
-                        .map(|argument| Slot::of_key(command[argument])),
-                );
+                if let Ok(spec) = table::resolve(command.iter().copied()) {
+                    slots.extend(spec.key_positions(&command).iter().map(|&argument| Slot::of_key(command[argument])));
+                }
             }
         }
         slots

@@ -111,7 +111,7 @@ fn update_of(layout: &Layout, args: Vec<Bytes>, protocol: Protocol) -> UpdateCom
     let mut keys: SmallVec<[Bytes; 1]> = layout.watched(&args).iter().map(|[key, _]| key.clone()).collect();
     for command in layout.commands(&args) {
         if let Ok(spec) = table::resolve(command.iter().map(|word| &**word)) {
-            let named = spec.keys.into_iter().flat_map(|keys| keys.positions(command.len()));
+            let named = spec.key_positions(command).into_iter();
             keys.extend(named.map(|argument| command[argument].clone()));
         }
     }

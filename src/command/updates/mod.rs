@@ -36,9 +36,9 @@ const VALUE_BYTES_MAX: usize = 512 << 20;
 pub(super) type Handler = fn(&mut UpdateContext<'_>) -> Result<(), CommandError>;
 
 /// The handler of this command, if it is an update.
-pub(super) fn handler_of(command: CommandId) -> Option<Handler> {
+pub(super) fn handler_of(spec: &CommandSpec) -> Option<Handler> {
     use CommandId as Id;
-    Some(match command {
+    Some(match spec.id {
         Id::Incr => counters::incr,
         Id::Decr => counters::decr,
         Id::IncrBy => counters::incr_by,
@@ -72,15 +72,17 @@ pub(super) fn handler_of(command: CommandId) -> Option<Handler> {
         Id::RSettle => moves::rsettle,
         Id::RExec => transaction::apply,
         Id::REval => scripting::apply,
-        _ => return None,
+        _ => return spec.handler,
     })
 }
 
 /// The `update_fn` of all updates: runs the command's handler.
 pub(super) fn apply_update(context: &mut UpdateContext<'_>) {
     let handler = table::resolve(context.args.iter().copied())
-        .and_then(|spec| handler_of(spec.id).ok_or_else(|| CommandError::unknown_command(context.args[0], [])));
+        .and_then(|spec| handler_of(spec).ok_or_else(|| CommandError::unknown_command(context.args[0], [])));
+    let reply_at = context.out.len();
     if let Err(error) = handler.and_then(|effect| effect(context)) {
+        context.out.truncate(reply_at);
         context.changes.clear();
         reply::error(context.out, &error.to_string());
     }
@@ -112,10 +114,10 @@ pub fn parse_update(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateComman
     if spec.id == CommandId::REval {
         return scripting::parse_update(args, protocol).map_err(|error| error.to_string());
     }
-    let (Some(_), Some(keys)) = (handler_of(spec.id), spec.keys) else {
+    let keys: SmallVec<[Bytes; 1]> = spec.key_positions(&args).iter().map(|&position| args[position].clone()).collect();
+    if handler_of(spec).is_none() || keys.is_empty() {
         return Err(CommandError::unknown_command(&args[0], []).to_string());
-    };
-    let keys: SmallVec<[Bytes; 1]> = keys.positions(args.len()).map(|position| args[position].clone()).collect();
+    }
     let slot = Slot::of_key(&keys[0]);
     Ok(UpdateCommand { slot, keys, args, protocol, update_fn: apply_update, propose_locally: false })
 }
@@ -149,11 +151,14 @@ pub(super) async fn run(server: &Server, update: UpdateCommand) -> Bytes {
 impl Context<'_> {
     /// Serves a command that reads and writes its keys atomically; `None` if `spec` is not such a command.
     pub(super) fn update(&mut self, spec: &CommandSpec) -> Option<Result<Flow, CommandError>> {
-        let handler = handler_of(spec.id)?;
-        let keys = spec.keys?;
+        let handler = handler_of(spec)?;
         let request = self.request;
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
-        let positions: SmallVec<[usize; 4]> = keys.positions(request.len()).collect();
+        let positions = spec.key_positions(&args);
+        if positions.is_empty() {
+            apply_update(&mut context_of(&args, &[], &[], self.now, self.state.protocol, &mut self.batch.out));
+            return Some(Ok(Flow::Next));
+        }
         let slot = if positions[0] == 1 { self.slot } else { Slot::of_key(request.arg(positions[0])) };
         let others = positions[1..].iter().map(|&position| Slot::of_key(request.arg(position)));
         let slots = ascending_slots(std::iter::once(slot).chain(others));

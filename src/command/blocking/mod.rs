@@ -1,0 +1,5 @@
+//! Blocking commands.
+
+mod timeout;
+
+pub use timeout::parse_timeout;

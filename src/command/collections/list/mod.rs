@@ -1,0 +1,5 @@
+//! Commands on lists.
+
+use crate::command::spec::CommandSpec;
+
+pub(in crate::command) const COMMANDS: &[CommandSpec] = &[];

@@ -1,0 +1,5 @@
+//! Commands on the order of elements: SORT.
+
+use crate::command::spec::CommandSpec;
+
+pub(in crate::command) const COMMANDS: &[CommandSpec] = &[];

@@ -1,0 +1,1 @@
+//! Persistence: a node's log and snapshots.

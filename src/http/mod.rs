@@ -1,0 +1,1 @@
+//! The HTTP port: metrics, health checks, the dashboard and a JSON interface.

@@ -1,0 +1,1 @@
+//! Redis' RDB format: files and the payloads of DUMP.

@@ -1,0 +1,3 @@
+//! Values: strings and collections.
+
+pub mod stream;
