@@ -16,7 +16,12 @@
 //! * `~`: numbers may differ a little, such as a time to live.
 //! * `?`: only the type of the reply is compared, such as for a client id.
 //! * `%`: members of arrays, sets and maps may be in any order, and a set may be an array. SCAN is repeated from its cursor to
-//!   the end, and the keys of all its replies are compared; ringkv must return each key only once.
+//!   the end, and the keys of all its replies are compared; ringkv must return each key only once. So are HSCAN,
+//!   SSCAN and ZSCAN.
+//! * `&`: pairs may be in any order, whether they are a map, arrays of two, or neighbours in a flat array.
+//!
+//! `HSET h !for 200 f# v#` has the words behind the count 200 times, with `#` replaced by 0 to 199. `!repeat 200 LPUSH l #` is
+//! 200 commands, numbered in the same way.
 //!
 //! `!raw BYTES` sends the bytes as they are and compares everything before the reply to the next command, or until the connection
 //! ends.
@@ -38,6 +43,7 @@ pub(crate) enum ReplyMatch {
     Near,
     Kind,
     AnyOrder,
+    PairsInAnyOrder,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -155,6 +161,7 @@ fn reply(text: &str) -> Result<Vec<u8>, String> {
 }
 
 /// A word, and whether it is bare: only bare words can be syntax, such as `|` and `!raw`.
+#[derive(Clone)]
 struct Word {
     bytes: Vec<u8>,
     is_bare: bool,
@@ -167,10 +174,35 @@ impl Word {
 }
 
 fn steps(words: &[Word]) -> Result<Vec<CaseStep>, String> {
-    words.split(|word| word.is("|")).map(step).collect()
+    let mut steps = Vec::new();
+    for words in words.split(|word| word.is("|")) {
+        match words {
+            [first, rest @ ..] if first.is("!repeat") => {
+                for copy in numbered_copies(rest)? {
+                    steps.push(step(&copy)?);
+                }
+            }
+            _ => steps.push(step(words)?),
+        }
+    }
+    Ok(steps)
+}
+
+/// As many copies of the other words as the first word says, each with its number in the place of `#`.
+fn numbered_copies(words: &[Word]) -> Result<Vec<Vec<Word>>, String> {
+    let count = words.first().and_then(|count| String::from_utf8_lossy(&count.bytes).parse::<usize>().ok());
+    let numbered = |word: &Word, number: usize| {
+        let parts: Vec<&[u8]> = word.bytes.split(|&byte| byte == b'#').collect();
+        Word { bytes: parts.join(number.to_string().as_bytes()), is_bare: word.is_bare }
+    };
+    let copy = |number| words[1..].iter().map(|word| numbered(word, number)).collect();
+    Ok((0..count.ok_or("a count has to follow")?).map(copy).collect())
 }
 
 fn step(words: &[Word]) -> Result<CaseStep, String> {
+    if let Some(at) = words.iter().position(|word| word.is("!for")) {
+        return step(&[&words[..at], &numbered_copies(&words[at + 1..])?.concat()].concat());
+    }
     let first = words.first().ok_or("an empty command")?;
     if first.is("2>") {
         return step(&words[1..]).map(|step| CaseStep::Second(Box::new(step)));
@@ -188,6 +220,7 @@ fn step(words: &[Word]) -> Result<CaseStep, String> {
         Some(b'~') if first.is_bare => ReplyMatch::Near,
         Some(b'?') if first.is_bare => ReplyMatch::Kind,
         Some(b'%') if first.is_bare => ReplyMatch::AnyOrder,
+        Some(b'&') if first.is_bare => ReplyMatch::PairsInAnyOrder,
         _ => ReplyMatch::Exact,
     };
     if matching != ReplyMatch::Exact {
@@ -285,6 +318,12 @@ mod tests {
             parse("f", "!raw \"a\\r\\n\" | !gone k").unwrap()[0].steps,
             [CaseStep::Raw(b"a\r\n".to_vec()), CaseStep::Gone(b"k".to_vec())]
         );
+    }
+
+    #[test]
+    fn words_and_commands_are_generated() {
+        let steps = |text| parse("f", text).unwrap().remove(0).steps;
+        assert_eq!(steps("HSET h !for 2 f# #.# | !repeat 2 &A #"), steps("HSET h f0 0.0 f1 1.1 | &A 0 | &A 1"));
     }
 
     #[test]

@@ -39,6 +39,14 @@ impl Frame {
         Self { kind, children: sorted, ..self.clone() }
     }
 
+    /// A copy in which pairs are sorted: those of a map, arrays of two, or neighbours in a flat array.
+    pub(crate) fn with_sorted_pairs(&self) -> Self {
+        let is_nested = self.children.first().is_some_and(Self::is_aggregate);
+        let mut pairs: Vec<&[Self]> = self.children.chunks(if is_nested { 1 } else { 2 }).collect();
+        pairs.sort();
+        Self { kind: self.kind, content: self.content.clone(), children: pairs.concat() }
+    }
+
     /// Whether both have the same structure, equal texts and nearly equal numbers.
     pub(crate) fn is_near(&self, other: &Self) -> bool {
         if self.kind != other.kind || self.children.len() != other.children.len() {

@@ -94,17 +94,22 @@ impl ServerUnderTest {
         assert_eq!(reply.bytes, b"+OK\r\n", "FLUSHALL failed: {}", shown(&reply.bytes));
     }
 
-    /// The keys of all pages from this cursor on, or the reply of a call that failed. Each page comes from another node.
+    /// The entries of all pages from this cursor on, or the reply of a call that failed. Each page comes from another node.
     fn scan(&mut self, turn: usize, words: &[Vec<u8>]) -> io::Result<RawReply> {
         let (mut words, mut keys) = (words.to_vec(), Vec::new());
+        let cursor_at = if words[0] == b"SCAN" { 1 } else { 2 };
+        let entry_len = if words[0] == b"HSCAN" || words[0] == b"ZSCAN" { 2 } else { 1 };
         for page in turn.. {
-            let mut reply = self.ask(page, &words)?;
+            let reply = self.ask(page, &words)?;
             if reply.frame.kind != b'*' || reply.frame.children.len() != 2 {
                 return Ok(reply);
             }
-            keys.append(&mut reply.frame.children[1].children);
-            words[1].clone_from(&reply.frame.children[0].content);
-            if words[1] == b"0" {
+            keys.extend(reply.frame.children[1].children.chunks(entry_len).map(|entry| {
+                let parts: Vec<&[u8]> = entry.iter().map(|part| &part.content[..]).collect();
+                Frame { content: parts.join(&b'='), ..entry[0].clone() }
+            }));
+            words[cursor_at].clone_from(&reply.frame.children[0].content);
+            if words[cursor_at] == b"0" {
                 break;
             }
         }
@@ -135,7 +140,7 @@ impl ServerUnderTest {
     /// Runs a step and returns its reply, if there is one to compare.
     fn run(&mut self, turn: usize, step: &CaseStep) -> io::Result<Option<RawReply>> {
         match step {
-            CaseStep::Command { words, matching: ReplyMatch::AnyOrder, .. } if words[0] == b"SCAN" => {
+            CaseStep::Command { words, matching: ReplyMatch::AnyOrder, .. } if words[0].ends_with(b"SCAN") => {
                 self.scan(turn, words).map(Some)
             }
             CaseStep::Command { words, .. } => self.ask(turn, words).map(Some),
@@ -303,6 +308,9 @@ fn check_reply(step: &CaseStep, expected: &RawReply, got: &RawReply) -> Result<(
         CaseStep::Command { matching: ReplyMatch::Near, .. } => got.frame.is_near(&expected.frame),
         CaseStep::Command { matching: ReplyMatch::Kind, .. } => got.frame.kind == expected.frame.kind,
         CaseStep::Command { matching: ReplyMatch::AnyOrder, .. } => got.frame.sorted() == expected.frame.sorted(),
+        CaseStep::Command { matching: ReplyMatch::PairsInAnyOrder, .. } => {
+            got.frame.with_sorted_pairs() == expected.frame.with_sorted_pairs()
+        }
         _ => got.bytes == expected.bytes,
     };
     let (expected, got) = (shown(&expected.bytes), shown(&got.bytes));
