@@ -18,7 +18,7 @@ use super::glob::{Case, matches};
 use super::integer::parse_i64;
 
 /// The COUNT of a SCAN that does not give one, as in Redis.
-const COUNT_DEFAULT: usize = 10;
+pub(super) const COUNT_DEFAULT: usize = 10;
 /// The type that all values have.
 const TYPE: &[u8] = b"string";
 /// Maximum size of the reply to KEYS, which is in memory as a whole.
@@ -75,7 +75,7 @@ fn parse(args: &[&[u8]], cursors: CursorFormat, owned: impl Fn(usize) -> Bytes) 
 
 /// Parses a cursor with C's `strtoul` rules, as Redis does: an empty cursor is 0, and a negative one is far behind the
 /// last key.
-fn parse_cursor(text: &[u8]) -> Option<u64> {
+pub(super) fn parse_cursor(text: &[u8]) -> Option<u64> {
     let (is_negative, digits) = match text {
         [] => return Some(0),
         [b'-', digits @ ..] => (true, digits),

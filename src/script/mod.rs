@@ -19,7 +19,7 @@ mod from_reply;
 mod json_library;
 mod json_reader;
 mod msgpack_library;
-mod numbers;
+pub(crate) mod numbers;
 mod pattern;
 mod random;
 mod redis_library;

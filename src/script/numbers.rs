@@ -3,10 +3,10 @@
 /// The digits with which Lua's `tostring` writes a number.
 pub(super) const LUA_DIGITS: usize = 14;
 /// The digits with which any double reads back as the same.
-pub(super) const EXACT_DIGITS: usize = 17;
+pub(crate) const EXACT_DIGITS: usize = 17;
 
 /// The number as `%.<digits>g` writes it.
-pub(super) fn general(number: f64, digits: usize) -> String {
+pub(crate) fn general(number: f64, digits: usize) -> String {
     if number.is_nan() {
         return if number.is_sign_negative() { "-nan" } else { "nan" }.to_owned();
     }

@@ -1,4 +1,11 @@
-//! Commands on collections: a folder for each family, with its specifications and its handlers.
+//! Commands on collections: a folder for each family, with its specifications and its handlers. The files beside
+//! the folders hold what several families share.
+
+mod arguments;
+mod double;
+mod replies;
+mod sample;
+mod scan;
 
 pub(super) mod geo;
 pub(super) mod hash;
