@@ -12,7 +12,7 @@ use redis_protocol::resp3::types::BytesFrame;
 use crate::command::errors::CommandError;
 use crate::command::frame::{array, bulk, bulk_copy, integer, map, set, simple};
 use crate::command::glob::{self, Case};
-use crate::command::spec::{Argument, ArgumentKind, CommandSpec, Flags, KeySpec};
+use crate::command::spec::{Argument, ArgumentKind, CommandSpec, KeySearch, KeySpec};
 use crate::command::table;
 
 /// COMMAND COUNT: the number of commands, not counting subcommands.
@@ -58,7 +58,7 @@ pub fn list(args: &[&[u8]]) -> Result<BytesFrame, CommandError> {
 /// COMMAND GETKEYS with a complete command: its keys.
 ///
 /// # Errors
-/// The command is unknown, has no keys, or a wrong number of arguments.
+/// The command is unknown, has no keys, or arguments in which they cannot be found.
 pub fn get_keys(command: &[&[u8]]) -> Result<BytesFrame, CommandError> {
     let spec = match command {
         [name, inner, ..] if table::find_visible(name).is_some_and(|spec| !spec.subcommands.is_empty()) => {
@@ -71,11 +71,15 @@ pub fn get_keys(command: &[&[u8]]) -> Result<BytesFrame, CommandError> {
     if let Some(keys) = spec.counted_keys(command) {
         return Ok(array(keys.iter().map(|key| bulk_copy(key))));
     }
-    let keys = spec.keys.filter(KeySpec::are_keys).ok_or(CommandError::GetKeysWithoutKeys)?;
+    spec.keys.filter(KeySpec::are_keys).ok_or(CommandError::GetKeysWithoutKeys)?;
     if !spec.accepts(command.len()) {
         return Err(CommandError::GetKeysWrongArity);
     }
-    Ok(array(keys.positions(command.len()).filter_map(|index| command.get(index)).map(|key| bulk_copy(key))))
+    let mut required = spec.key_specs().filter(|keys| matches!(keys.search, KeySearch::Counted | KeySearch::Streams));
+    if required.any(|keys| keys.positions_in(command).len() == 0) {
+        return Err(CommandError::text("ERR Invalid arguments specified for command"));
+    }
+    Ok(array(spec.key_positions(command).into_iter().map(|position| bulk_copy(command[position]))))
 }
 
 /// Which commands COMMAND LIST names.
@@ -122,22 +126,20 @@ impl<'a> Filter<'a> {
 
 /// One entry of COMMAND INFO, of ten elements.
 fn info_entry(spec: &CommandSpec) -> BytesFrame {
-    let last = spec.keys.and_then(|keys| keys.each().last()).map_or(0, |keys| keys.last);
-    let (first, step) = spec.keys.map_or((0, 0), |keys| (keys.first, keys.step));
+    let fixed = || spec.key_specs().filter(|keys| keys.search == KeySearch::Fixed);
+    let has_movable_keys = spec.key_specs().any(|keys| keys.search != KeySearch::Fixed);
+    let last = fixed().last().map_or(0, |keys| keys.last);
+    let (first, step) = fixed().next().map_or((0, 0), |keys| (keys.first, keys.step));
     array([
         bulk(spec.name),
         integer(spec.arity),
-        set(spec.flags.names().map(simple)),
+        set(spec.flags.names().chain(has_movable_keys.then_some("movablekeys")).map(simple)),
         integer(first),
         integer(last),
         integer(step),
         set(spec.categories().names().map(simple)),
         set(spec.tips.iter().copied().map(bulk)),
-        match spec.keys {
-            Some(keys) => array(keys.each().map(key_spec)),
-            None if spec.flags.contains(Flags::COUNTED_KEYS) => array([counted_key_spec(spec)]),
-            None => set([]),
-        },
+        spec.keys.as_ref().or(spec.script_keys()).map_or_else(|| set([]), |keys| array(keys.each().map(key_spec))),
         // An array for a container and a set for others, as Redis has it.
         if spec.subcommands.is_empty() { set([]) } else { array(spec.subcommands.iter().map(info_entry)) },
     ])
@@ -145,26 +147,26 @@ fn info_entry(spec: &CommandSpec) -> BytesFrame {
 
 /// How a client finds the keys of a command, step by step.
 fn key_spec(keys: KeySpec) -> BytesFrame {
-    // Redis counts `lastkey` from the first key, unless it counts from the end.
-    let last = if keys.last < 0 { i64::from(keys.last) } else { i64::from(keys.last) - i64::from(keys.first) };
-    let range = [("lastkey", integer(last)), ("keystep", integer(keys.step)), ("limit", integer(0))];
-    map([
-        ("flags", set(keys.access.iter().copied().map(simple))),
-        ("begin_search", map([("type", bulk("index")), ("spec", map([("index", integer(keys.first))]))])),
-        ("find_keys", map([("type", bulk("range")), ("spec", map(range))])),
-    ])
-}
-
-/// How a client finds the keys of a command that says how many there are.
-fn counted_key_spec(spec: &CommandSpec) -> BytesFrame {
-    let access: &[&str] =
-        if spec.flags.contains(Flags::READONLY) { &["RO", "access"] } else { &["RW", "access", "update"] };
-    let count = [("keynumidx", integer(0)), ("firstkey", integer(1)), ("keystep", integer(1))];
-    map([
-        ("flags", set(access.iter().copied().map(simple))),
-        ("begin_search", map([("type", bulk("index")), ("spec", map([("index", integer(2))]))])),
-        ("find_keys", map([("type", bulk("keynum")), ("spec", map(count))])),
-    ])
+    let step = |kind, spec| map([("type", bulk(kind)), ("spec", spec)]);
+    let index = || step("index", map([("index", integer(keys.first))]));
+    let keyword = |word| step("keyword", map([("keyword", bulk(word)), ("startfrom", integer(keys.first))]));
+    let range = |last: i64, limit: i64| {
+        step("range", map([("lastkey", integer(last)), ("keystep", integer(keys.step)), ("limit", integer(limit))]))
+    };
+    let (begin_search, find_keys) = match keys.search {
+        // Redis counts `lastkey` from the first key, unless it counts from the end.
+        KeySearch::Fixed if keys.last < 0 => (index(), range(keys.last.into(), 0)),
+        KeySearch::Fixed => (index(), range(i64::from(keys.last) - i64::from(keys.first), 0)),
+        KeySearch::Counted => {
+            let count = [("keynumidx", integer(0)), ("firstkey", integer(1)), ("keystep", integer(keys.step))];
+            (index(), step("keynum", map(count)))
+        }
+        KeySearch::Streams => (keyword("STREAMS"), range(-1, 2)),
+        KeySearch::Keyword(word) => (keyword(word), range(0, 0)),
+        KeySearch::SortDestination | KeySearch::SortPatterns => (step("unknown", map([])), step("unknown", map([]))),
+    };
+    let flags = set(keys.access.iter().copied().map(simple));
+    map([("flags", flags), ("begin_search", begin_search), ("find_keys", find_keys)])
 }
 
 /// One entry of COMMAND DOCS.

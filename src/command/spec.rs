@@ -4,12 +4,15 @@
 //! DOCS and HELP. Properties that Redis derives are derived here too ([`CommandSpec::categories`]), so a description
 //! cannot contradict itself. Descriptions are constants, written with the chainable functions below.
 
+mod keys;
+
 use smallvec::SmallVec;
 
 use super::dispatch::Serve;
 use super::updates::Handler;
 
 pub use super::argument::{Argument, ArgumentKind};
+pub use keys::{KeySearch, KeySpec};
 
 /// Identifies a command. Containers, their subcommands and plain commands have one each.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -296,6 +299,9 @@ impl Categories {
     /// May wait for other clients.
     pub const BLOCKING: Self = Self(1 << 20);
 
+    /// Every category.
+    pub const ALL: Self = Self((1 << Self::NAMES.len()) - 1);
+
     const NAMES: [(Self, &'static str); 21] = [
         (Self::SCRIPTING, "@scripting"),
         (Self::KEYSPACE, "@keyspace"),
@@ -335,73 +341,6 @@ impl Categories {
     /// The categories' names, `@` included.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         Self::NAMES.into_iter().filter(move |&(category, _)| self.contains(category)).map(|(_, name)| name)
-    }
-}
-
-/// Which arguments are keys, counted from the command's name at 0.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct KeySpec {
-    /// The first key.
-    pub first: u8,
-    /// The last key; a negative number counts from the end, -1 being the last argument.
-    pub last: i8,
-    /// The distance from one key to the next.
-    pub step: u8,
-    /// How the keys are used, in the words of Redis 7: `RO`, `RW`, `OW` or `RM`, then what becomes of the value.
-    pub access: &'static [&'static str],
-    /// Further keys behind these, which are used in another way.
-    pub then: Option<&'static KeySpec>,
-}
-
-impl KeySpec {
-    /// What [`Self::access`] says of names that are no keys: clients only need to know to which node they belong.
-    pub(super) const NOT_KEYS: &[&str] = &["not_key"];
-
-    /// Whether these are keys.
-    #[must_use]
-    pub fn are_keys(&self) -> bool {
-        self.access != Self::NOT_KEYS
-    }
-
-    /// The first argument is the only key.
-    pub(super) const fn first(access: &'static [&'static str]) -> Self {
-        Self { first: 1, last: 1, step: 1, access, then: None }
-    }
-
-    /// The first two arguments are the keys.
-    pub(super) const fn first_two(access: &'static [&'static str]) -> Self {
-        Self { last: 2, ..Self::first(access) }
-    }
-
-    /// The second argument is the only key.
-    pub(super) const fn second(access: &'static [&'static str]) -> Self {
-        Self { first: 2, last: 2, ..Self::first(access) }
-    }
-
-    /// From the first argument on, every `step`-th is a key.
-    pub(super) const fn every(step: u8, access: &'static [&'static str]) -> Self {
-        Self { first: 1, last: -1, step, access, then: None }
-    }
-
-    /// Adds further keys behind these, which are used in another way.
-    pub(super) const fn then(self, then: &'static Self) -> Self {
-        Self { then: Some(then), ..self }
-    }
-
-    /// This description and those of the further keys behind these.
-    pub fn each(self) -> impl Iterator<Item = Self> {
-        std::iter::successors(Some(self), |spec| spec.then.copied())
-    }
-
-    /// The indices of the keys in a request of `len` arguments, the command's name included.
-    pub fn positions(self, len: usize) -> impl Iterator<Item = usize> {
-        self.each().flat_map(move |spec| spec.own_positions(len))
-    }
-
-    fn own_positions(self, len: usize) -> impl Iterator<Item = usize> {
-        let distance = usize::from(self.last.unsigned_abs());
-        let end = if self.last < 0 { (len + 1).saturating_sub(distance) } else { len.min(distance + 1) };
-        (usize::from(self.first)..end).step_by(usize::from(self.step))
     }
 }
 
@@ -455,7 +394,33 @@ impl CommandSpec {
     /// The positions of the keys among the arguments of a request, counted from the command's name.
     #[must_use]
     pub fn key_positions(&self, args: &[impl AsRef<[u8]>]) -> SmallVec<[usize; 4]> {
-        self.keys.into_iter().flat_map(|keys| keys.positions(args.len())).collect()
+        let mut positions = SmallVec::new();
+        for keys in self.key_specs() {
+            keys.positions_in(args).for_each(|position| positions.push(position));
+        }
+        positions
+    }
+
+    /// The position and the [`KeySpec::access`] of each key of a request, those that a script declares included.
+    pub fn keys_with_access(
+        &self,
+        args: &[impl AsRef<[u8]>],
+    ) -> impl Iterator<Item = (usize, &'static [&'static str])> {
+        let specs = self.key_specs().chain(self.script_keys());
+        specs.flat_map(move |keys| keys.positions_in(args).map(move |position| (position, keys.access)))
+    }
+
+    /// The descriptions of its keys, in order.
+    pub(super) fn key_specs(&self) -> impl Iterator<Item = &KeySpec> {
+        std::iter::successors(self.keys.as_ref(), |keys| keys.then)
+    }
+
+    /// The description of the keys that a script declares, if this command runs one.
+    pub(super) fn script_keys(&self) -> Option<&KeySpec> {
+        const READ: KeySpec = KeySpec::counted(2, &["RO", "access"]);
+        const WRITTEN: KeySpec = KeySpec::counted(2, &["RW", "access", "update"]);
+        let keys = if self.flags.contains(Flags::READONLY) { &READ } else { &WRITTEN };
+        self.flags.contains(Flags::COUNTED_KEYS).then_some(keys)
     }
 
     /// Whether a request of `len` arguments, names included, has as many as this command wants.

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use fnv::FnvHashMap;
 
-pub use super::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
+pub use super::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySearch, KeySpec};
 use crate::command::errors::CommandError;
 use crate::command::specs;
 
@@ -26,7 +26,7 @@ static SHORT_NAMES: LazyLock<ShortNames> = LazyLock::new(|| ShortNames::new(spec
 /// ```
 /// use ringkv::command::table::{CommandId, lookup};
 /// assert_eq!(lookup(b"mGet").map(|spec| spec.id), Some(CommandId::MGet));
-/// assert!(lookup(b"lpush").is_none());
+/// assert!(lookup(b"nosuch").is_none());
 /// ```
 #[must_use]
 #[inline]
@@ -74,15 +74,15 @@ impl ShortName {
     }
 }
 
-/// A power of two, several times the number of commands, so that collisions are rare.
-const SHORT_BUCKETS: usize = 256;
+/// A power of two, at least twice the number of short names, so that collisions are rare.
+const SHORT_BUCKETS: usize = 512;
 
 impl ShortNames {
     fn new(specs: impl Iterator<Item = &'static CommandSpec>) -> Self {
         let mut buckets = [None; SHORT_BUCKETS];
         let short = specs.filter(|spec| spec.name.bytes().all(|byte| byte.is_ascii_lowercase()));
         for (word, spec) in short.filter_map(|spec| Some((packed(spec.name.as_bytes())?, spec))) {
-            let mut after = (0..=u8::MAX).map(|step| usize::from(first_bucket(word).wrapping_add(step)));
+            let mut after = (0..SHORT_BUCKETS).map(|step| (first_bucket(word) + step) % SHORT_BUCKETS);
             let free = after.find(|&place| buckets[place].is_none());
             buckets[free.expect("there are more places than commands")] = Some(ShortName::new(word, spec));
         }
@@ -94,9 +94,9 @@ impl ShortNames {
         let word = packed(name)?;
         let mut bucket = first_bucket(word);
         loop {
-            match &self.0[usize::from(bucket)] {
+            match &self.0[bucket] {
                 Some(found) if found.word == word && found.len as usize == name.len() => return Some(found),
-                Some(_) => bucket = bucket.wrapping_add(1),
+                Some(_) => bucket = (bucket + 1) % SHORT_BUCKETS,
                 None => return None,
             }
         }
@@ -105,8 +105,9 @@ impl ShortNames {
 
 /// The bucket of a word. If it is taken, the next free one is used; there are more buckets than commands.
 #[inline]
-fn first_bucket(name: u64) -> u8 {
-    name.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_le_bytes()[7]
+fn first_bucket(name: u64) -> usize {
+    let top_bits = name.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - SHORT_BUCKETS.ilog2());
+    usize::try_from(top_bits).unwrap_or_default()
 }
 
 /// Packs a name of one to eight bytes into a word, with letters in lower case. Other bytes may change too, but never
@@ -213,6 +214,15 @@ mod tests {
     }
 
     #[test]
+    fn half_of_the_buckets_are_free_and_get_and_set_need_no_probing() {
+        assert!(SHORT_NAMES.0.iter().flatten().count() <= SHORT_BUCKETS / 2);
+        for name in ["get", "set"] {
+            let bucket = first_bucket(packed(name.as_bytes()).unwrap());
+            assert_eq!(SHORT_NAMES.0[bucket].map(|found| found.spec.name), Some(name));
+        }
+    }
+
+    #[test]
     fn names_are_found_in_any_case_and_nothing_else_is() {
         for name in ["get", "GET", "gEt"] {
             assert_eq!(lookup(name.as_bytes()).map(|spec| spec.id), Some(CommandId::Get));
@@ -303,8 +313,7 @@ mod tests {
 
     #[test]
     fn keys_are_where_the_spec_says() {
-        let positions =
-            |name: &str, len| lookup(name.as_bytes()).unwrap().keys.unwrap().positions(len).collect::<Vec<_>>();
+        let positions = |name: &str, len| lookup(name.as_bytes()).unwrap().key_positions(&vec![name; len]).to_vec();
         assert_eq!(positions("get", 2), [1]);
         assert_eq!(positions("set", 5), [1]);
         assert_eq!(positions("del", 4), [1, 2, 3]);

@@ -5,11 +5,12 @@
 //! strings begin with `+`. The notes of key specs (free text) are left out.
 
 use super::*;
+use crate::command::unsupported::Reason;
 
 const REDIS: &str = include_str!("redis_7_0_15.txt");
 
 /// Commands of later Redis versions, which 7.0.15 does not know.
-const LATER: [&str; 2] = ["client|no-touch", "client|setinfo"];
+const LATER: [&str; 3] = ["client|no-touch", "client|setinfo", "waitaof"];
 
 /// Commands that Redis does not have.
 const OURS: [&str; 2] = ["quorum", "ready"];
@@ -109,10 +110,12 @@ fn every_entry_of_command_info_is_that_of_redis() {
 }
 
 #[test]
-fn every_recorded_command_is_offered() {
+fn every_recorded_command_is_offered_or_has_a_reason() {
     for recorded in REDIS.lines() {
         let name = recorded.split(' ').next().unwrap();
-        assert!(table::find_visible(name.as_bytes()).is_some(), "{name}");
+        let container = name.split('|').next().unwrap();
+        let has_reason = [name, container].iter().any(|name| Reason::of(name.as_bytes()).is_redis_command());
+        assert!(table::find_visible(name.as_bytes()).is_some() || has_reason, "{name}");
     }
 }
 
@@ -187,7 +190,7 @@ fn list_names_subcommands_too_and_hides_commands_between_nodes() {
 #[test]
 fn list_filters_as_redis_does() {
     assert_eq!(listed(&["FilterBy", "Pattern", "CLIENT|S*"]).unwrap(), ["client|setinfo", "client|setname"]);
-    assert_eq!(listed(&["filterby", "pattern", "?set"]).unwrap(), ["mset"]);
+    assert_eq!(listed(&["filterby", "pattern", "?setex"]).unwrap(), ["psetex"]);
     let strings = listed(&["filterby", "aclcat", "STRING"]).unwrap();
     assert_eq!(strings[..5], ["get", "set", "mget", "mset", "strlen"]);
     let connection = listed(&["filterby", "aclcat", "connection"]).unwrap();
