@@ -9,7 +9,10 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use super::log_filter::log_filter;
 use super::simulate::SimulateArguments;
 use super::status::StatusArguments;
-use crate::config::{MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SECRET_BYTES_MAX, Secret, WORKER_THREADS};
+use crate::config::{
+    AppendFsync, DATABASES, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SECRET_BYTES_MAX, SaveRules,
+    Secret, TlsAuthClients, WORKER_THREADS, parse_http_address, parse_memory,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -84,7 +87,7 @@ pub enum Command {
 }
 
 /// Arguments for serving.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Serving")]
 pub struct ServeArguments {
     /// Which node of the file this process is; may be omitted if there is only one
@@ -117,6 +120,61 @@ pub struct ServeArguments {
     /// `info,ringkv::peer=debug` [default: what `RUST_LOG` says, else info]
     #[arg(long, value_name = "LEVEL", env = "RINGKV_LOG", value_parser = log_filter)]
     pub log: Option<String>,
+    /// How many databases clients may select [default: 16]
+    #[arg(long, value_name = "N", env = "RINGKV_DATABASES", value_parser = RangedU64ValueParser::<u8>::new().range(DATABASES.range()))]
+    pub databases: Option<u8>,
+    /// Serve the dashboard, metrics, health checks and the JSON interface at this host:port [default: off]
+    #[arg(long, value_name = "ADDR", env = "RINGKV_HTTP", value_parser = parse_http_address)]
+    pub http: Option<String>,
+    /// Keep this node's data in this directory [default: in memory alone]
+    #[arg(long, value_name = "DIR", env = "RINGKV_DIR", help_heading = "Disk and memory")]
+    pub dir: Option<PathBuf>,
+    /// Whether every write goes to a log [default: yes with a directory]
+    #[arg(
+        long,
+        value_name = "yes|no",
+        env = "RINGKV_APPENDONLY",
+        hide_possible_values = true,
+        help_heading = "Disk and memory"
+    )]
+    pub appendonly: Option<Switch>,
+    /// When the log is synchronised with the disk: always, everysec or no [default: everysec]
+    #[arg(long, value_name = "WHEN", env = "RINGKV_APPENDFSYNC", help_heading = "Disk and memory")]
+    pub appendfsync: Option<AppendFsync>,
+    /// Take a snapshot after so many seconds and changes, such as "3600 1 300 100"
+    #[arg(long, value_name = "RULES", env = "RINGKV_SAVE", help_heading = "Disk and memory")]
+    pub save: Option<SaveRules>,
+    /// The memory at which the policy applies, such as 4gb [default: 0, no limit]
+    #[arg(long, value_name = "BYTES", env = "RINGKV_MAXMEMORY", value_parser = parse_memory, help_heading = "Disk and memory")]
+    pub maxmemory: Option<u64>,
+    /// What happens at the limit: noeviction, allkeys-lru, -lfu, -random, volatile-lru, -lfu, -random, -ttl
+    /// [default: noeviction]
+    #[arg(long, value_name = "POLICY", env = "RINGKV_MAXMEMORY_POLICY", help_heading = "Disk and memory")]
+    pub maxmemory_policy: Option<MaxmemoryPolicy>,
+    /// The port for TLS; with --port 0, or if it is the node's own port, there is no plain port
+    #[arg(long, value_name = "PORT", env = "RINGKV_TLS_PORT", help_heading = "TLS")]
+    pub tls_port: Option<u16>,
+    /// The node's certificate chain, in PEM
+    #[arg(long, value_name = "FILE", env = "RINGKV_TLS_CERT_FILE", help_heading = "TLS")]
+    pub tls_cert_file: Option<PathBuf>,
+    /// The node's private key, in PEM
+    #[arg(long, value_name = "FILE", env = "RINGKV_TLS_KEY_FILE", help_heading = "TLS")]
+    pub tls_key_file: Option<PathBuf>,
+    /// The authorities that sign the certificates of clients and nodes, in PEM
+    #[arg(long, value_name = "FILE", env = "RINGKV_TLS_CA_CERT_FILE", help_heading = "TLS")]
+    pub tls_ca_cert_file: Option<PathBuf>,
+    /// Whether clients must present a certificate [default: yes]
+    #[arg(long, value_name = "yes|no|optional", env = "RINGKV_TLS_AUTH_CLIENTS", help_heading = "TLS")]
+    pub tls_auth_clients: Option<TlsAuthClients>,
+    /// Whether this node connects to the others with TLS [default: no]
+    #[arg(
+        long,
+        value_name = "yes|no",
+        env = "RINGKV_TLS_REPLICATION",
+        hide_possible_values = true,
+        help_heading = "TLS"
+    )]
+    pub tls_replication: Option<Switch>,
 }
 
 /// On or off, in Redis' words.

@@ -5,7 +5,7 @@ use std::path::{self, Path, PathBuf};
 
 use super::arguments::Switch;
 use super::{Failure, ServeArguments};
-use crate::config::{ClusterConfig, LoadedConfig, NodeConfig, ServerConfig};
+use crate::config::{ClusterConfig, ConfigError, LoadedConfig, NodeConfig, ServerConfig};
 use crate::ring::NodeNumber;
 
 /// The port of a node that runs without a file: the one that every Redis client tries.
@@ -33,16 +33,39 @@ impl ServeArguments {
             Some(file) => self.load_cluster(file)?,
             None => self.single_node()?,
         };
+        let log = self.log.clone();
+        self.apply(&mut loaded, node)?;
+        let LoadedConfig { cluster, server } = loaded;
+        let config_file = config.map(path::absolute).transpose().map_err(|error| Failure::from_error(&error))?;
+        Ok(ServeOptions { cluster, node, server, config_file, log })
+    }
+
+    /// Lets these arguments outrank the settings of `node`, and checks the result.
+    pub(super) fn apply(self, loaded: &mut LoadedConfig, node: NodeNumber) -> Result<(), ConfigError> {
         let server = &mut loaded.server;
         server.worker_threads = self.threads.unwrap_or(server.worker_threads);
         server.max_clients = self.max_clients.unwrap_or(server.max_clients);
         server.max_value_bytes = self.max_value_bytes.unwrap_or(server.max_value_bytes);
         server.protected_mode = self.protected_mode.map_or(server.protected_mode, |switch| switch == Switch::Yes);
         server.requirepass = self.requirepass.or(server.requirepass.take());
+        server.databases = self.databases.unwrap_or(server.databases);
+        server.maxmemory = self.maxmemory.unwrap_or(server.maxmemory);
+        server.appendfsync = self.appendfsync.unwrap_or(server.appendfsync);
+        server.tls_auth_clients = self.tls_auth_clients.unwrap_or(server.tls_auth_clients);
+        server.http = self.http.or(server.http.take());
+        server.dir = self.dir.or(server.dir.take());
+        server.save = self.save.or(server.save.take());
+        server.tls_cert_file = self.tls_cert_file.or(server.tls_cert_file.take());
+        server.tls_key_file = self.tls_key_file.or(server.tls_key_file.take());
+        server.tls_ca_cert_file = self.tls_ca_cert_file.or(server.tls_ca_cert_file.take());
+        server.appendonly = self.appendonly.map(|switch| switch == Switch::Yes).or(server.appendonly);
+        server.tls_replication = self.tls_replication.map_or(server.tls_replication, |switch| switch == Switch::Yes);
+        loaded.cluster.maxmemory_policy = self.maxmemory_policy.unwrap_or(loaded.cluster.maxmemory_policy);
+        if let Some(port) = self.tls_port {
+            loaded.set_tls_port(node, port);
+        }
         loaded.apply_default_secret();
-        let LoadedConfig { cluster, server } = loaded;
-        let config_file = config.map(path::absolute).transpose().map_err(|error| Failure::from_error(&error))?;
-        Ok(ServeOptions { cluster, node, server, config_file, log: self.log })
+        loaded.check(node)
     }
 
     /// The cluster in `file`, and the node that this process is.
@@ -52,11 +75,12 @@ impl ServeArguments {
             let advice = format!("write the address into {shown} instead");
             return Err(Failure::usage_error(format!("--bind and --port are for a node without a file; {advice}")));
         }
-        let config = ClusterConfig::load(file)?;
+        let mut config = ClusterConfig::load(file)?;
         let node = match &self.node {
             Some(id) => config.cluster.node(id).map_err(|error| Failure::usage_error(format!("{shown}: {error}")))?,
             None => only_node(&config.cluster).map_err(|why| Failure::usage_error(format!("{shown}: {why}")))?,
         };
+        config.select_node(node);
         Ok((config, node))
     }
 
@@ -68,7 +92,12 @@ impl ServeArguments {
         }
         let mut cluster = ClusterConfig::single_node();
         let ip = self.bind.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        cluster.nodes[0].addr = SocketAddr::new(ip, self.port.unwrap_or(DEFAULT_PORT)).to_string();
+        let port = match (self.port, self.tls_port) {
+            // As in Redis, this leaves the TLS port as the only one.
+            (Some(0), Some(tls_port)) => tls_port,
+            (port, _) => port.unwrap_or(DEFAULT_PORT),
+        };
+        cluster.nodes[0].addr = SocketAddr::new(ip, port).to_string();
         Ok((LoadedConfig { cluster, server: ServerConfig::default() }, NodeNumber(0)))
     }
 }

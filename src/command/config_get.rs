@@ -87,7 +87,7 @@ pub(super) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("appendonly", "no".to_owned()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-policy", "noeviction".to_owned()),
-        ("databases", "1".to_owned()),
+        ("databases", server_config.databases.to_string()),
         ("maxclients", runtime_config.max_clients().to_string()),
         ("proto-max-bulk-len", runtime_config.max_value_bytes().to_string()),
         ("timeout", seconds(runtime_config.idle_timeout())),
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(value("write-quorum"), Some("2"));
         assert_eq!(value("bind"), Some("127.0.0.1"));
         assert_eq!(value("port"), Some("7001"));
-        assert_eq!(value("databases"), Some("1"));
+        assert_eq!(value("databases"), Some("16"));
         assert_eq!(value("read-repair-chance"), Some("0.01"));
         assert_eq!(value("hint-bytes-max"), Some("67108864"));
     }

@@ -3,18 +3,23 @@
 mod warnings;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use toml::{Spanned, Value};
 
 use super::numeric_setting::{
-    ANTI_ENTROPY_INTERVAL_MS, HINT_BYTES_MAX, HINT_TTL_MS, MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES,
+    ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES,
     NAME_BYTES_MAX, NumericSetting, REQUEST_TIMEOUT_MS, SECRET_BYTES_MAX, SYNC_TIMEOUT_MS, TCP_KEEPALIVE, TIMEOUT,
-    VIRTUAL_NODES, WORKER_THREADS,
+    TLS_PORT, VIRTUAL_NODES, WORKER_THREADS,
 };
 use super::raw::{Document, Entry, RawCluster, RawServer, Table, decode, line_number_at};
-use super::{ClusterConfig, ConfigError, NodeConfig, OutputLimits, Secret, ServerConfig, defaults};
+use super::values::{parse_http_address, parse_memory, parse_path, parse_switch};
+use super::{
+    ClusterConfig, ConfigError, NodeConfig, NodePorts, OutputLimits, Secret, ServerConfig, UserConfig, defaults,
+};
+use crate::ring::{NodeId, NodeNumber};
 
 /// What one file says: the cluster, which is the same on every node, and the server.
 #[derive(Clone, Debug)]
@@ -26,6 +31,44 @@ pub struct LoadedConfig {
 }
 
 impl LoadedConfig {
+    /// Makes the settings of a file those of `node`: it has a directory of its own, and its `[[nodes]]` table outranks
+    /// `[server]`.
+    pub fn select_node(&mut self, node: NodeNumber) {
+        self.apply_default_tls_port();
+        let (id, server) = (&self.cluster.nodes[node.as_usize()].id, &mut self.server);
+        if let Some(dir) = &mut server.dir {
+            dir.push(directory_name(id.as_str()));
+        }
+        if let Some(ports) = self.cluster.ports.get(id) {
+            server.tls_port = ports.tls_port;
+            server.http = ports.http.clone().or(server.http.take());
+        }
+    }
+
+    /// Gives `node` the TLS port `port`, 0 for none, and assumes the same for the nodes whose port is unknown.
+    pub fn set_tls_port(&mut self, node: NodeNumber, port: u16) {
+        self.server.tls_port = (port > 0).then_some(port);
+        let id = self.cluster.nodes[node.as_usize()].id.clone();
+        self.cluster.ports.entry(id).or_default().tls_port = self.server.tls_port;
+        self.apply_default_tls_port();
+    }
+
+    fn apply_default_tls_port(&mut self) {
+        let Some(port) = self.server.tls_port else { return };
+        for node in &self.cluster.nodes {
+            self.cluster.ports.entry(node.id.clone()).or_default().tls_port.get_or_insert(port);
+        }
+    }
+
+    /// Checks the final settings of `node`, which may come from several sources, against each other.
+    ///
+    /// # Errors
+    /// If a setting needs another one that is missing.
+    pub fn check(&self, node: NodeNumber) -> Result<(), ConfigError> {
+        let node = &self.cluster.nodes[node.as_usize()];
+        self.server.check_disk().and_then(|()| self.check_tls(node)).map_err(ConfigError::without_file)
+    }
+
     /// Makes the clients' password the cluster's secret, if the cluster has none: nodes need no password, so any client
     /// could connect as a node. Call this once the password is final.
     pub fn apply_default_secret(&mut self) {
@@ -53,10 +96,20 @@ impl ClusterConfig {
         let document = Document { file: file_name, text };
         let raw = document.read()?;
         let server = document.server(table_or_default(raw.server))?;
-        let nodes = document.nodes(raw.nodes)?;
-        let mut config = LoadedConfig { cluster: document.cluster(table_or_default(raw.cluster), nodes)?, server };
+        let (nodes, ports) = document.nodes(raw.nodes)?;
+        let users = document.users(raw.users.unwrap_or_default())?;
+        let mut config =
+            LoadedConfig { cluster: document.cluster(table_or_default(raw.cluster), nodes, ports, users)?, server };
         config.apply_default_secret();
         Ok(config)
+    }
+}
+
+/// A node's id as one component of a path, different for each id.
+fn directory_name(id: &str) -> String {
+    match id {
+        "." | ".." => id.replace('.', "%2E"),
+        _ => id.replace('%', "%25").replace('/', "%2F"),
     }
 }
 
@@ -73,7 +126,13 @@ fn read(path: &Path, file: &str) -> Result<String, ConfigError> {
 }
 
 impl Document<'_> {
-    fn cluster(self, raw: RawCluster, nodes: Vec<NodeConfig>) -> Result<ClusterConfig, ConfigError> {
+    fn cluster(
+        self,
+        raw: RawCluster,
+        nodes: Vec<NodeConfig>,
+        ports: BTreeMap<NodeId, NodePorts>,
+        users: Vec<UserConfig>,
+    ) -> Result<ClusterConfig, ConfigError> {
         let node_count = u16::try_from(nodes.len()).expect("at most NODES_MAX nodes");
 
         let setting = NumericSetting::node_count("replication_factor", node_count, "the number of nodes");
@@ -106,6 +165,9 @@ impl Document<'_> {
             )?,
             secret: self.secret("secret", raw.secret)?,
             nodes,
+            ports,
+            maxmemory_policy: self.parsed("maxmemory_policy", raw.maxmemory_policy, str::parse)?.unwrap_or_default(),
+            users,
         })
     }
 
@@ -126,6 +188,19 @@ impl Document<'_> {
             timeout: self.number(raw.timeout, &TIMEOUT, default.timeout)?,
             tcp_keepalive: self.number(raw.tcp_keepalive, &TCP_KEEPALIVE, default.tcp_keepalive)?,
             client_output_buffer_limit: self.output_limits(raw.client_output_buffer_limit)?,
+            databases: self.number(raw.databases, &DATABASES, default.databases)?,
+            maxmemory: self.parsed("maxmemory", raw.maxmemory, parse_memory)?.unwrap_or_default(),
+            dir: self.path("dir", raw.dir)?,
+            appendonly: self.parsed("appendonly", raw.appendonly, parse_switch)?,
+            appendfsync: self.parsed("appendfsync", raw.appendfsync, str::parse)?.unwrap_or_default(),
+            save: self.parsed("save", raw.save, str::parse)?,
+            tls_port: self.tls_port(raw.tls_port)?,
+            tls_cert_file: self.path("tls_cert_file", raw.tls_cert_file)?,
+            tls_key_file: self.path("tls_key_file", raw.tls_key_file)?,
+            tls_ca_cert_file: self.path("tls_ca_cert_file", raw.tls_ca_cert_file)?,
+            tls_auth_clients: self.parsed("tls_auth_clients", raw.tls_auth_clients, str::parse)?.unwrap_or_default(),
+            tls_replication: self.parsed("tls_replication", raw.tls_replication, parse_switch)?.unwrap_or_default(),
+            http: self.parsed("http", raw.http, parse_http_address)?,
         })
     }
 
@@ -141,6 +216,34 @@ impl Document<'_> {
             number.filter(|number| setting.range().contains(number)).and_then(|number| T::try_from(number).ok());
         legal
             .ok_or_else(|| self.error_at(entry.span(), format!("`{}` is {written}; {}", setting.key, setting.advice())))
+    }
+
+    /// The port in `entry`, unless it is 0.
+    pub(super) fn tls_port(self, entry: Entry) -> Result<Option<u16>, ConfigError> {
+        Ok(Some(self.number(entry, &TLS_PORT, 0)?).filter(|&port| port > 0))
+    }
+
+    /// The path in `entry`.
+    fn path(self, key: &str, entry: Entry) -> Result<Option<PathBuf>, ConfigError> {
+        entry.clone().map(|entry| self.text(key, entry, "/path")).transpose()?;
+        self.parsed(key, entry, parse_path)
+    }
+
+    /// The value in `entry`, parsed as on the command line, where true and false are `yes` and `no`.
+    pub(super) fn parsed<T>(
+        self,
+        key: &str,
+        entry: Entry,
+        parse: fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, ConfigError> {
+        let Some(entry) = entry else { return Ok(None) };
+        let (written, value) = match entry.get_ref() {
+            Value::String(text) => (format!("{text:?}"), parse(text)),
+            Value::Integer(number) => (number.to_string(), parse(&number.to_string())),
+            Value::Boolean(on) => (on.to_string(), parse(if *on { "yes" } else { "no" })),
+            other => (kind(other).to_owned(), Err("write text in quotes instead".to_owned())),
+        };
+        value.map(Some).map_err(|advice| self.error_at(entry.span(), format!("`{key}` is {written}; {advice}")))
     }
 
     /// The share of a whole in `entry`, or `default`.

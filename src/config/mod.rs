@@ -4,7 +4,9 @@
 //! and what to write instead. Afterwards all values are legal, so nothing else in ringkv checks them again.
 
 mod address;
+mod choices;
 mod consistency;
+mod disk;
 mod error;
 mod file;
 mod nodes;
@@ -14,21 +16,31 @@ mod raw;
 mod secret;
 #[cfg(test)]
 mod tests;
+mod tls;
+mod users;
+mod values;
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::ring::{HashRing, NodeId, NodeNumber};
 
+pub use choices::{AppendFsync, MaxmemoryPolicy, TlsAuthClients};
 pub use consistency::Consistency;
+pub use disk::{DiskConfig, SaveRule, SaveRules};
 pub use error::ConfigError;
 pub use file::LoadedConfig;
 pub use numeric_setting::{
-    ANTI_ENTROPY_INTERVAL_MS, HINT_BYTES_MAX, HINT_TTL_MS, MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES,
+    ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES,
     NAME_BYTES_MAX, NODES_MAX, NumericSetting, REQUEST_TIMEOUT_MS, SECRET_BYTES_MAX, SYNC_TIMEOUT_MS, TCP_KEEPALIVE,
     TIMEOUT, VIRTUAL_NODES, WORKER_THREADS,
 };
 pub use output_limits::{OutputLimit, OutputLimits, parse_bytes};
 pub use secret::Secret;
+pub use tls::TlsConfig;
+pub use users::UserConfig;
+pub use values::{parse_http_address, parse_memory};
 
 /// The cluster: the tables `[cluster]` and `[[nodes]]`. Every node has the same.
 #[derive(Clone, Debug)]
@@ -71,6 +83,21 @@ pub struct ClusterConfig {
     pub secret: Option<Secret>,
     /// The nodes, 1 to 1024, sorted by id: a node's place in this list is its [`NodeNumber`].
     pub nodes: Vec<NodeConfig>,
+    /// The further ports of the nodes that have any.
+    pub ports: BTreeMap<NodeId, NodePorts>,
+    /// What a node does at its `maxmemory`. It is not among [`Self::peer_settings`], so it can be changed node by node.
+    pub maxmemory_policy: MaxmemoryPolicy,
+    /// The users of the `[[users]]` tables.
+    pub users: Vec<UserConfig>,
+}
+
+/// What a node listens on beside its address.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct NodePorts {
+    /// Its port for TLS.
+    pub tls_port: Option<u16>,
+    /// Its address for HTTP.
+    pub http: Option<String>,
 }
 
 /// A node of the cluster.
@@ -90,6 +117,18 @@ impl NodeConfig {
     #[must_use]
     pub fn announced(&self) -> &str {
         self.announce.as_deref().unwrap_or(&self.addr)
+    }
+
+    /// The port that it binds; 0 stands for a free one.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.addr.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(0)
+    }
+
+    /// The host that it binds, with another port.
+    #[must_use]
+    pub fn bind_address(&self, port: u16) -> String {
+        format!("{}:{port}", self.addr.rsplit_once(':').map_or(self.addr.as_str(), |(host, _)| host))
     }
 }
 
@@ -122,6 +161,32 @@ pub struct ServerConfig {
     pub tcp_keepalive: u64,
     /// When a client that does not take its replies is closed; never by default.
     pub client_output_buffer_limit: OutputLimits,
+    /// How many databases clients may select. 1 to 16, which is the default.
+    pub databases: u8,
+    /// The bytes of memory at which [`ClusterConfig::maxmemory_policy`] applies; 0, the default, is no limit.
+    pub maxmemory: u64,
+    /// The directory of the data. [`Self::disk`] has this and the next three settings with their defaults.
+    pub dir: Option<PathBuf>,
+    /// Whether every write goes to a log.
+    pub appendonly: Option<bool>,
+    /// When the log is synchronised with the disk.
+    pub appendfsync: AppendFsync,
+    /// When snapshots are taken.
+    pub save: Option<SaveRules>,
+    /// The port for TLS. [`Self::tls`] has all settings of TLS together.
+    pub tls_port: Option<u16>,
+    /// The node's certificate chain.
+    pub tls_cert_file: Option<PathBuf>,
+    /// The node's private key.
+    pub tls_key_file: Option<PathBuf>,
+    /// The authorities that sign the certificates of clients and nodes.
+    pub tls_ca_cert_file: Option<PathBuf>,
+    /// Whether clients of the TLS port must present a certificate.
+    pub tls_auth_clients: TlsAuthClients,
+    /// Whether the node connects to the TLS ports of the others.
+    pub tls_replication: bool,
+    /// The address for HTTP, `host:port`; none by default.
+    pub http: Option<String>,
 }
 
 impl ServerConfig {
@@ -145,6 +210,19 @@ impl Default for ServerConfig {
             timeout: 0,
             tcp_keepalive: 300,
             client_output_buffer_limit: OutputLimits::default(),
+            databases: 16,
+            maxmemory: 0,
+            dir: None,
+            appendonly: None,
+            appendfsync: AppendFsync::default(),
+            save: None,
+            tls_port: None,
+            tls_cert_file: None,
+            tls_key_file: None,
+            tls_ca_cert_file: None,
+            tls_auth_clients: TlsAuthClients::default(),
+            tls_replication: false,
+            http: None,
         }
     }
 }
@@ -167,6 +245,9 @@ impl ClusterConfig {
             read_repair_chance: defaults::READ_REPAIR_CHANCE,
             secret: None,
             nodes: vec![node],
+            ports: BTreeMap::new(),
+            maxmemory_policy: MaxmemoryPolicy::default(),
+            users: Vec::new(),
         }
     }
 

@@ -1,20 +1,20 @@
 //! Parses the nodes of cluster.toml, and reports mistakes in one of them and conflicts between two.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use toml::{Spanned, Value};
 
 use super::numeric_setting::NODES_MAX;
 use super::raw::{Document, RawNode, Table};
-use super::{ConfigError, NodeConfig, address};
+use super::{ConfigError, NodeConfig, NodePorts, address, parse_http_address};
 use crate::ring::NodeId;
 
 impl Document<'_> {
-    /// All nodes, sorted by id.
+    /// All nodes, sorted by id, and their further ports.
     pub(super) fn nodes(
         self,
         raw: Option<Spanned<Vec<Spanned<Table<RawNode>>>>>,
-    ) -> Result<Vec<NodeConfig>, ConfigError> {
+    ) -> Result<(Vec<NodeConfig>, BTreeMap<NodeId, NodePorts>), ConfigError> {
         const ADVICE: &str =
             "write `[[nodes]]`, `id = \"node-1\"` and `addr = \"127.0.0.1:7001\"` on lines of their own instead";
         let end = self.text.trim_end().len();
@@ -32,11 +32,12 @@ impl Document<'_> {
             ids: HashMap::new(),
             addresses: HashMap::new(),
             wildcards: Vec::new(),
+            ports: BTreeMap::new(),
         };
         let mut nodes = raw.into_iter().map(|node| parser.parse_node(node)).collect::<Result<Vec<_>, _>>()?;
         parser.check_self_connections(&nodes)?;
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
-        Ok(nodes)
+        Ok((nodes, parser.ports))
     }
 }
 
@@ -50,6 +51,7 @@ struct NodeParser<'a> {
     addresses: HashMap<String, (NodeId, usize)>,
     /// Those that stand for all addresses of a machine.
     wildcards: Vec<(NodeId, Spanned<String>)>,
+    ports: BTreeMap<NodeId, NodePorts>,
 }
 
 impl NodeParser<'_> {
@@ -73,6 +75,13 @@ impl NodeParser<'_> {
         self.check_reachable(&addr, announce.as_ref())?;
         for address in std::iter::once(&addr).chain(&announce) {
             self.register_address(&id, address)?;
+        }
+        let ports = NodePorts {
+            tls_port: self.document.tls_port(raw.tls_port)?,
+            http: self.document.parsed("http", raw.http, parse_http_address)?,
+        };
+        if ports != NodePorts::default() {
+            self.ports.insert(id.clone(), ports);
         }
         Ok(NodeConfig { id, addr: addr.into_inner(), announce: announce.map(Spanned::into_inner) })
     }

@@ -33,6 +33,10 @@ pub const MAX_VALUE_BYTES: NumericSetting = NumericSetting::new("max_value_bytes
 pub const TIMEOUT: NumericSetting = NumericSetting::new("timeout", 0, 2_147_483_647);
 /// `tcp_keepalive` of `[server]`, in seconds: as far as Linux goes; 0 switches it off.
 pub const TCP_KEEPALIVE: NumericSetting = NumericSetting::new("tcp_keepalive", 0, 32_767);
+/// `databases` of `[server]`.
+pub const DATABASES: NumericSetting = NumericSetting::new("databases", 1, 16);
+/// `tls_port` of `[server]` and `[[nodes]]`; 0 is none.
+pub(super) const TLS_PORT: NumericSetting = NumericSetting::new("tls_port", 0, 65_535);
 
 /// A number that the operator may set.
 #[derive(Clone, Debug)]

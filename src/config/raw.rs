@@ -27,6 +27,7 @@ pub(super) struct RawFile {
     pub(super) cluster: Option<Table<RawCluster>>,
     pub(super) server: Option<Table<RawServer>>,
     pub(super) nodes: Option<Spanned<Vec<Spanned<Table<RawNode>>>>>,
+    pub(super) users: Option<Vec<Spanned<Table<RawUser>>>>,
 }
 
 /// `[cluster]`.
@@ -44,6 +45,8 @@ pub(super) struct RawCluster {
     pub(super) hint_ttl_ms: Entry,
     pub(super) read_repair_chance: Entry,
     pub(super) secret: Entry,
+    #[serde(alias = "maxmemory-policy")]
+    pub(super) maxmemory_policy: Entry,
 }
 
 /// `[server]`.
@@ -60,6 +63,25 @@ pub(super) struct RawServer {
     pub(super) timeout: Entry,
     pub(super) tcp_keepalive: Entry,
     pub(super) client_output_buffer_limit: Entry,
+    pub(super) databases: Entry,
+    pub(super) maxmemory: Entry,
+    pub(super) dir: Entry,
+    pub(super) appendonly: Entry,
+    pub(super) appendfsync: Entry,
+    pub(super) save: Entry,
+    #[serde(alias = "tls-port")]
+    pub(super) tls_port: Entry,
+    #[serde(alias = "tls-cert-file")]
+    pub(super) tls_cert_file: Entry,
+    #[serde(alias = "tls-key-file")]
+    pub(super) tls_key_file: Entry,
+    #[serde(alias = "tls-ca-cert-file")]
+    pub(super) tls_ca_cert_file: Entry,
+    #[serde(alias = "tls-auth-clients")]
+    pub(super) tls_auth_clients: Entry,
+    #[serde(alias = "tls-replication")]
+    pub(super) tls_replication: Entry,
+    pub(super) http: Entry,
 }
 
 /// `[[nodes]]`.
@@ -69,6 +91,17 @@ pub(super) struct RawNode {
     pub(super) id: Entry,
     pub(super) addr: Entry,
     pub(super) announce: Entry,
+    #[serde(alias = "tls-port")]
+    pub(super) tls_port: Entry,
+    pub(super) http: Entry,
+}
+
+/// `[[users]]`.
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RawUser {
+    pub(super) name: Entry,
+    pub(super) rules: Entry,
 }
 
 /// A struct that is written as a table; serde alone would also take a list of its values.
@@ -157,6 +190,9 @@ fn explain(message: &str, found: &str) -> String {
         Some((_, "literal string")) => {
             "the value is missing or has no quotes; write `\"text\"` or a number instead".to_owned()
         }
+        Some((_, "a sequence")) if found.starts_with("[users") => {
+            "this is a single table; write two brackets, a `[[users]]` table for each user, instead".to_owned()
+        }
         Some(("invalid type: map", "a sequence")) => {
             "this is a single table; write two brackets, a `[[nodes]]` table for each node, instead".to_owned()
         }
@@ -185,9 +221,8 @@ fn advice_on_unknown_key(message: &str, key: &str) -> String {
     }
     match key {
         "replication_factor" | "write_quorum" | "read_quorum" | "virtual_nodes" | "request_timeout_ms" | "secret"
-        | "max_clock_drift_ms" | "sync_timeout_ms" | "hint_ttl_ms" | "read_repair_chance" => {
-            "write it below a line `[cluster]` instead".to_owned()
-        }
+        | "max_clock_drift_ms" | "sync_timeout_ms" | "hint_ttl_ms" | "read_repair_chance" | "maxmemory_policy"
+        | "maxmemory-policy" => "write it below a line `[cluster]` instead".to_owned(),
         // In another table a name is more likely meant for what that table describes.
         "name" if is_above_all_tables => "write it below a line `[cluster]` instead".to_owned(),
         "worker_threads"
@@ -199,11 +234,24 @@ fn advice_on_unknown_key(message: &str, key: &str) -> String {
         | "protected_mode"
         | "timeout"
         | "tcp_keepalive"
-        | "client_output_buffer_limit" => "write it below a line `[server]` instead".to_owned(),
+        | "client_output_buffer_limit"
+        | "databases"
+        | "maxmemory"
+        | "dir"
+        | "appendonly"
+        | "appendfsync"
+        | "save"
+        | "tls_port"
+        | "tls_cert_file"
+        | "tls_key_file"
+        | "tls_ca_cert_file"
+        | "tls_auth_clients"
+        | "tls_replication"
+        | "http" => "write it below a line `[server]` instead".to_owned(),
+        "rules" => "write it below a line `[[users]]` instead".to_owned(),
         "id" | "addr" | "announce" => "write it below a line `[[nodes]]` instead".to_owned(),
         _ if is_above_all_tables => {
-            "write the tables `[cluster]`, `[server]` and `[[nodes]]` with their keys, and nothing else, instead"
-                .to_owned()
+            "write the tables `[cluster]`, `[server]`, `[[nodes]]` and `[[users]]` with their keys instead".to_owned()
         }
         _ => format!("write {legal} instead"),
     }

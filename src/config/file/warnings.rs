@@ -20,7 +20,7 @@ impl ClusterConfig {
         let text = read(path.as_ref(), &file)?;
         let config = Self::parse(&text, &file)?;
         let document = Document { file: &file, text: &text };
-        let RawFile { cluster, server, nodes } = document.read()?;
+        let RawFile { cluster, server, nodes, .. } = document.read()?;
         let ids = nodes.into_iter().flat_map(Spanned::into_inner).map(|node| node.into_inner().0.id);
         document.reject_lookalikes(ids.flatten())?;
         let secrets = [

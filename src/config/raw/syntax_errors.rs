@@ -7,9 +7,25 @@
 use std::borrow::Cow;
 
 /// Keys whose values are text.
-const TEXT_KEYS: [&str; 5] = ["id", "addr", "announce", "name", "client_output_buffer_limit"];
+const TEXT_KEYS: &[&str] = &[
+    "id",
+    "addr",
+    "announce",
+    "name",
+    "client_output_buffer_limit",
+    "dir",
+    "appendfsync",
+    "save",
+    "maxmemory",
+    "maxmemory_policy",
+    "tls_cert_file",
+    "tls_key_file",
+    "tls_ca_cert_file",
+    "tls_auth_clients",
+    "http",
+];
 /// Keys whose values must not appear in a log.
-const SECRET_KEYS: [&str; 2] = ["secret", "requirepass"];
+const SECRET_KEYS: [&str; 3] = ["secret", "requirepass", "rules"];
 /// The longest value that is repeated.
 const SHOWN_BYTES_MAX: usize = 64;
 

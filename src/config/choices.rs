@@ -1,0 +1,92 @@
+//! Settings whose value is one of a few words, which are those of Redis.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// Declares an enum that is parsed from and shown as one word for each variant.
+macro_rules! choice {
+    ($(#[$meta:meta])* $name:ident { $($(#[$variant_meta:meta])* $variant:ident = $word:literal,)+ }) => {
+        $(#[$meta])*
+        #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+        pub enum $name {
+            $($(#[$variant_meta])* $variant,)+
+        }
+
+        impl $name {
+            /// All values, in the order of their declaration.
+            pub const ALL: &[Self] = &[$(Self::$variant),+];
+
+            /// The word for this value.
+            #[must_use]
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $word,)+
+                }
+            }
+        }
+
+        impl FromStr for $name {
+            type Err = String;
+
+            fn from_str(text: &str) -> Result<Self, String> {
+                let found = Self::ALL.iter().find(|value| value.name().eq_ignore_ascii_case(text));
+                found.copied().ok_or_else(|| format!("write one of {} instead", [$($word),+].join(", ")))
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(self.name())
+            }
+        }
+    };
+}
+
+choice! {
+    /// When the log is synchronised with the disk.
+    AppendFsync {
+        /// Once a second.
+        #[default]
+        EverySec = "everysec",
+        /// Before a write is acknowledged.
+        Always = "always",
+        /// When the operating system chooses to.
+        No = "no",
+    }
+}
+
+choice! {
+    /// What a node does when it has reached `maxmemory`.
+    MaxmemoryPolicy {
+        /// It evicts the least recently used keys that have an expiry.
+        VolatileLru = "volatile-lru",
+        /// It evicts the least frequently used keys that have an expiry.
+        VolatileLfu = "volatile-lfu",
+        /// It evicts random keys that have an expiry.
+        VolatileRandom = "volatile-random",
+        /// It evicts the keys that expire first.
+        VolatileTtl = "volatile-ttl",
+        /// It evicts the least recently used keys.
+        AllKeysLru = "allkeys-lru",
+        /// It evicts the least frequently used keys.
+        AllKeysLfu = "allkeys-lfu",
+        /// It evicts random keys.
+        AllKeysRandom = "allkeys-random",
+        /// Commands that add data are refused.
+        #[default]
+        NoEviction = "noeviction",
+    }
+}
+
+choice! {
+    /// Whether clients of the TLS port must present a certificate.
+    TlsAuthClients {
+        /// They are not asked for one.
+        No = "no",
+        /// They must present a valid one.
+        #[default]
+        Yes = "yes",
+        /// They may present one, which must then be valid.
+        Optional = "optional",
+    }
+}

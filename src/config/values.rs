@@ -1,0 +1,43 @@
+//! Parsers of values that are written the same in cluster.toml and on the command line. Errors say what to write.
+
+use std::path::PathBuf;
+
+use super::{address, parse_bytes};
+
+/// Parses an amount of memory, such as `4gb`.
+///
+/// # Errors
+/// If it is no number with one of the units of Redis.
+pub fn parse_memory(text: &str) -> Result<u64, String> {
+    parse_bytes(text)
+        .ok_or_else(|| "write a whole number of bytes, k, kb, m, mb, g or gb instead, such as \"4gb\"".to_owned())
+}
+
+/// Parses the address of the HTTP port, in which port 0 stands for a free one.
+///
+/// # Errors
+/// If it is not `host:port`.
+pub fn parse_http_address(text: &str) -> Result<String, String> {
+    let checked = text.strip_suffix(":0").map_or_else(|| text.to_owned(), |host| format!("{host}:1"));
+    match address::invalid_reason(&checked) {
+        None => Ok(text.to_owned()),
+        Some(why) => Err(format!("it {why}; write `host:port` instead, such as \"127.0.0.1:8001\"")),
+    }
+}
+
+/// Parses the path of a file or a directory.
+pub(super) fn parse_path(text: &str) -> Result<PathBuf, String> {
+    match text.is_empty() || text.contains('\0') {
+        true => Err("write a path, or leave the line out, instead".to_owned()),
+        false => Ok(text.into()),
+    }
+}
+
+/// Parses a switch in the words of Redis.
+pub(super) fn parse_switch(text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "yes" => Ok(true),
+        "no" => Ok(false),
+        _ => Err("write true or false instead".to_owned()),
+    }
+}
