@@ -1,3 +1,191 @@
-//! Values: strings and collections.
+//! What a key holds: a string, a small collection in flat bytes, or a large one in persistent trees.
+//!
+//! A value never changes. [`Hash`](struct@Hash), [`List`], [`Set`] and [`SortedSet`] borrow one, copy what they write
+//! to, and return a new one. `docs/internals/values.md` describes the representations and their byte formats.
 
+pub mod delta;
+mod encoding;
+mod flat;
+mod hash;
+mod list;
+mod members;
+mod set;
+mod sorted_set;
+mod storage;
 pub mod stream;
+pub mod tree;
+mod wire;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use self::flat::Flat;
+pub use self::{hash::Hash, list::List, set::Set, sorted_set::SortedSet, tree::Tree};
+
+/// The type of a value, as clients see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Bytes.
+    String,
+    /// Fields with values.
+    Hash,
+    /// Elements in a sequence.
+    List,
+    /// Distinct members.
+    Set,
+    /// Distinct members in the order of their scores.
+    SortedSet,
+    /// Entries in the order of their IDs, and consumer groups.
+    Stream,
+}
+
+impl Kind {
+    /// The reply of `TYPE`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Stream => "stream",
+        }
+    }
+}
+
+/// A value was opened as a kind that it is not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the value is of another type")]
+pub struct WrongType;
+
+/// Why bytes are not a collection, or not a delta for a given base.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct DecodeError(pub &'static str);
+
+/// A large collection. Only its kind gives the trees a meaning; encoding, equality and deltas treat all trees alike.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TreeValue {
+    kind: Kind,
+    trees: SmallVec<[Tree; 2]>,
+}
+
+impl TreeValue {
+    /// A collection of `count` empty trees.
+    fn new(kind: Kind, count: usize) -> Self {
+        Self { kind, trees: (0..count).map(|_| Tree::new()).collect() }
+    }
+}
+
+/// An owned value. A clone shares its memory. Values are equal if they have the same representation and content.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    /// A string.
+    String(Bytes),
+    /// A small collection. Bytes from outside the process must come through [`Value::decode_collection`].
+    Flat(Bytes),
+    /// A large collection, or a stream.
+    Tree(Arc<TreeValue>),
+}
+
+impl Value {
+    /// Borrows the value.
+    #[must_use]
+    #[inline]
+    pub fn as_ref(&self) -> ValueRef<'_> {
+        match self {
+            Self::String(bytes) => ValueRef::String(bytes),
+            Self::Flat(bytes) => ValueRef::Flat(bytes),
+            Self::Tree(value) => ValueRef::Tree(value),
+        }
+    }
+}
+
+impl From<Bytes> for Value {
+    fn from(string: Bytes) -> Self {
+        Self::String(string)
+    }
+}
+
+impl From<Vec<u8>> for Value {
+    fn from(string: Vec<u8>) -> Self {
+        Self::String(string.into())
+    }
+}
+
+impl From<String> for Value {
+    fn from(string: String) -> Self {
+        Self::String(string.into())
+    }
+}
+
+/// A borrowed [`Value`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ValueRef<'a> {
+    /// A string.
+    String(&'a [u8]),
+    /// A small collection.
+    Flat(&'a [u8]),
+    /// A large collection, or a stream.
+    Tree(&'a Arc<TreeValue>),
+}
+
+impl<'a> ValueRef<'a> {
+    /// An owned value: bytes are copied, trees are shared.
+    #[must_use]
+    pub fn to_value(self) -> Value {
+        match self {
+            Self::String(bytes) => Value::String(Bytes::copy_from_slice(bytes)),
+            Self::Flat(bytes) => Value::Flat(Bytes::copy_from_slice(bytes)),
+            Self::Tree(value) => Value::Tree(Arc::clone(value)),
+        }
+    }
+
+    /// The type of the value.
+    #[must_use]
+    pub fn kind(self) -> Kind {
+        match self {
+            Self::String(_) => Kind::String,
+            Self::Flat(bytes) => Flat::open(bytes).kind(),
+            Self::Tree(value) => value.kind,
+        }
+    }
+
+    /// The bytes, if the value is a string.
+    #[must_use]
+    #[inline]
+    pub fn as_string(self) -> Option<&'a [u8]> {
+        match self {
+            Self::String(bytes) => Some(bytes),
+            Self::Flat(_) | Self::Tree(_) => None,
+        }
+    }
+
+    /// The reply of `OBJECT ENCODING` for a collection; `None` for a string.
+    #[must_use]
+    pub fn encoding(self) -> Option<&'static str> {
+        let is_compact = matches!(self, Self::Flat(bytes) if Flat::open(bytes).is_compact());
+        Some(match (self.kind(), is_compact) {
+            (Kind::String, _) => return None,
+            (Kind::Hash | Kind::SortedSet, true) => "listpack",
+            (Kind::Set, true) => "intset",
+            (Kind::Hash | Kind::Set, false) => "hashtable",
+            (Kind::SortedSet, false) => "skiplist",
+            (Kind::List, _) => "quicklist",
+            (Kind::Stream, _) => "stream",
+        })
+    }
+
+    /// About the size of the encoded value, in constant time. Equal values have equal sizes.
+    #[must_use]
+    #[inline]
+    pub fn byte_len(self) -> usize {
+        match self {
+            Self::String(bytes) | Self::Flat(bytes) => bytes.len(),
+            Self::Tree(value) => value.trees.iter().map(Tree::byte_len).sum(),
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The difference between two values as bytes, so that a replica which holds the old value need not be sent the new
+//! one.
+//!
+//! A delta names positions, never nodes, so it applies to any value that equals its base. It states the sizes of base
+//! and result; that the base is the right one is otherwise for the caller to establish, by its version.
+
+use std::ptr;
+use std::sync::Arc;
+
+use super::flat::{self, Flat};
+use super::wire::{self, Reader, TREE, ensure};
+use super::{DecodeError, Kind, Tree, TreeValue, Value, ValueRef};
+
+const OTHER_BASE: &str = "the delta was made for another value";
+const OTHER_RESULT: &str = "the delta does not give the result that it states";
+/// Bytes are compared in blocks of this size, which `memcmp` does many times faster than a loop.
+const BLOCK: usize = 128;
+
+/// The delta from `base` to `new`, if they have the same kind and representation and it is at most half as long as
+/// `new`.
+///
+/// For a tree that was made from `base` the time is proportional to what changed; an unrelated tree is given up at
+/// once.
+#[must_use]
+pub fn diff(base: ValueRef<'_>, new: ValueRef<'_>) -> Option<Vec<u8>> {
+    if tag_of(base) != tag_of(new) {
+        return None;
+    }
+    let max_bytes = new.byte_len() / 2;
+    let mut out = Vec::with_capacity(128);
+    out.push(tag_of(base));
+    match (base, new) {
+        (ValueRef::String(base), ValueRef::String(new)) => diff_bytes(base, new, max_bytes, &mut out)?,
+        (ValueRef::Flat(base), ValueRef::Flat(new)) => {
+            // The header changes with the number of entries, and would leave no common prefix.
+            out.extend_from_slice(&base[..flat::HEADER]);
+            out.extend_from_slice(&new[..flat::HEADER]);
+            diff_bytes(&base[flat::HEADER..], &new[flat::HEADER..], max_bytes, &mut out)?;
+        }
+        (ValueRef::Tree(base), ValueRef::Tree(new)) if base.trees.len() == new.trees.len() => {
+            for (base, new) in base.trees.iter().zip(&new.trees) {
+                diff_tree(base, new, max_bytes.checked_sub(out.len())?, &mut out)?;
+            }
+        }
+        _ => return None,
+    }
+    (out.len() <= max_bytes).then_some(out)
+}
+
+/// The value that `delta` makes of `base`. A tree shares with `base` what did not change.
+///
+/// # Errors
+/// If the delta is malformed, or the base or the result does not have the kind and sizes that it states.
+pub fn apply(base: ValueRef<'_>, delta: &[u8]) -> Result<Value, DecodeError> {
+    let mut reader = Reader(delta);
+    ensure(reader.byte()? == tag_of(base), OTHER_BASE)?;
+    let value = match base {
+        ValueRef::String(base) => Value::from(apply_bytes(&[], base, &mut reader)?),
+        ValueRef::Flat(old) => {
+            ensure(old.starts_with(reader.take(flat::HEADER)?), OTHER_BASE)?;
+            let bytes = apply_bytes(reader.take(flat::HEADER)?, &old[flat::HEADER..], &mut reader)?;
+            ensure(Flat::parse(&bytes)?.kind() == base.kind(), OTHER_RESULT)?;
+            Value::Flat(bytes.into())
+        }
+        ValueRef::Tree(base) => {
+            let mut value = TreeValue::clone(base);
+            for tree in &mut value.trees {
+                apply_tree(tree, &mut reader)?;
+                ensure(value.kind == Kind::Stream || !tree.is_empty(), "the collection is empty")?;
+            }
+            Value::Tree(Arc::new(value))
+        }
+    };
+    reader.finish().map(|()| value)
+}
+
+fn tag_of(value: ValueRef<'_>) -> u8 {
+    wire::tag_of(value.kind()) | if matches!(value, ValueRef::Tree(_)) { TREE } else { 0 }
+}
+
+fn diff_bytes(base: &[u8], new: &[u8], max_bytes: usize, out: &mut Vec<u8>) -> Option<()> {
+    let prefix = if ptr::eq(base, new) { base.len() } else { common_prefix(base, new) };
+    let suffix = common_suffix(&base[prefix..], &new[prefix..]);
+    let inserted = &new[prefix..new.len() - suffix];
+    (inserted.len() <= max_bytes).then(|| {
+        for number in [base.len(), new.len(), prefix, suffix] {
+            wire::put_number(out, number);
+        }
+        wire::put_bytes(out, inserted);
+    })
+}
+
+fn common_prefix(a: &[u8], b: &[u8]) -> usize {
+    let whole = BLOCK * count_equal(a.chunks_exact(BLOCK), b.chunks_exact(BLOCK));
+    whole + count_equal(a[whole..].iter(), b[whole..].iter())
+}
+
+fn common_suffix(a: &[u8], b: &[u8]) -> usize {
+    let whole = BLOCK * count_equal(a.rchunks_exact(BLOCK), b.rchunks_exact(BLOCK));
+    whole + count_equal(a[..a.len() - whole].iter().rev(), b[..b.len() - whole].iter().rev())
+}
+
+fn count_equal<I: Iterator<Item: PartialEq>>(a: I, b: I) -> usize {
+    a.zip(b).take_while(|(a, b)| a == b).count()
+}
+
+fn apply_bytes(header: &[u8], base: &[u8], reader: &mut Reader<'_>) -> Result<Vec<u8>, DecodeError> {
+    ensure(reader.number()? == base.len(), OTHER_BASE)?;
+    let (len, prefix, suffix, inserted) = (reader.number()?, reader.number()?, reader.number()?, reader.bytes()?);
+    ensure(prefix.saturating_add(suffix) <= base.len() && prefix + inserted.len() + suffix == len, OTHER_RESULT)?;
+    Ok([header, &base[..prefix], inserted, &base[base.len() - suffix..]].concat())
+}
+
+fn diff_tree(base: &Tree, new: &Tree, max_bytes: usize, out: &mut Vec<u8>) -> Option<()> {
+    let splices = new.splices_from(base, max_bytes)?;
+    for number in [base.len(), base.byte_len(), new.len(), new.byte_len(), splices.len()] {
+        wire::put_number(out, number);
+    }
+    for splice in splices {
+        wire::put_number(out, splice.inserted.start);
+        wire::put_number(out, splice.removed.len());
+        wire::put_entries(out, new.range(splice.inserted));
+    }
+    Some(())
+}
+
+fn apply_tree(tree: &mut Tree, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+    ensure((reader.number()?, reader.number()?) == (tree.len(), tree.byte_len()), OTHER_BASE)?;
+    let result = (reader.number()?, reader.number()?);
+    for _ in 0..reader.number()? {
+        let (start, removed, inserted) = (reader.number()?, reader.number()?, reader.number()?);
+        ensure(start.saturating_add(removed) <= tree.len(), "a splice is beyond the end of the collection")?;
+        for index in 0..inserted {
+            let (key, value) = (reader.bytes()?, reader.bytes()?);
+            match index < removed {
+                true => tree.replace_at(start + index, key, value),
+                false => tree.insert_at(start + index, key, value),
+            }
+        }
+        tree.remove_range(start + inserted..start + removed);
+    }
+    ensure(result == (tree.len(), tree.byte_len()), OTHER_RESULT)
+}

@@ -1,0 +1,219 @@
+//! A small collection as one block of bytes: a tag, the number of entries, and the entries.
+//!
+//! An entry of a hash or sorted set is two byte strings; one of a list or set is one, and its value reads as empty.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use super::tree::Entry;
+use super::wire::{self, COMPACT, Reader, ensure};
+use super::{DecodeError, Kind, Value};
+
+/// The tag and the number of entries.
+pub(super) const HEADER: usize = 3;
+/// The size limit of a compact collection, whose order clients can tell from that of a tree.
+const MAX_COMPACT_BYTES: usize = 16 * 1024;
+/// The size limit of any other flat collection: about a leaf, which is the least that a tree takes.
+const MAX_BYTES: usize = 1024;
+/// The most that the lengths of an entry take.
+const MAX_ENTRY_OVERHEAD: usize = 4;
+
+#[derive(Clone, Debug)]
+pub(super) struct Flat<'a>(Cow<'a, [u8]>);
+
+/// Adjacent entries, or a place between two.
+pub(super) struct Span {
+    pub(super) positions: Range<usize>,
+    bytes: Range<usize>,
+}
+
+impl<'a> Flat<'a> {
+    /// The bytes of an empty collection.
+    pub(super) const fn empty(kind: Kind) -> [u8; HEADER] {
+        [wire::tag_of(kind) | if matches!(kind, Kind::List) { 0 } else { COMPACT }, 0, 0]
+    }
+
+    /// Borrows bytes that are known to be well formed.
+    pub(super) fn open(bytes: &'a [u8]) -> Self {
+        Self(Cow::Borrowed(bytes))
+    }
+
+    /// Borrows bytes if they have the layout of a flat collection. What the entries say is not checked.
+    pub(super) fn parse(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+        let mut reader = Reader(bytes);
+        let kind = wire::kind_of(reader.take(HEADER)?[0] & !COMPACT);
+        ensure(kind.is_some_and(|kind| kind != Kind::Stream), "the type of the collection is unknown")?;
+        let flat = Self::open(bytes);
+        ensure(flat.len() > 0, "the collection is empty")?;
+        ensure(bytes.len() <= MAX_COMPACT_BYTES, "the flat collection is too large")?;
+        let has_values = flat.has_values();
+        for _ in 0..flat.len() {
+            read_entry(&mut reader, has_values)?;
+        }
+        reader.finish().map(|()| flat)
+    }
+
+    pub(super) fn into_value(self) -> Value {
+        Value::Flat(self.0.into_owned().into())
+    }
+
+    pub(super) fn kind(&self) -> Kind {
+        wire::kind_of(self.0[0] & !COMPACT).expect("the tag of a flat collection is checked when it is decoded")
+    }
+
+    pub(super) fn is_compact(&self) -> bool {
+        self.0[0] & COMPACT != 0
+    }
+
+    pub(super) fn clear_compact(&mut self) {
+        if self.is_compact() {
+            self.0.to_mut()[0] &= !COMPACT;
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        u16::from_le_bytes([self.0[1], self.0[2]]).into()
+    }
+
+    fn has_values(&self) -> bool {
+        matches!(self.kind(), Kind::Hash | Kind::SortedSet)
+    }
+
+    pub(super) fn iter(&self) -> Iter<'_> {
+        Iter {
+            reader: Reader(&self.0[HEADER..]),
+            has_values: self.has_values(),
+            remaining: self.len(),
+            back: Vec::new(),
+        }
+    }
+
+    /// The entries at those of `positions` that exist.
+    pub(super) fn range(&self, positions: Range<usize>) -> Iter<'_> {
+        let mut entries = self.iter();
+        entries.advance(positions.start);
+        entries.remaining = entries.remaining.min(positions.len());
+        entries
+    }
+
+    /// Those of `positions` that exist.
+    pub(super) fn span(&self, positions: Range<usize>) -> Span {
+        let mut entries = self.iter();
+        entries.advance(positions.start);
+        let start = self.place_of(&entries);
+        entries.advance(positions.len());
+        let end = self.place_of(&entries);
+        Span { positions: start.0..end.0, bytes: start.1..end.1 }
+    }
+
+    /// The entry of `key` and its value, or else the place after the last entry.
+    pub(super) fn find(&self, key: &[u8]) -> (Span, Option<&[u8]>) {
+        let mut entries = self.iter();
+        loop {
+            let start = self.place_of(&entries);
+            let entry = entries.next();
+            // Keys of one collection tend to differ at their ends, which saves most calls of `memcmp`.
+            if entry.is_none_or(|(other, _)| other.last() == key.last() && other == key) {
+                let end = self.place_of(&entries);
+                return (Span { positions: start.0..end.0, bytes: start.1..end.1 }, entry.map(|(_, value)| value));
+            }
+        }
+    }
+
+    /// The position and the offset of the next of `entries`.
+    fn place_of(&self, entries: &Iter<'_>) -> (usize, usize) {
+        (self.len() - entries.remaining, self.0.len() - entries.reader.0.len())
+    }
+
+    /// Puts an entry in the place of `span`. Returns false, and changes nothing, if the collection would be too large.
+    #[must_use]
+    pub(super) fn try_put(&mut self, span: &Span, (key, value): Entry<'_>) -> bool {
+        let added = MAX_ENTRY_OVERHEAD + key.len() + value.len();
+        if self.0.len() - span.bytes.len() + added > if self.is_compact() { MAX_COMPACT_BYTES } else { MAX_BYTES } {
+            return false;
+        }
+        let (len, has_values) = (self.len() - span.positions.len() + 1, self.has_values());
+        let bytes = self.cut(span, len, added);
+        let end = bytes.len();
+        wire::put_bytes(bytes, key);
+        if has_values {
+            wire::put_bytes(bytes, value);
+        }
+        bytes[span.bytes.start..].rotate_left(end - span.bytes.start);
+        true
+    }
+
+    pub(super) fn remove(&mut self, span: &Span) {
+        if !span.positions.is_empty() {
+            self.cut(span, self.len() - span.positions.len(), 0);
+        }
+    }
+
+    /// The bytes without `span`, owned, with `len` in their header and room for `spare` more.
+    fn cut(&mut self, span: &Span, len: usize, spare: usize) -> &mut Vec<u8> {
+        match &mut self.0 {
+            Cow::Owned(bytes) => drop(bytes.drain(span.bytes.clone())),
+            Cow::Borrowed(old) => {
+                let mut bytes = Vec::with_capacity(old.len() - span.bytes.len() + spare);
+                bytes.extend_from_slice(&old[..span.bytes.start]);
+                bytes.extend_from_slice(&old[span.bytes.end..]);
+                self.0 = Cow::Owned(bytes);
+            }
+        }
+        let bytes = self.0.to_mut();
+        bytes[1..HEADER].copy_from_slice(&len.to_le_bytes()[..2]);
+        bytes
+    }
+}
+
+#[inline]
+fn read_entry<'a>(reader: &mut Reader<'a>, has_values: bool) -> Result<Entry<'a>, DecodeError> {
+    Ok((reader.bytes()?, if has_values { reader.bytes()? } else { &[] }))
+}
+
+#[derive(Clone)]
+pub(super) struct Iter<'a> {
+    reader: Reader<'a>,
+    has_values: bool,
+    remaining: usize,
+    /// The entries before the end. The bytes can only be read forwards, so the first step back reads them all.
+    back: Vec<Entry<'a>>,
+}
+
+impl Iter<'_> {
+    fn advance(&mut self, count: usize) {
+        match count >= self.remaining {
+            true => (self.reader, self.remaining) = (Reader(&[]), 0),
+            false => self.take(count).for_each(drop),
+        }
+    }
+}
+
+impl<'a> Iterator for Iter<'a> {
+    type Item = Entry<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Entry<'a>> {
+        self.remaining = self.remaining.checked_sub(1)?;
+        read_entry(&mut self.reader, self.has_values).ok()
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.remaining, Some(self.remaining))
+    }
+}
+
+impl DoubleEndedIterator for Iter<'_> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        if self.remaining <= 1 {
+            return self.next();
+        }
+        if self.back.is_empty() {
+            self.back = self.clone().collect();
+        }
+        self.remaining -= 1;
+        self.back.pop()
+    }
+}
+
+impl ExactSizeIterator for Iter<'_> {}

@@ -1,0 +1,95 @@
+//! What hashes, lists, sets and sorted sets have in common: they are flat or trees, and borrowed until they are written
+//! to.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::flat::Flat;
+use super::{Kind, Tree, TreeValue, Value, ValueRef, WrongType};
+
+#[derive(Clone, Debug)]
+pub(super) enum Storage<'a> {
+    Flat(Flat<'a>),
+    Trees(Trees<'a>),
+}
+
+impl<'a> Storage<'a> {
+    /// Opens a value of the same kind as `empty`, which stands in for a missing one.
+    pub(super) fn open(value: Option<ValueRef<'a>>, empty: &'static [u8]) -> Result<Self, WrongType> {
+        match value {
+            None => Ok(Self::Flat(Flat::open(empty))),
+            Some(value) if value.kind() != Flat::open(empty).kind() => Err(WrongType),
+            Some(ValueRef::String(_)) => Err(WrongType),
+            Some(ValueRef::Flat(bytes)) => Ok(Self::Flat(Flat::open(bytes))),
+            Some(ValueRef::Tree(value)) => Ok(Self::Trees(Trees(Cow::Borrowed(value)))),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Flat(flat) => flat.len(),
+            Self::Trees(trees) => trees.get(0).len(),
+        }
+    }
+
+    pub(super) fn into_value(self) -> Option<Value> {
+        (self.len() > 0).then(|| match self {
+            Self::Flat(flat) => flat.into_value(),
+            Self::Trees(trees) => Value::Tree(trees.0.into_owned()),
+        })
+    }
+}
+
+/// The trees of a collection, copied on the first write.
+#[derive(Clone, Debug)]
+pub(super) struct Trees<'a>(Cow<'a, Arc<TreeValue>>);
+
+impl Trees<'_> {
+    pub(super) fn new(kind: Kind, count: usize) -> Self {
+        Self(Cow::Owned(Arc::new(TreeValue::new(kind, count))))
+    }
+
+    pub(super) fn get(&self, index: usize) -> &Tree {
+        &self.0.trees[index]
+    }
+
+    pub(super) fn get_mut(&mut self, index: usize) -> &mut Tree {
+        &mut Arc::make_mut(self.0.to_mut()).trees[index]
+    }
+}
+
+/// An iterator over either representation.
+#[derive(Clone)]
+pub(super) enum Either<F, T> {
+    Flat(F),
+    Tree(T),
+}
+
+impl<F: Iterator, T: Iterator<Item = F::Item>> Iterator for Either<F, T> {
+    type Item = F::Item;
+
+    fn next(&mut self) -> Option<F::Item> {
+        match self {
+            Self::Flat(items) => items.next(),
+            Self::Tree(items) => items.next(),
+        }
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        match self {
+            Self::Flat(items) => items.size_hint(),
+            Self::Tree(items) => items.size_hint(),
+        }
+    }
+}
+
+impl<F: DoubleEndedIterator, T: DoubleEndedIterator<Item = F::Item>> DoubleEndedIterator for Either<F, T> {
+    fn next_back(&mut self) -> Option<F::Item> {
+        match self {
+            Self::Flat(items) => items.next_back(),
+            Self::Tree(items) => items.next_back(),
+        }
+    }
+}
+
+impl<F: ExactSizeIterator, T: ExactSizeIterator<Item = F::Item>> ExactSizeIterator for Either<F, T> {}

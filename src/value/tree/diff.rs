@@ -1,0 +1,129 @@
+//! Finds the splices that turn one tree into another, without looking into the nodes that they share.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+use std::ptr;
+
+use smallvec::SmallVec;
+
+use super::node::Subtree;
+use super::{Entry, Tree};
+
+/// How far ahead an element of a list is sought before it counts as removed.
+const LOOKAHEAD: usize = 32;
+
+/// The entries at the positions `removed` of the base give way to those at the positions `inserted` of the new tree.
+pub(in crate::value) struct Splice {
+    pub removed: Range<usize>,
+    pub inserted: Range<usize>,
+}
+
+impl Tree {
+    /// The splices from `base` to this tree in ascending order, or `None` if they insert more than about `max_bytes`.
+    pub(in crate::value) fn splices_from(&self, base: &Self, max_bytes: usize) -> Option<Vec<Splice>> {
+        let mut diff = Diff { base, new: self, base_at: 0, new_at: 0, bytes_left: max_bytes, splices: Vec::new() };
+        match (&base.root, &self.root) {
+            (Some(old), Some(new)) if base.origin == self.origin => diff.nodes(&[old], &[new])?,
+            _ => diff.splice(base.len(), self.len(), self.byte_len())?,
+        }
+        Some(diff.splices)
+    }
+}
+
+/// A walk over both trees from left to right. Its methods return `None` once too much has been inserted.
+struct Diff<'a> {
+    base: &'a Tree,
+    new: &'a Tree,
+    base_at: usize,
+    new_at: usize,
+    bytes_left: usize,
+    splices: Vec<Splice>,
+}
+
+impl Diff<'_> {
+    /// Walks over two runs of nodes, each of one height, and skips the nodes that are in both.
+    fn nodes(&mut self, base: &[&Subtree], new: &[&Subtree]) -> Option<()> {
+        let mut addresses: SmallVec<[(usize, usize); 32]> = new.iter().map(|node| node.address()).zip(0..).collect();
+        addresses.sort_unstable();
+        let (mut base_from, mut new_from) = (0, 0);
+        for (base_index, node) in base.iter().enumerate() {
+            let Ok(found) = addresses.binary_search_by_key(&node.address(), |&(address, _)| address) else { continue };
+            // No operation reorders nodes, so the shared ones come in the same order in both runs.
+            let new_index = addresses[found].1;
+            self.unshared_nodes(&base[base_from..base_index], &new[new_from..new_index])?;
+            self.keep(node.len);
+            (base_from, new_from) = (base_index + 1, new_index + 1);
+        }
+        self.unshared_nodes(&base[base_from..], &new[new_from..])
+    }
+
+    fn unshared_nodes(&mut self, base: &[&Subtree], new: &[&Subtree]) -> Option<()> {
+        let len = |nodes: &[&Subtree]| nodes.iter().map(|node| node.len).sum();
+        let (Some(first_base), Some(first_new)) = (base.first(), new.first()) else {
+            return self.splice(len(base), len(new), new.iter().map(|node| node.byte_len).sum());
+        };
+        match first_base.height().cmp(&first_new.height()) {
+            Ordering::Greater => self.nodes(&children(base), new),
+            Ordering::Less => self.nodes(base, &children(new)),
+            Ordering::Equal if first_base.children().is_empty() => self.entries(len(base), len(new)),
+            Ordering::Equal => self.nodes(&children(base), &children(new)),
+        }
+    }
+
+    /// Walks over the entries of leaves that are not shared, merging them by key.
+    fn entries(&mut self, base_len: usize, new_len: usize) -> Option<()> {
+        let base = self.base.range(self.base_at..self.base_at + base_len);
+        let new = self.new.range(self.new_at..self.new_at + new_len);
+        let suffix = base.clone().rev().zip(new.clone().rev()).take_while(|&(old, new)| is_same(old, new)).count();
+        let (mut base, mut new) = (base.take(base_len - suffix).peekable(), new.take(new_len - suffix).peekable());
+        while let Some(&entry) = new.peek() {
+            let order = match base.peek() {
+                None => Ordering::Greater,
+                Some(&old) if is_same(old, entry) => Ordering::Equal,
+                // Lists have no keys to merge by.
+                Some(&old) if old.0.is_empty() && new.clone().take(LOOKAHEAD).any(|later| is_same(old, later)) => {
+                    Ordering::Greater
+                }
+                Some(&old) => old.0.cmp(entry.0).then(Ordering::Less),
+            };
+            match order {
+                Ordering::Less => self.splice(1, 0, 0)?,
+                Ordering::Equal => self.keep(1),
+                Ordering::Greater => self.splice(0, 1, entry.0.len() + entry.1.len())?,
+            }
+            base.next_if(|_| order.is_le());
+            new.next_if(|_| order.is_ge());
+        }
+        self.splice(base.len(), 0, 0)?;
+        self.keep(suffix);
+        Some(())
+    }
+
+    fn keep(&mut self, count: usize) {
+        self.base_at += count;
+        self.new_at += count;
+    }
+
+    fn splice(&mut self, removed: usize, inserted: usize, inserted_bytes: usize) -> Option<()> {
+        self.bytes_left = self.bytes_left.checked_sub(inserted_bytes)?;
+        let (removed, inserted) = (self.base_at..self.base_at + removed, self.new_at..self.new_at + inserted);
+        (self.base_at, self.new_at) = (removed.end, inserted.end);
+        match self.splices.last_mut() {
+            Some(last) if last.removed.end == removed.start => {
+                (last.removed.end, last.inserted.end) = (removed.end, inserted.end);
+            }
+            _ if removed.is_empty() && inserted.is_empty() => {}
+            _ => self.splices.push(Splice { removed, inserted }),
+        }
+        Some(())
+    }
+}
+
+fn children<'a>(nodes: &[&'a Subtree]) -> SmallVec<[&'a Subtree; 32]> {
+    nodes.iter().flat_map(|node| node.children()).collect()
+}
+
+/// Equality that does not read a long entry which both trees share.
+fn is_same(a: Entry<'_>, b: Entry<'_>) -> bool {
+    (ptr::eq(a.0, b.0) && ptr::eq(a.1, b.1)) || a == b
+}

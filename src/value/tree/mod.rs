@@ -1,0 +1,217 @@
+//! A persistent, counted B+-tree of byte strings.
+//!
+//! A clone shares all nodes, and a write copies the shared nodes on its path. Entries are found by position, or by key
+//! if the keys ascend; a list has empty keys and uses positions alone. Every operation takes logarithmic time.
+
+mod diff;
+mod iter;
+mod leaf;
+mod node;
+mod reclaim;
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub use self::iter::Iter;
+use self::leaf::Leaf;
+use self::node::{Node, Put, Subtree};
+use self::reclaim::Reclaimer;
+
+/// A key and its value.
+pub type Entry<'a> = (&'a [u8], &'a [u8]);
+
+/// A sequence of entries. Trees with equal entries are equal, whatever their shapes.
+#[derive(Clone, Default)]
+pub struct Tree {
+    root: Option<Subtree>,
+    /// Drawn with the first entry and kept by clones: trees of different origins share no node.
+    origin: u64,
+}
+
+impl Tree {
+    /// An empty tree, which takes no memory on the heap.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self { root: None, origin: 0 }
+    }
+
+    /// The number of entries.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.root.as_ref().map_or(0, |root| root.len)
+    }
+
+    /// Whether there is no entry.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.root.is_none()
+    }
+
+    /// The lengths of all keys and values, plus two for each entry.
+    #[must_use]
+    pub fn byte_len(&self) -> usize {
+        self.root.as_ref().map_or(0, |root| root.byte_len)
+    }
+
+    /// The number of keys below `key`, and the value of `key` if it is there.
+    #[must_use]
+    pub fn search(&self, key: &[u8]) -> (usize, Option<&[u8]>) {
+        self.root.as_ref().map_or((0, None), |root| root.search(key))
+    }
+
+    /// The value of `key`.
+    #[must_use]
+    pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        self.search(key).1
+    }
+
+    /// The number of keys below `key`.
+    #[must_use]
+    pub fn lower_bound(&self, key: &[u8]) -> usize {
+        self.search(key).0
+    }
+
+    /// The number of keys up to and including `key`.
+    #[must_use]
+    pub fn upper_bound(&self, key: &[u8]) -> usize {
+        let (position, value) = self.search(key);
+        position + usize::from(value.is_some())
+    }
+
+    /// The position of the first entry for which `is_before` is false. It must be false for all later ones.
+    pub fn partition_point(&self, is_before: impl Fn(Entry<'_>) -> bool) -> usize {
+        self.root.as_ref().map_or(0, |root| root.partition_point(is_before))
+    }
+
+    /// The entry at `position`.
+    #[must_use]
+    pub fn get_at(&self, position: usize) -> Option<Entry<'_>> {
+        let (leaf, index) = self.leaf_at(position)?;
+        leaf.entries_from(index).next()
+    }
+
+    /// All entries.
+    #[must_use]
+    pub fn iter(&self) -> Iter<'_> {
+        self.range(0..self.len())
+    }
+
+    /// The entries at those of `positions` that exist.
+    #[must_use]
+    pub fn range(&self, positions: Range<usize>) -> Iter<'_> {
+        Iter::new(self, positions.start..positions.end.min(self.len()))
+    }
+
+    /// Sets the value of `key`, and returns whether the key is new.
+    pub fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
+        let (position, old) = self.search(key);
+        let is_new = old.is_none();
+        match old {
+            None => self.insert_at(position, key, value),
+            Some(old) if old != value => self.replace_at(position, key, value),
+            Some(_) => {}
+        }
+        is_new
+    }
+
+    /// Inserts an entry before the one at `position`, or at the end.
+    ///
+    /// # Panics
+    /// If `position` is beyond the end.
+    pub fn insert_at(&mut self, position: usize, key: &[u8], value: &[u8]) {
+        assert!(position <= self.len(), "an insertion beyond the end of a tree");
+        let is_at_edge = position == 0 || position == self.len();
+        self.put(position, (key, value), if is_at_edge { Put::InsertAtEdge } else { Put::Insert });
+    }
+
+    /// Replaces the entry at `position`.
+    ///
+    /// # Panics
+    /// If there is none.
+    pub fn replace_at(&mut self, position: usize, key: &[u8], value: &[u8]) {
+        assert!(position < self.len(), "a replacement beyond the end of a tree");
+        self.put(position, (key, value), Put::Replace);
+    }
+
+    /// Removes `key`, and returns whether it was there.
+    pub fn remove(&mut self, key: &[u8]) -> bool {
+        let (position, Some(_)) = self.search(key) else { return false };
+        self.remove_range(position..position + 1);
+        true
+    }
+
+    /// Removes the entries at those of `positions` that exist.
+    pub fn remove_range(&mut self, positions: Range<usize>) {
+        let positions = positions.start..positions.end.min(self.len());
+        if positions.len() == self.len() {
+            *self = Self::new();
+        } else if let Some(root) = &mut self.root
+            && !positions.is_empty()
+        {
+            root.remove(positions, &mut Reclaimer::default());
+            while let [only] = root.children() {
+                *root = only.clone();
+            }
+        }
+    }
+
+    fn put(&mut self, position: usize, entry: Entry<'_>, how: Put) {
+        static NEXT_ORIGIN: AtomicU64 = AtomicU64::new(1);
+        let Some(root) = &mut self.root else {
+            self.root = Some(Subtree::leaf(Leaf::of(entry)));
+            self.origin = NEXT_ORIGIN.fetch_add(1, Ordering::Relaxed);
+            return;
+        };
+        if let Some(right) = root.put(position, entry, how) {
+            *root = Subtree::inner([root.clone(), right].into_iter().collect());
+        }
+    }
+
+    /// The leaf that holds `position`, and the index in it.
+    fn leaf_at(&self, mut position: usize) -> Option<(&Leaf, usize)> {
+        let mut subtree = self.root.as_ref().filter(|root| position < root.len)?;
+        loop {
+            match &subtree.node {
+                Node::Leaf(leaf) => return Some((leaf, position)),
+                Node::Inner(children) => {
+                    let (index, rest) = node::child_at(children, position);
+                    (subtree, position) = (&children[index], rest);
+                }
+            }
+        }
+    }
+}
+
+impl<'a> IntoIterator for &'a Tree {
+    type Item = Entry<'a>;
+    type IntoIter = Iter<'a>;
+
+    fn into_iter(self) -> Iter<'a> {
+        self.iter()
+    }
+}
+
+impl PartialEq for Tree {
+    fn eq(&self, other: &Self) -> bool {
+        let address = |tree: &Self| tree.root.as_ref().map(Subtree::address);
+        address(self) == address(other)
+            || (self.len() == other.len() && self.byte_len() == other.byte_len() && self.iter().eq(other))
+    }
+}
+
+impl Eq for Tree {}
+
+impl fmt::Debug for Tree {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Tree({} entries, {} bytes)", self.len(), self.byte_len())
+    }
+}
+
+impl Drop for Tree {
+    fn drop(&mut self) {
+        if let Some(root) = self.root.take() {
+            Reclaimer::default().release(root);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! The nodes of the tree, and how they are searched, split and merged.
+//!
+//! All leaves are equally deep and no node is empty. Neighbours merge when they fit into three quarters of a node; they
+//! never lend each other entries, which would copy one more node for each write.
+
+use std::mem;
+use std::ops::Range;
+
+use smallvec::SmallVec;
+use triomphe::Arc;
+
+use super::Entry;
+use super::leaf::{self, Leaf};
+use super::reclaim::Reclaimer;
+
+/// Copying a node touches the reference count of each child, so wider nodes make writes slower.
+pub(super) const MAX_CHILDREN: usize = 16;
+
+/// There is room for one more child, which a node has just before it is split.
+pub(super) type Children = SmallVec<[Subtree; MAX_CHILDREN + 1]>;
+
+#[derive(Clone)]
+pub(super) enum Node {
+    Leaf(Arc<Leaf>),
+    Inner(Arc<Children>),
+}
+
+/// A node, with what a search needs to know of it without following the pointer.
+#[derive(Clone)]
+pub(super) struct Subtree {
+    /// The prefix of the first key.
+    prefix: u64,
+    pub(super) len: usize,
+    pub(super) byte_len: usize,
+    pub(super) node: Node,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Put {
+    Insert,
+    /// At either end of the whole tree. A full leaf then stays full, so that queues and decoded trees waste no room.
+    InsertAtEdge,
+    Replace,
+}
+
+/// The index of the child that holds `position`, and the position in it. The end belongs to the last child.
+pub(super) fn child_at(children: &[Subtree], mut position: usize) -> (usize, usize) {
+    let mut index = 0;
+    while index + 1 < children.len() && position >= children[index].len {
+        position -= children[index].len;
+        index += 1;
+    }
+    (index, position)
+}
+
+impl Subtree {
+    pub(super) fn leaf(leaf: Leaf) -> Self {
+        Self::new(Node::Leaf(Arc::new(leaf)))
+    }
+
+    pub(super) fn inner(children: Children) -> Self {
+        Self::new(Node::Inner(Arc::new(children)))
+    }
+
+    fn new(node: Node) -> Self {
+        let mut subtree = Self { prefix: 0, len: 0, byte_len: 0, node };
+        subtree.summarize();
+        subtree
+    }
+
+    fn summarize(&mut self) {
+        (self.prefix, (self.len, self.byte_len)) = match &self.node {
+            Node::Leaf(leaf) => (leaf.first_prefix(), (leaf.len(), leaf.byte_len())),
+            Node::Inner(children) => (
+                children[0].prefix,
+                children.iter().fold((0, 0), |(len, bytes), child| (len + child.len, bytes + child.byte_len)),
+            ),
+        };
+    }
+
+    /// A leaf has none.
+    pub(super) fn children(&self) -> &[Self] {
+        match &self.node {
+            Node::Leaf(_) => &[],
+            Node::Inner(children) => children,
+        }
+    }
+
+    /// Zero for a leaf.
+    pub(super) fn height(&self) -> usize {
+        self.children().first().map_or(0, |child| child.height() + 1)
+    }
+
+    /// Equal for subtrees that share their node.
+    pub(super) fn address(&self) -> usize {
+        match &self.node {
+            Node::Leaf(leaf) => leaf.heap_ptr().addr(),
+            Node::Inner(children) => children.heap_ptr().addr(),
+        }
+    }
+
+    fn first(&self) -> Entry<'_> {
+        match &self.node {
+            Node::Leaf(leaf) => leaf.first(),
+            Node::Inner(children) => children[0].first(),
+        }
+    }
+
+    /// The last leaf that `begins_before` what is sought, or else the first leaf, and the number of entries before that
+    /// leaf.
+    fn descend(&self, begins_before: impl Fn(&Self) -> bool) -> (&Leaf, usize) {
+        let (mut subtree, mut before) = (self, 0);
+        loop {
+            match &subtree.node {
+                Node::Leaf(leaf) => return (leaf, before),
+                Node::Inner(children) => {
+                    let index = children[1..].partition_point(&begins_before);
+                    before += children[..index].iter().map(|child| child.len).sum::<usize>();
+                    subtree = &children[index];
+                }
+            }
+        }
+    }
+
+    pub(super) fn search(&self, key: &[u8]) -> (usize, Option<&[u8]>) {
+        let prefix = leaf::prefix(key);
+        let (leaf, before) =
+            self.descend(|child| child.prefix < prefix || (child.prefix == prefix && child.first().0 <= key));
+        let (index, value) = leaf.search(key);
+        (before + index, value)
+    }
+
+    pub(super) fn partition_point(&self, is_before: impl Fn(Entry<'_>) -> bool) -> usize {
+        let (leaf, before) = self.descend(|child| is_before(child.first()));
+        before + leaf.entries_from(0).take_while(|&entry| is_before(entry)).count()
+    }
+
+    /// Writes an entry, and returns the new right neighbour if the node had to be split.
+    pub(super) fn put(&mut self, position: usize, entry: Entry<'_>, how: Put) -> Option<Self> {
+        let right = match &mut self.node {
+            Node::Leaf(leaf) if how == Put::InsertAtEdge && !leaf.has_room_for(entry) => {
+                let new = Self::leaf(Leaf::of(entry));
+                return Some(if position == 0 { mem::replace(self, new) } else { new });
+            }
+            Node::Leaf(leaf) => put_in_leaf(Arc::make_mut(leaf), position, entry, how),
+            Node::Inner(children) => {
+                let children = Arc::make_mut(children);
+                let (index, position) = child_at(children, position);
+                if let Some(right) = children[index].put(position, entry, how) {
+                    children.insert(index + 1, right);
+                }
+                (children.len() > MAX_CHILDREN).then(|| Self::inner(children.drain(MAX_CHILDREN / 2..).collect()))
+            }
+        };
+        self.summarize();
+        right
+    }
+
+    /// Removes some of the entries, but not all.
+    pub(super) fn remove(&mut self, positions: Range<usize>, reclaimer: &mut Reclaimer) {
+        match &mut self.node {
+            Node::Leaf(leaf) => Arc::make_mut(leaf).remove(positions),
+            Node::Inner(children) => {
+                let children = Arc::make_mut(children);
+                let (first, mut start) = child_at(children, positions.start);
+                let (mut index, mut remaining) = (first, positions.len());
+                while remaining > 0 {
+                    let count = remaining.min(children[index].len - start);
+                    if count == children[index].len {
+                        reclaimer.release(children.remove(index));
+                    } else {
+                        children[index].remove(start..start + count, reclaimer);
+                        index += 1;
+                    }
+                    (start, remaining) = (0, remaining - count);
+                }
+                for right in (first.max(1)..=index.min(children.len() - 1)).rev() {
+                    let (before, after) = children.split_at_mut(right);
+                    if before[right - 1].merge(&after[0]) {
+                        children.remove(right);
+                    }
+                }
+            }
+        }
+        self.summarize();
+    }
+
+    /// Appends the content of the right neighbour if both are sparse, and returns whether it did.
+    fn merge(&mut self, right: &Self) -> bool {
+        match (&mut self.node, &right.node) {
+            (Node::Leaf(left), Node::Leaf(right)) if left.can_merge(right) => Arc::make_mut(left).append(right),
+            (Node::Inner(left), Node::Inner(right)) if left.len() + right.len() <= MAX_CHILDREN * 3 / 4 => {
+                Arc::make_mut(left).extend(right.iter().cloned());
+            }
+            _ => return false,
+        }
+        self.summarize();
+        true
+    }
+}
+
+fn put_in_leaf(leaf: &mut Leaf, index: usize, entry: Entry<'_>, how: Put) -> Option<Subtree> {
+    if how == Put::Replace {
+        leaf.remove(index..index + 1);
+    }
+    if leaf.has_room_for(entry) {
+        leaf.insert(index, entry);
+        return None;
+    }
+    let mut right = leaf.split();
+    match index.checked_sub(leaf.len()) {
+        Some(index) => right.insert(index, entry),
+        None => leaf.insert(index, entry),
+    }
+    Some(Subtree::leaf(right))
+}

@@ -1,0 +1,99 @@
+//! The parts that all byte formats of values are made of: the tag, numbers, byte strings and entries.
+
+use super::tree::Entry;
+use super::{DecodeError, Kind};
+
+/// In a tag: the collection is a [`super::TreeValue`].
+pub(super) const TREE: u8 = 0x80;
+/// In a tag: Redis would hold this flat collection as a listpack or an intset.
+pub(super) const COMPACT: u8 = 0x40;
+
+const TRUNCATED: DecodeError = DecodeError("the bytes end too early");
+
+/// The first byte of an encoded collection, without its flags.
+pub(super) const fn tag_of(kind: Kind) -> u8 {
+    match kind {
+        Kind::String => 0,
+        Kind::Hash => 1,
+        Kind::List => 2,
+        Kind::Set => 3,
+        Kind::SortedSet => 4,
+        Kind::Stream => 5,
+    }
+}
+
+/// The kind of collection that a tag without flags stands for.
+pub(super) fn kind_of(tag: u8) -> Option<Kind> {
+    [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream].into_iter().find(|&kind| tag_of(kind) == tag)
+}
+
+/// Appends an unsigned LEB128 number.
+pub(super) fn put_number(out: &mut Vec<u8>, mut number: usize) {
+    while number >= 0x80 {
+        out.push(number.to_le_bytes()[0] | 0x80);
+        number >>= 7;
+    }
+    out.push(number.to_le_bytes()[0]);
+}
+
+pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_number(out, bytes.len());
+    out.extend_from_slice(bytes);
+}
+
+/// Appends the number of entries, and the entries.
+pub(super) fn put_entries<'a>(out: &mut Vec<u8>, entries: impl ExactSizeIterator<Item = Entry<'a>>) {
+    put_number(out, entries.len());
+    for (key, value) in entries {
+        put_bytes(out, key);
+        put_bytes(out, value);
+    }
+}
+
+pub(super) fn ensure(condition: bool, otherwise: &'static str) -> Result<(), DecodeError> {
+    if condition { Ok(()) } else { Err(DecodeError(otherwise)) }
+}
+
+/// The bytes that have not been read yet.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a>(pub(super) &'a [u8]);
+
+impl<'a> Reader<'a> {
+    pub(super) fn byte(&mut self) -> Result<u8, DecodeError> {
+        self.0.split_off_first().copied().ok_or(TRUNCATED)
+    }
+
+    pub(super) fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
+        self.0.split_off(..len).ok_or(TRUNCATED)
+    }
+
+    #[inline]
+    pub(super) fn number(&mut self) -> Result<usize, DecodeError> {
+        match self.byte()? {
+            small @ ..0x80 => Ok(small.into()),
+            first => self.long_number(first),
+        }
+    }
+
+    fn long_number(&mut self, first: u8) -> Result<usize, DecodeError> {
+        let mut number = usize::from(first & 0x7f);
+        for shift in (7..usize::BITS - 7).step_by(7) {
+            let byte = self.byte()?;
+            number |= usize::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return ensure(byte != 0, "a number is not in its shortest form").map(|()| number);
+            }
+        }
+        Err(DecodeError("a number is too large"))
+    }
+
+    #[inline]
+    pub(super) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
+        let len = self.number()?;
+        self.take(len)
+    }
+
+    pub(super) fn finish(self) -> Result<(), DecodeError> {
+        ensure(self.0.is_empty(), "there are bytes after the end")
+    }
+}
