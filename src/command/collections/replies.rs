@@ -5,7 +5,7 @@ use crate::codec::{Protocol, reply};
 use crate::command::errors::CommandError;
 use crate::coordinator::UpdateContext;
 
-/// The maximum size of a reply in which elements may be repeated, so that its size is not bounded by that of a value.
+/// The maximum size of the reply to one command, which is in memory as a whole and may pass between nodes.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 
 /// Fails if a reply of this size is too large.
@@ -34,6 +34,8 @@ pub(crate) trait Replies {
     fn double(&mut self, number: f64);
     /// Replies with a double that is already text.
     fn double_text(&mut self, text: &[u8]);
+    /// Replies with bulk strings, and fails once they are too large together.
+    fn bulks<'b>(&mut self, strings: impl IntoIterator<Item = &'b [u8]>) -> Result<(), CommandError>;
     /// Replies with a bulk string or nil.
     fn optional_bulk(&mut self, bytes: Option<&[u8]>);
 }
@@ -74,6 +76,15 @@ impl Replies for UpdateContext<'_> {
             Protocol::Resp2 => reply::bulk(self.out, text),
             Protocol::Resp3 => reply::line(self.out, b',', text),
         }
+    }
+
+    fn bulks<'b>(&mut self, strings: impl IntoIterator<Item = &'b [u8]>) -> Result<(), CommandError> {
+        let start = self.out.len();
+        for string in strings {
+            check_size(self.out.len() - start)?;
+            reply::bulk(self.out, string);
+        }
+        Ok(())
     }
 
     fn optional_bulk(&mut self, bytes: Option<&[u8]>) {

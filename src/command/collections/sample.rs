@@ -64,6 +64,19 @@ pub(crate) fn distinct(len: usize, count: usize) -> Vec<usize> {
     chosen.into_iter().collect()
 }
 
+/// The elements at `indices`. Where these are many, one pass over `all` elements is faster than a lookup of each.
+pub(crate) fn select<T: Copy>(
+    indices: &[usize],
+    all: impl ExactSizeIterator<Item = T>,
+    get: impl Fn(usize) -> Option<T>,
+) -> Vec<T> {
+    if indices.len() < all.len() / 8 {
+        return indices.iter().filter_map(|&index| get(index)).collect();
+    }
+    let all: Vec<T> = all.collect();
+    indices.iter().map(|&index| all[index]).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
