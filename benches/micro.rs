@@ -147,7 +147,7 @@ fn stamp(clock: &HybridClock, shown: Version) -> Version {
 fn local_get(bencher: Bencher<'_, '_>) {
     let (mut keys, clock) = (Keys::new(), HybridClock::default());
     let store = filled(false, &mut keys, &clock);
-    let bytes = |found: Lookup<'_>| found.live().and_then(Record::value).map(<[u8]>::len);
+    let bytes = |found: Lookup<'_>| found.live().and_then(Record::string).map(<[u8]>::len);
     bencher.bench_local(|| {
         let (slot, key) = keys.next();
         store.read(slot, key, NOW, bytes)

@@ -51,6 +51,8 @@ pub enum Mutation {
     PromiseIsForgotten,
     /// A replica promises a key to an update while a transaction of that key is not decided.
     IntentIsIgnored,
+    /// A replica applies a delta to whatever version it has.
+    DeltaOnAnyBase,
     /// A replica gives away one key of a transaction that is not decided.
     UndecidedIsCopied,
     /// A replica accepts those writes of a transaction that it may accept, without the others.
@@ -59,7 +61,7 @@ pub enum Mutation {
 
 impl Mutation {
     /// All of them.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::NoStaleRule,
         Self::RetryAtFirstStale,
         Self::StaleIsAck,
@@ -81,6 +83,7 @@ impl Mutation {
         Self::PromiseIsIgnored,
         Self::PromiseIsForgotten,
         Self::IntentIsIgnored,
+        Self::DeltaOnAnyBase,
         Self::UndecidedIsCopied,
         Self::PartOfTransactionIsAccepted,
     ];

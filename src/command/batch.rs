@@ -6,6 +6,7 @@
 //! [`RequestBatch::finish`] puts the replies together.
 
 mod multi_key;
+mod queries;
 
 use std::collections::VecDeque;
 
@@ -17,11 +18,12 @@ use crate::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, Outcomes, PendingPublish, QuorumError,
     UpdateCommand, WrittenSlots,
 };
-use crate::peer::ReadRecord;
+use crate::peer::{ReadRecord, ReadValue};
 use crate::ring::Slot;
 use crate::store::LARGE_BYTES;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
+use crate::value::Value;
 
 use super::metrics::{BatchTimer, error_code};
 use super::read_query::{self, ReadQuery};
@@ -57,6 +59,8 @@ pub(crate) enum ReplyKind {
     Stored,
     /// The reply that an update has made itself.
     Updated,
+    /// The reply to a query, from the outcomes of reading its keys.
+    Query,
     /// How many subscribers have got a message.
     Published,
     /// Part of a command with many keys: adds its count or failure to [`RequestBatch::multi_key`] and makes no reply
@@ -109,6 +113,9 @@ pub struct RequestBatch {
     updates: Vec<UpdateCommand>,
     /// The slots of the keys that they update.
     updated_slots: SmallVec<[Slot; 4]>,
+    /// Queries whose keys are among the reads, and then their replies.
+    queries: Vec<UpdateCommand>,
+    query_replies: VecDeque<Bytes>,
     /// Messages that were sent to other nodes, whose subscribers are still to be counted.
     publishes: Vec<PendingPublish>,
     /// The numbers of subscribers that have got these messages.
@@ -304,6 +311,7 @@ impl RequestBatch {
         let is_single = self.operations.len() == 1
             && self.replies.len() == 1
             && self.updates.is_empty()
+            && self.queries.is_empty()
             && self.own_reads.is_unused()
             && self.out.is_empty()
             && self.large.is_empty();
@@ -391,6 +399,12 @@ impl RequestBatch {
                 count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
                 continue;
             }
+            if pending.kind == ReplyKind::Query {
+                take_outcomes(&mut outcomes, pending.operations);
+                writer.out.extend_from_slice(&self.query_replies.pop_front().expect("the queries were answered"));
+                count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
+                continue;
+            }
             if pending.kind == ReplyKind::Published {
                 let count = self.receiver_counts.pop_front().expect("the receivers were counted");
                 reply::integer(&mut writer.out, count.cast_signed());
@@ -454,8 +468,8 @@ fn render(
     multi_key.count += pending.counted;
     match pending.kind {
         ReplyKind::Read(query) => match outcomes.first() {
-            Some(Outcome::Read(Some(ReadRecord { value: Some(value), .. })))
-                if query == ReadQuery::Value && value.len() >= LARGE_BYTES =>
+            Some(Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Whole(Value::String(value))), .. })))
+                if query.wants_string() && value.len() >= LARGE_BYTES =>
             {
                 push_large(out, large, value.clone());
             }
@@ -476,7 +490,7 @@ fn render(
             multi_key.reply_ok(out);
         }
         ReplyKind::Partial(part) => multi_key.add(part, outcomes),
-        ReplyKind::Updated | ReplyKind::Published | ReplyKind::Group { .. } => {
+        ReplyKind::Updated | ReplyKind::Query | ReplyKind::Published | ReplyKind::Group { .. } => {
             unreachable!("neither an update nor a message is an outcome, and wholes do not nest")
         }
     }
@@ -500,7 +514,7 @@ impl ReadTotals {
                 let value = found.as_ref().and_then(|found| found.value.as_ref());
                 totals.reads += 1;
                 totals.found += usize::from(value.is_some());
-                totals.bytes += value.map_or(0, Bytes::len);
+                totals.bytes += value.and_then(ReadValue::whole).map_or(0, |value| value.as_ref().byte_len());
             }
         }
         totals

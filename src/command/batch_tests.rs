@@ -31,7 +31,7 @@ fn queue_get(batch: &mut RequestBatch) {
 }
 
 fn found(value: Bytes) -> Outcome {
-    Outcome::Read(Some(ReadRecord { version: Version::default(), expires_at: None, value: Some(value) }))
+    Outcome::Read(Some(ReadRecord { version: Version::default(), expires_at: None, value: Some(value.into()) }))
 }
 
 fn queue_set(batch: &mut RequestBatch, kind: ReplyKind) {

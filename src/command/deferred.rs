@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::codec::reply;
-use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError, UpdateCommand};
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError, UpdateCommand};
 use crate::ring::Slot;
 use crate::topology::Quorum;
 
@@ -18,6 +18,7 @@ use super::batch::RequestBatch;
 use super::bitfield::{self, Field};
 use super::client_registry::Client;
 use super::connection::SessionState;
+use super::errors::CommandError;
 use super::lcs::{self, LcsOptions};
 use super::pubsub::{self, PubSubQuery, PublishRequest};
 use super::rename::{self, Move};
@@ -131,13 +132,19 @@ pub(crate) async fn run_deferred(
             store.count_keys().await.map(|keys| reply::integer(out, i64::try_from(keys).unwrap_or(i64::MAX)))
         }
         DeferredCommand::FlushAll => store.flush_all().await.map(|()| reply::ok(out)),
-        DeferredCommand::ReadFields { key, fields } => read_values(store, quorum, [key])
-            .await
-            .map(|[value]| bitfield::write_reply(&fields, value.as_deref().unwrap_or_default(), out)),
-        DeferredCommand::Lcs { keys, options } => match read_values(store, quorum, keys).await {
-            Ok(values) => {
-                let [one, other] = values.map(Option::unwrap_or_default);
+        DeferredCommand::ReadFields { key, fields } => {
+            read_strings(store, quorum, [key]).await.map(|[value]| match value {
+                Some(value) => bitfield::write_reply(&fields, &value, out),
+                None => reply::error(out, &CommandError::WrongType.to_string()),
+            })
+        }
+        DeferredCommand::Lcs { keys, options } => match read_strings(store, quorum, keys).await {
+            Ok([Some(one), Some(other)]) => {
                 lcs::compare(&one, &other, options, state.protocol, out).await;
+                Ok(())
+            }
+            Ok(_) => {
+                reply::error(out, lcs::NO_STRINGS);
                 Ok(())
             }
             Err(error) => Err(error),
@@ -185,22 +192,15 @@ pub(crate) async fn run_deferred(
     }
 }
 
-/// Reads the values of these keys.
-async fn read_values<const KEYS: usize>(
+/// Reads the strings of these keys: an empty one for a missing key, `None` for a collection.
+async fn read_strings<const KEYS: usize>(
     store: &ConsistentHashingKvStore,
     quorum: Quorum,
     keys: [Bytes; KEYS],
 ) -> Result<[Option<Bytes>; KEYS], QuorumError> {
-    let read = |key: Bytes| Operation { slot: Slot::of_key(&key), key, kind: OperationKind::Read };
-    let outcomes =
-        store.start_with(quorum, keys.into_iter().map(read).collect(), store.replica.wall.now()).wait().await;
-    let mut values = [const { None }; KEYS];
-    for (value, outcome) in values.iter_mut().zip(outcomes) {
-        match outcome {
-            Outcome::Read(found) => *value = found.and_then(|found| found.value),
-            Outcome::Failed(error) => return Err(error),
-            Outcome::Written(_) => unreachable!("a read ends as a read"),
-        }
-    }
-    Ok(values)
+    let records = store.read_all(quorum, &keys).await?;
+    Ok(std::array::from_fn(|position| match records[position].as_ref().and_then(|record| record.value.as_ref()) {
+        Some(value) => value.string().cloned(),
+        None => Some(Bytes::new()),
+    }))
 }

@@ -19,6 +19,7 @@ use crate::command::transaction::{COMMANDS_MAX, QUEUE_BYTES_MAX, REPLY_BYTES_MAX
 use crate::command::unsupported::Reason;
 use crate::coordinator::TransactionError;
 use crate::pubsub::NAMES_BYTES_MAX;
+use crate::value::WrongType;
 
 /// How many bytes of a name, or of all arguments together, an error repeats.
 pub const QUOTE_BYTES_MAX: usize = 128;
@@ -397,6 +398,12 @@ pub enum CommandError {
     /// An error that only one family of commands has, with its whole text.
     #[error("{0}")]
     Text(Cow<'static, str>),
+}
+
+impl From<WrongType> for CommandError {
+    fn from(_: WrongType) -> Self {
+        Self::WrongType
+    }
 }
 
 impl CommandError {

@@ -70,10 +70,14 @@ impl Context<'_> {
         let out = &mut self.batch.out;
         let local_reply =
             self.server.store.read_local_with(self.state.quorum, slot, request.arg(1), self.now, |lookup| {
-                bitfield::write_reply(&fields, lookup.live().and_then(Record::value).unwrap_or_default(), out);
+                lookup
+                    .live()
+                    .map_or(Some(&[][..]), Record::string)
+                    .map(|value| bitfield::write_reply(&fields, value, out))
             });
         Ok(match local_reply {
-            Some(()) => Flow::Next,
+            Some(Some(())) => Flow::Next,
+            Some(None) => return Err(CommandError::WrongType),
             None => Flow::defer(DeferredCommand::ReadFields { key: request.bytes(1), fields }),
         })
     }
@@ -87,7 +91,7 @@ impl Context<'_> {
         let (store, quorum) = (&self.server.store, self.state.quorum);
         let local_reply = store.read_local_with(quorum, slot, request.arg(argument), self.now, |lookup| {
             batch.timer.add_lookup(lookup.live().is_some());
-            match lookup.live().filter(|_| query == ReadQuery::Value).and_then(Record::large_value) {
+            match lookup.live().filter(|_| query.wants_string()).and_then(Record::large_value) {
                 None => read_query::reply_from_store(query, lookup, protocol, &mut batch.out),
                 Some(value) => batch.push_large_value(value),
             }
@@ -114,7 +118,7 @@ impl Context<'_> {
             if argument > from && self.batch.is_full() {
                 return Flow::Resume(argument);
             }
-            self.read_key(request, argument, Slot::of_key(request.arg(argument)), ReadQuery::Value);
+            self.read_key(request, argument, Slot::of_key(request.arg(argument)), ReadQuery::ValueOrNil);
         }
         if from == 1 && coverage == Coverage::All && self.batch.reply_count() > first {
             self.batch.group_replies(at, first, self.state.protocol);

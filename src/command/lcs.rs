@@ -17,6 +17,9 @@ use table::{LcsTable, Match};
 /// Pairs of bytes that are compared before other clients are served.
 const PAIRS_PER_YIELD: usize = 1 << 17;
 
+/// What LCS replies in place of WRONGTYPE.
+pub(super) const NO_STRINGS: &str = "ERR The specified keys must contain string values";
+
 /// The options of LCS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct LcsOptions {

@@ -47,6 +47,7 @@ mod pause;
 mod peer_commands;
 mod persistence;
 mod pubsub;
+mod query;
 mod read_query;
 mod read_window;
 mod read_your_writes;

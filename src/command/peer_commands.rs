@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
 use crate::peer::{PeerRequest, UpdateRequest, reply_to_hello};
+use crate::replica::Trees;
 
 use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
@@ -41,18 +42,17 @@ pub(super) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
             let reply = replica.write_large(context.slot, (key, value), version, expires_at, context.now);
             reply.encode(&mut context.batch.out);
         }
-        Ok(PeerRequest::Read { key }) => {
-            let begin = context.batch.out.len();
-            if let Some(value) = replica.read((peer, context.slot), key, context.now, &mut context.batch.out) {
-                value_transfer::reply_large(context, peer, key, begin, value);
+        Ok(request @ (PeerRequest::Read { key } | PeerRequest::ReadWhole { key })) => {
+            let trees = if matches!(request, PeerRequest::Read { .. }) { Trees::Summarized } else { Trees::Whole };
+            if let Some(large) = replica.read((peer, context.slot), key, trees, context.now, &mut context.batch.out) {
+                value_transfer::reply_large(context, peer, key, &large);
             }
         }
         Ok(PeerRequest::Update(UpdateRequest::Prepare { key, ballot, force, omitted })) => {
-            let (begin, ballot_and_force) = (context.batch.out.len(), (ballot, force));
-            if let Some(value) =
-                replica.reply_to_prepare(key, ballot_and_force, omitted, context.now, &mut context.batch.out)
+            if let Some(large) =
+                replica.reply_to_prepare(key, (ballot, force), omitted, context.now, &mut context.batch.out)
             {
-                value_transfer::reply_large(context, peer, key, begin, value);
+                value_transfer::reply_large(context, peer, key, &large);
             }
         }
         Ok(request) => replica.serve(peer, request, Some(context.slot), context.now, &mut context.batch.out),

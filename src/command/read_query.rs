@@ -1,21 +1,25 @@
 //! The replies of read commands, made from the record that was found.
 
 use crate::codec::{Protocol, reply};
-use crate::peer::ReadRecord;
+use crate::coordinator::UpdateContext;
+use crate::peer::{ReadRecord, ReadValue, Summary};
 use crate::store::{Lookup, Record};
 use crate::time::UnixMs;
+use crate::value::ValueRef;
 
 use super::errors::CommandError;
 use super::integer::saturating_i64;
 use super::spec::{CommandId, CommandSpec};
 use super::value_query::ValueQuery;
-use super::{dump, objects, value_query};
+use super::{dump, objects, table, value_query};
 
 /// What a command reads from a key's record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReadQuery {
     /// GET: the value.
     Value,
+    /// MGET: the value if it is a string, else nil.
+    ValueOrNil,
     /// STRLEN: its length in bytes.
     Length,
     /// GETRANGE, GETBIT, BITCOUNT, BITPOS and the like: something about a part of the value.
@@ -51,6 +55,12 @@ pub(crate) enum TimeUnit {
 }
 
 impl ReadQuery {
+    /// Whether the reply to a string is that string.
+    #[inline]
+    pub(super) fn wants_string(self) -> bool {
+        matches!(self, Self::Value | Self::ValueOrNil)
+    }
+
     /// What the command `spec` with these arguments reads from its only key, at the time `now`; `None` if it is not such
     /// a command.
     pub(super) fn parse(spec: &CommandSpec, args: &[&[u8]], now: UnixMs) -> Result<Option<Self>, CommandError> {
@@ -81,7 +91,7 @@ impl ReadQuery {
 /// Replies from this node's own store, without an intermediate copy of the value.
 #[inline]
 pub(crate) fn reply_from_store(query: ReadQuery, lookup: Lookup<'_>, protocol: Protocol, out: &mut Vec<u8>) {
-    if let (ReadQuery::Value, Some(value)) = (query, lookup.live().and_then(Record::value)) {
+    if let (true, Some(value)) = (query.wants_string(), lookup.live().and_then(Record::string)) {
         return reply::bulk(out, value);
     }
     match lookup {
@@ -94,62 +104,73 @@ pub(crate) fn reply_from_store(query: ReadQuery, lookup: Lookup<'_>, protocol: P
 
 /// Replies with what a quorum read has found.
 pub(crate) fn reply_from_quorum(query: ReadQuery, found: Option<&ReadRecord>, protocol: Protocol, out: &mut Vec<u8>) {
-    let live = found.and_then(|found| found.value.as_deref().map(|value| (value, found.expires_at)));
-    write_reply(query, live, protocol, out);
+    match found.and_then(|found| Some((found.value.as_ref()?, found.expires_at))) {
+        None => write_reply(query, None, protocol, out),
+        Some((ReadValue::Whole(value), expires_at)) => {
+            write_reply(query, Some((value.as_ref(), expires_at)), protocol, out);
+        }
+        Some((ReadValue::Summary(summary), expires_at)) => write_metadata(query, *summary, expires_at, protocol, out),
+    }
+}
+
+/// The handler of DUMP and OBJECT ENCODING, which need all of a collection and so are queries.
+pub(super) fn apply(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let spec = table::resolve(context.args.iter().copied())?;
+    let query = ReadQuery::parse(spec, context.args, context.now)?.ok_or(CommandError::Syntax)?;
+    let live = context.current[0].map(|current| (current.value, current.expires_at));
+    write_reply(query, live, context.protocol, context.out);
+    Ok(())
 }
 
 /// Replies from the live value and its expiry, if there is one.
 pub(super) fn write_reply(
     query: ReadQuery,
-    live: Option<(&[u8], Option<UnixMs>)>,
+    live: Option<(ValueRef<'_>, Option<UnixMs>)>,
     protocol: Protocol,
     out: &mut Vec<u8>,
 ) {
-    match (query, live) {
-        (ReadQuery::Value, Some((value, _))) => reply::bulk(out, value),
-        (
-            ReadQuery::Value
-            | ReadQuery::Payload
-            | ReadQuery::Encoding
-            | ReadQuery::Frequency
-            | ReadQuery::IdleTime
-            | ReadQuery::References
-            | ReadQuery::Footprint { .. },
-            None,
-        ) => reply::null(out, protocol),
-        (ReadQuery::Length, live) => {
-            reply::integer(out, saturating_i64(live.map_or(0, |(value, _)| value.len() as u64)));
+    let Some((value, expires_at)) = live else {
+        return match query {
+            ReadQuery::Length => reply::integer(out, 0),
+            ReadQuery::Part(part) => part.write_reply(None, out),
+            ReadQuery::Type => reply::simple(out, "none"),
+            ReadQuery::Remaining(..) | ReadQuery::ExpiresAt(_) => reply::integer(out, -2),
+            _ => reply::null(out, protocol),
+        };
+    };
+    match (query, value.as_string()) {
+        (ReadQuery::Value | ReadQuery::ValueOrNil, Some(string)) => reply::bulk(out, string),
+        (ReadQuery::Length, Some(string)) => reply::integer(out, saturating_i64(string.len() as u64)),
+        (ReadQuery::Part(part), Some(string)) => part.write_reply(Some(string), out),
+        (ReadQuery::Payload, Some(string)) => reply::bulk(out, &dump::encode(string)),
+        (ReadQuery::Encoding, string) => {
+            let encoding = value.encoding().unwrap_or_else(|| objects::encoding(string.unwrap_or_default()));
+            reply::bulk(out, encoding.as_bytes());
         }
-        (ReadQuery::Part(part), live) => part.write_reply(live.map(|(value, _)| value), out),
-        (ReadQuery::Type, Some(_)) => reply::simple(out, "string"),
-        (ReadQuery::Type, None) => reply::simple(out, "none"),
-        (ReadQuery::Remaining(..) | ReadQuery::ExpiresAt(_), None) => reply::integer(out, -2),
-        (ReadQuery::Remaining(..) | ReadQuery::ExpiresAt(_), Some((_, None))) => reply::integer(out, -1),
-        (ReadQuery::Remaining(unit, now), Some((_, Some(at)))) => {
-            let remaining_ms = at.0.saturating_sub(now.0);
-            // Redis rounds to the nearest second.
-            reply::integer(
-                out,
-                saturating_i64(if unit == TimeUnit::Seconds {
-                    remaining_ms.saturating_add(500) / 1000
-                } else {
-                    remaining_ms
-                }),
-            );
+        _ => write_metadata(query, Summary { kind: value.kind(), bytes: value.byte_len() }, expires_at, protocol, out),
+    }
+}
+
+/// Replies to a query that does not need the content of a value, or needs a string and has found none.
+fn write_metadata(query: ReadQuery, value: Summary, expires_at: Option<UnixMs>, protocol: Protocol, out: &mut Vec<u8>) {
+    // Redis rounds to the nearest second.
+    let in_unit =
+        |unit, ms: u64| saturating_i64(if unit == TimeUnit::Seconds { ms.saturating_add(500) / 1000 } else { ms });
+    match query {
+        ReadQuery::Type => reply::simple(out, value.kind.name()),
+        ReadQuery::Remaining(unit, now) => {
+            reply::integer(out, expires_at.map_or(-1, |at| in_unit(unit, at.0.saturating_sub(now.0))));
         }
-        (ReadQuery::Payload, Some((value, _))) => reply::bulk(out, &dump::encode(value)),
-        (ReadQuery::Encoding, Some((value, _))) => reply::bulk(out, objects::encoding(value).as_bytes()),
-        (ReadQuery::Frequency, Some(_)) => reply::error(out, &CommandError::FrequencyNotTracked.to_string()),
-        (ReadQuery::IdleTime, Some(_)) => reply::error(out, &CommandError::IdleTimeNotTracked.to_string()),
-        (ReadQuery::References, Some(_)) => reply::integer(out, 1),
-        (ReadQuery::Footprint { key_bytes }, Some((value, expiry))) => {
-            reply::integer(out, saturating_i64(Record::footprint(key_bytes, value.len(), expiry.is_some()) as u64));
+        ReadQuery::ExpiresAt(unit) => reply::integer(out, expires_at.map_or(-1, |at| in_unit(unit, at.0))),
+        ReadQuery::Frequency => reply::error(out, &CommandError::FrequencyNotTracked.to_string()),
+        ReadQuery::IdleTime => reply::error(out, &CommandError::IdleTimeNotTracked.to_string()),
+        ReadQuery::References => reply::integer(out, 1),
+        ReadQuery::Footprint { key_bytes } => {
+            reply::integer(out, saturating_i64(Record::footprint(key_bytes, value.bytes, expires_at.is_some()) as u64));
         }
-        (ReadQuery::ExpiresAt(unit), Some((_, Some(at)))) => {
-            reply::integer(
-                out,
-                saturating_i64(if unit == TimeUnit::Seconds { at.0.saturating_add(500) / 1000 } else { at.0 }),
-            );
+        ReadQuery::ValueOrNil => reply::null(out, protocol),
+        ReadQuery::Value | ReadQuery::Length | ReadQuery::Part(_) | ReadQuery::Payload | ReadQuery::Encoding => {
+            reply::error(out, &CommandError::WrongType.to_string());
         }
     }
 }

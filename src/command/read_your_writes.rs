@@ -15,7 +15,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 
 use crate::coordinator::{Operation, OperationKind, Operations, Outcome, Outcomes, QuorumError};
-use crate::peer::ReadRecord;
+use crate::peer::{ReadRecord, ReadValue};
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -67,12 +67,12 @@ impl ReadYourWrites {
                 OperationKind::Write { value, expires_at } => (value, expires_at),
                 OperationKind::Read => (None, None),
             };
-            let value = value.filter(|_| expires_at.is_none_or(|at| at > now));
+            let value = value.filter(|_| expires_at.is_none_or(|at| at > now)).map(ReadValue::from);
             let found = ReadRecord { version: Version::default(), expires_at, value };
             self.writes.push(ReadBackWrite { operation: last.operation, slot, key, found });
             self.writes.len() - 1
         });
-        self.value_bytes += self.writes[write].found.value.as_ref().map_or(0, Bytes::len);
+        self.value_bytes += self.writes[write].found.value.as_ref().map_or(0, ReadValue::byte_len);
         self.reads.push((index, write));
         true
     }

@@ -92,7 +92,7 @@ pub enum CommandId {
     RPick,
     RSets, RAgain, RGets, RValue, RTxn, RExec, REval, RScript,
     RPublish, RSubs,
-    RBlock, RRead, RSync, RUsers, RProof, RDisk, REvict,
+    RBlock, RUsers, RProof, RDisk, REvict,
 }
 
 impl CommandId {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::peer::{Feature, OfferedRecord, PeerReply, PeerRequest, ValueRequest, encode_offer};
-use crate::replica::Replica;
+use crate::peer::{Feature, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ValueRequest, encode_offer};
+use crate::replica::{LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
 use crate::time::UnixMs;
@@ -67,26 +67,19 @@ fn serve_with_values(context: &mut Context<'_>, peer: NodeNumber, positions: &[(
 }
 
 /// Replies to a read whose value is too large to be copied. A peer that can fetch values in chunks is offered a very
-/// large one, in place of the reply that starts at `begin`; otherwise the value is sent as a whole.
+/// large one; otherwise the value is sent as a whole.
 #[cold]
-pub(super) fn reply_large(context: &mut Context<'_>, peer: NodeNumber, key: &[u8], begin: usize, value: Bytes) {
-    let (replica, now) = (&context.server.store.replica, context.now);
-    if value.len() < LARGE_BULK_BYTES || !replica.peer_supports(peer, Feature::ChunkedValues) {
+pub(super) fn reply_large(context: &mut Context<'_>, peer: NodeNumber, key: &[u8], record: &LargeRecord) {
+    let (replica, out) = (&context.server.store.replica, &mut context.batch.out);
+    let (&LargeRecord { version, expires_at, .. }, Payload { format, bytes: value }) =
+        (record, Payload::of(&record.value));
+    let bytes = value.len();
+    if bytes < LARGE_BULK_BYTES || !replica.peer_supports(peer, Feature::ChunkedValues) {
+        PeerReply::encode_record_head(version, expires_at, format, out);
         return context.batch.push_large_value(value);
     }
-    let out = &mut context.batch.out;
-    out.truncate(begin);
-    let current = replica.store.read(context.slot, key, now, |lookup| {
-        let record = lookup.live()?;
-        Some((record.version(), record.expires_at(), record.large_value()?))
-    });
-    // The record has changed since the read.
-    let Some((version, expires_at, current_value)) = current else {
-        return replica.serve(peer, PeerRequest::Read { key }, Some(context.slot), now, out);
-    };
-    let bytes = current_value.len();
-    let offered = OfferedRecord { key: key.into(), version, expires_at, requested_at: now, remaining: current_value };
-    encode_offer(context.state.value_transfers.offer(offered), bytes, (version, expires_at), out);
+    let offered = OfferedRecord { key: key.into(), version, expires_at, requested_at: context.now, remaining: value };
+    encode_offer(context.state.value_transfers.offer(offered), bytes, (version, expires_at), format, out);
 }
 
 /// Sends the next chunk of a value that was offered.
@@ -97,7 +90,7 @@ fn send_chunk(context: &mut Context<'_>, number: u64, bytes: usize) {
     if offered.remaining.is_empty() && is_outdated(&context.server.store.replica, &offered, context.now) {
         return reply::error(&mut context.batch.out, "ERR it has changed since it was asked for");
     }
-    PeerReply::encode_record_head(offered.version, offered.expires_at, &mut context.batch.out);
+    PeerReply::encode_record_head(offered.version, offered.expires_at, Format::String, &mut context.batch.out);
     context.batch.push_large_value(chunk);
 }
 

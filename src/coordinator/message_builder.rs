@@ -191,6 +191,27 @@ impl MessageBuilder {
         self.messages.push(message);
     }
 
+    /// Adds the write of an update, behind the requests that copy its bases. If `is_large`, each request has placeholders
+    /// for its last arguments, which are sent first.
+    pub(super) fn push_accept<'r>(
+        &mut self,
+        to: NodeNumber,
+        bases: impl IntoIterator<Item = (PeerRequest<'r>, &'r [Bytes])>,
+        (accept, values): (PeerRequest<'r>, &'r [Bytes]),
+        is_large: bool,
+        target: ReplyTarget,
+    ) {
+        let preliminary = ReplyTarget { kind: RequestKind::Preliminary, ..target };
+        if is_large {
+            let bases = bases.into_iter().map(|(request, values)| (request, values, preliminary));
+            return self.push_after_values(to, bases.chain([(accept, values, target)]));
+        }
+        for (request, _) in bases {
+            self.push(to, &request, preliminary);
+        }
+        self.push_single(std::iter::once(to), &accept, target);
+    }
+
     fn push_single(&mut self, to: impl Iterator<Item = NodeNumber>, request: &PeerRequest<'_>, target: ReplyTarget) {
         let mut encoded: Option<(usize, usize)> = None;
         for node in to {

@@ -11,6 +11,7 @@ mod convert;
 mod hint_collector;
 mod in_flight_messages;
 mod in_flight_writes;
+mod key_write;
 mod message_builder;
 mod operation_state;
 mod prepare;
@@ -117,6 +118,17 @@ pub enum Outcome {
     Written(ReplacedRecord),
     /// The operation failed.
     Failed(QuorumError),
+}
+
+impl Outcome {
+    /// What a read has found.
+    fn into_read(self) -> Result<Option<ReadRecord>, QuorumError> {
+        match self {
+            Self::Read(found) => Ok(found),
+            Self::Failed(error) => Err(error),
+            Self::Written(_) => unreachable!("a read ends as a read"),
+        }
+    }
 }
 
 /// Too few replicas. The message says what happened to a write: nothing written, reverted, or unknown.

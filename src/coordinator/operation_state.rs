@@ -6,40 +6,22 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::batch::CountedRead;
+use super::key_write::KeyWrite;
 use super::prepare::{PrepareOptions, PrepareProgress, PreparedKey};
 use super::read::ReadProgress;
-use super::transaction::{KeyWrite, TransactionKeys, TransactionWrites};
+use super::transaction::{TransactionKeys, TransactionWrites};
 use super::write::{ReplacedRecord, WriteProgress};
 use super::{ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome};
-use crate::codec::LARGE_BULK_BYTES;
-use crate::peer::ReadRecord;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::version::Version;
-
-/// Whether the value is so large that it is sent before its request.
-pub(super) fn is_large(value: Option<&Bytes>) -> bool {
-    value.is_some_and(|value| value.len() >= LARGE_BULK_BYTES)
-}
 
 /// One operation of a batch.
 pub(super) struct OperationState {
     pub(super) slot: Slot,
     pub(super) key: Bytes,
     pub(super) progress: Progress,
-}
-
-/// The ballot and the base under which replicas accept an update's write.
-pub(super) struct AcceptTerms {
-    /// The version of its write, which the replicas have promised.
-    pub(super) ballot: Version,
-    /// The newest version that the update has read.
-    pub(super) base: Version,
-    /// That record, if replicas may lack it.
-    pub(super) base_record: Option<ReadRecord>,
-    /// Which replicas, by their position in the preference list, are known to have it.
-    pub(super) holders: SmallVec<[bool; 5]>,
 }
 
 /// A plain write for which acks are only counted.
@@ -66,13 +48,16 @@ pub(super) enum Progress {
     CountedRead(CountedRead),
     /// A plain write for which acks are only counted.
     CountedWrite(CountedWrite),
-    /// A write that got a reply other than an ack, or the write of an update.
+    /// A write that got a reply other than an ack.
     Write {
         progress: Box<WriteProgress>,
         value: Option<Bytes>,
         expires_at: Option<UnixMs>,
-        /// Set for the write of an update.
-        terms: Option<Box<AcceptTerms>>,
+    },
+    /// The write of an update.
+    Accept {
+        progress: Box<WriteProgress>,
+        write: Box<KeyWrite>,
     },
     /// The first round of an update, for one of its keys.
     Prepare {
@@ -119,7 +104,9 @@ impl Progress {
     /// The state machine of a write, if it has one.
     pub(super) fn as_write(&mut self) -> Option<&mut WriteProgress> {
         match self {
-            Self::Write { progress, .. } | Self::Transaction { progress, .. } => Some(progress),
+            Self::Write { progress, .. } | Self::Accept { progress, .. } | Self::Transaction { progress, .. } => {
+                Some(progress)
+            }
             _ => None,
         }
     }
@@ -131,6 +118,26 @@ impl Progress {
             _ => None,
         }
     }
+}
+
+/// The state machine for the writes of an update.
+///
+/// The `requesters`, which have forwarded the updates, get the writes before the reply, so that their clients find them in
+/// these nodes' own copies; and every replica gets a value before its deltas. A link keeps that order, unless the writes
+/// wait for a large value: then these nodes have to reply first.
+fn accept_progress(
+    coordinator: &ConsistentHashingKvStore,
+    writes: &[KeyWrite],
+    requesters: &[NodeNumber],
+) -> Box<WriteProgress> {
+    let mut progress = Box::new(WriteProgress::of_update(coordinator.quorum()));
+    for (position, &node) in coordinator.replica.topology.replicas(writes[0].slot).iter().enumerate() {
+        let needs_order = requesters.contains(&node) || writes.iter().any(KeyWrite::precedes_deltas);
+        if needs_order && writes.iter().any(|write| write.is_large_for(node)) {
+            progress.require_reply(position);
+        }
+    }
+    progress
 }
 
 impl OperationState {
@@ -159,55 +166,36 @@ impl OperationState {
         key: Bytes,
         options: PrepareOptions,
         transaction: Option<Arc<TransactionKeys>>,
+        requesters: &[NodeNumber],
     ) -> Self {
-        let progress = Box::new(PrepareProgress::new(coordinator.quorum(), options));
+        let mut progress = Box::new(PrepareProgress::new(coordinator.quorum(), options));
+        for (position, node) in coordinator.replica.topology.replicas(slot).iter().enumerate() {
+            if requesters.contains(node) {
+                progress.require_reply(position);
+            }
+        }
         Self { slot, key, progress: Progress::Prepare { progress, transaction } }
     }
 
-    /// The second round of a transaction: the writes that follow from what was read. As for [`Self::accept`], the
-    /// `requesters` get them before the reply.
+    /// The second round of a transaction: the writes that follow from what was read.
     pub(super) fn accept_all(
         coordinator: &ConsistentHashingKvStore,
         writes: TransactionWrites,
-        requesters: impl Iterator<Item = NodeNumber>,
+        requesters: &[NodeNumber],
     ) -> Self {
         let KeyWrite { slot, key, .. } = &writes.writes[0];
-        let (slot, key) = (*slot, key.clone());
-        let mut progress = Box::new(WriteProgress::of_update(coordinator.quorum()));
-        if writes.have_large_values() {
-            let replicas = coordinator.replica.topology.replicas(slot).as_slice();
-            let positions =
-                requesters.filter_map(|requester| replicas.iter().position(|&replica| replica == requester));
-            positions.for_each(|replica| progress.require_reply(replica));
-        }
+        let (slot, key, progress) = (*slot, key.clone(), accept_progress(coordinator, &writes.writes, requesters));
         Self { slot, key, progress: Progress::Transaction { progress, writes: Box::new(writes) } }
     }
 
     /// The second round of an update: the write that follows from what was read.
-    ///
-    /// The `requesters`, which have forwarded the updates, get the write before the reply, so that their clients find
-    /// it in these nodes' own copies. A link keeps that order, unless the write waits for a large value: then these
-    /// nodes have to reply first.
-    pub(super) fn accept(
-        coordinator: &ConsistentHashingKvStore,
-        slot: Slot,
-        key: Bytes,
-        (value, expires_at): (Option<Bytes>, Option<UnixMs>),
-        prepared: PreparedKey,
-        requesters: impl Iterator<Item = NodeNumber>,
-    ) -> Self {
-        let base = prepared.base();
-        let is_agreed = prepared.holder_count() >= usize::from(coordinator.quorum().update_quorum());
-        let PreparedKey { ballot, newest, holders, .. } = prepared;
-        let terms = AcceptTerms { ballot, base, base_record: newest.filter(|_| !is_agreed), holders };
-        let mut progress = Box::new(WriteProgress::of_update(coordinator.quorum()));
-        if is_large(value.as_ref()) || is_large(terms.base_record.as_ref().and_then(|seen| seen.value.as_ref())) {
-            let replicas = coordinator.replica.topology.replicas(slot).as_slice();
-            let positions =
-                requesters.filter_map(|requester| replicas.iter().position(|&replica| replica == requester));
-            positions.for_each(|replica| progress.require_reply(replica));
+    pub(super) fn accept(coordinator: &ConsistentHashingKvStore, write: KeyWrite, requesters: &[NodeNumber]) -> Self {
+        let progress = accept_progress(coordinator, std::slice::from_ref(&write), requesters);
+        Self {
+            slot: write.slot,
+            key: write.key.clone(),
+            progress: Progress::Accept { progress, write: Box::new(write) },
         }
-        Self { slot, key, progress: Progress::Write { progress, value, expires_at, terms: Some(Box::new(terms)) } }
     }
 
     /// A read of all reachable replicas, which writes the newest record back to each. `None` if there are fewer than
@@ -236,6 +224,7 @@ impl OperationState {
             self.progress,
             Progress::CountedWrite(_)
                 | Progress::Write { .. }
+                | Progress::Accept { .. }
                 | Progress::Prepare { .. }
                 | Progress::Transaction { .. }
         )

@@ -12,8 +12,8 @@ use crate::peer::ReadRecord;
 use crate::topology::Quorum;
 use crate::version::Version;
 
-/// A known value of this length is not sent again. A shorter one is sent sooner than compared.
-const KNOWN_BYTES_MIN: usize = 1 << 10;
+/// A value of this length is not sent to a node that has it or its base. A shorter one is sent sooner than compared.
+pub(super) const LONG_BYTES: usize = 1 << 10;
 
 /// The options of a prepare.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,6 +22,8 @@ pub(crate) struct PrepareOptions {
     pub(crate) force: bool,
     /// Whether the value matters, and not just whether there is one.
     pub(crate) needs_value: bool,
+    /// Whether replicas send large collections whole, because the proposer lacks the newest one.
+    pub(crate) needs_tree: bool,
 }
 
 /// A replica's reply to a prepare.
@@ -67,6 +69,8 @@ pub(crate) struct PreparedKey {
     pub(crate) holders: SmallVec<[bool; 5]>,
     /// Which replicas, by the same positions, have promised.
     pub(crate) promised: SmallVec<[bool; 5]>,
+    /// Which replicas, by the same positions, have promised and do not have the value of that record.
+    pub(crate) lacking: SmallVec<[bool; 5]>,
 }
 
 impl PreparedKey {
@@ -103,6 +107,10 @@ pub(crate) struct PrepareProgress {
     /// The version of the record that the prepare names.
     known: Option<Version>,
     conflicting_ballot: Version,
+    /// The replicas whose newest record has no value.
+    without_value: SmallVec<[usize; 2]>,
+    /// Replicas whose reply is awaited if the value is long, even if the others are enough.
+    required_replies: SmallVec<[usize; 2]>,
 }
 
 impl PrepareProgress {
@@ -117,11 +125,24 @@ impl PrepareProgress {
             newest: None,
             known: None,
             conflicting_ballot: Version::default(),
+            without_value: SmallVec::new(),
+            required_replies: SmallVec::new(),
         }
     }
 
     pub(crate) fn options(&self) -> PrepareOptions {
         self.options
+    }
+
+    /// Makes sure that `replica` is not sent a delta that it cannot apply.
+    pub(crate) fn require_reply(&mut self, replica: usize) {
+        if !self.required_replies.contains(&replica) {
+            self.required_replies.push(replica);
+        }
+    }
+
+    fn has_long_value(&self) -> bool {
+        self.newest.as_ref().and_then(|found| found.value.as_ref()).is_some_and(|value| value.byte_len() >= LONG_BYTES)
     }
 
     /// Sets the ballot: the version that the update is going to write.
@@ -137,8 +158,7 @@ impl PrepareProgress {
     /// The version of the newest record so far, if its value is long. The prepare names it to the other replicas, so
     /// that they do not send the same value.
     pub(crate) fn select_known(&mut self) -> Option<Version> {
-        let is_long = |found: &&ReadRecord| found.value.as_ref().is_some_and(|value| value.len() >= KNOWN_BYTES_MIN);
-        self.known = self.newest.as_ref().filter(is_long).map(|found| found.version);
+        self.known = self.newest.as_ref().filter(|_| self.has_long_value()).map(|found| found.version);
         self.known
     }
 
@@ -147,9 +167,10 @@ impl PrepareProgress {
         self.replicas[replica] = match reply {
             PrepareReply::Granted(found) => {
                 let version = found.as_ref().map(|found| found.version).unwrap_or_default();
-                // A clock that was ahead may have left a tombstone of the same version: the value counts.
-                let rank = |found: &ReadRecord| (found.version, found.value.is_some());
-                if found.as_ref().map(rank) > self.newest.as_ref().map(rank) {
+                if found.as_ref().is_none_or(|found| found.value.is_none()) {
+                    self.without_value.push(replica);
+                }
+                if found.as_ref().map(ReadRecord::rank) > self.newest.as_ref().map(ReadRecord::rank) {
                     self.newest = found;
                 }
                 ReplicaState::Granted(version)
@@ -170,11 +191,21 @@ impl PrepareProgress {
             |wanted: fn(&ReplicaState) -> bool| self.replicas.iter().map(|state| u16::from(wanted(state))).sum::<u16>();
         let replies = count(|state| matches!(state, ReplicaState::Granted(_)));
         if replies >= self.needed {
+            let is_awaited = |&replica: &usize| self.replicas[replica] == ReplicaState::Awaited;
+            if self.has_long_value() && self.required_replies.iter().any(is_awaited) {
+                return None;
+            }
             let newest = self.newest.take();
             let base = newest.as_ref().map(|found| found.version).unwrap_or_default();
             let holders = self.replicas.iter().map(|state| *state == ReplicaState::Granted(base)).collect();
             let promised = self.replicas.iter().map(|state| matches!(state, ReplicaState::Granted(_))).collect();
-            return Some(PrepareOutcome::Promised(PreparedKey { ballot: self.ballot, newest, holders, promised }));
+            let has_value = newest.as_ref().is_some_and(|found| found.value.is_some());
+            let lacks = |(replica, state): (usize, &ReplicaState)| match *state {
+                ReplicaState::Granted(version) => version != base || has_value && self.without_value.contains(&replica),
+                _ => false,
+            };
+            let (ballot, lacking) = (self.ballot, self.replicas.iter().enumerate().map(lacks).collect());
+            return Some(PrepareOutcome::Promised(PreparedKey { ballot, newest, holders, promised, lacking }));
         }
         let withheld = if self.options.force { 0 } else { count(|state| matches!(state, ReplicaState::Unstable(_))) };
         // The withheld record is on a write quorum: force does it no harm, and the others may be slow.
@@ -208,7 +239,7 @@ impl PrepareProgress {
 mod tests {
     use super::*;
 
-    const TENTATIVE: PrepareOptions = PrepareOptions { force: false, needs_value: true };
+    const TENTATIVE: PrepareOptions = PrepareOptions { force: false, needs_value: true, needs_tree: false };
     use crate::ring::NodeNumber;
     use crate::version::{Hlc, Incarnation};
 
@@ -245,14 +276,14 @@ mod tests {
             PrepareReply::Granted(Some(ReadRecord { version: version(hlc), expires_at: None, value }))
         };
         let mut progress = prepare_of_three(2);
-        progress.answered(0, found(7, KNOWN_BYTES_MIN));
+        progress.answered(0, found(7, LONG_BYTES));
         assert_eq!(progress.select_known(), Some(version(7)));
         progress.answered(2, PrepareReply::GrantedKnown);
         let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
         assert_eq!((prepared.base(), prepared.holders.as_slice()), (version(7), &[true, false, true][..]));
 
         let mut progress = prepare_of_three(2);
-        progress.answered(0, found(7, KNOWN_BYTES_MIN - 1));
+        progress.answered(0, found(7, LONG_BYTES - 1));
         assert_eq!(progress.select_known(), None);
         progress.answered(2, PrepareReply::GrantedKnown);
         assert_eq!(progress.outcome(), None, "what was not named is no answer");

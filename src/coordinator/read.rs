@@ -273,8 +273,7 @@ impl ReadProgress {
             ReplicaState::Found(found) => Some(found),
             _ => None,
         });
-        // A clock that was ahead may have left a tombstone of the same version: the value counts.
-        let Some(newest) = found.max_by_key(|found| (found.version, found.value.is_some())).cloned() else {
+        let Some(newest) = found.max_by_key(|found| found.rank()).cloned() else {
             return self.done(ReadOutcome::Record(None));
         };
         self.confirm(newest)
@@ -309,6 +308,10 @@ impl ReadProgress {
         if self.found_newer && self.round < ROUNDS_MAX {
             self.start_over();
             return self.next_action();
+        }
+        // A large collection is not written back: the replicas that lack it have asked its proposer for it.
+        if self.found_newer && self.newest.as_ref().and_then(|newest| newest.value.as_ref()?.summary()).is_some() {
+            return self.done(ReadOutcome::Undecided);
         }
         let reason = self.reason.take();
         self.done(ReadOutcome::NotWrittenBack { holders, reason })

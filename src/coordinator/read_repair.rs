@@ -22,6 +22,7 @@ use super::speculative_retry::SpeculativeRetry;
 use super::write_coalescer::Waiters;
 use super::{ConsistentHashingKvStore, Outcome};
 use crate::codec::LARGE_BULK_BYTES;
+use crate::peer::{ReadValue, Summary};
 use crate::ring::Slot;
 use crate::store::Record;
 use crate::time::UnixMs;
@@ -142,14 +143,19 @@ impl ConsistentHashingKvStore {
     /// would send it.
     fn has_large_value(&self, slot: Slot, key: &[u8]) -> bool {
         self.replica.store.read(slot, key, self.replica.wall.now(), |lookup| {
-            lookup.live().and_then(Record::value).is_some_and(|value| value.len() >= LARGE_BULK_BYTES)
+            lookup
+                .live()
+                .and_then(Record::value)
+                .is_some_and(|value| value.byte_len() >= LARGE_BULK_BYTES || Summary::of(value).is_some())
         })
     }
 }
 
 fn value_bytes(outcome: &Outcome) -> usize {
     match outcome {
-        Outcome::Read(Some(found)) => found.value.as_ref().map_or(0, Bytes::len),
+        Outcome::Read(Some(found)) => {
+            found.value.as_ref().filter(|value| value.summary().is_none()).map_or(0, ReadValue::byte_len)
+        }
         Outcome::Read(None) | Outcome::Written(_) | Outcome::Failed(_) => 0,
     }
 }

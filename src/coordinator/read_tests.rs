@@ -8,7 +8,11 @@ use crate::version::{Hlc, Incarnation, Version};
 
 fn found(hlc: u64, value: Option<&'static str>) -> ReadRecord {
     let version = Version::new(Hlc(hlc), NodeNumber(0), Incarnation::FIRST);
-    ReadRecord { version, expires_at: None, value: value.map(|value| Bytes::from_static(value.as_bytes())) }
+    ReadRecord {
+        version,
+        expires_at: None,
+        value: value.map(|value| Bytes::from_static(value.as_bytes())).map(Into::into),
+    }
 }
 
 fn down() -> ReadReply {

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::ConsistentHashingKvStore;
-use crate::peer::{Feature, PeerMessage, PeerRequest, ReadRecord, TransactionRequest};
+use super::key_write::KeyWrite;
+use crate::peer::{Feature, PeerMessage, PeerRequest, TransactionRequest};
 use crate::ring::Slot;
-use crate::time::UnixMs;
 use crate::version::Version;
 
 /// The keys of a transaction that is being prepared.
@@ -29,20 +29,6 @@ pub(super) struct TransactionKeys {
 pub(super) struct TransactionWrites {
     pub(super) ballot: Version,
     pub(super) writes: Vec<KeyWrite>,
-}
-
-/// The write of one key of a transaction.
-pub(super) struct KeyWrite {
-    pub(super) slot: Slot,
-    pub(super) key: Bytes,
-    pub(super) value: Option<Bytes>,
-    pub(super) expires_at: Option<UnixMs>,
-    /// The newest version of the key that the transaction has read.
-    pub(super) base: Version,
-    /// That record, if replicas may lack it.
-    pub(super) base_record: Option<ReadRecord>,
-    /// Which replicas, by their position in the key's preference list, are known to have it.
-    pub(super) holders: SmallVec<[bool; 5]>,
 }
 
 /// Why several keys cannot be updated at once.

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::codec::{Protocol, reply};
 use crate::flush::FlushMarkers;
+use crate::peer::Payload;
 use crate::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
 use crate::ring::{NodeId, NodeNumber, ScanPosition, Slot};
 use crate::time::UnixMs;
@@ -85,8 +86,8 @@ fn requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("sets-with-steps", writes(&[5, 7, 8])),
         ("again", PeerRequest::RetryWrite { key, value, version, expires_at: None }),
         ("again-expiring", PeerRequest::RetryWrite { key, value, version, expires_at: at }),
-        ("copy", PeerRequest::Copy { key, value: Some(value), version, expires_at: None }),
-        ("copy-expiring", PeerRequest::Copy { key, value: Some(value), version, expires_at: at }),
+        ("copy", PeerRequest::Copy { key, value: Some(Payload::string(value)), version, expires_at: None }),
+        ("copy-expiring", PeerRequest::Copy { key, value: Some(Payload::string(value)), version, expires_at: at }),
         ("copy-tombstone", PeerRequest::Copy { key, value: None, version, expires_at: None }),
         ("revert", PeerRequest::Revert { key, version }),
         ("get", PeerRequest::Read { key }),
@@ -123,13 +124,28 @@ fn updates() -> Vec<(&'static str, PeerRequest<'static>)> {
     let forward =
         |protocol| UpdateRequest::Forward { id: 3, protocol, command: [b"INCR".as_slice(), key].as_slice().into() };
     let requests = vec![
-        ("prepare", UpdateRequest::Prepare { key, ballot, force: false, omitted: OmittedValues::Nothing }),
-        ("prepare-insist", UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Nothing }),
-        ("accept", UpdateRequest::Accept { key, value, ballot, base, expires_at: None }),
-        ("accept-expiring", UpdateRequest::Accept { key, value, ballot, base, expires_at: at }),
+        ("prepare", UpdateRequest::Prepare { key, ballot, force: false, omitted: OmittedValues::Trees }),
+        ("prepare-insist", UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees }),
+        ("accept", UpdateRequest::Accept { key, value: value.map(Payload::string), ballot, base, expires_at: None }),
+        (
+            "accept-expiring",
+            UpdateRequest::Accept { key, value: value.map(Payload::string), ballot, base, expires_at: at },
+        ),
         ("accept-delete", UpdateRequest::Accept { key, value: None, ballot, base, expires_at: None }),
-        ("base", UpdateRequest::BaseRecord { key, value, version: base, expires_at: None, ballot }),
-        ("base-expiring", UpdateRequest::BaseRecord { key, value, version: base, expires_at: at, ballot }),
+        (
+            "base",
+            UpdateRequest::BaseRecord {
+                key,
+                value: value.map(Payload::string),
+                version: base,
+                expires_at: None,
+                ballot,
+            },
+        ),
+        (
+            "base-expiring",
+            UpdateRequest::BaseRecord { key, value: value.map(Payload::string), version: base, expires_at: at, ballot },
+        ),
         ("base-tombstone", UpdateRequest::BaseRecord { key, value: None, version: base, expires_at: None, ballot }),
         ("call", forward(Protocol::Resp2)),
         ("call-resp3", forward(Protocol::Resp3)),
@@ -139,7 +155,11 @@ fn updates() -> Vec<(&'static str, PeerRequest<'static>)> {
 }
 
 fn record(value: Option<&'static [u8]>, expires_at: Option<u64>) -> ReadRecord {
-    ReadRecord { version: version(5), expires_at: expires_at.map(UnixMs), value: value.map(Bytes::from_static) }
+    ReadRecord {
+        version: version(5),
+        expires_at: expires_at.map(UnixMs),
+        value: value.map(Bytes::from_static).map(Into::into),
+    }
 }
 
 fn replies() -> Vec<(&'static str, PeerReply)> {
@@ -253,9 +273,9 @@ fn transactions() -> Vec<(&'static str, PeerRequest<'static>)> {
     let keys: Vec<&[u8]> = vec![b"a", b"k\r\n\x00"];
     let write = |key, value, expires_at| TransactionWrite { key, base, expires_at, value };
     let writes = vec![
-        write(keys[0], Some(b"v\xff".as_slice()), None),
+        write(keys[0], Some(Payload::string(b"v\xff".as_slice())), None),
         write(keys[1], None, None),
-        write(b"c", Some(b""), Some(UnixMs(1_700_000_000_000))),
+        write(b"c", Some(Payload::string(b"")), Some(UnixMs(1_700_000_000_000))),
     ];
     let requests = vec![
         ("begin", TransactionRequest::Begin { ballot, settles: false, keys: keys.clone() }),
@@ -376,8 +396,9 @@ fn what_this_release_adds_keeps_its_bytes() {
     assert_golden(PROTOCOL_6, "value:", &value_requests().into_iter().map(encoded).collect::<Vec<_>>(), write, read);
 
     let offers = vec![("plain", None), ("expiring", Some(UnixMs(1_700_000_000_000)))];
-    let write =
-        |expires_at: &Option<UnixMs>, out: &mut Vec<u8>| encode_offer(9, 300_000, (version(5), *expires_at), out);
+    let write = |expires_at: &Option<UnixMs>, out: &mut Vec<u8>| {
+        encode_offer(9, 300_000, (version(5), *expires_at), crate::peer::Format::String, out);
+    };
     let read = |bytes: &[u8]| ValueOffer::from_frame(&decode_replies(bytes)[0]).expect("an offer").record.expires_at;
     assert_golden(PROTOCOL_6, "offer:", &offers, write, read);
 }

@@ -154,7 +154,7 @@ fn a_silent_peer_is_dead_within_the_timeout() {
 #[test]
 fn an_offered_value_is_no_record_if_the_link_breaks_before_the_other_replies() {
     let mut offer = Vec::new();
-    encode_offer(9, 2 << 20, (Version::default(), None), &mut offer);
+    encode_offer(9, 2 << 20, (Version::default(), None), crate::peer::Format::String, &mut offer);
     let mut reader = ReplyReader::new(DecodeLimits::default());
     reader.buffer().extend_from_slice(&offer);
     let reply = reader.next().unwrap().unwrap();

@@ -6,7 +6,7 @@
 //!
 //! | description | meaning |
 //! |---|---|
-//! | `version` or `version expiry` | a record with a value |
+//! | `version` or `version expiry` | a record with a value; the expiry also names its format (`payload.rs`) |
 //! | `version gone` | a tombstone |
 //! | `-` | no record |
 //! | `SYNCING` | the replica is syncing the slot, and its reply does not count |
@@ -14,8 +14,7 @@
 
 use bytes::Bytes;
 
-use super::ReadRecord;
-use super::wire::parse_number;
+use super::{Format, Payload, PayloadRef, ReadRecord, ReadValue};
 use crate::codec::{CompleteArray, reply};
 use crate::time::UnixMs;
 use crate::version::{VERSION_TEXT_BYTES, Version};
@@ -85,7 +84,8 @@ impl ReadResults {
         for result in &self.0 {
             match result {
                 ReadResult::Record(ReadRecord { version, expires_at, value }) => {
-                    writer.push_record(*version, *expires_at, value.as_deref());
+                    let value = value.as_ref().map(ReadValue::to_brief);
+                    writer.push_record(*version, *expires_at, value.as_ref().map(Payload::as_ref));
                 }
                 ReadResult::Missing => writer.push_missing(),
                 ReadResult::Syncing => writer.push_syncing(),
@@ -123,18 +123,17 @@ impl<'a> ReadResultsWriter<'a> {
     }
 
     /// Adds the record of the next key. Without a `value` it is a tombstone.
-    pub fn push_record(&mut self, version: Version, expires_at: Option<UnixMs>, value: Option<&[u8]>) {
+    pub fn push_record(&mut self, version: Version, expires_at: Option<UnixMs>, value: Option<PayloadRef<'_>>) {
         let text = version.to_text();
-        let Some(value) = value else { return self.push(&[text.as_slice(), GONE].concat(), &[]) };
+        let Some(Payload { format, bytes: value }) = value else {
+            return self.push(&[text.as_slice(), GONE].concat(), &[]);
+        };
         if self.out.len() - self.begin + value.len() > REPLY_BYTES_MAX {
             return self.push_omitted();
         }
-        match expires_at {
-            None => self.push(&text, value),
-            Some(at) => {
-                let at = itoa::Buffer::new().format(at.0).to_owned();
-                self.push(&[text.as_slice(), &[SEPARATOR], at.as_bytes()].concat(), value);
-            }
+        match (format, expires_at) {
+            (Format::String, None) => self.push(&text, value),
+            _ => self.push(&[text.as_slice(), &[SEPARATOR], &format.word(expires_at)].concat(), value),
         }
     }
 
@@ -168,9 +167,12 @@ fn parse_result(description: &[u8], value: &[u8], keep: impl FnOnce() -> Bytes) 
     };
     let version = Version::parse(version)?;
     let (expires_at, value) = match rest {
-        [] => (None, Some(keep())),
+        [] => (None, Some(keep().into())),
         GONE if value.is_empty() => (None, None),
-        [SEPARATOR, at @ ..] => (Some(UnixMs(parse_number(at)?)), Some(keep())),
+        [SEPARATOR, word @ ..] if word != MISSING => {
+            let (format, expires_at) = Format::parse_word(word).ok()?;
+            (expires_at, Some(ReadValue::decode(format, keep())?))
+        }
         _ => return None,
     };
     Some(ReadResult::Record(ReadRecord { version, expires_at, value }))
@@ -196,7 +198,7 @@ mod tests {
         let begin = out.len();
         let mut writer = ReadResultsWriter::new(lengths.len(), &mut out);
         for (&length, hlc) in lengths.iter().zip(1..) {
-            writer.push_record(version(hlc), None, Some(&vec![b'v'; length]));
+            writer.push_record(version(hlc), None, Some(Payload::string(&vec![b'v'; length])));
         }
         match PeerReply::from_frame(decode_replies(&out[begin..]).remove(0)) {
             Ok(PeerReply::ReadResults(ReadResults(results))) => results,

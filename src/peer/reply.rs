@@ -6,8 +6,11 @@
 use bytes::Bytes;
 
 use super::request::{ListedRecord, ReadRecord};
-use super::wire::{NO_EXPIRY, bulk_expiry, bulk_number, bulk_version, excerpt, parse_number};
-use super::{Digest, Intent, PeerScanReply, ReadResults, publish, scan, transaction_request};
+use super::wire::{NO_EXPIRY, bulk_number, bulk_version, excerpt, parse_number};
+use super::{
+    Digest, Format, Intent, Payload, PayloadRef, PeerScanReply, ReadResults, ReadValue, publish, scan,
+    transaction_request,
+};
 use crate::codec::{CompleteArray, Protocol, ReplyFrame, reply};
 use crate::flush::FlushMarkers;
 use crate::pubsub::SubscriberCount;
@@ -107,20 +110,25 @@ const DIGESTS: &[u8] = b"DIGESTS";
 
 impl PeerReply {
     /// Appends the frame of a [`Record`](Self::Record) to `out`, straight from the store's memory.
-    pub(crate) fn encode_record(version: Version, expires_at: Option<UnixMs>, value: Option<&[u8]>, out: &mut Vec<u8>) {
+    pub(crate) fn encode_record(
+        version: Version,
+        expires_at: Option<UnixMs>,
+        value: Option<PayloadRef<'_>>,
+        out: &mut Vec<u8>,
+    ) {
         let Some(value) = value else {
             reply::array(out, 1);
             return bulk_version(version, out);
         };
-        Self::encode_record_head(version, expires_at, out);
-        reply::bulk(out, value);
+        Self::encode_record_head(version, expires_at, value.format, out);
+        reply::bulk(out, value.bytes);
     }
 
     /// The frame of a [`Record`](Self::Record) without the value, which the caller must append as a bulk string.
-    pub(crate) fn encode_record_head(version: Version, expires_at: Option<UnixMs>, out: &mut Vec<u8>) {
+    pub(crate) fn encode_record_head(version: Version, expires_at: Option<UnixMs>, format: Format, out: &mut Vec<u8>) {
         reply::array(out, 3);
         bulk_version(version, out);
-        bulk_expiry(expires_at, out);
+        format.bulk_word(expires_at, out);
     }
 
     /// Appends the reply's frame to `out`.
@@ -140,7 +148,8 @@ impl PeerReply {
             Self::Drift(text) => error_line(b"-DRIFT ", text, out),
             Self::Missing => reply::null(out, Protocol::Resp2),
             Self::Record(record) => {
-                Self::encode_record(record.version, record.expires_at, record.value.as_deref(), out);
+                let value = record.value.as_ref().map(ReadValue::to_brief);
+                Self::encode_record(record.version, record.expires_at, value.as_ref().map(Payload::as_ref), out);
             }
             Self::ReadResults(records) => records.encode(out),
             Self::Keys { records, next } => encode_keys(records, *next, out),
@@ -195,8 +204,10 @@ impl PeerReply {
         if head == ReadResults::HEAD {
             return ReadResults::from_array(array, &frame).map(Self::ReadResults).ok_or_else(unexpected);
         }
-        let record = parse_record(head, expiry).ok_or_else(unexpected)?;
-        Ok(Self::Record(ReadRecord { value: Some(array.trim_to_element(2, frame)), ..record }))
+        let (record, format) = parse_record(head, expiry).ok_or_else(unexpected)?;
+        let value = ReadValue::decode(format, array.trim_to_element(2, frame));
+        let value = value.ok_or_else(|| ReplyError("a record with a malformed value".to_owned()))?;
+        Ok(Self::Record(ReadRecord { value: Some(value), ..record }))
     }
 }
 
@@ -297,9 +308,10 @@ fn from_array(parts: &[Bytes]) -> Result<PeerReply, ReplyError> {
             publish::parse_subscribers(rest).map(PeerReply::Subscribers)
         }
         [head, started, committed, rest @ ..] if head == DIGESTS => parse_digests(started, committed, rest),
-        [version] => parse_record(version, NO_EXPIRY).map(PeerReply::Record),
-        [version, expiry, value] => parse_record(version, expiry)
-            .map(|record| PeerReply::Record(ReadRecord { value: Some(value.clone()), ..record })),
+        [version] => parse_record(version, NO_EXPIRY).map(|(record, _)| PeerReply::Record(record)),
+        [version, expiry, value] => parse_record(version, expiry).and_then(|(record, format)| {
+            Some(PeerReply::Record(ReadRecord { value: Some(ReadValue::decode(format, value.clone())?), ..record }))
+        }),
         _ => None,
     };
     reply.ok_or_else(|| unexpected("an array that begins with", parts.first().map_or(b"", |part| part)))
@@ -323,10 +335,10 @@ fn parse_digests(started: &[u8], committed: &[u8], parts: &[Bytes]) -> Option<Pe
     Some(PeerReply::Digests { flush_markers, digests })
 }
 
-/// A record with this version and expiry. The caller adds the value.
-fn parse_record(version: &[u8], expiry: &[u8]) -> Option<ReadRecord> {
-    let expires_at = if expiry == NO_EXPIRY { None } else { Some(UnixMs(parse_number(expiry)?)) };
-    Some(ReadRecord { version: Version::parse(version)?, expires_at, value: None })
+/// A record with this version and expiry. The caller adds the value, which has this format.
+fn parse_record(version: &[u8], word: &[u8]) -> Option<(ReadRecord, Format)> {
+    let (format, expires_at) = Format::parse_word(word).ok()?;
+    Some((ReadRecord { version: Version::parse(version)?, expires_at, value: None }, format))
 }
 
 fn unexpected(what: &str, text: &[u8]) -> ReplyError {
@@ -349,7 +361,7 @@ mod tests {
         (versions(), any::<Option<u64>>(), prop::option::of(values())).prop_map(|(version, expiry, value)| ReadRecord {
             version,
             expires_at: value.as_ref().and(expiry).map(UnixMs),
-            value,
+            value: value.map(Into::into),
         })
     }
 

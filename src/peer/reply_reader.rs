@@ -157,7 +157,7 @@ mod tests {
             value_bytes: 0,
         };
         let record = |value| ReadRecord { version: Version::default(), expires_at: Some(UnixMs(5)), value };
-        let (live, gone) = (record(Some("+OK".into())), ReadRecord { expires_at: None, ..record(None) });
+        let (live, gone) = (record(Some("+OK".to_owned().into())), ReadRecord { expires_at: None, ..record(None) });
         let results = vec![
             ReadResult::Record(live.clone()),
             ReadResult::Large,
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn an_offered_value_is_refused_until_it_is_fetched() {
         let mut bytes = Vec::new();
-        encode_offer(9, 300, (Version::default(), None), &mut bytes);
+        encode_offer(9, 300, (Version::default(), None), crate::peer::Format::String, &mut bytes);
         let mut reader = ReplyReader::new(DecodeLimits::default());
         reader.buffer().extend_from_slice(&bytes);
         assert!(matches!(reader.next().unwrap(), Some(PeerReply::Refused(_))), "and never a tombstone");

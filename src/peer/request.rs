@@ -12,8 +12,8 @@ use super::wire::{
     parse_number, parse_position, parse_slot, parse_version, wrong_argument, wrong_arguments,
 };
 use super::{
-    BatchedWrite, DigestScope, PeerScanRequest, ReadResults, SyncState, TransactionRequest, UpdateRequest, Watermark,
-    batched_writes, publish, scan,
+    BatchedWrite, DigestScope, Payload, PayloadRef, PeerScanRequest, ReadResults, ReadValue, SyncState,
+    TransactionRequest, UpdateRequest, Watermark, batched_writes, publish, scan,
 };
 use crate::codec::{Request, reply};
 use crate::pubsub::{Message, SubscriptionQuery};
@@ -56,8 +56,8 @@ pub enum PeerRequest<'a> {
     Copy {
         /// The key, of any bytes.
         key: &'a [u8],
-        /// The value; `None` is a tombstone.
-        value: Option<&'a [u8]>,
+        /// The value; `None` is a tombstone. A summary only asks whether the receiver has this version.
+        value: Option<PayloadRef<'a>>,
         /// The record's version.
         version: Version,
         /// When the record expires.
@@ -72,6 +72,11 @@ pub enum PeerRequest<'a> {
     },
     /// A coordinator, or a replica that catches up, asks for the newest record: `RGET key`.
     Read {
+        /// The key, of any bytes.
+        key: &'a [u8],
+    },
+    /// As [`Read`](Self::Read), but a large collection is returned whole and not as its summary: `RGET key WHOLE`.
+    ReadWhole {
         /// The key, of any bytes.
         key: &'a [u8],
     },
@@ -151,6 +156,8 @@ pub(super) const NAMES: [&str; 27] = [
 const UPDATE_NAMES: [&str; 5] = ["RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE"];
 /// The longest of [`NAMES`].
 const NAME_BYTES_MAX: usize = 8;
+/// Asks for all of a large collection.
+pub(super) const WHOLE: &[u8] = b"WHOLE";
 /// Follows the marker of a committed flush.
 const COMMITTED: &[u8] = b"DECIDED";
 const _: () = {
@@ -191,6 +198,11 @@ impl<'a> PeerRequest<'a> {
             Self::Read { key } => {
                 out.extend_from_slice(b"*2\r\n$4\r\nRGET\r\n");
                 reply::bulk(out, key);
+            }
+            Self::ReadWhole { key } => {
+                out.extend_from_slice(b"*3\r\n$4\r\nRGET\r\n");
+                reply::bulk(out, key);
+                reply::bulk(out, WHOLE);
             }
             Self::ReadMany(keys) => encode_reads(keys, out),
             Self::Watermark(Watermark { incarnation, lowest_uncommitted, sync_state }) => {
@@ -261,6 +273,7 @@ impl<'a> PeerRequest<'a> {
             (b"RCOPY", [key, version, expiry, value]) => parse_copy(key, Some(value), version, expiry),
             (b"RREVERT", [key, version]) => Ok(Self::Revert { key, version: parse_version(version)? }),
             (b"RGET", [key]) => Ok(Self::Read { key }),
+            (b"RGET", [key, WHOLE]) => Ok(Self::ReadWhole { key }),
             (b"RGETS", [_, ..]) => Ok(Self::ReadMany(rest.to_vec())),
             (b"RMARK", [incarnation, lowest_uncommitted, state]) => {
                 parse_watermark(incarnation, lowest_uncommitted, state)
@@ -301,7 +314,16 @@ pub struct ReadRecord {
     /// When it expires. A tombstone has no expiry.
     pub expires_at: Option<UnixMs>,
     /// The value; `None` is a tombstone.
-    pub value: Option<Bytes>,
+    pub value: Option<ReadValue>,
+}
+
+impl ReadRecord {
+    /// Orders the replies about one key. A clock that was ahead may have left a tombstone of the same version as a
+    /// value: then the value counts.
+    #[must_use]
+    pub fn rank(&self) -> impl Ord + use<> {
+        (self.version, self.value.as_ref().map(|value| value.whole().is_some()))
+    }
 }
 
 /// An entry in the list of a slot's records. It has no value.
@@ -376,17 +398,20 @@ fn encode_versioned(head: &[u8], key: &[u8], version: Version, out: &mut Vec<u8>
     bulk_version(version, out);
 }
 
-fn encode_copy(key: &[u8], value: Option<&[u8]>, version: Version, expires_at: Option<UnixMs>, out: &mut Vec<u8>) {
+fn encode_copy(
+    key: &[u8],
+    value: Option<PayloadRef<'_>>,
+    version: Version,
+    expires_at: Option<UnixMs>,
+    out: &mut Vec<u8>,
+) {
     out.extend_from_slice(match value {
         Some(_) => b"*5\r\n$5\r\nRCOPY\r\n",
         None => b"*4\r\n$5\r\nRCOPY\r\n",
     });
     reply::bulk(out, key);
     bulk_version(version, out);
-    bulk_expiry(expires_at, out);
-    if let Some(value) = value {
-        reply::bulk(out, value);
-    }
+    Payload::encode(value, expires_at, out);
 }
 
 /// `word` in upper case; `None` if it is longer than all [`NAMES`].
@@ -412,7 +437,9 @@ fn parse_copy<'a>(
     version: &[u8],
     expiry: &[u8],
 ) -> Result<PeerRequest<'a>, ParseError> {
-    Ok(PeerRequest::Copy { key, value, version: parse_version(version)?, expires_at: parse_expiry_or_none(expiry)? })
+    let version = parse_version(version)?;
+    let (value, expires_at) = Payload::parse(expiry, value)?;
+    Ok(PeerRequest::Copy { key, value, version, expires_at })
 }
 
 fn parse_watermark<'a>(

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::codec::Protocol;
 use crate::peer::OmittedValues;
+use crate::peer::Payload;
 use crate::peer::testing::{decode_requests, versions};
 
 /// A request that owns its bytes, for proptest.
@@ -36,7 +37,7 @@ fn request(parts: &Parts) -> PeerRequest<'_> {
     let (key, version, expires_at, value) = (key.as_slice(), *version, *expires_at, value.as_deref());
     match parts.kind {
         0 => PeerRequest::Write { key, value, version, expires_at: value.and(expires_at) },
-        1 => PeerRequest::Copy { key, value, version, expires_at },
+        1 => PeerRequest::Copy { key, value: value.map(Payload::string), version, expires_at },
         2 => PeerRequest::Revert { key, version },
         3 => PeerRequest::Read { key },
         4 => PeerRequest::Watermark(Watermark {
@@ -77,14 +78,14 @@ fn update(parts: &Parts) -> UpdateRequest<'_> {
     match parts.kind {
         11 => {
             let omitted = match ballot.hlc().0 % 6 / 2 {
-                0 => OmittedValues::Nothing,
+                0 => OmittedValues::Trees,
                 1 => OmittedValues::Known(version),
                 _ => OmittedValues::Long,
             };
             UpdateRequest::Prepare { key, ballot, force: ballot.hlc().0.is_multiple_of(2), omitted }
         }
-        12 => UpdateRequest::Accept { key, value, ballot, base, expires_at },
-        13 => UpdateRequest::BaseRecord { key, value, version, expires_at, ballot },
+        12 => UpdateRequest::Accept { key, value: value.map(Payload::string), ballot, base, expires_at },
+        13 => UpdateRequest::BaseRecord { key, value: value.map(Payload::string), version, expires_at, ballot },
         14 => UpdateRequest::Forward {
             id,
             protocol: Protocol::Resp3,

@@ -7,9 +7,9 @@
 use bytes::Bytes;
 
 use super::wire::{
-    ParseError, bulk_expiry, bulk_number, bulk_version, parse_expiry_or_none, parse_number, parse_version,
-    wrong_argument, wrong_arguments,
+    ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
 };
+use super::{Payload, PayloadRef};
 use crate::codec::reply;
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -76,7 +76,7 @@ pub struct TransactionWrite<'a> {
     /// When the record expires.
     pub expires_at: Option<UnixMs>,
     /// The value; `None` deletes.
-    pub value: Option<&'a [u8]>,
+    pub value: Option<PayloadRef<'a>>,
 }
 
 /// The name of the command.
@@ -123,12 +123,12 @@ impl<'a> TransactionRequest<'a> {
                     reply::bulk(out, key);
                     bulk_version(*base, out);
                     match value {
-                        Some(_) => bulk_expiry(*expires_at, out),
+                        Some(value) => value.format.bulk_word(*expires_at, out),
                         None => reply::bulk(out, DELETES),
                     }
                 }
                 for value in values() {
-                    reply::bulk(out, value);
+                    reply::bulk(out, value.bytes);
                 }
             }
             Self::Revert { ballot, keys } => {
@@ -176,7 +176,7 @@ impl<'a> TransactionRequest<'a> {
                     if head[2] == DELETES {
                         return Ok(TransactionWrite { key, base, expires_at: None, value: None });
                     }
-                    let (expires_at, value) = (parse_expiry_or_none(head[2])?, values.next().copied());
+                    let (value, expires_at) = Payload::parse(head[2], values.next().copied())?;
                     Ok(TransactionWrite { key, base, expires_at, value: Some(value.ok_or_else(wrong)?) })
                 };
                 let writes = heads.chunks_exact(WRITE_ARGS).map(write).collect::<Result<Vec<_>, ParseError>>()?;

@@ -6,10 +6,11 @@
 
 use smallvec::SmallVec;
 
+use super::request::WHOLE;
 use super::wire::{
-    ParseError, bulk_expiry, bulk_number, bulk_version, parse_expiry_or_none, parse_number, parse_version,
-    wrong_argument, wrong_arguments,
+    ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
 };
+use super::{Payload, PayloadRef};
 use crate::codec::{Protocol, reply};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -25,9 +26,12 @@ const OMIT_LONG: &[u8] = b"BRIEF";
 /// [`Feature::OmittedValues`](super::Feature).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OmittedValues {
-    /// None.
+    /// None. Only for peers with [`Feature::Collections`](super::Feature).
     Nothing,
-    /// The value of the record with this version, which the proposer already has. The reply is `OK` then.
+    /// Large collections, for which the reply has a summary. This is what a request without the argument means.
+    Trees,
+    /// The value of the record with this version, which the proposer already has. The reply is `OK` then. Also
+    /// the values of older records, and large collections.
     Known(Version),
     /// Every long value. The proposer does not need the value, and the reply has an empty one instead.
     Long,
@@ -37,7 +41,7 @@ pub enum OmittedValues {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum UpdateRequest<'a> {
     /// Return the newest record, and promise to accept nothing older than `ballot` that the replica does not show yet:
-    /// `RPREPARE key ballot [INSIST]`, or `RPREPARE key ballot INSIST|- version|BRIEF` if values are omitted.
+    /// `RPREPARE key ballot [INSIST]`, or `RPREPARE key ballot INSIST|- version|BRIEF|WHOLE` if values are omitted.
     Prepare {
         /// The key, of any bytes.
         key: &'a [u8],
@@ -55,7 +59,7 @@ pub enum UpdateRequest<'a> {
         /// The key, of any bytes.
         key: &'a [u8],
         /// The value; `None` deletes.
-        value: Option<&'a [u8]>,
+        value: Option<PayloadRef<'a>>,
         /// The ballot of the promise, which becomes the record's version.
         ballot: Version,
         /// The newest version that the update has seen.
@@ -69,7 +73,7 @@ pub enum UpdateRequest<'a> {
         /// The key, of any bytes.
         key: &'a [u8],
         /// The value; `None` is a tombstone.
-        value: Option<&'a [u8]>,
+        value: Option<PayloadRef<'a>>,
         /// The record's version.
         version: Version,
         /// When the record expires.
@@ -101,8 +105,8 @@ impl<'a> UpdateRequest<'a> {
         match self {
             Self::Prepare { key, ballot, force, omitted } => {
                 let arguments: &[u8] = match (omitted, force) {
-                    (OmittedValues::Nothing, false) => b"*3",
-                    (OmittedValues::Nothing, true) => b"*4",
+                    (OmittedValues::Trees, false) => b"*3",
+                    (OmittedValues::Trees, true) => b"*4",
                     _ => b"*5",
                 };
                 out.extend_from_slice(arguments);
@@ -111,13 +115,14 @@ impl<'a> UpdateRequest<'a> {
                 bulk_version(*ballot, out);
                 match omitted {
                     _ if *force => reply::bulk(out, FORCE),
-                    OmittedValues::Nothing => {}
+                    OmittedValues::Trees => {}
                     _ => reply::bulk(out, TENTATIVE),
                 }
                 match omitted {
-                    OmittedValues::Nothing => {}
+                    OmittedValues::Trees => {}
                     OmittedValues::Known(known) => bulk_version(*known, out),
                     OmittedValues::Long => reply::bulk(out, OMIT_LONG),
+                    OmittedValues::Nothing => reply::bulk(out, WHOLE),
                 }
             }
             Self::Accept { key, value, ballot, base, expires_at } => {
@@ -148,13 +153,13 @@ impl<'a> UpdateRequest<'a> {
     /// Reads the arguments of the command `name`, which is in upper case.
     pub(super) fn parse(name: &'static str, rest: &[&'a [u8]]) -> Result<Self, ParseError> {
         match (name, rest) {
-            ("RPREPARE", &[key, ballot]) => parse_prepare(key, ballot, false, OmittedValues::Nothing),
-            ("RPREPARE", &[key, ballot, FORCE]) => parse_prepare(key, ballot, true, OmittedValues::Nothing),
+            ("RPREPARE", &[key, ballot]) => parse_prepare(key, ballot, false, OmittedValues::Trees),
+            ("RPREPARE", &[key, ballot, FORCE]) => parse_prepare(key, ballot, true, OmittedValues::Trees),
             ("RPREPARE", &[key, ballot, how @ (FORCE | TENTATIVE), omitted]) => {
-                let omitted = if omitted == OMIT_LONG {
-                    OmittedValues::Long
-                } else {
-                    OmittedValues::Known(parse_version(omitted)?)
+                let omitted = match omitted {
+                    OMIT_LONG => OmittedValues::Long,
+                    WHOLE => OmittedValues::Nothing,
+                    known => OmittedValues::Known(parse_version(known)?),
                 };
                 parse_prepare(key, ballot, how == FORCE, omitted)
             }
@@ -174,7 +179,7 @@ impl<'a> UpdateRequest<'a> {
 
 fn encode_record(
     key: &[u8],
-    value: Option<&[u8]>,
+    value: Option<PayloadRef<'_>>,
     (first, second): (Version, Version),
     expires_at: Option<UnixMs>,
     out: &mut Vec<u8>,
@@ -182,10 +187,7 @@ fn encode_record(
     reply::bulk(out, key);
     bulk_version(first, out);
     bulk_version(second, out);
-    bulk_expiry(expires_at, out);
-    if let Some(value) = value {
-        reply::bulk(out, value);
-    }
+    Payload::encode(value, expires_at, out);
 }
 
 fn parse_prepare<'a>(
@@ -205,7 +207,8 @@ fn parse_accept<'a>(
     expiry: &[u8],
 ) -> Result<UpdateRequest<'a>, ParseError> {
     let (ballot, base) = (parse_version(ballot)?, parse_version(base)?);
-    Ok(UpdateRequest::Accept { key, value, ballot, base, expires_at: parse_expiry_or_none(expiry)? })
+    let (value, expires_at) = Payload::parse(expiry, value)?;
+    Ok(UpdateRequest::Accept { key, value, ballot, base, expires_at })
 }
 
 fn parse_base<'a>(
@@ -216,7 +219,8 @@ fn parse_base<'a>(
     expiry: &[u8],
 ) -> Result<UpdateRequest<'a>, ParseError> {
     let (ballot, version) = (parse_version(ballot)?, parse_version(version)?);
-    Ok(UpdateRequest::BaseRecord { key, value, version, expires_at: parse_expiry_or_none(expiry)?, ballot })
+    let (value, expires_at) = Payload::parse(expiry, value)?;
+    Ok(UpdateRequest::BaseRecord { key, value, version, expires_at, ballot })
 }
 
 fn parse_id(text: &[u8]) -> Result<u64, ParseError> {

@@ -12,14 +12,14 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Replica;
 use super::rate_limiter::RateLimiter;
-use crate::codec::LARGE_BULK_BYTES;
 use crate::peer::{
     Feature, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse, ReadRecord,
-    TransactionRequest,
+    ReadValue, TransactionRequest,
 };
 use crate::ring::{NodeNumber, Slot};
-use crate::store::CopyResult;
+use crate::store::{CopyResult, NewValue};
 use crate::time::UnixMs;
+use crate::value::Value;
 use crate::version::{Hlc, Incarnation, VERSION_TEXT_BYTES};
 
 /// Slots whose versions are requested at once.
@@ -213,8 +213,9 @@ impl Fetcher {
     /// is in flight.
     async fn fetch(&mut self, node: NodeNumber, wanted: &[ListedRecord]) -> Option<bool> {
         let mut batch = PeerMessage::new();
+        let has_collections = self.replica.peer_supports(node, Feature::Collections);
         for ListedRecord { key, .. } in wanted {
-            batch.push(&PeerRequest::Read { key });
+            batch.push(&if has_collections { PeerRequest::ReadWhole { key } } else { PeerRequest::Read { key } });
         }
         let replies = self.peers.exchange(node, batch).await.replies;
         let is_answered = replies.len() == wanted.len();
@@ -248,7 +249,7 @@ impl Fetcher {
     fn count(&self, key: &[u8], record: &ReadRecord) {
         match self.purpose {
             Purpose::CatchUp => {
-                let value_bytes = record.value.as_ref().map_or(0, Bytes::len);
+                let value_bytes = record.value.as_ref().map_or(0, ReadValue::byte_len);
                 self.replica.sync_metrics.add(1, key.len() + VERSION_TEXT_BYTES + value_bytes);
             }
             Purpose::Repair => {
@@ -277,15 +278,14 @@ impl Replica {
         if let Err(refusal) = self.observe_version(*version, *expires_at, now) {
             return refusal;
         }
-        let (slot, store) = (Slot::of_key(key), &self.store);
-        let copied = match value {
-            // The value came in chunks, so its buffer holds nothing else.
-            Some(large) if large.len() >= LARGE_BULK_BYTES && large.is_unique() => {
-                store.copy_fetched_external(slot, key, large.clone(), *expires_at, *version, now)
-            }
-            value => store.copy_fetched(slot, key, value.as_deref(), *expires_at, *version, now),
+        let value = match value {
+            None => None,
+            // Unless it came in chunks, its buffer holds other replies, too.
+            Some(ReadValue::Whole(Value::String(string))) if !string.is_unique() => Some(NewValue::Copied(string)),
+            Some(ReadValue::Whole(value)) => Some(value.into()),
+            Some(ReadValue::Summary(_)) => return PeerReply::Refused("ERR a summary cannot be stored".to_owned()),
         };
-        match copied {
+        match self.store.copy_fetched(Slot::of_key(key), key, value, *expires_at, *version, now) {
             CopyResult::NeedsRefresh(limit) => {
                 self.forwarded.refresh(vec![Bytes::copy_from_slice(key)]);
                 PeerReply::Promised(limit)
@@ -341,7 +341,7 @@ fn listed_bytes(replies: &[PeerReply]) -> usize {
 
 fn value_bytes(replies: &[PeerReply]) -> usize {
     let bytes = |reply: &PeerReply| match reply {
-        PeerReply::Record(ReadRecord { value: Some(value), .. }) => value.len(),
+        PeerReply::Record(ReadRecord { value: Some(value), .. }) => value.byte_len(),
         _ => 0,
     };
     replies.iter().map(bytes).sum()

@@ -4,7 +4,7 @@
 //! updates wait for this node's proposer, and this node's own updates for their replies. Both are bounded, and what no
 //! session waits for any more is dropped.
 
-use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -15,7 +15,6 @@ use tokio::sync::{Notify, oneshot};
 use crate::codec::Protocol;
 use crate::peer::PeerReply;
 use crate::ring::NodeNumber;
-use crate::store::NewValue;
 use crate::version::Incarnation;
 
 /// Updates of all peers that can wait for the proposer, and their bytes. Further ones are refused.
@@ -25,6 +24,8 @@ const WAITING_BYTES_MAX: usize = 256 << 20;
 const SEEN_MAX: usize = 1 << 16;
 /// Keys that can wait for a refresh. Others come again when replicas compare.
 const REFRESHES_MAX: usize = 1024;
+/// Values that are asked for at a time. Others come again with their next delta.
+const REPAIRS_MAX: usize = 16;
 /// Ids start at the incarnation shifted by this: 2^16 for each millisecond of a process's life.
 const IDS_PER_MS_BITS: u32 = 16;
 
@@ -78,6 +79,8 @@ pub struct ForwardedUpdates {
     /// Keys that have to be written again: one of which this node has refused a copy, or all keys of a transaction that
     /// its proposer has left. Sorted, since the simulation relies on the same order in every run.
     needs_refresh: Mutex<BTreeSet<Vec<Bytes>>>,
+    /// Keys whose deltas this node cannot apply, each with the proposer to ask for the value; `None` while it is asked.
+    needs_repair: Mutex<BTreeMap<Bytes, Option<NodeNumber>>>,
     /// Notified when there is something to drain.
     pub(crate) arrived: Notify,
     /// This node's forwarded updates that wait for their replies, by id.
@@ -91,6 +94,7 @@ impl ForwardedUpdates {
         Self {
             incoming: Mutex::default(),
             needs_refresh: Mutex::default(),
+            needs_repair: Mutex::default(),
             arrived: Notify::new(),
             pending: Mutex::default(),
             next_id,
@@ -98,19 +102,19 @@ impl ForwardedUpdates {
     }
 
     /// Queues an update that a peer has forwarded.
-    pub(super) fn enqueue<'w>(
+    pub(super) fn enqueue(
         &self,
         from: NodeNumber,
         id: u64,
         protocol: Protocol,
-        command: impl Iterator<Item = NewValue<'w>>,
+        command: impl Iterator<Item = Bytes>,
     ) -> PeerReply {
         let mut incoming = self.incoming.lock();
         if incoming.updates.len() >= WAITING_MAX || incoming.bytes > WAITING_BYTES_MAX {
             return PeerReply::Refused("ERR too many updates wait at this node".to_owned());
         }
         if incoming.seen.insert((from, id)) {
-            let command: Vec<Bytes> = command.map(NewValue::to_bytes).collect();
+            let command: Vec<Bytes> = command.collect();
             incoming.bytes += command.iter().map(Bytes::len).sum::<usize>();
             incoming.updates.push(ForwardedUpdate { from, id, protocol, command });
             self.arrived.notify_one();
@@ -137,6 +141,25 @@ impl ForwardedUpdates {
 
     pub(crate) fn drain_refreshes(&self) -> BTreeSet<Vec<Bytes>> {
         std::mem::take(&mut self.needs_refresh.lock())
+    }
+
+    /// Has this node's coordinator ask `proposer` for the whole value of a key, unless that is under way.
+    pub(super) fn repair(&self, key: &[u8], proposer: NodeNumber) {
+        let mut needs_repair = self.needs_repair.lock();
+        if needs_repair.len() < REPAIRS_MAX && !needs_repair.contains_key(key) {
+            needs_repair.insert(Bytes::copy_from_slice(key), Some(proposer));
+            self.arrived.notify_one();
+        }
+    }
+
+    /// Takes the repairs to begin. Each is under way until [`Self::end_repair`].
+    pub(crate) fn begin_repairs(&self) -> Vec<(Bytes, NodeNumber)> {
+        let mut needs_repair = self.needs_repair.lock();
+        needs_repair.iter_mut().filter_map(|(key, proposer)| proposer.take().map(|node| (key.clone(), node))).collect()
+    }
+
+    pub(crate) fn end_repair(&self, key: &[u8]) {
+        self.needs_repair.lock().remove(key);
     }
 
     /// Begins forwarding an update of this node. The receiver gets the reply.
@@ -175,7 +198,7 @@ mod tests {
     use super::*;
 
     fn enqueue(updates: &ForwardedUpdates, from: u16, id: u64, words: &[&[u8]]) -> PeerReply {
-        let words = words.iter().map(|word| NewValue::Copied(word));
+        let words = words.iter().map(|word| Bytes::copy_from_slice(word));
         updates.enqueue(NodeNumber(from), id, Protocol::Resp2, words)
     }
 

@@ -17,6 +17,7 @@ mod forwarded;
 pub mod hints;
 pub mod janitor;
 mod node;
+mod payloads;
 mod progress;
 mod publish;
 mod rate_limiter;
@@ -36,10 +37,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::clock::HybridClock;
-use crate::codec::reply;
 use crate::config::ClusterConfig;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{BatchedWrite, Capabilities, ListedRecord, PeerReply, PeerRequest, SyncState, Watermark};
+use crate::peer::{
+    BatchedWrite, Capabilities, Format, ListedRecord, PayloadRef, PeerReply, PeerRequest, SyncState, Watermark,
+};
 use crate::pubsub::Subscriptions;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{
@@ -56,12 +58,14 @@ pub(crate) use forwarded::PendingForward;
 pub use forwarded::{ForwardedUpdate, ForwardedUpdates};
 pub(crate) use hints::MissedWrites;
 pub use hints::{HintStatus, Hints};
+pub use payloads::{LargeRecord, Trees};
 pub use progress::SyncProgress;
 pub use syncing_slots::SyncingSlots;
 
 use capabilities::PeerCapabilities;
 use clocks::Clocks;
 use flush::PromisePauses;
+use payloads::ReceivedValue;
 use progress::SyncMetrics;
 use shared::SharedSlots;
 
@@ -253,9 +257,10 @@ impl Replica {
                 self.copy(key, value, version, expires_at, now).encode(out);
             }
             PeerRequest::Revert { key, version } => self.revert(key, version, now).encode(out),
-            PeerRequest::Read { key } => {
-                if let Some(value) = self.read((from, slot_of(key)), key, now, out) {
-                    reply::bulk(out, &value);
+            PeerRequest::Read { key } | PeerRequest::ReadWhole { key } => {
+                let trees = if matches!(request, PeerRequest::Read { .. }) { Trees::Summarized } else { Trees::Whole };
+                if let Some(large) = self.read((from, slot_of(key)), key, trees, now, out) {
+                    large.encode(out);
                 }
             }
             PeerRequest::ReadMany(keys) => self.read_many(&keys, now, out),
@@ -391,7 +396,7 @@ impl Replica {
     pub(crate) fn copy(
         &self,
         key: &[u8],
-        value: Option<&[u8]>,
+        value: Option<PayloadRef<'_>>,
         version: Version,
         expires_at: Option<UnixMs>,
         now: UnixMs,
@@ -400,7 +405,15 @@ impl Replica {
             return refusal;
         }
         let slot = Slot::of_key(key);
-        match self.store.copy(slot, key, value, expires_at, version, now) {
+        let received = value.map(|value| match value.format {
+            Format::Summary => self.summarized_value(slot, key, version),
+            _ => ReceivedValue::of(value, &[]),
+        });
+        let value = match received.transpose() {
+            Ok(value) => value,
+            Err(refusal) => return refusal,
+        };
+        match self.store.copy(slot, key, value.as_ref().map(ReceivedValue::as_new), expires_at, version, now) {
             CopyResult::Conflict(ballot) => PeerReply::Promised(ballot),
             CopyResult::NeedsRefresh(limit) => {
                 self.forwarded.refresh(vec![Bytes::copy_from_slice(key)]);
@@ -410,6 +423,15 @@ impl Replica {
             CopyResult::Newest => PeerReply::Ok,
             CopyResult::Older(newer) => PeerReply::Stale(newer),
         }
+    }
+
+    /// This replica's own value of a large collection that a read writes back by its summary. Without it, the read has
+    /// to start over.
+    fn summarized_value(&self, slot: Slot, key: &[u8], version: Version) -> Result<ReceivedValue<'static>, PeerReply> {
+        self.store.value_at(slot, key, version).map(ReceivedValue::Owned).ok_or_else(|| {
+            self.request_repair(key, version, version.node());
+            PeerReply::Promised(version)
+        })
     }
 
     pub(crate) fn revert(&self, key: &[u8], version: Version, now: UnixMs) -> PeerReply {

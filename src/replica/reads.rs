@@ -1,9 +1,8 @@
 //! Replies of a replica to its peers' reads, of one key or of many.
 
-use bytes::Bytes;
-
-use super::{Replica, updates};
-use crate::peer::{PeerReply, ReadResultsWriter};
+use super::Replica;
+use super::payloads::{LargeRecord, Trees, encode_lookup};
+use crate::peer::{Payload, PeerReply, ReadResultsWriter};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{Lookup, PREFETCH_KEYS_MAX};
 use crate::time::UnixMs;
@@ -11,20 +10,27 @@ use crate::version::Version;
 
 impl Replica {
     /// Appends the reply to a read of one key by the peer `from` ([`PeerRequest::Read`](crate::peer::PeerRequest::Read)).
-    /// A value too large to be copied is returned instead, for the caller to append as a bulk string.
+    /// A large record is returned instead, for the caller to send.
     ///
     /// A record of a transaction that may not be decided is withheld, unless the peer catches up and so gets all keys of
     /// the transaction before it counts.
     #[must_use = "the answer lacks it"]
-    pub fn read(&self, (from, slot): (NodeNumber, Slot), key: &[u8], now: UnixMs, out: &mut Vec<u8>) -> Option<Bytes> {
+    pub fn read(
+        &self,
+        (from, slot): (NodeNumber, Slot),
+        key: &[u8],
+        trees: Trees,
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) -> Option<LargeRecord> {
         if !self.may_serve_reads(slot) {
             PeerReply::Syncing.encode(out);
             return None;
         }
         if self.is_peer_syncing(from) {
-            return self.store.read(slot, key, now, |lookup| updates::encode_lookup_but_large(lookup, out));
+            return self.store.read(slot, key, now, |lookup| encode_lookup(lookup, trees, out));
         }
-        let read = self.store.read_decided(slot, key, now, |lookup| updates::encode_lookup_but_large(lookup, out));
+        let read = self.store.read_decided(slot, key, now, |lookup| encode_lookup(lookup, trees, out));
         read.unwrap_or_else(|undecided| {
             self.settle_conflicts(key, Version::default(), now);
             PeerReply::Unstable(undecided).encode(out);
@@ -47,7 +53,10 @@ impl Replica {
                     Lookup::Missing => results.push_missing(),
                     Lookup::Tombstone { version } => results.push_record(version, None, None),
                     Lookup::Live(record) => {
-                        results.push_record(record.version(), record.expires_at(), record.value());
+                        let value = record.value().expect("a live record has a value");
+                        Payload::with_brief(value, |value| {
+                            results.push_record(record.version(), record.expires_at(), Some(value));
+                        });
                     }
                 });
                 if read.is_err() {

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::Replica;
-use super::updates::{accept_reply, resolve_value};
+use super::payloads::{ReceivedValue, UnknownValue};
+use super::updates::accept_reply;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Intent, PeerReply, TransactionRequest, TransactionWrite};
 use crate::ring::Slot;
@@ -25,14 +26,7 @@ impl Replica {
                 self.store.begin_transaction(ballot, keys.into_iter().map(Bytes::copy_from_slice), settles, now);
                 PeerReply::Ok
             }
-            TransactionRequest::Accept { ballot, writes } => {
-                let mut resolved: SmallVec<[UpdateWrite<'_>; 4]> = SmallVec::with_capacity(writes.len());
-                for TransactionWrite { key, base, expires_at, value } in writes {
-                    let value = value.map(|value| resolve_value(value, values));
-                    resolved.push(UpdateWrite { slot: Slot::of_key(key), key, value, expires_at, base });
-                }
-                self.accept_all(&resolved, ballot, now)
-            }
+            TransactionRequest::Accept { ballot, writes } => self.accept_received(&writes, ballot, values, now),
             TransactionRequest::Revert { ballot, keys } => self.revert_all(keys.into_iter(), ballot, now),
             TransactionRequest::List => {
                 let intent = |(ballot, settles, keys)| Intent { ballot, settles, keys };
@@ -43,6 +37,33 @@ impl Replica {
                 PeerReply::Ok
             }
         }
+    }
+
+    /// As [`Self::accept_all`], for writes whose values may be deltas.
+    fn accept_received(
+        &self,
+        writes: &[TransactionWrite<'_>],
+        ballot: Version,
+        values: &[Bytes],
+        now: UnixMs,
+    ) -> PeerReply {
+        let (mut received, mut refusal) = (SmallVec::<[Option<ReceivedValue<'_>>; 4]>::new(), None);
+        for &TransactionWrite { key, base, value, .. } in writes {
+            match value.map(|value| self.written_value((key, base), value, values)).transpose() {
+                Ok(value) => received.push(value),
+                Err(UnknownValue::NoBase) => refusal = Some(self.refuse_delta(key, (ballot, base), now)),
+                Err(UnknownValue::Malformed(refusal)) => return refusal,
+            }
+        }
+        if let Some(refusal) = refusal {
+            return refusal;
+        }
+        let mut resolved = SmallVec::<[UpdateWrite<'_>; 4]>::with_capacity(writes.len());
+        for (&TransactionWrite { key, base, expires_at, .. }, value) in writes.iter().zip(&received) {
+            let value = value.as_ref().map(ReceivedValue::as_new);
+            resolved.push(UpdateWrite { slot: Slot::of_key(key), key, value, expires_at, base });
+        }
+        self.accept_all(&resolved, ballot, now)
     }
 
     /// Accepts all writes of a transaction, or none.

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::Replica;
-use crate::codec::reply;
-use crate::peer::{OmittedValues, PeerReply, UpdateRequest};
+use super::payloads::{LargeRecord, ReceivedValue, Trees, UnknownValue, encode_lookup, share};
+use crate::peer::{OmittedValues, Payload, PeerReply, UpdateRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{AcceptResult, CopyResult, Lookup, NewValue, PrepareResult, UpdateWrite, WriteResult};
 use crate::time::UnixMs;
@@ -29,24 +29,39 @@ impl Replica {
     ) {
         match request {
             UpdateRequest::Prepare { key, ballot, force, omitted } => {
-                if let Some(value) = self.reply_to_prepare(key, (ballot, force), omitted, now, out) {
-                    reply::bulk(out, &value);
+                if let Some(large) = self.reply_to_prepare(key, (ballot, force), omitted, now, out) {
+                    large.encode(out);
                 }
             }
             UpdateRequest::Accept { key, value, ballot, base, expires_at } => {
-                let value = value.map(|value| resolve_value(value, values));
-                self.accept(key, value, expires_at, (ballot, base), now).encode(out);
+                let reply = match value.map(|value| self.written_value((key, base), value, values)).transpose() {
+                    Ok(value) => {
+                        self.accept(key, value.as_ref().map(ReceivedValue::as_new), expires_at, (ballot, base), now)
+                    }
+                    Err(UnknownValue::NoBase) => self.refuse_delta(key, (ballot, base), now),
+                    Err(UnknownValue::Malformed(refusal)) => refusal,
+                };
+                reply.encode(out);
             }
             UpdateRequest::BaseRecord { key, value, version, expires_at, ballot } => {
-                let value = value.map(|value| resolve_value(value, values));
-                self.copy_base(key, value, expires_at, (version, ballot), now).encode(out);
+                let reply = match value.map(|value| ReceivedValue::of(value, values)).transpose() {
+                    Ok(value) => self.copy_base(
+                        key,
+                        value.as_ref().map(ReceivedValue::as_new),
+                        expires_at,
+                        (version, ballot),
+                        now,
+                    ),
+                    Err(refusal) => refusal,
+                };
+                reply.encode(out);
             }
             UpdateRequest::Forward { id, protocol, command } => {
-                let command = command.iter().map(|word| resolve_value(word, values));
+                let command = command.iter().map(|word| share(word, values));
                 self.forwarded.enqueue(from, id, protocol, command).encode(out);
             }
             UpdateRequest::ForwardReply { id, reply } => {
-                self.forwarded.complete(id, resolve_value(reply, values).to_bytes());
+                self.forwarded.complete(id, share(reply, values));
                 PeerReply::Ok.encode(out);
             }
         }
@@ -100,8 +115,7 @@ impl Replica {
         }
     }
 
-    /// Appends the reply to an [`UpdateRequest::Prepare`]. A value too large to be copied is returned instead, for the
-    /// caller to append as a bulk string.
+    /// Appends the reply to an [`UpdateRequest::Prepare`]. A large record is returned instead, for the caller to send.
     #[must_use = "the answer lacks it"]
     pub fn reply_to_prepare(
         &self,
@@ -110,20 +124,25 @@ impl Replica {
         omitted: OmittedValues,
         now: UnixMs,
         out: &mut Vec<u8>,
-    ) -> Option<Bytes> {
+    ) -> Option<LargeRecord> {
         let begin = out.len();
         let prepared = self.prepare(Slot::of_key(key), key, ballot_and_force, now, |lookup| match (lookup, omitted) {
             (Lookup::Live(record), OmittedValues::Known(known)) if record.version() == known => {
                 PeerReply::Ok.encode(out);
                 None
             }
-            (Lookup::Live(record), OmittedValues::Long)
-                if record.value().is_some_and(|value| value.len() > SMALL_VALUE_BYTES) =>
-            {
-                PeerReply::encode_record(record.version(), record.expires_at(), Some(b""), out);
+            (Lookup::Live(record), OmittedValues::Known(known)) if record.version() < known => {
+                PeerReply::encode_record(record.version(), None, None, out);
                 None
             }
-            (lookup, _) => encode_lookup_but_large(lookup, out),
+            (Lookup::Live(record), OmittedValues::Long)
+                if record.value().is_some_and(|value| value.byte_len() > SMALL_VALUE_BYTES) =>
+            {
+                PeerReply::encode_record(record.version(), record.expires_at(), Some(Payload::string(b"")), out);
+                None
+            }
+            (lookup, OmittedValues::Nothing) => encode_lookup(lookup, Trees::Whole, out),
+            (lookup, _) => encode_lookup(lookup, Trees::Summarized, out),
         });
         prepared.unwrap_or_else(|refusal| {
             out.truncate(begin);
@@ -149,6 +168,26 @@ impl Replica {
         let slot = Slot::of_key(key);
         let write = UpdateWrite { slot, key, value, expires_at, base };
         accept_reply(self.store.accept(&write, ballot, now), self.may_ack(slot))
+    }
+
+    /// Refuses an update's write that came as a delta of a base whose value is not here.
+    pub(super) fn refuse_delta(&self, key: &[u8], (ballot, base): (Version, Version), now: UnixMs) -> PeerReply {
+        if let Err(refusal) = self.observe_version(ballot, None, now).and_then(|()| self.check_incarnation(ballot)) {
+            return refusal;
+        }
+        let slot = Slot::of_key(key);
+        self.request_repair(key, base, ballot.node());
+        let write = UpdateWrite { slot, key, value: None, expires_at: None, base };
+        accept_reply(self.store.refuse(&write, ballot, now), self.may_ack(slot))
+    }
+
+    /// Has `proposer` asked for the whole value of a key, unless this replica has something newer than `lacking`.
+    /// Fetching it would not do: the deltas that come meanwhile would be missing then.
+    pub(super) fn request_repair(&self, key: &[u8], lacking: Version, proposer: NodeNumber) {
+        let slot = Slot::of_key(key);
+        if self.may_serve_reads(slot) && self.store.version_of(slot, key).is_none_or(|newest| newest <= lacking) {
+            self.forwarded.repair(key, proposer);
+        }
     }
 
     /// Stores the record that an update has seen, which this replica may lack.
@@ -184,33 +223,6 @@ pub(super) fn accept_reply(accepted: AcceptResult, may_ack: bool) -> PeerReply {
         AcceptResult::Written(WriteResult::Aborted) => PeerReply::Aborted,
         AcceptResult::Written(WriteResult::Conflict(other)) | AcceptResult::Refused(other) => {
             PeerReply::Promised(other)
-        }
-    }
-}
-
-/// The argument of a request: one of `values` if it lies there.
-pub(super) fn resolve_value<'a>(argument: &'a [u8], values: &'a [Bytes]) -> NewValue<'a> {
-    let value = values.iter().find(|value| value.as_ptr_range() == argument.as_ptr_range());
-    value.map_or(NewValue::Copied(argument), NewValue::Shared)
-}
-
-/// Encodes what a key shows as a reply to a peer. A value too large to be copied is returned instead.
-pub(super) fn encode_lookup_but_large(lookup: Lookup<'_>, out: &mut Vec<u8>) -> Option<Bytes> {
-    let Some((record, value)) = lookup.live().and_then(|record| Some((record, record.large_value()?))) else {
-        encode_lookup(lookup, out);
-        return None;
-    };
-    PeerReply::encode_record_head(record.version(), record.expires_at(), out);
-    Some(value)
-}
-
-/// Encodes what a key shows as a reply to a peer.
-pub(super) fn encode_lookup(lookup: Lookup<'_>, out: &mut Vec<u8>) {
-    match lookup {
-        Lookup::Missing => PeerReply::Missing.encode(out),
-        Lookup::Tombstone { version } => PeerReply::encode_record(version, None, None, out),
-        Lookup::Live(record) => {
-            PeerReply::encode_record(record.version(), record.expires_at(), record.value(), out);
         }
     }
 }

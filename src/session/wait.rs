@@ -40,6 +40,9 @@ impl Session {
             }
         };
         let outcomes = batch.merge_own_reads(outcomes, retried);
+        if batch.has_queries() {
+            Box::pin(batch.answer_queries(store, quorum, &outcomes)).await;
+        }
         if batch.has_publishes() {
             Box::pin(batch.count_receivers(store)).await;
         }

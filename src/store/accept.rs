@@ -98,6 +98,24 @@ impl LocalKvStore {
         result
     }
 
+    /// Refuses the write of an update whose value is not known here, because it came as a delta of a base that this
+    /// replica lacks. The result is that of [`Self::accept`] if that would not need the value.
+    pub fn refuse(&self, write: &UpdateWrite<'_>, ballot: Version, now: UnixMs) -> AcceptResult {
+        let key = self.hashed(write.key);
+        self.change(write.slot, now, |table, context| {
+            let refusal = match self.check_acceptance(table, key, (ballot, write.base), context) {
+                Acceptance::Repeated => return applied(),
+                Acceptance::Newest | Acceptance::Below => AcceptResult::Refused(ballot),
+                Acceptance::Refused(refusal) => refusal,
+            };
+            if self.promises.active_ballot(key.hash, now) == Some(ballot) {
+                self.promises.raise_min_ballot(write.slot, ballot);
+            }
+            self.promises.remove(key.hash, ballot);
+            refusal
+        })
+    }
+
     /// Reverts the writes of a transaction, whether they have arrived yet or not: all of them, or none.
     pub fn revert_all(&self, keys: &[(Slot, &[u8])], version: Version, now: UnixMs) -> RevertResult {
         let mut locked = self.lock_all(&ascending_slots(keys.iter().map(|(slot, _)| *slot)), now);

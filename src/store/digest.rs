@@ -13,6 +13,7 @@ use super::slot_table::SlotTable;
 use super::table::POSITIONS;
 use crate::ring::Slot;
 use crate::time::UnixMs;
+use crate::value::ValueRef;
 use crate::version::Version;
 
 /// Average number of records per page.
@@ -83,7 +84,7 @@ impl LocalKvStore {
         let mut keys = Bytes::from(keys);
         let listed = |record: &Record| {
             let value = record.value().filter(|_| record.is_live(now));
-            let (is_gone, value_bytes) = (value.is_none(), value.map_or(0, <[u8]>::len));
+            let (is_gone, value_bytes) = (value.is_none(), value.map_or(0, ValueRef::byte_len));
             RecordMeta { key: keys.split_to(record.key().len()), version: record.version(), is_gone, value_bytes }
         };
         RecordPage { records: chosen.into_iter().map(listed).collect(), next }

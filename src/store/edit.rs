@@ -4,7 +4,8 @@ use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
 use super::commit::SlotContext;
-use super::record::{Record, RecordContent};
+use super::external::{NewValue, build_record};
+use super::record::Record;
 use super::slot_table::SlotTable;
 use super::{LocalKvStore, Lookup};
 use crate::ring::Slot;
@@ -21,7 +22,7 @@ pub trait KeyEditor {
     fn stamp_and_write(
         &mut self,
         key: &[u8],
-        value: Option<&[u8]>,
+        value: Option<NewValue<'_>>,
         expires_at: Option<UnixMs>,
         clock: impl FnOnce(Version) -> Version,
     );
@@ -95,11 +96,12 @@ impl KeyEditor for SlotEditor<'_> {
     fn stamp_and_write(
         &mut self,
         key: &[u8],
-        value: Option<&[u8]>,
+        value: Option<NewValue<'_>>,
         expires_at: Option<UnixMs>,
         clock: impl FnOnce(Version) -> Version,
     ) {
-        let record = Record::unstamped(RecordContent::new(key, value, expires_at, self.context.now), false);
+        let record =
+            build_record(key, value, expires_at, self.context.now, |content| Record::unstamped(content, false));
         self.table.stamp_and_write(self.store.hashed(key), record, self.context, clock);
     }
 }
@@ -127,7 +129,7 @@ impl KeyEditor for SlotsEditor<'_, '_> {
     fn stamp_and_write(
         &mut self,
         key: &[u8],
-        value: Option<&[u8]>,
+        value: Option<NewValue<'_>>,
         expires_at: Option<UnixMs>,
         clock: impl FnOnce(Version) -> Version,
     ) {

@@ -3,33 +3,41 @@
 //! Nothing is copied, so such a write takes no longer than that of a small value. It never overwrites a record in
 //! place, because that would be a copy, too.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::LocalKvStore;
-use super::copy::CopyOrigin;
-use super::outcome::{CopyResult, Prior, WriteResult};
+use super::outcome::{Prior, WriteResult};
 use super::record::{Record, RecordContent};
 use super::slot_table::SlotTable;
+use crate::codec::LARGE_BULK_BYTES;
 use crate::ring::Slot;
 use crate::time::UnixMs;
+use crate::value::{TreeValue, Value};
 use crate::version::Version;
 
 /// A value to be stored.
 #[derive(Clone, Copy, Debug)]
 pub enum NewValue<'a> {
-    /// Bytes to be copied.
+    /// A string to be copied.
     Copied(&'a [u8]),
-    /// A buffer that is kept as it is, with whatever else lies in its memory.
+    /// A string in a buffer that is kept as it is, with whatever else lies in its memory.
     Shared(&'a Bytes),
+    /// A flat collection, which is copied.
+    Flat(&'a [u8]),
+    /// A large collection, which is shared.
+    Tree(&'a Arc<TreeValue>),
 }
 
-impl NewValue<'_> {
-    /// The value as a share of its memory, or a copy.
-    #[must_use]
-    pub fn to_bytes(self) -> Bytes {
-        match self {
-            Self::Copied(value) => Bytes::copy_from_slice(value),
-            Self::Shared(value) => value.clone(),
+impl<'a> From<&'a Value> for NewValue<'a> {
+    /// A large string is shared, so its buffer should not hold much else.
+    fn from(value: &'a Value) -> Self {
+        match value {
+            Value::String(string) if string.len() >= LARGE_BULK_BYTES => Self::Shared(string),
+            Value::String(string) => Self::Copied(string),
+            Value::Flat(flat) => Self::Flat(flat),
+            Value::Tree(tree) => Self::Tree(tree),
         }
     }
 }
@@ -46,7 +54,11 @@ pub(super) fn build_record(
         None => make(RecordContent::new(key, None, expires_at, now)),
         Some(NewValue::Copied(value)) => make(RecordContent::new(key, Some(value), expires_at, now)),
         Some(NewValue::Shared(value)) => {
-            make(RecordContent { key, value: None, expires_at }).with_external_value(value.clone())
+            make(RecordContent { key, value: None, expires_at }).with_external_value(Value::String(value.clone()))
+        }
+        Some(NewValue::Flat(flat)) => make(RecordContent::new(key, Some(flat), expires_at, now)).into_flat(),
+        Some(NewValue::Tree(tree)) => {
+            make(RecordContent { key, value: None, expires_at }).with_external_value(Value::Tree(Arc::clone(tree)))
         }
     }
 }
@@ -66,7 +78,7 @@ impl LocalKvStore {
             (RecordContent { key, value: None, expires_at }, self.context(slot, now).arrives_uncommitted(version));
         let record =
             if is_uncommitted { Record::uncommitted(content, version) } else { Record::committed(content, version) };
-        let record = record.with_external_value(value);
+        let record = record.with_external_value(Value::String(value));
         self.write_record(slot, self.hashed(key), (record, is_uncommitted, version), now, SlotTable::write)
     }
 
@@ -81,22 +93,7 @@ impl LocalKvStore {
         clock: impl Fn(Version) -> Version,
     ) -> (Version, Prior) {
         let content = RecordContent { key, value: None, expires_at };
-        let record = Record::unstamped(content, self.commit_rules.replicated).with_external_value(value);
+        let record = Record::unstamped(content, self.commit_rules.replicated).with_external_value(Value::String(value));
         self.stamp_and_insert(slot, self.hashed(key), record, now, clock)
-    }
-
-    /// As [`Self::copy_fetched`], for a value that is kept as it is, with whatever else lies in its memory.
-    pub fn copy_fetched_external(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: Bytes,
-        expires_at: Option<UnixMs>,
-        version: Version,
-        now: UnixMs,
-    ) -> CopyResult {
-        let content = RecordContent { key, value: None, expires_at };
-        let record = Record::committed(content, version).with_external_value(value);
-        self.copy_record(CopyOrigin::Fetched, slot, (self.hashed(key), record), now)
     }
 }

@@ -2,15 +2,16 @@
 //!
 //! Copying a value of ten megabytes takes milliseconds, in which the thread serves no other request. Such a value
 //! already lies in a buffer that holds hardly anything else: the one that it was received into. So the record shares
-//! that buffer. This must cost records of ordinary size nothing: one byte of the header has few valid values, and Rust
+//! that buffer. The tree of a large collection is shared in the same way.
+//!
+//! This must cost records of ordinary size nothing: one byte of the header has few valid values, and Rust
 //! uses an invalid one to mark a pointer to [`ExternalValue`].
 
 use std::hint::cold_path;
 use std::sync::atomic::AtomicU8;
 
-use bytes::Bytes;
-
 use crate::time::UnixMs;
+use crate::value::Value;
 use crate::version::{Hlc, Version};
 
 /// Size of a writer ID or an expiry before the key.
@@ -41,7 +42,7 @@ pub(super) struct RecordHeader {
 /// The header and value of a record whose value was not copied into the block.
 pub(super) struct ExternalValue {
     pub(super) header: RecordHeader,
-    pub(super) value: Bytes,
+    pub(super) value: Value,
 }
 
 /// How many words stand before the key, in bytes. An enum, because [`BlockHeader`] needs its invalid values.

@@ -55,6 +55,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::time::{LastClockStep, UnixMs};
+use crate::value::Value;
 use crate::version::{Hlc, Incarnation, Version};
 
 pub use accept::UpdateWrite;
@@ -249,13 +250,13 @@ impl LocalKvStore {
         &self,
         slot: Slot,
         key: &[u8],
-        value: Option<&[u8]>,
+        value: Option<NewValue<'_>>,
         expires_at: Option<UnixMs>,
         version: Version,
         now: UnixMs,
     ) -> CopyResult {
-        let content = RecordContent::new(key, value, expires_at, now);
-        self.copy_from(CopyOrigin::Sent, slot, content, version, now)
+        let record = build_record(key, value, expires_at, now, |content| Record::committed(content, version));
+        self.copy_record(CopyOrigin::Sent, slot, (self.hashed(key), record), now)
     }
 
     /// As [`Self::copy`], for a record that this node has requested: another replica has it now, so it is kept, however
@@ -264,13 +265,13 @@ impl LocalKvStore {
         &self,
         slot: Slot,
         key: &[u8],
-        value: Option<&[u8]>,
+        value: Option<NewValue<'_>>,
         expires_at: Option<UnixMs>,
         version: Version,
         now: UnixMs,
     ) -> CopyResult {
-        let content = RecordContent::new(key, value, expires_at, now);
-        self.copy_from(CopyOrigin::Fetched, slot, content, version, now)
+        let record = build_record(key, value, expires_at, now, |content| Record::committed(content, version));
+        self.copy_record(CopyOrigin::Fetched, slot, (self.hashed(key), record), now)
     }
 
     /// As [`Self::copy`], for the record that the update under `ballot` has read, so that replicas without it get it
@@ -286,17 +287,6 @@ impl LocalKvStore {
     ) -> CopyResult {
         let record = build_record(key, value, expires_at, now, |content| Record::committed(content, version));
         self.copy_record(CopyOrigin::Base(ballot), slot, (self.hashed(key), record), now)
-    }
-
-    fn copy_from(
-        &self,
-        origin: CopyOrigin,
-        slot: Slot,
-        content: RecordContent<'_>,
-        version: Version,
-        now: UnixMs,
-    ) -> CopyResult {
-        self.copy_record(origin, slot, (self.hashed(content.key), Record::committed(content, version)), now)
     }
 
     fn copy_record(
@@ -362,6 +352,15 @@ impl LocalKvStore {
     pub fn version_of(&self, slot: Slot, key: &[u8]) -> Option<Version> {
         let key = self.hashed(key);
         self.slots[slot.as_usize()].lock().newest(key).map(Record::version)
+    }
+
+    /// The value that a key has in exactly this version, as its newest record or below an uncommitted one. This does not
+    /// count as a read: it is for callers that have read the version at another replica.
+    #[must_use]
+    pub fn value_at(&self, slot: Slot, key: &[u8], version: Version) -> Option<Value> {
+        let table = self.slots[slot.as_usize()].lock();
+        let newest = table.newest(self.hashed(key)).filter(|newest| newest.version() == version);
+        newest.or_else(|| table.pending.undo_of(key, version))?.to_value()
     }
 
     /// Whether a copy of `version` would add anything: the version is missing or may still be reverted, and no newer

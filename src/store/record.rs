@@ -25,6 +25,7 @@ use super::header::{
 use super::table::ITEM_BYTES;
 use super::writer_ids::WRITER_IDS;
 use crate::time::UnixMs;
+use crate::value::{Value, ValueRef};
 use crate::version::Version;
 
 /// There is no value: the key was deleted.
@@ -37,6 +38,8 @@ const ARRIVED_UNCOMMITTED: u8 = 1 << 2;
 const NEVER_NEWEST: u8 = 1 << 3;
 /// A time stands before the key: the expiry, or when a tombstone arrived.
 const TIMED: u8 = 1 << 4;
+/// The value in the block is a flat collection, not a string.
+const FLAT: u8 = 1 << 5;
 /// The flags that tell of a record's history, not of its content.
 const HISTORY: u8 = OBSERVED | ARRIVED_UNCOMMITTED | NEVER_NEWEST;
 
@@ -47,6 +50,9 @@ const ANY_WRITER: u16 = 0;
 
 /// From this size on a value is shared: copying it would take longer than all the rest of a request.
 pub const LARGE_BYTES: usize = 32 << 10;
+
+/// What a tree is taken not to share with the next version of its key: a leaf or two, and the nodes above them.
+const UNSHARED_TREE_BYTES: usize = 4 << 10;
 
 /// A value or a tombstone of one key, with its version and, if any, its absolute expiry.
 ///
@@ -62,7 +68,7 @@ struct SharedValue(Record);
 
 impl AsRef<[u8]> for SharedValue {
     fn as_ref(&self) -> &[u8] {
-        self.0.value().unwrap_or_default()
+        self.0.string().unwrap_or_default()
     }
 }
 
@@ -110,13 +116,19 @@ impl Record {
 
     /// Turns a tombstone into a record with this value, which is not copied and should have its memory nearly for
     /// itself. Only for a record with one owner.
-    pub(super) fn with_external_value(mut self, value: Bytes) -> Self {
+    pub(super) fn with_external_value(mut self, value: Value) -> Self {
         self.0.with_arc_mut(|block| {
             let header = unshared(block).header_mut();
             let mut record_header = std::mem::take(header.record_header_mut());
             *record_header.flags.get_mut() &= !TOMBSTONE;
             *header = BlockHeader::External(Box::new(ExternalValue { header: record_header, value }));
         });
+        self
+    }
+
+    /// Marks the bytes in the block as a flat collection.
+    pub(super) fn into_flat(self) -> Self {
+        self.set_flag(FLAT);
         self
     }
 
@@ -173,8 +185,10 @@ impl Record {
 
     #[cold]
     fn rebuilt(self, version: Version) -> Self {
-        let content = RecordContent { key: self.key(), value: self.value(), expires_at: self.time() };
+        let inline = (!self.is_tombstone()).then(|| &self.0.slice[self.header().key_end()..]);
+        let content = RecordContent { key: self.key(), value: inline, expires_at: self.time() };
         match self.external_value() {
+            None if self.has_flag(FLAT) => Self::with_flags(content, version, self.flags()).into_flat(),
             None => Self::with_flags(content, version, self.flags()),
             Some(value) => Self::with_flags(RecordContent { value: None, ..content }, version, self.flags())
                 .with_external_value(value.clone()),
@@ -190,7 +204,7 @@ impl Record {
         let (key_start, value_start, flags) =
             (header.prefix.bytes(), header.key_end(), header.flags.load(Ordering::Relaxed));
         let timed = if content.expires_at.is_some() { TIMED } else { 0 };
-        if flags & (TIMED | TOMBSTONE) != timed || self.0.slice.len() != value_start + value.len() {
+        if flags & (TIMED | TOMBSTONE | FLAT) != timed || self.0.slice.len() != value_start + value.len() {
             return false;
         }
         self.0.with_arc_mut(|block| {
@@ -224,31 +238,51 @@ impl Record {
 
     /// The value; `None` if this is a tombstone.
     #[must_use]
-    pub fn value(&self) -> Option<&[u8]> {
+    #[inline]
+    pub fn value(&self) -> Option<ValueRef<'_>> {
         match &self.0.header.header {
-            BlockHeader::Inline(header) if header.flags.load(Ordering::Relaxed) & TOMBSTONE != 0 => None,
-            BlockHeader::Inline(header) => Some(&self.0.slice[header.key_end()..]),
-            BlockHeader::External(external) => Some(&external.value),
+            BlockHeader::Inline(header) => match header.flags.load(Ordering::Relaxed) & (TOMBSTONE | FLAT) {
+                0 => Some(ValueRef::String(&self.0.slice[header.key_end()..])),
+                FLAT => Some(ValueRef::Flat(&self.0.slice[header.key_end()..])),
+                _ => None,
+            },
+            BlockHeader::External(external) => Some(external.value.as_ref()),
         }
     }
 
+    /// The value, if it is a string.
+    #[must_use]
+    #[inline]
+    pub fn string(&self) -> Option<&[u8]> {
+        self.value()?.as_string()
+    }
+
+    /// The value for use without the record: a large one is shared, any other copied.
+    #[must_use]
+    pub fn to_value(&self) -> Option<Value> {
+        self.large_value().map(Value::String).or_else(|| self.value().map(ValueRef::to_value))
+    }
+
     /// The value, if it lies outside the block.
-    fn external_value(&self) -> Option<&Bytes> {
+    fn external_value(&self) -> Option<&Value> {
         match &self.0.header.header {
             BlockHeader::Inline(_) => None,
             BlockHeader::External(external) => Some(&external.value),
         }
     }
 
-    /// The value, without a copy, if it is large enough to be shared.
+    /// The value, without a copy, if it is a string that is large enough to be shared.
     #[must_use]
     #[inline]
     pub fn large_value(&self) -> Option<Bytes> {
+        if let Some(Value::String(string)) = self.external_value() {
+            return Some(string.clone());
+        }
         // Most blocks are too small, and their length is quicker to check than the value's.
         if self.0.slice.len() < LARGE_BYTES {
-            return self.external_value().cloned();
+            return None;
         }
-        self.value().filter(|value| value.len() >= LARGE_BYTES)?;
+        self.string().filter(|value| value.len() >= LARGE_BYTES)?;
         Some(Bytes::from_owner(SharedValue(self.clone())))
     }
 
@@ -298,7 +332,7 @@ impl Record {
     pub(super) fn heap_bytes(&self) -> usize {
         let (header, external_bytes) = match &self.0.header.header {
             BlockHeader::Inline(header) => (header, 0),
-            BlockHeader::External(external) => (&external.header, size_of::<ExternalValue>() + external.value.len()),
+            BlockHeader::External(external) => (&external.header, external_bytes(&external.value)),
         };
         let writer_bytes = if header.writer == WRITER_IN_BLOCK { 0 } else { WORD_BYTES };
         HEAD_BYTES + writer_bytes + self.0.slice.len() + external_bytes
@@ -387,9 +421,16 @@ impl fmt::Debug for Record {
             .field("version", &self.version())
             .field("expires_at", &self.expires_at())
             .field("key_bytes", &self.key().len())
-            .field("value_bytes", &self.value().map(<[u8]>::len))
+            .field("value_bytes", &self.value().map(ValueRef::byte_len))
             .finish()
     }
+}
+
+/// The memory that a record keeps alive for a value outside its block.
+#[cold]
+fn external_bytes(value: &Value) -> usize {
+    let bytes = value.as_ref().byte_len();
+    size_of::<ExternalValue>() + if matches!(value, Value::Tree(_)) { bytes.min(UNSHARED_TREE_BYTES) } else { bytes }
 }
 
 /// Bytes of a block before its slice: the reference count, the slice's length, the header.

@@ -19,7 +19,7 @@ fn uninterned(hlc: u64) -> Version {
 fn a_record_gives_back_what_it_was_made_of() {
     for (key, value) in [(&b""[..], Some(&b""[..])), (b"k", Some(b"")), (b"", Some(b"v")), (b"key", None)] {
         let record = Record::committed(RecordContent { key, value, expires_at: Some(UnixMs(5)) }, version(7));
-        assert_eq!((record.key(), record.value()), (key, value));
+        assert_eq!((record.key(), record.string()), (key, value));
         assert_eq!((record.version(), record.expires_at()), (version(7), value.map(|_| UnixMs(5))));
     }
 }
@@ -31,7 +31,7 @@ fn a_record_made_without_a_version_has_the_one_it_is_stamped_with() {
         [(version(7), true), (uninterned(7), true), (version(8), false), (uninterned(8), false)]
     {
         let record = Record::unstamped(content, is_uncommitted).stamped(stamp);
-        assert_eq!((record.key(), record.value(), record.version()), (&b"k"[..], Some(&b"v"[..]), stamp));
+        assert_eq!((record.key(), record.string(), record.version()), (&b"k"[..], Some(&b"v"[..]), stamp));
         assert_eq!(
             (record.expires_at(), record.arrived_uncommitted(), record.is_observed()),
             (Some(UnixMs(5)), is_uncommitted, !is_uncommitted)
@@ -50,11 +50,11 @@ fn a_recycled_block_becomes_the_next_record_of_its_size() {
     kept.clone().recycle();
 
     let second = make(b"two", 3);
-    assert_eq!((second.address(), second.value(), second.version()), (block, Some(b"two".as_slice()), version(3)));
+    assert_eq!((second.address(), second.string(), second.version()), (block, Some(b"two".as_slice()), version(3)));
     assert!(!second.is_observed() && second.arrived_uncommitted(), "nothing is left of the first");
-    assert_eq!(kept.value(), Some(b"kept".as_slice()), "what somebody holds is left alone");
+    assert_eq!(kept.string(), Some(b"kept".as_slice()), "what somebody holds is left alone");
     second.recycle();
-    assert_eq!(make(b"three", 4).value(), Some(b"three".as_slice()));
+    assert_eq!(make(b"three", 4).string(), Some(b"three".as_slice()));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_large_value_is_shared_and_a_small_one_is_not() {
     let value = vec![7; LARGE_BYTES];
     let record = Record::committed(RecordContent { key: b"k", value: Some(&value), expires_at: None }, version(1));
     let shared = record.large_value().unwrap();
-    assert_eq!(shared.as_ptr(), record.value().unwrap().as_ptr());
+    assert_eq!(shared.as_ptr(), record.string().unwrap().as_ptr());
     drop(record);
     assert_eq!(shared, value, "it outlives the record's place in the store");
     for value in [Some(&value[1..]), None] {
@@ -94,12 +94,12 @@ fn a_large_value_is_shared_and_a_small_one_is_not() {
 fn an_external_value_is_never_copied() {
     let (content, value) =
         (RecordContent { key: b"k", value: None, expires_at: None }, Bytes::from(vec![7; LARGE_BYTES]));
-    let record = Record::unstamped(content, true).with_external_value(value.clone()).stamped(version(3));
-    assert_eq!(record.value().unwrap().as_ptr(), value.as_ptr());
+    let record = Record::unstamped(content, true).with_external_value(value.clone().into()).stamped(version(3));
+    assert_eq!(record.string().unwrap().as_ptr(), value.as_ptr());
     assert_eq!(record.large_value().unwrap().as_ptr(), value.as_ptr());
     assert!(record.heap_bytes() > LARGE_BYTES, "it counts as the record's memory");
     let stamped = record.stamped(uninterned(4));
-    assert_eq!((stamped.value().unwrap().as_ptr(), stamped.version()), (value.as_ptr(), uninterned(4)));
+    assert_eq!((stamped.string().unwrap().as_ptr(), stamped.version()), (value.as_ptr(), uninterned(4)));
     stamped.recycle();
     assert!(value.is_unique(), "nobody keeps it when the record is gone, nor does the block that is left");
 }
@@ -138,7 +138,7 @@ fn an_uninterned_writer_sorts_as_any_other() {
     assert_eq!((record.version(), record.expires_at()), (uninterned(3), Some(UnixMs(9))));
     assert!(record.arrived_uncommitted() && version(3) < record.version() && record.version() < version(4));
     let record = record.stamped(version(4));
-    assert_eq!((record.version(), record.key(), record.value()), (version(4), &b"k"[..], Some(&b"v"[..])));
+    assert_eq!((record.version(), record.key(), record.string()), (version(4), &b"k"[..], Some(&b"v"[..])));
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_record_is_overwritten_in_place_where_the_block_has_room_for_all() {
             let mut record = Record::committed(before, make_version(1));
             let done = record.overwrite(after, make_version(1), version);
             let expected = if done { (after, version) } else { (before, make_version(1)) };
-            assert_eq!((record.value(), record.expires_at()), (expected.0.value, expected.0.expires_at));
+            assert_eq!((record.string(), record.expires_at()), (expected.0.value, expected.0.expires_at));
             assert_eq!((record.key(), record.version()), (&b"k"[..], expected.1));
             done
         };
@@ -201,14 +201,17 @@ impl Parts {
         match &self.value {
             Some(value) if self.is_external => {
                 let record = make(RecordContent { value: None, ..self.content() }, self.version);
-                record.with_external_value(Bytes::copy_from_slice(value))
+                record.with_external_value(Bytes::copy_from_slice(value).into())
             }
             _ => make(self.content(), self.version),
         }
     }
 
     fn assert_match(&self, record: &Record) {
-        assert_eq!((record.key(), record.value(), record.version()), (&*self.key, self.value.as_deref(), self.version));
+        assert_eq!(
+            (record.key(), record.string(), record.version()),
+            (&*self.key, self.value.as_deref(), self.version)
+        );
         let expires_at = self.expires_at.filter(|_| self.value.is_some());
         assert_eq!((record.expires_at(), record.received_at()), (expires_at, self.expires_at.unwrap_or_default()));
         assert_eq!((record.is_tombstone(), record.arrived_uncommitted()), (self.value.is_none(), self.is_uncommitted));

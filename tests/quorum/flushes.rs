@@ -1,5 +1,6 @@
 //! FLUSHALL, also while some nodes are out of reach.
 
+use ringkv::peer::Payload;
 use ringkv::peer::{OmittedValues, UpdateRequest};
 use ringkv::version::Hlc;
 
@@ -119,7 +120,7 @@ async fn a_flush_among_writes_takes_what_was_before_and_leaves_what_comes_after(
 async fn a_write_that_was_read_before_a_flush_does_not_come_again_after_it() {
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     let (key, value, version) = (b"k".as_slice(), Some(b"v".as_slice()), next_version(&cluster, 0));
-    cluster.deliver(2, 1, PeerRequest::Copy { key, value, version, expires_at: None });
+    cluster.deliver(2, 1, PeerRequest::Copy { key, value: value.map(Payload::string), version, expires_at: None });
     assert_eq!(cluster.value_at(1, "k").as_deref(), Some("v"));
     assert!(cluster.flush(2).await.is_done());
 
@@ -141,7 +142,7 @@ fn prepare(key: &str, ballot: Version) -> PeerRequest<'_> {
         key: key.as_bytes(),
         ballot,
         force: true,
-        omitted: OmittedValues::Nothing,
+        omitted: OmittedValues::Trees,
     })
 }
 
@@ -161,7 +162,13 @@ async fn a_flush_is_stamped_above_what_was_promised_to_updates() {
 
     for node in [1, 2] {
         assert!(cluster.node(node).replica().store.flush_marker() > ballot);
-        let accept = UpdateRequest::Accept { key: b"k", value: Some(b"v and more"), ballot, base, expires_at: None };
+        let accept = UpdateRequest::Accept {
+            key: b"k",
+            value: Some(Payload::string(b"v and more")),
+            ballot,
+            base,
+            expires_at: None,
+        };
         cluster.deliver(0, node, PeerRequest::Update(accept));
     }
     for node in cluster.indices() {

@@ -1,5 +1,6 @@
 //! Updates of several keys: all of their writes take effect, or none, whoever dies meanwhile.
 
+use ringkv::peer::Payload;
 use ringkv::peer::{OmittedValues, TransactionRequest, TransactionWrite, UpdateRequest};
 use ringkv::version::Version;
 
@@ -46,7 +47,7 @@ async fn what_a_dead_proposer_has_left_is_settled_as_a_whole() {
             let begin = TransactionRequest::Begin { ballot, settles: false, keys };
             cluster.deliver(0, node, PeerRequest::Transaction(begin));
             for key in ACCOUNTS.map(str::as_bytes) {
-                let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Nothing };
+                let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees };
                 cluster.deliver(0, node, PeerRequest::Update(prepare));
             }
         }
@@ -55,7 +56,7 @@ async fn what_a_dead_proposer_has_left_is_settled_as_a_whole() {
                 key: ACCOUNTS[account].as_bytes(),
                 base: base[account],
                 expires_at: None,
-                value: Some(value),
+                value: Some(Payload::string(value)),
             };
             let writes = [(0, b"-90".as_slice()), (1, b"90")].map(write).to_vec();
             cluster.deliver(0, node, PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes }));

@@ -1,5 +1,6 @@
 //! Updates of several keys at one proposer, and proposers and coordinators that lose their links.
 
+use ringkv::peer::Payload;
 use ringkv::peer::{OmittedValues, UpdateRequest};
 
 use super::*;
@@ -38,7 +39,7 @@ async fn a_contested_key_delays_no_other_key() {
                     key: contested.as_bytes(),
                     ballot,
                     force: true,
-                    omitted: OmittedValues::Nothing,
+                    omitted: OmittedValues::Trees,
                 };
                 cluster.deliver(2, node, PeerRequest::Update(request));
             }
@@ -147,12 +148,26 @@ async fn an_update_of_an_earlier_incarnation_is_refused() {
             key: key_bytes,
             ballot,
             force: true,
-            omitted: OmittedValues::Nothing,
+            omitted: OmittedValues::Trees,
         })
     };
-    let accept = || PeerRequest::Update(UpdateRequest::Accept { key: key_bytes, value, ballot, base, expires_at });
+    let accept = || {
+        PeerRequest::Update(UpdateRequest::Accept {
+            key: key_bytes,
+            value: value.map(Payload::string),
+            ballot,
+            base,
+            expires_at,
+        })
+    };
     let seen = || {
-        PeerRequest::Update(UpdateRequest::BaseRecord { key: key_bytes, value, version: ballot, expires_at, ballot })
+        PeerRequest::Update(UpdateRequest::BaseRecord {
+            key: key_bytes,
+            value: value.map(Payload::string),
+            version: ballot,
+            expires_at,
+            ballot,
+        })
     };
     assert_eq!(ask(&cluster, 0, 1, prepare()), encoded(&PeerReply::Missing));
     cluster.start(0);
@@ -207,7 +222,7 @@ async fn deletes_of_one_command_all_succeed_despite_a_conflict() {
     let ballot = next_version(&cluster, 0);
     for node in 0..3 {
         let request =
-            UpdateRequest::Prepare { key: busy.as_bytes(), ballot, force: false, omitted: OmittedValues::Nothing };
+            UpdateRequest::Prepare { key: busy.as_bytes(), ballot, force: false, omitted: OmittedValues::Trees };
         ask(&cluster, 0, node, PeerRequest::Update(request));
     }
     let commands = [format!("DEL {busy}"), format!("DEL {free}"), format!("DEL {busy}")];

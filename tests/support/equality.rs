@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ringkv::store::Lookup;
+use ringkv::value::Value;
 use ringkv::version::Version;
 use tokio::time::Instant;
 
@@ -32,9 +33,11 @@ pub(crate) fn difference(cluster: &TestCluster, keys: &[String]) -> Option<Strin
             cluster.replicas_of(key).into_iter().map(|node| (node, live_record(cluster, node, key))).collect();
         let is_equal = shown.iter().all(|(_, record)| *record == shown[0].1);
         (!is_equal).then(|| {
-            let line = |(node, record): &(usize, Option<(Version, Vec<u8>)>)| match record {
+            let line = |(node, record): &(usize, Option<(Version, Value)>)| match record {
                 Some((version, value)) => {
-                    format!("node {node} shows {} of {version} for {key}", String::from_utf8_lossy(value))
+                    let shown =
+                        value.as_ref().as_string().map_or(value.as_ref().kind().name().into(), String::from_utf8_lossy);
+                    format!("node {node} shows {shown} of {version} for {key}")
                 }
                 None => format!("node {node} shows nothing for {key}"),
             };
@@ -44,11 +47,11 @@ pub(crate) fn difference(cluster: &TestCluster, keys: &[String]) -> Option<Strin
 }
 
 /// The live record that `node` holds of a key. Counts as a read there.
-fn live_record(cluster: &TestCluster, node: usize, key: &str) -> Option<(Version, Vec<u8>)> {
+fn live_record(cluster: &TestCluster, node: usize, key: &str) -> Option<(Version, Value)> {
     let node = cluster.node(node);
     let replica = node.replica();
     replica.store.read(slot(key), key.as_bytes(), replica.wall.now(), |lookup| match lookup {
-        Lookup::Live(record) => record.value().map(|value| (record.version(), value.to_vec())),
+        Lookup::Live(record) => record.value().map(|value| (record.version(), value.to_value())),
         Lookup::Missing | Lookup::Tombstone { .. } => None,
     })
 }

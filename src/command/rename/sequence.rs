@@ -103,7 +103,7 @@ impl MoveSequence {
             MoveKind::Rename => (Some(self.temp_expiry_for(&content)), Overwrite::Always),
             MoveKind::RenameNx => (Some(self.temp_expiry_for(&content)), Overwrite::Never),
         };
-        let moved = MovedValue { value: content.value.clone(), expires_at: temp_expiry.or(content.expires_at) };
+        let moved = MovedValue { expires_at: temp_expiry.or(content.expires_at), ..content.clone() };
         let before = self.written.map(|placed| placed.temp_expiry);
         self.stage = Stage::WritingDestination(content, temp_expiry);
         NextStep::Update(write_destination(self.task.destination.clone(), moved, before, overwrite))

@@ -70,7 +70,7 @@ pub(super) fn run_without_keys(update: &mut UpdateCommand, now: UnixMs, out: &mu
     let reply_at = out.len();
     let more_keys = {
         let args: SmallVec<[&[u8]; 8]> = update.args.iter().map(|word| &**word).collect();
-        let mut context = updates::context_of(&args, &[], &[], now, update.protocol, out);
+        let mut context = UpdateContext::new(&args, &[], &[], now, update.protocol, out);
         (update.update_fn)(&mut context);
         context.more_keys
     };

@@ -65,7 +65,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         .flags(WRITE)
         .keys(KeySpec::first(&["RM", "delete"]))
         .arguments(&[Argument::key(), VERSION]),
-    command(CommandId::RGet, "rget", 2, "Returns the record that is shown here.")
+    command(CommandId::RGet, "rget", -2, "Returns the record that is shown here.")
         .flags(READ.union(Flags::FAST))
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(&[Argument::key()]),

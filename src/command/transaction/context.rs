@@ -51,9 +51,19 @@ impl WorkingCopy<'_> {
             None => self.before,
             Some(Change::Put { value, expires_at }) if expires_at.is_none_or(|at| now < at) => {
                 let version = self.before.map(|before| before.version).unwrap_or_default();
-                Some(CurrentValue { value, expires_at: *expires_at, version })
+                Some(CurrentValue { value: value.as_ref(), expires_at: *expires_at, version })
             }
-            Some(Change::Put { .. } | Change::Delete) => None,
+            &Some(Change::Expire(expires_at)) if expires_at.is_none_or(|at| now < at) => {
+                self.before.map(|before| CurrentValue { expires_at, ..before })
+            }
+            Some(_) => None,
+        }
+    }
+
+    fn apply(&mut self, change: Change) {
+        match (&mut self.change, change) {
+            (Some(Change::Put { expires_at, .. }), Change::Expire(at)) => *expires_at = at,
+            (earlier, change) => *earlier = Some(change),
         }
     }
 
@@ -104,13 +114,13 @@ impl<'a> TransactionContext<'a> {
             Ok(spec) => return reply_error(out, &CommandError::NotInUpdate(spec.name)),
             Err(error) => return reply_error(out, &error),
         };
-        let keys = self.find_keys(spec, args)?;
+        let keys = self.find_keys(key_names(spec, args))?;
         let reply_at = out.len();
         if let Err(error) = self.run(spec, args, &keys, protocol, out) {
             out.truncate(reply_at);
             return reply_error(out, &error);
         }
-        Ok(())
+        if self.missing.is_empty() { Ok(()) } else { Err(MissingKeys) }
     }
 
     /// Ends the update: moves the changes into it, or the keys that it lacks.
@@ -125,9 +135,9 @@ impl<'a> TransactionContext<'a> {
     }
 
     /// The positions of a command's keys.
-    fn find_keys(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> Result<SmallVec<[usize; 4]>, MissingKeys> {
+    fn find_keys<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) -> Result<SmallVec<[usize; 4]>, MissingKeys> {
         let mut found = SmallVec::new();
-        for key in key_names(spec, args) {
+        for key in keys {
             match self.positions.get(key) {
                 Some(&position) => found.push(position),
                 None if self.missing.iter().any(|missing| missing == key) => {}
@@ -154,7 +164,7 @@ impl<'a> TransactionContext<'a> {
             Id::MGet => {
                 reply::array(out, keys.len());
                 for &key in keys {
-                    self.write_reply(ReadQuery::Value, key, protocol, out);
+                    self.write_reply(ReadQuery::ValueOrNil, key, protocol, out);
                 }
             }
             Id::MSet => self.put_all(args, keys, out)?,
@@ -163,11 +173,13 @@ impl<'a> TransactionContext<'a> {
             Id::BitFieldRo => {
                 let operations = bitfield::parse_operations(args[2..].iter().copied())?;
                 let fields = bitfield::read_only_fields(&operations).ok_or(CommandError::BitfieldReadOnly)?;
-                bitfield::write_reply(&fields, self.value(keys[0]), out);
+                bitfield::write_reply(&fields, self.string(keys[0]).ok_or(CommandError::WrongType)?, out);
             }
             Id::Lcs => {
+                let (one, other) =
+                    self.string(keys[0]).zip(self.string(keys[1])).ok_or(CommandError::text(lcs::NO_STRINGS))?;
                 let options = lcs::parse_options(args[3..].iter().copied())?;
-                lcs::compare_at_once(self.value(keys[0]), self.value(keys[1]), options, protocol, out);
+                lcs::compare_at_once(one, other, options, protocol, out);
             }
             _ => match ReadQuery::parse(spec, args, self.now)? {
                 Some(query) => self.write_reply(query, keys[0], protocol, out),
@@ -187,26 +199,37 @@ impl<'a> TransactionContext<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
         let handler = updates::handler_of(spec).ok_or(CommandError::NotInUpdate(spec.name))?;
-        let changes = {
-            let names: SmallVec<[&[u8]; 4]> = key_names(spec, args).collect();
-            let current: SmallVec<[Option<CurrentValue<'_>>; 4]> = keys.iter().map(|&key| self.current(key)).collect();
-            let mut context = updates::context_of(args, &names, &current, self.now, protocol, out);
-            handler(&mut context)?;
-            context.changes
-        };
-        for (position, change) in changes {
-            self.keys[keys[position]].change = Some(change);
+        let (mut keys, mut further, reply_at) = (SmallVec::<[usize; 4]>::from(keys), Vec::<Bytes>::new(), out.len());
+        loop {
+            let (changes, more_keys) = {
+                let names: SmallVec<[&[u8]; 4]> =
+                    key_names(spec, args).chain(further.iter().map(|key| &**key)).collect();
+                let current: SmallVec<[Option<CurrentValue<'_>>; 4]> =
+                    keys.iter().map(|&key| self.current(key)).collect();
+                let mut context = UpdateContext::new(args, &names, &current, self.now, protocol, out);
+                handler(&mut context)?;
+                (context.changes, context.more_keys)
+            };
+            if more_keys.is_empty() {
+                for (position, change) in changes {
+                    self.keys[keys[position]].apply(change);
+                }
+                return Ok(());
+            }
+            out.truncate(reply_at);
+            let Ok(found) = self.find_keys(more_keys.iter().map(|key| &**key)) else { return Ok(()) };
+            keys.extend(found);
+            further.extend(more_keys);
         }
-        Ok(())
     }
 
     fn current(&self, key: usize) -> Option<CurrentValue<'_>> {
         self.keys[key].current(self.now)
     }
 
-    /// The value of a key; an absent one counts as empty.
-    fn value(&self, key: usize) -> &[u8] {
-        self.current(key).map(|current| current.value).unwrap_or_default()
+    /// The string of a key; an absent one counts as empty. `None` if it holds a collection.
+    fn string(&self, key: usize) -> Option<&[u8]> {
+        self.current(key).map_or(Some(&[]), |current| current.value.as_string())
     }
 
     fn write_reply(&self, query: ReadQuery, key: usize, protocol: Protocol, out: &mut Vec<u8>) {
@@ -218,7 +241,7 @@ impl<'a> TransactionContext<'a> {
     fn put_all(&mut self, args: &[&[u8]], keys: &[usize], out: &mut Vec<u8>) -> Result<(), CommandError> {
         let (pairs, []) = args[1..].as_chunks::<2>() else { return Err(CommandError::WrongArity("mset")) };
         for (&key, [_, value]) in keys.iter().zip(pairs) {
-            self.keys[key].change = Some(Change::Put { value: Bytes::copy_from_slice(value), expires_at: None });
+            self.keys[key].change = Some(Change::Put { value: Bytes::copy_from_slice(value).into(), expires_at: None });
         }
         reply::ok(out);
         Ok(())

@@ -10,7 +10,7 @@ use super::{UpdateContextExt, check_length};
 /// BITFIELD key [GET | SET | INCRBY | OVERFLOW ...]. The value grows as far as operations reach, even if all fail.
 pub(super) fn bit_field(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let operations = parse_operations(context.args[2..].iter().copied())?;
-    let current = context.current();
+    let current = context.string()?;
     let before = current.map_or(&[][..], |held| held.value);
     let length = operations.iter().map(|operation| operation.bytes_needed()).max().unwrap_or(0);
     check_length(length)?;

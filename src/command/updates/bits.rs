@@ -5,7 +5,7 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::coordinator::UpdateContext;
 
-use super::UpdateContextExt;
+use super::{CurrentString, UpdateContextExt};
 
 /// SETBIT key offset value.
 pub(super) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -15,7 +15,7 @@ pub(super) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
         Some(1) => true,
         _ => return Err(CommandError::BitValue),
     };
-    let current = context.current();
+    let current = context.string()?;
     let value = current.map_or(&[][..], |held| held.value);
     let was_on = bits::is_set(value, offset);
     if was_on != on || offset / 8 >= value.len() {
@@ -35,6 +35,7 @@ pub(super) fn bit_op(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     if operation == BitOp::Not && sources.len() > 1 {
         return Err(CommandError::BitOpNot);
     }
+    let sources = sources.iter().copied().map(CurrentString::of).collect::<Result<Vec<_>, _>>()?;
     let sources = sources.iter().map(|current| current.map_or(&[][..], |held| held.value));
     let length = sources.clone().map(<[u8]>::len).max().unwrap_or(0);
     if length == 0 {

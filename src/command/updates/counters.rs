@@ -31,7 +31,7 @@ pub(super) fn decr_by(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
 
 /// Adds to the key's value and keeps its expiry. A missing key counts as 0.
 fn add(context: &mut UpdateContext<'_>, increment: i64) -> Result<(), CommandError> {
-    let current = context.current();
+    let current = context.string()?;
     let number = current.map_or(Some(0), |held| parse_i64(held.value)).ok_or(CommandError::NotAnInteger)?;
     let sum = number.checked_add(increment).ok_or(CommandError::IncrementWouldOverflow)?;
     let expires_at = current.and_then(|held| held.expires_at);

@@ -39,8 +39,8 @@ pub(super) fn pexpire_at(context: &mut UpdateContext<'_>) -> Result<(), CommandE
 #[expect(clippy::unnecessary_wraps, reason = "the shape of all rules")]
 pub(super) fn persist(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let current = context.current[0].filter(|held| held.expires_at.is_some());
-    if let Some(current) = current {
-        context.put(0, current.value.to_vec(), None);
+    if current.is_some() {
+        context.expire(0, None);
     }
     context.integer(i64::from(current.is_some()));
     Ok(())
@@ -63,12 +63,12 @@ fn set_expiry(
     let at = unix_ms(number, unit, base).ok_or(CommandError::InvalidExpireTime(command))?;
     let allowed =
         |current: &CurrentValue<'_>| conditions.iter().all(|condition| condition.allows(current.expires_at, at));
-    let Some(current) = context.current[0].filter(allowed) else {
+    if !context.current[0].as_ref().is_some_and(allowed) {
         context.integer(0);
         return Ok(());
-    };
+    }
     match u64::try_from(at).map(UnixMs) {
-        Ok(at) if at > context.now => context.put(0, current.value.to_vec(), Some(at)),
+        Ok(at) if at > context.now => context.expire(0, Some(at)),
         Ok(_) | Err(_) => context.delete(0),
     }
     context.integer(1);

@@ -22,15 +22,19 @@ use crate::coordinator::{Change, CurrentValue, UpdateCommand, UpdateContext, Upd
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
+use crate::value::Value;
 
 use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::server::Server;
-use super::spec::{CommandId, CommandSpec};
-use super::{scripting, table, transaction};
+use super::spec::{CommandId, CommandSpec, Flags};
+use super::{read_query, scripting, table, transaction};
 
 /// The longest value that a command may produce, which is Redis' own limit.
 const VALUE_BYTES_MAX: usize = 512 << 20;
+
+/// The largest collection, which leaves room for its encoding within the longest value between nodes.
+const COLLECTION_BYTES_MAX: usize = 500_000_000;
 
 /// Computes the changes and the reply of an update.
 pub(super) type Handler = fn(&mut UpdateContext<'_>) -> Result<(), CommandError>;
@@ -70,6 +74,7 @@ pub(super) fn handler_of(spec: &CommandSpec) -> Option<Handler> {
         Id::RPlace => moves::rplace,
         Id::RTake => moves::rtake,
         Id::RSettle => moves::rsettle,
+        Id::Dump | Id::ObjectEncoding => read_query::apply,
         Id::RExec => transaction::apply,
         Id::REval => scripting::apply,
         _ => return spec.handler,
@@ -81,7 +86,7 @@ pub(super) fn apply_update(context: &mut UpdateContext<'_>) {
     let handler = table::resolve(context.args.iter().copied())
         .and_then(|spec| handler_of(spec).ok_or_else(|| CommandError::unknown_command(context.args[0], [])));
     let reply_at = context.out.len();
-    if let Err(error) = handler.and_then(|effect| effect(context)) {
+    if let Err(error) = handler.and_then(|effect| effect(context)).and_then(|()| check_sizes(context)) {
         context.out.truncate(reply_at);
         context.changes.clear();
         reply::error(context.out, &error.to_string());
@@ -129,7 +134,7 @@ pub(super) fn run_now(server: &Server, update: &UpdateCommand, now: UnixMs, out:
     let keys: SmallVec<[&[u8]; 4]> = update.keys.iter().map(|key| &**key).collect();
     let &UpdateCommand { slot, protocol, update_fn, .. } = update;
     if keys.is_empty() {
-        update_fn(&mut context_of(&args, &keys, &[], now, protocol, out));
+        update_fn(&mut UpdateContext::new(&args, &keys, &[], now, protocol, out));
         return true;
     }
     server.store.update_local(&UpdateRef { slot, keys: &keys, args: &args, protocol, update_fn }, now, out)
@@ -149,6 +154,19 @@ pub(super) async fn run(server: &Server, update: UpdateCommand) -> Bytes {
 }
 
 impl Context<'_> {
+    /// The request as an update whose keys are the arguments at `positions`.
+    pub(super) fn to_update(&self, slot: Slot, positions: &[usize]) -> UpdateCommand {
+        let request = self.request;
+        UpdateCommand {
+            slot,
+            keys: positions.iter().map(|&position| request.bytes(position)).collect(),
+            args: (0..request.len()).map(|index| request.bytes(index)).collect(),
+            protocol: self.state.protocol,
+            update_fn: apply_update,
+            propose_locally: false,
+        }
+    }
+
     /// Serves a command that reads and writes its keys atomically; `None` if `spec` is not such a command.
     pub(super) fn update(&mut self, spec: &CommandSpec) -> Option<Result<Flow, CommandError>> {
         let handler = handler_of(spec)?;
@@ -156,10 +174,13 @@ impl Context<'_> {
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
         let positions = spec.key_positions(&args);
         if positions.is_empty() {
-            apply_update(&mut context_of(&args, &[], &[], self.now, self.state.protocol, &mut self.batch.out));
+            apply_update(&mut UpdateContext::new(&args, &[], &[], self.now, self.state.protocol, &mut self.batch.out));
             return Some(Ok(Flow::Next));
         }
         let slot = if positions[0] == 1 { self.slot } else { Slot::of_key(request.arg(positions[0])) };
+        if spec.flags.contains(Flags::READONLY) {
+            return Some(Ok(self.query(spec, slot, &args, &positions)));
+        }
         let others = positions[1..].iter().map(|&position| Slot::of_key(request.arg(position)));
         let slots = ascending_slots(std::iter::once(slot).chain(others));
         if slots.len() > 1
@@ -176,20 +197,27 @@ impl Context<'_> {
         let (store, protocol, now) = (&self.server.store, self.state.protocol, self.now);
         let words = UpdateRef { slot, keys: &key_args, args: &args, protocol, update_fn: apply_update };
         if !store.update_local(&words, now, &mut self.batch.out) {
-            self.batch.push_update_with_reply(UpdateCommand {
-                slot,
-                keys: positions.iter().map(|&position| request.bytes(position)).collect(),
-                args: (0..request.len()).map(|index| request.bytes(index)).collect(),
-                protocol,
-                update_fn: apply_update,
-                propose_locally: false,
-            });
+            self.batch.push_update_with_reply(self.to_update(slot, &positions));
             if slots.len() > 1 {
                 // Later updates of these keys may have other proposers, so they have to wait for this one.
                 return Some(Ok(Flow::Yield));
             }
         }
         Some(Ok(Flow::Next))
+    }
+}
+
+/// Fails if an update leaves a collection that is too large to be sent to another replica.
+fn check_sizes(context: &UpdateContext<'_>) -> Result<(), CommandError> {
+    let is_too_large = |(_, change): &(usize, Change)| match change {
+        Change::Put { value: value @ Value::Tree(_), .. } => value.as_ref().byte_len() > COLLECTION_BYTES_MAX,
+        _ => false,
+    };
+    match context.changes.iter().any(is_too_large) {
+        true => {
+            Err(CommandError::text("ERR a collection can hold 500 MB at most: spread its elements over several keys"))
+        }
+        false => Ok(()),
     }
 }
 
@@ -201,27 +229,36 @@ fn check_length(bytes: usize) -> Result<(), CommandError> {
 /// An error in an update's words that does not depend on its keys' values.
 fn argument_error(handler: Handler, args: &[&[u8]], keys: &[&[u8]]) -> Option<CommandError> {
     let (current, mut out) = (vec![None; keys.len()], Vec::new());
-    handler(&mut context_of(args, keys, &current, UnixMs(0), Protocol::default(), &mut out)).err()
+    handler(&mut UpdateContext::new(args, keys, &current, UnixMs(0), Protocol::default(), &mut out)).err()
 }
 
-/// The context of an update whose keys hold `current`.
-pub(super) fn context_of<'a>(
-    args: &'a [&'a [u8]],
-    keys: &'a [&'a [u8]],
-    current: &'a [Option<CurrentValue<'a>>],
-    now: UnixMs,
-    protocol: Protocol,
-    out: &'a mut Vec<u8>,
-) -> UpdateContext<'a> {
-    UpdateContext { args, keys, current, now, protocol, changes: SmallVec::new(), more_keys: Vec::new(), out }
+/// The current value of a key that holds a string.
+#[derive(Clone, Copy)]
+pub(super) struct CurrentString<'a> {
+    pub(super) value: &'a [u8],
+    pub(super) expires_at: Option<UnixMs>,
+}
+
+impl<'a> CurrentString<'a> {
+    /// The string that a key holds, if it has a value.
+    pub(super) fn of(current: Option<CurrentValue<'a>>) -> Result<Option<Self>, CommandError> {
+        let Some(CurrentValue { value, expires_at, .. }) = current else { return Ok(None) };
+        Ok(Some(Self { value: value.as_string().ok_or(CommandError::WrongType)?, expires_at }))
+    }
 }
 
 /// The changes and replies of handlers, in Redis' formats.
 pub(super) trait UpdateContextExt<'a> {
     /// The current value of the first key.
     fn current(&self) -> Option<CurrentValue<'a>>;
+    /// The current value of the first key, which has to be a string.
+    fn string(&self) -> Result<Option<CurrentString<'a>>, CommandError>;
+    /// Gives the key at `position` a new value and keeps its expiry; `None` deletes it.
+    fn store(&mut self, position: usize, value: Option<Value>);
+    /// Changes only the expiry of the key at `position`.
+    fn expire(&mut self, position: usize, expires_at: Option<UnixMs>);
     /// Writes the key at `position`.
-    fn put(&mut self, position: usize, value: impl Into<Bytes>, expires_at: Option<UnixMs>);
+    fn put(&mut self, position: usize, value: impl Into<Value>, expires_at: Option<UnixMs>);
     /// Deletes the key at `position`.
     fn delete(&mut self, position: usize);
     /// Replies with an integer.
@@ -241,8 +278,24 @@ impl<'a> UpdateContextExt<'a> for UpdateContext<'a> {
         self.current.first().copied().flatten()
     }
 
-    fn put(&mut self, position: usize, value: impl Into<Bytes>, expires_at: Option<UnixMs>) {
+    fn put(&mut self, position: usize, value: impl Into<Value>, expires_at: Option<UnixMs>) {
         self.changes.push((position, Change::Put { value: value.into(), expires_at }));
+    }
+
+    fn string(&self) -> Result<Option<CurrentString<'a>>, CommandError> {
+        CurrentString::of(self.current())
+    }
+
+    fn store(&mut self, position: usize, value: Option<Value>) {
+        match (value, self.current[position]) {
+            (Some(value), current) => self.put(position, value, current.and_then(|current| current.expires_at)),
+            (None, Some(_)) => self.delete(position),
+            (None, None) => {}
+        }
+    }
+
+    fn expire(&mut self, position: usize, expires_at: Option<UnixMs>) {
+        self.changes.push((position, Change::Expire(expires_at)));
     }
 
     fn delete(&mut self, position: usize) {

@@ -14,6 +14,7 @@ use crate::command::integer::parse_i64;
 use crate::coordinator::{CurrentValue, UpdateCommand, UpdateContext};
 use crate::ring::Slot;
 use crate::time::UnixMs;
+use crate::value::Value;
 
 use super::UpdateContextExt;
 
@@ -21,6 +22,11 @@ use super::UpdateContextExt;
 const NEVER: Bytes = Bytes::from_static(b"-");
 /// Length of the expiry that precedes the value in the reply to RHOLD.
 const EXPIRY_BYTES: usize = size_of::<u64>();
+
+/// Set in that expiry if the value is an encoded collection. No key expires so late.
+const COLLECTION_BIT: u64 = 1 << 63;
+/// Says the same before the expiry that follows the value in RPLACE and RTAKE.
+const COLLECTION_PREFIX: &[u8] = b"c";
 
 /// RENAME key newkey.
 pub(super) fn rename(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -43,7 +49,7 @@ pub(super) fn rename_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandEr
 
 fn move_unless_same(context: &mut UpdateContext<'_>, current: CurrentValue<'_>) {
     if context.args[1] != context.args[2] {
-        context.put(1, current.value.to_vec(), current.expires_at);
+        context.put(1, current.value.to_value(), current.expires_at);
         context.delete(0);
     }
 }
@@ -56,7 +62,7 @@ pub(super) fn copy(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     }
     let current = context.current[0].filter(|_| replace || context.current[1].is_none());
     if let Some(current) = current {
-        context.put(1, current.value.to_vec(), current.expires_at);
+        context.put(1, current.value.to_value(), current.expires_at);
     }
     context.integer(i64::from(current.is_some()));
     Ok(())
@@ -85,7 +91,24 @@ pub(in crate::command) fn parse_copy_options<'a>(
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::command) struct MovedValue {
     pub(in crate::command) value: Bytes,
+    pub(in crate::command) is_collection: bool,
     pub(in crate::command) expires_at: Option<UnixMs>,
+}
+
+impl MovedValue {
+    fn into_words(self) -> [Bytes; 2] {
+        let prefix = if self.is_collection { COLLECTION_PREFIX } else { b"" };
+        [self.value, [prefix, &format_expiry(self.expires_at)].concat().into()]
+    }
+}
+
+/// Reads the words of a [`MovedValue`].
+fn parse_moved(value: &[u8], expiry: &[u8]) -> Result<(Value, Option<UnixMs>), CommandError> {
+    let value = Bytes::copy_from_slice(value);
+    match expiry.strip_prefix(COLLECTION_PREFIX) {
+        Some(expiry) => Ok((Value::decode_collection(value).map_err(|_| CommandError::Syntax)?, parse_expiry(expiry)?)),
+        None => Ok((value.into(), parse_expiry(expiry)?)),
+    }
 }
 
 /// Which values of a key may be overwritten, besides those that the same move has written before.
@@ -140,14 +163,14 @@ pub(in crate::command) fn write_destination(
     before: Option<UnixMs>,
     overwrite: Overwrite,
 ) -> UpdateCommand {
-    let words = [content.value, format_expiry(content.expires_at), format_expiry(before)];
+    let words = content.into_words().into_iter().chain([format_expiry(before)]);
     let condition = (overwrite == Overwrite::Never).then_some(Bytes::from_static(b"NX"));
-    build_update(b"RPLACE", key, words.into_iter().chain(condition))
+    build_update(b"RPLACE", key, words.chain(condition))
 }
 
 /// The step that deletes `key` if it holds `content`.
 pub(in crate::command) fn delete_source(key: Bytes, content: MovedValue) -> UpdateCommand {
-    build_update(b"RTAKE", key, [content.value, format_expiry(content.expires_at)])
+    build_update(b"RTAKE", key, content.into_words())
 }
 
 /// The step that applies `resolution` to the value at `key`, if that still has this temporary expiry.
@@ -181,8 +204,9 @@ pub(in crate::command) fn parse_source(mut reply: Bytes) -> Result<Option<MovedV
     };
     reply.advance(header + 1);
     reply.truncate(reply.len() - 2);
-    let expiry = reply.get_u64();
-    Ok(Some(MovedValue { value: reply, expires_at: (expiry != 0).then_some(UnixMs(expiry)) }))
+    let word = reply.get_u64();
+    let (is_collection, expiry) = (word & COLLECTION_BIT != 0, word & !COLLECTION_BIT);
+    Ok(Some(MovedValue { value: reply, is_collection, expires_at: (expiry != 0).then_some(UnixMs(expiry)) }))
 }
 
 /// Parses the reply to [`write_destination`].
@@ -230,7 +254,10 @@ pub(super) fn rhold(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
         None => context.null(),
         Some(current) => {
             let expiry = current.expires_at.map_or(0, |at| at.0);
-            context.bulk(&[&expiry.to_be_bytes(), current.value].concat());
+            let kind = if current.value.as_string().is_some() { 0 } else { COLLECTION_BIT };
+            let mut held = (expiry | kind).to_be_bytes().to_vec();
+            current.value.encode(&mut held);
+            context.bulk(&held);
         }
     }
     Ok(())
@@ -239,15 +266,16 @@ pub(super) fn rhold(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
 /// RPLACE key value expiry earlier-mark [NX]: 1 if it has written the value, 2 if over an equal one of another writer,
 /// 0 if the present value has to stay.
 pub(super) fn rplace(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let (expires_at, before) = (parse_expiry(context.args[3])?, parse_expiry(context.args[4])?);
+    let ((value, expires_at), before) =
+        (parse_moved(context.args[2], context.args[3])?, parse_expiry(context.args[4])?);
     let theirs = context.current[0].filter(|current| before.is_none() || current.expires_at != before);
     let result = match theirs {
         Some(_) if context.args.len() > 5 => 0,
-        Some(current) if current.value == context.args[2] => 2,
+        Some(current) if current.value == value.as_ref() => 2,
         Some(_) | None => 1,
     };
     if result > 0 {
-        context.put(0, context.args[2].to_vec(), expires_at);
+        context.put(0, value, expires_at);
     }
     context.integer(result);
     Ok(())
@@ -255,10 +283,10 @@ pub(super) fn rplace(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 
 /// RTAKE key value expiry: 1 if the key had both and is deleted, 0 if it does not exist, -1 if it has others.
 pub(super) fn rtake(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let expires_at = parse_expiry(context.args[3])?;
+    let (value, expires_at) = parse_moved(context.args[2], context.args[3])?;
     let result = match context.current[0] {
         None => 0,
-        Some(current) if current.value == context.args[2] && current.expires_at == expires_at => {
+        Some(current) if current.value == value.as_ref() && current.expires_at == expires_at => {
             context.delete(0);
             1
         }
@@ -276,7 +304,7 @@ pub(super) fn rsettle(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     match (moved, expiry) {
         (None, _) => {}
         (Some(_), None) => context.delete(0),
-        (Some(current), Some(expires_at)) => context.put(0, current.value.to_vec(), expires_at),
+        (Some(_), Some(expires_at)) => context.expire(0, expires_at),
     }
     context.integer(i64::from(moved.is_some()));
     Ok(())

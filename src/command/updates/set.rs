@@ -13,9 +13,12 @@ use super::UpdateContextExt;
 pub(super) fn set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let options = parse_set_options(context.args[3..].iter().copied(), context.now)?;
     let current = context.current();
+    if matches!(options.condition, Some(SetCondition::Equal(_))) {
+        context.string()?;
+    }
     let met = is_met(options.condition, current);
     if options.returns_old {
-        reply_value(context, current);
+        reply_value(context)?;
     } else if met {
         context.ok();
     } else {
@@ -72,18 +75,16 @@ pub(super) fn mset_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
 }
 
 /// GETSET key value.
-#[expect(clippy::unnecessary_wraps, reason = "all rules have one signature, whether they can fail or not")]
 pub(super) fn get_set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    reply_value(context, context.current());
+    reply_value(context)?;
     context.put(0, Bytes::copy_from_slice(context.args[2]), None);
     Ok(())
 }
 
 /// GETDEL key.
-#[expect(clippy::unnecessary_wraps, reason = "all rules have one signature, whether they can fail or not")]
 pub(super) fn get_del(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let current = context.current();
-    reply_value(context, current);
+    reply_value(context)?;
     if current.is_some() {
         context.delete(0);
     }
@@ -93,14 +94,14 @@ pub(super) fn get_del(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
 /// GETEX key [EX | PX | EXAT | PXAT | PERSIST]. A number is checked only if the key exists, as in Redis.
 pub(super) fn get_ex(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let options = parse_get_ex_options(context.args[2..].iter().copied())?;
-    let Some(current) = context.current() else {
+    let Some(current) = context.string()? else {
         context.null();
         return Ok(());
     };
     let expires_at = options.expiry(context.now)?.resolve(current.expires_at);
     context.bulk(current.value);
     if expires_at != current.expires_at {
-        context.put(0, Bytes::copy_from_slice(current.value), expires_at);
+        context.expire(0, expires_at);
     }
     Ok(())
 }
@@ -110,16 +111,17 @@ fn is_met(condition: Option<SetCondition<'_>>, current: Option<CurrentValue<'_>>
         None => true,
         Some(SetCondition::Absent) => current.is_none(),
         Some(SetCondition::Present) => current.is_some(),
-        Some(SetCondition::Equal(value)) => current.is_some_and(|held| held.value == value),
+        Some(SetCondition::Equal(value)) => current.is_some_and(|held| held.value.as_string() == Some(value)),
     }
 }
 
-/// Replies with a value, or nil.
-fn reply_value(context: &mut UpdateContext<'_>, current: Option<CurrentValue<'_>>) {
-    match current {
+/// Replies with the key's string, or nil.
+fn reply_value(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    match context.string()? {
         Some(current) => context.bulk(current.value),
         None => context.null(),
     }
+    Ok(())
 }
 
 #[cfg(test)]

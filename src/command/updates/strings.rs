@@ -8,7 +8,7 @@ use super::{UpdateContextExt, check_length};
 
 /// APPEND key value.
 pub(super) fn append(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let current = context.current();
+    let current = context.string()?;
     let (value, added) = (current.map_or(&[][..], |held| held.value), context.args[2]);
     let length = value.len() + added.len();
     check_length(length)?;
@@ -23,7 +23,7 @@ pub(super) fn append(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 pub(super) fn set_range(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let offset = parse_i64(context.args[2]).ok_or(CommandError::NotAnInteger)?;
     let offset = usize::try_from(offset).map_err(|_| CommandError::OffsetOutOfRange)?;
-    let (current, part) = (context.current(), context.args[3]);
+    let (current, part) = (context.string()?, context.args[3]);
     let value = current.map_or(&[][..], |held| held.value);
     if part.is_empty() {
         context.length(value.len());

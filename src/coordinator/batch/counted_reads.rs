@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn an_expired_copy_and_its_value_do_not_agree() {
         let expired = record(1);
-        let value = expired.clone().map(|found| ReadRecord { value: Some("value".into()), ..found });
+        let value = expired.clone().map(|found| ReadRecord { value: Some("value".to_owned().into()), ..found });
         for (first, second) in [(&expired, &value), (&value, &expired)] {
             let mut pending = CountedRead { awaited: 0b11, ..CountedRead::default() };
             pending.add_reply(0, first.clone());

@@ -202,7 +202,7 @@ impl Batch<'_> {
             }
         }
         let (value, expires_at) = (write.value.take(), write.expires_at);
-        *stage = Progress::Write { progress, value, expires_at, terms: None };
+        *stage = Progress::Write { progress, value, expires_at };
         self.is_counted = false;
     }
 }

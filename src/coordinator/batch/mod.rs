@@ -132,6 +132,8 @@ pub(super) struct Batch<'a> {
     has_writes: bool,
     /// Whether no operation has a state machine.
     is_counted: bool,
+    /// How often its reads were tried before. Only the first batch repeats what is not decided, so that this ends.
+    earlier_attempts: u32,
     /// The peers that have replied to the first attempts of writes.
     responded: SmallVec<[NodeNumber; 4]>,
     /// Keeps the watermark below the batch while a write may be reverted.
@@ -198,6 +200,7 @@ impl<'a> Batch<'a> {
             has_reads: operations.iter().any(is_read),
             has_writes: !operations.iter().all(is_read),
             is_counted: operations.iter().all(is_counted),
+            earlier_attempts: 0,
             responded: SmallVec::new(),
             guard: None,
             hints: None,
@@ -230,7 +233,10 @@ impl<'a> Batch<'a> {
         for operation in 0..self.operations.len() {
             let stamp = match self.operations[operation].progress {
                 Progress::CountedWrite(_) => self.start_write(operation, builder, now),
-                Progress::Write { .. } => self.stamp_and_send(operation, &mut plan, builder, now),
+                Progress::Accept { .. } => {
+                    self.send_accept(operation, &mut plan, builder, now);
+                    None
+                }
                 Progress::Transaction { .. } => {
                     self.send_transaction(operation, &mut plan, builder, now);
                     None
@@ -362,12 +368,19 @@ impl<'a> Batch<'a> {
         let position_in = |nodes: &[NodeNumber]| nodes.iter().position(|&node| node == from).unwrap_or_default();
         match (state, target.kind) {
             (
-                Progress::Write { progress, .. } | Progress::Transaction { progress, .. },
+                Progress::Write { progress, .. }
+                | Progress::Accept { progress, .. }
+                | Progress::Transaction { progress, .. },
                 RequestKind::Write { attempt },
             ) => {
                 progress.answered(position_in(self.plan.replicas(*slot)), attempt, write_reply(reply));
             }
-            (Progress::Write { progress, .. } | Progress::Transaction { progress, .. }, RequestKind::Revert) => {
+            (
+                Progress::Write { progress, .. }
+                | Progress::Accept { progress, .. }
+                | Progress::Transaction { progress, .. },
+                RequestKind::Revert,
+            ) => {
                 progress.revert_answered(position_in(self.plan.replicas(*slot)), incarnation, revert_reply(reply));
             }
             (Progress::Prepare { progress, .. }, RequestKind::Prepare) => {

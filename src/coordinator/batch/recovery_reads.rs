@@ -3,7 +3,6 @@
 
 use std::slice;
 
-use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::Batch;
@@ -13,7 +12,7 @@ use crate::coordinator::message_builder::{MessageBuilder, ReplyTarget, RequestKi
 use crate::coordinator::operation_state::{OperationState, Progress};
 use crate::coordinator::read::{ReadAction, ReadReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome};
-use crate::peer::{Health, PeerRequest, ReadRecord};
+use crate::peer::{Health, Payload, PeerRequest, ReadRecord, ReadValue};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
 use crate::time::UnixMs;
@@ -76,8 +75,9 @@ impl Batch<'_> {
                     }
                 }
                 ReadAction::WriteBack(ReadRecord { version, expires_at, value }, replicas) => {
-                    let large = value.as_ref().filter(|value| value.len() >= LARGE_BULK_BYTES);
-                    let value = value.as_deref();
+                    let payload = value.as_ref().map(ReadValue::to_brief);
+                    let large = payload.as_ref().filter(|payload| payload.bytes.len() >= LARGE_BULK_BYTES);
+                    let value = payload.as_ref().map(Payload::as_ref);
                     for replica in replicas {
                         if order[replica] == coordinator.replica.number {
                             let reply = coordinator.replica.copy(key, value, version, expires_at, now);
@@ -85,11 +85,12 @@ impl Batch<'_> {
                             continue;
                         }
                         let target = ReplyTarget { operation, kind: RequestKind::WriteBack { round } };
-                        let value = if large.is_some() { Some(b"".as_slice()) } else { value };
+                        let value = large.map(Payload::placeholder).or(value);
                         let copy = PeerRequest::Copy { key, value, version, expires_at };
                         match large {
                             Some(large) => {
-                                builder.push_after_values(order[replica], [(copy, slice::from_ref(large), target)]);
+                                builder
+                                    .push_after_values(order[replica], [(copy, slice::from_ref(&large.bytes), target)]);
                             }
                             None => builder.push(order[replica], &copy, target),
                         }
@@ -143,7 +144,7 @@ pub(super) fn copy_record(lookup: Lookup<'_>) -> Option<ReadRecord> {
         Lookup::Live(record) => Some(ReadRecord {
             version: record.version(),
             expires_at: record.expires_at(),
-            value: record.large_value().or_else(|| record.value().map(Bytes::copy_from_slice)),
+            value: record.to_value().map(ReadValue::Whole),
         }),
     }
 }

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::Batch;
-use super::update_rounds::{ReachableReplicas, send_accept};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::convert::{revert_reply, write_outcome};
 use crate::coordinator::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
@@ -19,8 +18,8 @@ use crate::version::{Hlc, Version};
 
 impl Batch<'_> {
     /// Stamps a write, stores it here if this node is a replica, and adds it to the messages for the others, to be sent
-    /// under the same stamp lock. Returns the new stamp: `None` for an update, which has its ballot, and if too few
-    /// replicas are reachable: then nothing is written anywhere.
+    /// under the same stamp lock. Returns the new stamp: `None` if too few replicas are reachable: then
+    /// nothing is written anywhere.
     pub(super) fn stamp_and_send(
         &mut self,
         operation: usize,
@@ -30,20 +29,14 @@ impl Batch<'_> {
     ) -> Option<Hlc> {
         let coordinator = self.coordinator;
         let OperationState { slot, key, progress: stage } = &mut self.operations[operation];
-        let Progress::Write { progress, value, expires_at, terms } = stage else { return None };
+        let Progress::Write { progress, value, expires_at } = stage else { return None };
         let (reachable, needed) = (plan.eligible_count(*slot), progress.needed());
         if progress.attempt() == 0 && reachable < needed {
             self.complete(operation, Outcome::Failed(QuorumError::TooFewForWrite { reachable, needed }).into());
             return None;
         }
         let (bytes, value, expires_at) = (value.as_ref(), value.as_deref(), *expires_at);
-        if let Some(terms) = terms {
-            coordinator.accept_local(*slot, key, (bytes, expires_at), terms, progress, now);
-        }
-        let version = match terms {
-            Some(terms) => terms.ballot,
-            None => coordinator.stamp_and_store(*slot, key, bytes, expires_at, progress, now),
-        };
+        let version = coordinator.stamp_and_store(*slot, key, bytes, expires_at, progress, now);
         let large = bytes.filter(|bytes| bytes.len() >= LARGE_BULK_BYTES);
         let request = match value {
             Some(value) if progress.may_insert_below() => {
@@ -57,21 +50,18 @@ impl Batch<'_> {
         let others = replicas.filter(|&(_, &node)| node != coordinator.replica.number);
         let reachable = others.filter_map(|(replica, &node)| {
             progress.sent(replica, plan.peer(node).incarnation?);
-            Some((node, replica))
+            Some(node)
         });
-        let nodes = |reachable: ReachableReplicas| reachable.into_iter().map(|(node, _)| node);
-        let reachable: ReachableReplicas = reachable.collect();
-        match terms {
-            None if let Some(large) = large => builder.push_large_to_all(nodes(reachable), &request, large, target),
-            None => builder.push_to_all(nodes(reachable), &request, target),
-            Some(terms) => send_accept(key, (bytes, expires_at), terms, &reachable, target, builder),
+        match large {
+            Some(large) => builder.push_large_to_all(reachable, &request, large, target),
+            None => builder.push_to_all(reachable, &request, target),
         }
         if large.is_none() && plan.has_unreachable() && coordinator.replica.hints.is_enabled() {
             for node in plan.unreachable(*slot) {
                 builder.unsent(node).push(key, value, version, expires_at);
             }
         }
-        terms.is_none().then_some(version.hlc())
+        Some(version.hlc())
     }
 
     /// Does what the writes' state machines say next, until all of them wait or have ended.
@@ -134,7 +124,7 @@ impl Batch<'_> {
         let coordinator = self.coordinator;
         let OperationState { slot, key, progress: stage } = &mut self.operations[operation];
         let (progress, transaction) = match stage {
-            Progress::Write { progress, .. } => (progress, None),
+            Progress::Write { progress, .. } | Progress::Accept { progress, .. } => (progress, None),
             Progress::Transaction { progress, writes } => (progress, Some(&**writes)),
             _ => return,
         };

@@ -8,14 +8,16 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::Batch;
-use super::update_rounds::{as_slice, base_request, new_value};
 use crate::coordinator::convert::write_reply;
+use crate::coordinator::key_write::{KeyWrite, split};
 use crate::coordinator::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
-use crate::coordinator::operation_state::{OperationState, Progress, is_large};
+use crate::coordinator::operation_state::{OperationState, Progress};
 use crate::coordinator::replica_plan::ReplicaPlan;
-use crate::coordinator::transaction::{KeyWrite, TransactionKeys, TransactionWrites};
+use crate::coordinator::speculative_retry::SpeculativeRetry;
+use crate::coordinator::transaction::{TransactionKeys, TransactionWrites};
+use crate::coordinator::write_coalescer::Waiters;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, Outcomes, QuorumError};
-use crate::peer::{PeerReply, PeerRequest, ReadRecord, TransactionRequest, TransactionWrite};
+use crate::peer::{PeerReply, PeerRequest, TransactionRequest, TransactionWrite};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::UpdateWrite;
 use crate::time::UnixMs;
@@ -69,52 +71,38 @@ impl Batch<'_> {
         }
         progress.stamp(writes.ballot);
         let attempt = progress.attempt();
-        let (replicas, is_large) = (plan.replicas(*slot), writes.have_large_values());
-        for (position, &node) in replicas.iter().enumerate() {
+        for (position, &node) in plan.replicas(*slot).iter().enumerate() {
             if node == coordinator.replica.number {
                 progress.sent(position, coordinator.replica.incarnation());
                 let reply = write_reply(Ok(coordinator.accept_all_local(writes, now)));
                 progress.answered(position, attempt, reply);
                 continue;
             }
-            let Some(incarnation) = plan.peer(node).incarnation else { continue };
-            progress.sent(position, incarnation);
-            let bases = writes.lacking_bases(coordinator, node);
-            let preliminary = ReplyTarget { operation, kind: RequestKind::Preliminary };
-            let target = ReplyTarget { operation, kind: RequestKind::Write { attempt } };
-            if is_large {
-                let values = writes.values();
-                let bases = bases.map(|(write, base)| {
-                    (base_request(&write.key, base, writes.ballot, true), as_slice(base.value.as_ref()), preliminary)
-                });
-                let accept = (writes.accept_request(true), values.as_slice(), target);
-                builder.push_after_values(node, bases.chain([accept]));
-                continue;
-            }
-            for (write, base) in bases {
-                builder.push(node, &base_request(&write.key, base, writes.ballot, false), preliminary);
-            }
-            builder.push_to_all([node].into_iter(), &writes.accept_request(false), target);
-        }
-        if !is_large && plan.has_unreachable() && coordinator.replica.hints.is_enabled() {
-            for node in plan.unreachable(*slot) {
-                for KeyWrite { key, value, expires_at, .. } in &writes.writes {
-                    builder.unsent(node).push(key, value.as_deref(), writes.ballot, *expires_at);
+            let Some(incarnation) = plan.peer(node).incarnation else {
+                if coordinator.replica.hints.is_enabled() {
+                    writes.writes.iter().for_each(|write| write.add_hint(builder.unsent(node)));
                 }
-            }
+                continue;
+            };
+            progress.sent(position, incarnation);
+            let is_large = writes.writes.iter().any(|write| write.is_large_for(node));
+            let mut values = Vec::new();
+            let accept = writes.accept_request(node, is_large, &mut values);
+            let bases = writes.writes.iter().filter_map(|write| write.base_request(node, is_large));
+            let target = ReplyTarget { operation, kind: RequestKind::Write { attempt } };
+            builder.push_accept(node, bases, (accept, &values), is_large, target);
         }
     }
-}
 
-impl Batch<'_> {
     /// Reads again what was withheld because a transaction of the key was not decided. Nearly always it is by then.
     pub(super) async fn reread_undecided(&self, mut outcomes: Outcomes) -> Outcomes {
         let coordinator = self.coordinator;
         let deadline = Instant::now() + coordinator.replica.config.request_timeout();
+        let mut attempts = 0;
         loop {
             let is_undecided = |outcome: &Outcome| *outcome == Outcome::Failed(QuorumError::UndecidedTransaction);
             let undecided: Vec<usize> = (0..outcomes.len()).filter(|&at| is_undecided(&outcomes[at])).collect();
-            if undecided.is_empty() || Instant::now() >= deadline {
+            if undecided.is_empty() || self.earlier_attempts > 0 || Instant::now() >= deadline {
                 return outcomes;
             }
             tokio::time::sleep(DECISION_PAUSE).await;
@@ -124,7 +112,10 @@ impl Batch<'_> {
             };
             let reads = undecided.iter().map(read).collect();
             let now = coordinator.replica.wall.now();
-            let again = Box::pin(coordinator.start_with(self.quorum, reads, now).wait()).await;
+            let mut batch = Batch::start(coordinator, self.quorum, OperationState::of_client(coordinator, reads), now);
+            attempts += 1;
+            batch.earlier_attempts = attempts;
+            let again = Box::pin(batch.wait(&mut SpeculativeRetry::default(), &mut Waiters::none())).await;
             for (at, outcome) in undecided.into_iter().zip(again) {
                 outcomes[at] = outcome;
             }
@@ -133,15 +124,6 @@ impl Batch<'_> {
 }
 
 impl TransactionWrites {
-    /// Whether a value, or a record that replicas may lack, is sent before its request.
-    pub(in crate::coordinator) fn have_large_values(&self) -> bool {
-        let has_large = |write: &KeyWrite| {
-            is_large(write.value.as_ref())
-                || write.base_record.as_ref().is_some_and(|base| is_large(base.value.as_ref()))
-        };
-        self.writes.iter().any(has_large)
-    }
-
     pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.writes.iter().map(|write| &*write.key)
     }
@@ -150,52 +132,23 @@ impl TransactionWrites {
         PeerRequest::Transaction(TransactionRequest::Revert { ballot: self.ballot, keys: self.keys().collect() })
     }
 
-    fn values(&self) -> SmallVec<[Bytes; 4]> {
-        self.writes.iter().filter_map(|write| write.value.clone()).collect()
-    }
-
-    /// The request for the writes, with empty values if `is_empty`.
-    fn accept_request(&self, is_empty: bool) -> PeerRequest<'_> {
-        let write = |write| {
-            let KeyWrite { key, value, expires_at, base, .. }: &KeyWrite = write;
-            let value = value.as_deref().map(|value| if is_empty { b"" } else { value });
-            TransactionWrite { key, base: *base, expires_at: *expires_at, value }
-        };
-        let writes = self.writes.iter().map(write).collect();
+    /// The request for the writes as `node` gets them. If `is_large`, it has placeholders for what is added to `values`.
+    fn accept_request(&self, node: NodeNumber, is_large: bool, values: &mut Vec<Bytes>) -> PeerRequest<'_> {
+        let mut writes = Vec::with_capacity(self.writes.len());
+        for write in &self.writes {
+            let (value, last) = split(write.payload_for(node), is_large);
+            values.extend_from_slice(last);
+            writes.push(TransactionWrite { key: &write.key, base: write.base, expires_at: write.expires_at, value });
+        }
         PeerRequest::Transaction(TransactionRequest::Accept { ballot: self.ballot, writes })
-    }
-
-    /// The keys whose base record `node` may lack, with that record.
-    fn lacking_bases(
-        &self,
-        coordinator: &ConsistentHashingKvStore,
-        node: NodeNumber,
-    ) -> impl Iterator<Item = (&KeyWrite, &ReadRecord)> {
-        let holds = move |write: &KeyWrite| {
-            let replicas = coordinator.replica.topology.replicas(write.slot).as_slice();
-            replicas.iter().zip(&write.holders).any(|(&replica, &holds)| replica == node && holds)
-        };
-        self.writes
-            .iter()
-            .filter(move |write| !holds(write))
-            .filter_map(|write| Some((write, write.base_record.as_ref()?)))
     }
 }
 
 impl ConsistentHashingKvStore {
     /// Accepts a transaction's writes here.
     fn accept_all_local(&self, writes: &TransactionWrites, now: UnixMs) -> PeerReply {
-        let replica = &self.replica;
-        for (write, ReadRecord { version, expires_at, value }) in writes.lacking_bases(self, replica.number) {
-            let value = value.as_ref().map(new_value);
-            replica.copy_base(&write.key, value, *expires_at, (*version, writes.ballot), now);
-        }
-        let write = |write| {
-            let KeyWrite { slot, key, value, expires_at, base, .. }: &KeyWrite = write;
-            let value = value.as_ref().map(new_value);
-            UpdateWrite { slot: *slot, key, value, expires_at: *expires_at, base: *base }
-        };
-        let accepted: SmallVec<[UpdateWrite<'_>; 4]> = writes.writes.iter().map(write).collect();
-        replica.accept_all(&accepted, writes.ballot, now)
+        writes.writes.iter().for_each(|write| write.copy_base_to(&self.replica, now));
+        let accepted: SmallVec<[UpdateWrite<'_>; 4]> = writes.writes.iter().map(KeyWrite::local).collect();
+        self.replica.accept_all(&accepted, writes.ballot, now)
     }
 }

@@ -1,22 +1,15 @@
 //! The rounds of updates as operations of a batch: prepares, and writes under a promised ballot.
 
-use std::slice;
-
-use bytes::Bytes;
-use smallvec::SmallVec;
-
 use super::Batch;
 use super::transaction_writes::begin_transaction;
-use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::convert::{prepare_outcome, prepare_reply, write_reply};
 use crate::coordinator::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
-use crate::coordinator::operation_state::{AcceptTerms, OperationState, Progress, is_large};
+use crate::coordinator::operation_state::{OperationState, Progress};
 use crate::coordinator::prepare::{PrepareOptions, PrepareReply};
 use crate::coordinator::replica_plan::ReplicaPlan;
-use crate::coordinator::write::WriteProgress;
-use crate::peer::{Feature, OmittedValues, PeerRequest, ReadRecord, UpdateRequest};
-use crate::ring::{NodeNumber, Slot};
-use crate::store::NewValue;
+use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
+use crate::peer::{Feature, OmittedValues, PeerRequest, UpdateRequest};
+use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::version::{Hlc, Version};
 
@@ -43,7 +36,7 @@ impl Batch<'_> {
             },
         };
         progress.stamp(ballot);
-        let PrepareOptions { force, needs_value } = progress.options();
+        let PrepareOptions { force, needs_value, needs_tree } = progress.options();
         let replicas = plan.replicas(*slot);
         if let Some(here) = replicas.iter().position(|&node| node == replica.number) {
             progress.sent(here);
@@ -56,9 +49,10 @@ impl Batch<'_> {
             }
             progress.sent(position);
             let omitted = match known {
-                _ if !replica.peer_supports(node, Feature::OmittedValues) => OmittedValues::Nothing,
+                _ if !replica.peer_supports(node, Feature::OmittedValues) => OmittedValues::Trees,
+                _ if needs_tree => OmittedValues::Nothing,
                 Some(known) => OmittedValues::Known(known),
-                None if needs_value => OmittedValues::Nothing,
+                None if needs_value => OmittedValues::Trees,
                 None => OmittedValues::Long,
             };
             let request = UpdateRequest::Prepare { key, ballot, force, omitted };
@@ -78,61 +72,47 @@ impl Batch<'_> {
             }
         }
     }
-}
 
-/// Adds an update's write to the messages for `nodes`, each with its position. Those that may lack the base record get
-/// that first. Large values are sent before their requests.
-pub(super) fn send_accept(
-    key: &[u8],
-    (value, expires_at): (Option<&Bytes>, Option<UnixMs>),
-    terms: &AcceptTerms,
-    nodes: &[(NodeNumber, usize)],
-    target: ReplyTarget,
-    builder: &mut MessageBuilder,
-) {
-    let &AcceptTerms { ballot, base, base_record: ref seen, ref holders } = terms;
-    let is_lacking = |place: usize| seen.is_some() && !holders[place];
-    let has_large_base = seen.as_ref().is_some_and(|seen| is_large(seen.value.as_ref()));
-    let is_behind_values = |place: usize| is_large(value) || has_large_base && is_lacking(place);
-    let base_of = |place: usize, is_empty| {
-        let seen = seen.as_ref().filter(|_| is_lacking(place))?;
-        let target = ReplyTarget { kind: RequestKind::Preliminary, ..target };
-        Some((base_request(key, seen, ballot, is_empty), as_slice(seen.value.as_ref()), target))
-    };
-    let accept = |value| PeerRequest::Update(UpdateRequest::Accept { key, value, ballot, base, expires_at });
-    for &(node, place) in nodes.iter().filter(|&&(_, place)| is_behind_values(place)) {
-        let write = (accept(value.map(|_| b"".as_slice())), as_slice(value), target);
-        builder.push_after_values(node, base_of(place, true).into_iter().chain([write]));
-    }
-    let others = || nodes.iter().copied().filter(|&(_, place)| !is_behind_values(place));
-    for (node, place) in others() {
-        if let Some((request, _, target)) = base_of(place, false) {
-            builder.push(node, &request, target);
+    /// Stores an update's write here, if this node is a replica, and adds it to the messages for the others. If too few
+    /// replicas are reachable, nothing is written anywhere.
+    pub(super) fn send_accept(
+        &mut self,
+        operation: usize,
+        plan: &mut ReplicaPlan<'_>,
+        builder: &mut MessageBuilder,
+        now: UnixMs,
+    ) {
+        let replica = &self.coordinator.replica;
+        let Progress::Accept { progress, write } = &mut self.operations[operation].progress else { return };
+        let (reachable, needed) = (plan.eligible_count(write.slot), progress.needed());
+        if reachable < needed {
+            return self.complete(operation, Outcome::Failed(QuorumError::TooFewForWrite { reachable, needed }).into());
+        }
+        progress.stamp(write.ballot);
+        let attempt = progress.attempt();
+        let target = ReplyTarget { operation, kind: RequestKind::Write { attempt } };
+        for (position, &node) in plan.replicas(write.slot).iter().enumerate() {
+            if node == replica.number {
+                progress.sent(position, replica.incarnation());
+                write.copy_base_to(replica, now);
+                let reply =
+                    replica.accept(&write.key, write.local().value, write.expires_at, (write.ballot, write.base), now);
+                progress.answered(position, attempt, write_reply(Ok(reply)));
+            } else if let Some(incarnation) = plan.peer(node).incarnation {
+                progress.sent(position, incarnation);
+                let is_large = write.is_large_for(node);
+                builder.push_accept(
+                    node,
+                    write.base_request(node, is_large),
+                    write.accept_request(node, is_large),
+                    is_large,
+                    target,
+                );
+            } else if replica.hints.is_enabled() {
+                write.add_hint(builder.unsent(node));
+            }
         }
     }
-    builder.push_to_all(others().map(|(node, _)| node), &accept(value.map(|value| &**value)), target);
-}
-
-/// The request that copies an update's base record, with an empty value in place of its own if `is_empty`.
-pub(super) fn base_request<'a>(
-    key: &'a [u8],
-    base: &'a ReadRecord,
-    ballot: Version,
-    is_empty: bool,
-) -> PeerRequest<'a> {
-    let ReadRecord { version, expires_at, value } = base;
-    let value = value.as_deref().map(|value| if is_empty { b"" } else { value });
-    PeerRequest::Update(UpdateRequest::BaseRecord { key, value, version: *version, expires_at: *expires_at, ballot })
-}
-
-/// The last arguments of a request with this value.
-pub(super) fn as_slice(value: Option<&Bytes>) -> &[Bytes] {
-    value.map_or(&[], slice::from_ref)
-}
-
-/// A value for this node's store: a large one is shared, any other copied.
-pub(super) fn new_value(value: &Bytes) -> NewValue<'_> {
-    if is_large(Some(value)) { NewValue::Shared(value) } else { NewValue::Copied(value) }
 }
 
 impl ConsistentHashingKvStore {
@@ -142,32 +122,4 @@ impl ConsistentHashingKvStore {
             Err(refusal) => prepare_reply(Ok(refusal)),
         }
     }
-
-    /// Accepts an update's write here, if this node is a replica.
-    pub(super) fn accept_local(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        (value, expires_at): (Option<&Bytes>, Option<UnixMs>),
-        terms: &AcceptTerms,
-        progress: &mut WriteProgress,
-        now: UnixMs,
-    ) {
-        let replica = &self.replica;
-        progress.stamp(terms.ballot);
-        let Some(here) = replica.topology.replicas(slot).iter().position(|&node| node == replica.number) else {
-            return;
-        };
-        progress.sent(here, replica.incarnation());
-        if let Some(ReadRecord { version, expires_at, value }) =
-            terms.base_record.as_ref().filter(|_| !terms.holders[here])
-        {
-            replica.copy_base(key, value.as_ref().map(new_value), *expires_at, (*version, terms.ballot), now);
-        }
-        let reply = replica.accept(key, value.map(new_value), expires_at, (terms.ballot, terms.base), now);
-        progress.answered(here, progress.attempt(), write_reply(Ok(reply)));
-    }
 }
-
-/// The reachable replicas, each with its position.
-pub(super) type ReachableReplicas = SmallVec<[(NodeNumber, usize); 4]>;

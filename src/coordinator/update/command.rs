@@ -5,19 +5,28 @@ use smallvec::SmallVec;
 
 use crate::codec::Protocol;
 use crate::ring::Slot;
-use crate::store::ascending_slots;
+use crate::store::{Record, ascending_slots};
 use crate::time::UnixMs;
+use crate::value::{Value, ValueRef};
 use crate::version::Version;
 
 /// The current value of a key, as an update sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CurrentValue<'a> {
     /// The value.
-    pub value: &'a [u8],
+    pub value: ValueRef<'a>,
     /// When it expires, if ever.
     pub expires_at: Option<UnixMs>,
     /// The version of its record.
     pub version: Version,
+}
+
+impl<'a> CurrentValue<'a> {
+    /// The value of a live record.
+    #[must_use]
+    pub fn of(record: &'a Record) -> Option<Self> {
+        Some(Self { value: record.value()?, expires_at: record.expires_at(), version: record.version() })
+    }
 }
 
 /// How an update changes a key.
@@ -26,10 +35,12 @@ pub enum Change {
     /// The key gets this value.
     Put {
         /// The value.
-        value: Bytes,
+        value: Value,
         /// When it expires, if ever. A time in the past is as good as a delete.
         expires_at: Option<UnixMs>,
     },
+    /// The key keeps its value, which is not copied, and expires at this time, if ever.
+    Expire(Option<UnixMs>),
     /// The key is deleted.
     Delete,
 }
@@ -61,6 +72,20 @@ pub struct UpdateContext<'a> {
     pub more_keys: Vec<Bytes>,
     /// The buffer for the reply.
     pub out: &'a mut Vec<u8>,
+}
+
+impl<'a> UpdateContext<'a> {
+    /// The context of a call whose keys hold `current`.
+    pub fn new(
+        args: &'a [&'a [u8]],
+        keys: &'a [&'a [u8]],
+        current: &'a [Option<CurrentValue<'a>>],
+        now: UnixMs,
+        protocol: Protocol,
+        out: &'a mut Vec<u8>,
+    ) -> Self {
+        Self { args, keys, current, now, protocol, changes: Changes::new(), more_keys: Vec::new(), out }
+    }
 }
 
 /// An update that borrows from its client's request.

@@ -199,7 +199,9 @@ impl ConsistentHashingKvStore {
     ) -> Forwarded<'_> {
         if proposer == self.replica.number {
             let (sender, reply) = oneshot::channel();
-            queued.push(QueuedUpdate::new(command.clone(), ReplyTo::Session(sender)));
+            let mut command = command.clone();
+            super::query::take_version(&mut command.args);
+            queued.push(QueuedUpdate::new(command, ReplyTo::Session(sender)));
             return Forwarded { to: None, reply };
         }
         self.count_forwarded(command.slot);

@@ -7,7 +7,7 @@ use super::{Change, CurrentValue, UpdateContext, UpdateRef};
 use crate::codec::reply;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::ring::Slot;
-use crate::store::{KeyEditor, Lookup, ascending_slots};
+use crate::store::{KeyEditor, NewValue, Record, ascending_slots};
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -62,17 +62,8 @@ impl ConsistentHashingKvStore {
         let reply_at = out.len();
         let (changes, more_keys) = {
             let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
-                keys.iter().map(|key| current_value(editor, key)).collect();
-            let mut context = UpdateContext {
-                args: update.args,
-                keys,
-                current: &current,
-                now,
-                protocol: update.protocol,
-                changes: SmallVec::new(),
-                more_keys: Vec::new(),
-                out,
-            };
+                keys.iter().map(|key| editor.look_up(key).live().and_then(CurrentValue::of)).collect();
+            let mut context = UpdateContext::new(update.args, keys, &current, now, update.protocol, out);
             (update.update_fn)(&mut context);
             (context.changes, context.more_keys)
         };
@@ -81,22 +72,13 @@ impl ConsistentHashingKvStore {
             return more_keys;
         }
         for (key, change) in changes {
-            match change {
-                Change::Put { value, expires_at } => editor.stamp_and_write(keys[key], Some(&value), expires_at, stamp),
-                Change::Delete => editor.stamp_and_write(keys[key], None, None, stamp),
-            }
+            let (value, expires_at) = match change {
+                Change::Put { value, expires_at } => (Some(value), expires_at),
+                Change::Expire(expires_at) => (editor.look_up(keys[key]).live().and_then(Record::to_value), expires_at),
+                Change::Delete => (None, None),
+            };
+            editor.stamp_and_write(keys[key], value.as_ref().map(NewValue::from), expires_at, stamp);
         }
         more_keys
-    }
-}
-
-fn current_value<'a>(editor: &'a impl KeyEditor, key: &[u8]) -> Option<CurrentValue<'a>> {
-    match editor.look_up(key) {
-        Lookup::Live(record) => record.value().map(|value| CurrentValue {
-            value,
-            expires_at: record.expires_at(),
-            version: record.version(),
-        }),
-        Lookup::Missing | Lookup::Tombstone { .. } => None,
     }
 }

@@ -32,7 +32,9 @@ mod forward;
 mod local;
 mod proposal;
 mod proposer;
+mod query;
 mod queue;
+mod repair;
 mod replies;
 mod round;
 

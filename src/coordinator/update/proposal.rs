@@ -10,11 +10,12 @@ use tokio::time::Instant;
 use super::forward::{CONTENDED, error_reply};
 use super::queue::{QueuedUpdate, ReplyTo, UpdateGroup};
 use super::{Change, CurrentValue, UpdateContext};
+use crate::coordinator::key_write::{KeyContent, KeyWrite};
 use crate::coordinator::operation_state::{Completion, OperationState};
 use crate::coordinator::prepare::{PrepareOptions, PreparedKey};
-use crate::coordinator::transaction::{KeyWrite, TransactionKeys, TransactionWrites};
+use crate::coordinator::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
-use crate::peer::Feature;
+use crate::peer::{Feature, ReadValue};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -51,6 +52,10 @@ struct ProposalKey {
     options: PrepareOptions,
     /// Whether the updates have changed the key, so that it has to be written.
     is_changed: bool,
+    /// Whether a replica has asked for the value, so that it has to be written if one lacks it.
+    is_repaired: bool,
+    /// How many attempts have found a large collection that this node does not have.
+    tree_misses: u8,
 }
 
 /// The progress of a key in the current attempt.
@@ -70,16 +75,13 @@ enum KeyState {
     Failed(QuorumError),
 }
 
-/// A value and its expiry.
-type KeyContent = (Option<Bytes>, Option<UnixMs>);
-
-/// The write of one key: its position in the proposal, its slot, its name, its new content, and what its prepare read.
-pub(super) type SeparateWrite = (usize, Slot, Bytes, KeyContent, PreparedKey);
+/// The write of one key, with its position in the proposal.
+pub(super) type SeparateWrite = (usize, KeyWrite);
 
 /// What follows from the values that were read.
 pub(super) enum NextWrites {
     /// These keys are written, each by itself. Without any, the attempt has ended.
-    Separate(SmallVec<[SeparateWrite; 1]>),
+    Separate(Vec<SeparateWrite>),
     /// These keys are written all at once.
     Together(TransactionWrites),
 }
@@ -99,11 +101,20 @@ impl Proposal {
         let needs_value = !updates.iter().all(|update| update.command.propose_locally);
         let settles = keys.len() > 1 && matches!(updates[0].reply_to, ReplyTo::Discard);
         // Others wait for a transaction to be settled, so that does not give way to them.
-        let options = PrepareOptions { force: settles, needs_value };
+        let options = PrepareOptions { force: settles, needs_value, needs_tree: false };
+        let is_repaired = updates.iter().any(|update| super::repair::is_repair(&update.command.args));
         let first = (updates[0].command.keys.first().cloned(), updates[0].command.slot);
         let key = |name: Bytes| {
             let slot = if first.0.as_ref() == Some(&name) { first.1 } else { Slot::of_key(&name) };
-            ProposalKey { name, slot, state: KeyState::Unknown, options, is_changed: false }
+            ProposalKey {
+                name,
+                slot,
+                state: KeyState::Unknown,
+                options,
+                is_changed: false,
+                is_repaired,
+                tree_misses: 0,
+            }
         };
         Self {
             settles,
@@ -124,10 +135,16 @@ impl Proposal {
     }
 
     /// The other nodes that have forwarded these updates.
-    pub(super) fn requesters(&self) -> impl Iterator<Item = NodeNumber> {
-        self.updates
-            .iter()
-            .filter_map(|update| if let ReplyTo::Peer(node, _) = update.reply_to { Some(node) } else { None })
+    pub(super) fn requesters(&self) -> SmallVec<[NodeNumber; 4]> {
+        let mut requesters = SmallVec::new();
+        for update in &self.updates {
+            if let ReplyTo::Peer(node, _) = update.reply_to
+                && !requesters.contains(&node)
+            {
+                requesters.push(node);
+            }
+        }
+        requesters
     }
 
     /// Whether it settles transactions that their proposers have left. Then it has not waited for its keys.
@@ -150,10 +167,10 @@ impl Proposal {
             let keys = self.keys.iter().map(|key| key.name.clone()).collect();
             Arc::new(TransactionKeys { keys, settles: self.settles(), ballot: OnceLock::new() })
         });
-        let transaction = &self.transaction;
+        let (transaction, requesters) = (&self.transaction, self.requesters());
         self.keys.iter_mut().map(move |key| {
             (key.state, key.is_changed) = (KeyState::Unknown, false);
-            OperationState::prepare(store, key.slot, key.name.clone(), key.options, transaction.clone())
+            OperationState::prepare(store, key.slot, key.name.clone(), key.options, transaction.clone(), &requesters)
         })
     }
 
@@ -209,32 +226,28 @@ impl Proposal {
         else {
             return NextWrites::Separate(separate);
         };
-        let needed = usize::from(store.quorum().update_quorum());
-        let writes = separate.into_iter().map(|(_, slot, key, (value, expires_at), prepared)| {
-            let (base, is_agreed) = (prepared.base(), prepared.holder_count() >= needed);
-            let PreparedKey { newest, holders, .. } = prepared;
-            KeyWrite { slot, key, value, expires_at, base, base_record: newest.filter(|_| !is_agreed), holders }
-        });
+        let writes = separate.into_iter().map(|(_, write)| write);
         self.awaited = 1;
         NextWrites::Together(TransactionWrites { ballot, writes: writes.collect() })
     }
 
-    fn compute_separate_writes(&mut self, store: &ConsistentHashingKvStore) -> SmallVec<[SeparateWrite; 1]> {
+    fn compute_separate_writes(&mut self, store: &ConsistentHashingKvStore) -> Vec<SeparateWrite> {
+        self.keys.iter_mut().for_each(|key| key.find_tree(store));
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
-            return SmallVec::new();
+            return Vec::new();
         }
         let incomplete = self.apply_updates(store.replica.wall.now());
         store.enqueue_incomplete(incomplete);
         if self.updates.is_empty() {
             self.keys.iter_mut().for_each(|key| key.state = KeyState::Done);
-            return SmallVec::new();
+            return Vec::new();
         }
         let needed = usize::from(store.quorum().update_quorum());
         if let Some(key) = self.keys.iter_mut().find(|key| key.is_above_ballot(needed)) {
             if let KeyState::Seen { prepared, .. } = &key.state {
                 key.state = KeyState::Conflict(prepared.base());
             }
-            return SmallVec::new();
+            return Vec::new();
         }
         if self.settles && self.may_be_part_of_transaction(store, needed) {
             for key in &mut self.keys {
@@ -242,20 +255,20 @@ impl Proposal {
                     key.state = KeyState::Conflict(prepared.ballot);
                 }
             }
-            return SmallVec::new();
+            return Vec::new();
         }
         if let Some(key) = self.keys.iter_mut().find(|key| key.lacks_value(needed)) {
             key.options.needs_value = true;
             key.state = KeyState::Unstable { contested: None };
-            return SmallVec::new();
+            return Vec::new();
         }
-        let mut writes = SmallVec::new();
+        let mut writes = Vec::with_capacity(self.keys.len());
         for (position, key) in self.keys.iter_mut().enumerate() {
             let KeyState::Seen { prepared, content } = std::mem::replace(&mut key.state, KeyState::Done) else {
                 continue;
             };
-            if key.is_changed || prepared.holder_count() < needed {
-                writes.push((position, key.slot, key.name.clone(), content, prepared));
+            if key.must_be_written(&prepared, needed) {
+                writes.push((position, KeyWrite::new(store, (key.slot, key.name.clone()), content, &prepared)));
             }
         }
         self.awaited = writes.len();
@@ -296,16 +309,7 @@ impl Proposal {
             let args: SmallVec<[&[u8]; 8]> = command.args.iter().map(|word| &**word).collect();
             let keys: SmallVec<[&[u8]; 2]> = command.keys.iter().map(|key| &**key).collect();
             let (mut out, protocol) = (Vec::new(), command.protocol);
-            let mut context = UpdateContext {
-                args: &args,
-                keys: &keys,
-                current: &current,
-                now,
-                protocol,
-                changes: SmallVec::new(),
-                more_keys: Vec::new(),
-                out: &mut out,
-            };
+            let mut context = UpdateContext::new(&args, &keys, &current, now, protocol, &mut out);
             (command.update_fn)(&mut context);
             let UpdateContext { changes, more_keys, .. } = context;
             drop((current, keys, args));
@@ -381,11 +385,36 @@ fn jittered(pause: Duration, version: Version) -> Duration {
 }
 
 impl ProposalKey {
+    /// Takes a large collection of which replicas have sent a summary from this node's own store. If it is not there,
+    /// the attempt ends. Most likely it is on its way here, so only a later attempt asks for all of it.
+    fn find_tree(&mut self, store: &ConsistentHashingKvStore) {
+        let KeyState::Seen { prepared: PreparedKey { newest: Some(newest), .. }, content } = &mut self.state else {
+            return;
+        };
+        if !matches!(newest.value, Some(ReadValue::Summary(_))) {
+            return;
+        }
+        content.0 = store.replica.store.value_at(self.slot, &self.name, newest.version);
+        match &content.0 {
+            Some(value) => newest.value = Some(ReadValue::Whole(value.clone())),
+            None => {
+                self.tree_misses = self.tree_misses.saturating_add(1);
+                self.options.needs_tree = self.tree_misses > 1;
+                self.state = KeyState::Conflict(newest.version);
+            }
+        }
+    }
+
+    /// Whether the key has changed, too few replicas have its record, or one waits for its value.
+    fn must_be_written(&self, prepared: &PreparedKey, needed: usize) -> bool {
+        self.is_changed || prepared.holder_count() < needed || self.is_repaired && prepared.lacking.contains(&true)
+    }
+
     fn current_value(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
         match &self.state {
             KeyState::Seen { content: (Some(value), expires_at), prepared } if expires_at.is_none_or(|at| now < at) => {
                 let version = if self.is_changed { prepared.ballot } else { prepared.base() };
-                Some(CurrentValue { value, expires_at: *expires_at, version })
+                Some(CurrentValue { value: value.as_ref(), expires_at: *expires_at, version })
             }
             _ => None,
         }
@@ -394,21 +423,24 @@ impl ProposalKey {
     /// Whether the key has to be written, but its newest record is above the ballot.
     fn is_above_ballot(&self, needed: usize) -> bool {
         let KeyState::Seen { prepared, .. } = &self.state else { return false };
-        (self.is_changed || prepared.holder_count() < needed) && prepared.base() > prepared.ballot
+        self.must_be_written(prepared, needed) && prepared.base() > prepared.ballot
     }
 
     /// Whether the record has to go to other replicas, but its value was not requested: a long one is missing.
     fn lacks_value(&self, needed: usize) -> bool {
         let KeyState::Seen { prepared, .. } = &self.state else { return false };
         let value = prepared.newest.as_ref().and_then(|newest| newest.value.as_ref());
-        !self.options.needs_value && prepared.holder_count() < needed && value.is_some_and(Bytes::is_empty)
+        !self.options.needs_value
+            && prepared.holder_count() < needed
+            && value.is_some_and(|value| value.byte_len() == 0)
     }
 
     fn apply(&mut self, change: Change, now: UnixMs) {
         self.is_changed = true;
         if let KeyState::Seen { content, .. } = &mut self.state {
             *content = match change {
-                Change::Put { expires_at: Some(at), .. } if at <= now => (None, None),
+                Change::Put { expires_at: Some(at), .. } | Change::Expire(Some(at)) if at <= now => (None, None),
+                Change::Expire(expires_at) => (content.0.take(), expires_at),
                 Change::Put { value, expires_at } => (Some(value), expires_at),
                 Change::Delete => (None, None),
             };
@@ -421,7 +453,9 @@ impl From<Completion> for KeyState {
         match completion {
             Completion::Prepared(prepared) => {
                 let newest = prepared.newest.as_ref();
-                let content = newest.map(|found| (found.value.clone(), found.expires_at)).unwrap_or_default();
+                let content = newest
+                    .map(|found| (found.value.as_ref().and_then(ReadValue::whole).cloned(), found.expires_at))
+                    .unwrap_or_default();
                 Self::Seen { prepared, content }
             }
             Completion::Outcome(Outcome::Written(_)) => Self::Done,

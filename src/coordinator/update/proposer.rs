@@ -15,7 +15,7 @@ use super::forward::{REPLY_TIMEOUTS, error_reply, transaction_error_reply};
 use super::proposal::Proposal;
 use super::queue::{KeyQueues, QueuedUpdate, ReplyTo, UpdateGroup};
 use super::replies::{self, UnconfirmedReplies, UpdateReply};
-use super::{Change, CurrentValue, UpdateCommand, UpdateContext, UpdateRef};
+use super::{Change, UpdateCommand, UpdateContext, UpdateRef, query, repair};
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::replica::ForwardedUpdate;
@@ -55,6 +55,9 @@ pub async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
                 tasks.spawn(async move { store.run_round(proposals).await });
             }
         }
+        for (key, proposer) in store.replica.forwarded.begin_repairs() {
+            tasks.spawn(repair::request(Arc::clone(&store), key, proposer));
+        }
         tokio::select! {
             () = store.replica.forwarded.arrived.notified() => {}
             Some(_) = tasks.join_next() => {}
@@ -67,12 +70,7 @@ pub async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
 fn refresh(keys: Vec<Bytes>) -> QueuedUpdate {
     let update_fn = |context: &mut UpdateContext<'_>| {
         for (key, current) in context.current.iter().enumerate() {
-            let change = match current {
-                Some(CurrentValue { value, expires_at, .. }) => {
-                    Change::Put { value: Bytes::copy_from_slice(value), expires_at: *expires_at }
-                }
-                None => Change::Delete,
-            };
+            let change = current.map_or(Change::Delete, |current| Change::Expire(current.expires_at));
             context.changes.push((key, change));
         }
     };
@@ -83,17 +81,22 @@ fn refresh(keys: Vec<Bytes>) -> QueuedUpdate {
 }
 
 impl ConsistentHashingKvStore {
-    /// The update that a peer has forwarded. If it is none, the peer gets an error, and the result is `None`.
+    /// The update that a peer has forwarded; `None` if it is answered at once, because it is none or only reads.
     fn parse_forwarded(&self, forwarded: ForwardedUpdate, parse: ParseUpdate) -> Option<QueuedUpdate> {
-        match parse(forwarded.command, forwarded.protocol) {
-            Ok(command) => Some(QueuedUpdate::new(command, ReplyTo::Peer(forwarded.from, forwarded.id))),
-            Err(error) => {
-                let mut refusal = Vec::new();
-                reply::error(&mut refusal, &error);
-                self.send_reply(ReplyTo::Peer(forwarded.from, forwarded.id), refusal.into());
-                None
-            }
+        let ForwardedUpdate { from, id, protocol, command: mut args } = forwarded;
+        let reply_to = ReplyTo::Peer(from, id);
+        if repair::is_repair(&args) {
+            return Some(QueuedUpdate::new(repair::command(args.swap_remove(1)), reply_to));
         }
+        let version = query::take_version(&mut args);
+        let mut out = Vec::new();
+        match parse(args, protocol) {
+            Ok(command) if version.is_some_and(|version| self.answer_at(&command, version, &mut out)) => {}
+            Ok(command) => return Some(QueuedUpdate::new(command, reply_to)),
+            Err(error) => reply::error(&mut out, &error),
+        }
+        self.send_reply(reply_to, out.into());
+        None
     }
 
     /// What is to be proposed of a group. Updates that have waited so long that their clients were told INDETERMINATE

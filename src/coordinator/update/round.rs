@@ -105,15 +105,15 @@ impl Round<'_> {
                 let before = keys.len();
                 match proposal.compute_writes(self.store) {
                     NextWrites::Separate(writes) => {
-                        for (key, slot, name, content, prepared) in writes {
+                        for (key, write) in writes {
                             let requesters = proposal.requesters();
                             keys.push((place, Some(key)));
-                            states.push(OperationState::accept(self.store, slot, name, content, prepared, requesters));
+                            states.push(OperationState::accept(self.store, write, &requesters));
                         }
                     }
                     NextWrites::Together(writes) => {
                         keys.push((place, None));
-                        states.push(OperationState::accept_all(self.store, writes, proposal.requesters()));
+                        states.push(OperationState::accept_all(self.store, writes, &proposal.requesters()));
                     }
                 }
                 if keys.len() == before {

@@ -6,6 +6,7 @@ use super::node::{B, OFFERED, PARTIAL_REPLY, TestNode, echo};
 use super::tcp::TcpHarness;
 use super::{Harness, LONG_TIMEOUT, options};
 use crate::codec::LARGE_BULK_BYTES;
+use crate::peer::Payload;
 use crate::peer::link::TcpLink;
 use crate::peer::links::PeerLink;
 use crate::peer::pipeline::Pipeline;
@@ -23,7 +24,8 @@ fn stalled_link(queue_bytes_max: usize) -> TcpLink {
 /// Sends a record with a large value, as a read repair does.
 fn copy(link: &TcpLink, key: &[u8]) -> Exchange {
     let value = Bytes::from(vec![b'v'; LARGE_BULK_BYTES]);
-    let copy = PeerRequest::Copy { key, value: Some(b""), version: Version::default(), expires_at: None };
+    let copy =
+        PeerRequest::Copy { key, value: Some(Payload::string(b"")), version: Version::default(), expires_at: None };
     let mut message = PeerMessage::new();
     message.push_with_args(&copy, &[value]);
     message.allow_reordering();

@@ -206,7 +206,7 @@ async fn large_values_pass<H: Harness>() {
     let [PeerReply::Ok, PeerReply::Record(record), PeerReply::Record(_)] = response.replies.as_slice() else {
         panic!("{} replies, {:?}", response.replies.len(), response.fault)
     };
-    assert!(record.value.as_ref().is_some_and(|value| *value == large));
+    assert!(record.value.as_ref().is_some_and(|value| *value == large.into()));
 }
 
 async fn a_watermark_arrives_ahead_of_the_requests<H: Harness>() {

@@ -117,7 +117,9 @@ impl LocalNode for TestNode {
         match request {
             PeerRequest::Read { key: INVALID_REPLY } => out.extend_from_slice(b"?what\r\n"),
             PeerRequest::Read { key: PARTIAL_REPLY } => out.extend_from_slice(b"*1\r\n$1000\r\nhalf"),
-            PeerRequest::Read { key: OFFERED } => encode_offer(9, 2 << 20, (Version::default(), None), out),
+            PeerRequest::Read { key: OFFERED } => {
+                encode_offer(9, 2 << 20, (Version::default(), None), crate::peer::Format::String, out);
+            }
             PeerRequest::Read { key } => PeerReply::Record(record(key)).encode(out),
             PeerRequest::Write { key, .. } => {
                 self.push_log(format!("write {}", String::from_utf8_lossy(key)));
@@ -172,7 +174,7 @@ pub(super) fn echoes(keys: &[Vec<u8>]) -> Vec<PeerReply> {
 }
 
 fn record(key: &[u8]) -> ReadRecord {
-    ReadRecord { version: Version::default(), expires_at: None, value: Some(Bytes::copy_from_slice(key)) }
+    ReadRecord { version: Version::default(), expires_at: None, value: Some(Bytes::copy_from_slice(key).into()) }
 }
 
 /// A write, which the node logs.

@@ -3,11 +3,8 @@
 use smallvec::SmallVec;
 
 use crate::codec::{ReplyFrame, reply};
-use crate::peer::wire::{
-    ParseError, bulk_expiry, bulk_number, bulk_version, parse_expiry_or_none, parse_number, parse_version,
-    wrong_argument,
-};
-use crate::peer::{PeerReply, ReadRecord};
+use crate::peer::wire::{ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument};
+use crate::peer::{Format, PeerReply, ReadRecord};
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -154,18 +151,20 @@ pub(in crate::peer) struct ValueOffer {
     pub(super) number: u64,
     /// The size of the value.
     pub(super) bytes: usize,
+    /// Its format.
+    pub(super) format: Format,
     /// The record without its value.
     pub(in crate::peer) record: ReadRecord,
 }
 
 /// Appends the reply that offers a value of `bytes` bytes under this number.
-pub fn encode_offer(number: u64, bytes: usize, record: (Version, Option<UnixMs>), out: &mut Vec<u8>) {
+pub fn encode_offer(number: u64, bytes: usize, record: (Version, Option<UnixMs>), format: Format, out: &mut Vec<u8>) {
     reply::array(out, 5);
     reply::bulk(out, OFFER);
     bulk_number(number, out);
     bulk_number(bytes as u64, out);
     bulk_version(record.0, out);
-    bulk_expiry(record.1, out);
+    format.bulk_word(record.1, out);
 }
 
 impl ValueOffer {
@@ -182,18 +181,16 @@ impl ValueOffer {
         if head != OFFER {
             return None;
         }
-        let record = ReadRecord {
-            version: parse_version(version).ok()?,
-            expires_at: parse_expiry_or_none(expiry).ok()?,
-            value: None,
-        };
-        Some(Self { number: parse_number(number)?, bytes: usize::try_from(parse_number(bytes)?).ok()?, record })
+        let (format, expires_at) = Format::parse_word(expiry).ok()?;
+        let record = ReadRecord { version: parse_version(version).ok()?, expires_at, value: None };
+        Some(Self { number: parse_number(number)?, bytes: usize::try_from(parse_number(bytes)?).ok()?, format, record })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peer::Payload;
     use crate::peer::testing::{decode_replies, decode_requests};
     use crate::ring::NodeNumber;
     use crate::version::{Hlc, Incarnation};
@@ -240,14 +237,14 @@ mod tests {
         let version = Version::new(Hlc(5), NodeNumber(1), Incarnation::new(3));
         for expires_at in [None, Some(UnixMs(77))] {
             let mut bytes = Vec::new();
-            encode_offer(9, 300, (version, expires_at), &mut bytes);
+            encode_offer(9, 300, (version, expires_at), crate::peer::Format::String, &mut bytes);
             let offers: Vec<_> = decode_replies(&bytes).iter().map(ValueOffer::from_frame).collect();
             let record = ReadRecord { version, expires_at, value: None };
-            assert_eq!(offers, [Some(ValueOffer { number: 9, bytes: 300, record })]);
+            assert_eq!(offers, [Some(ValueOffer { format: Format::String, number: 9, bytes: 300, record })]);
         }
         let mut others = Vec::new();
         reply::ok(&mut others);
-        crate::peer::PeerReply::encode_record(version, None, Some(b"v"), &mut others);
+        crate::peer::PeerReply::encode_record(version, None, Some(Payload::string(b"v")), &mut others);
         assert!(decode_replies(&others).iter().all(|frame| ValueOffer::from_frame(frame).is_none()));
     }
 }

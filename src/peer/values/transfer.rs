@@ -9,7 +9,8 @@ use tokio::sync::oneshot;
 use super::message::ValueOffer;
 use super::{CHUNK_BYTES, RemoteValueGuard, RemoteValues, ValueRequest};
 use crate::peer::pipeline::FinishedExchange;
-use crate::peer::{PeerMessage, PeerReply, PeerResponse, ReadRecord};
+use crate::peer::{PeerMessage, PeerReply, PeerResponse, ReadRecord, ReadValue};
+use crate::value::Value;
 
 /// Something that is sent to a peer, or fetched from it, in chunks.
 #[derive(Debug)]
@@ -187,9 +188,11 @@ impl Get {
             return self.fail("there is no memory for it");
         }
         match response.replies.pop() {
-            Some(PeerReply::Record(ReadRecord { version, value: Some(chunk), .. }))
-                if version == offer.record.version && chunk.len() <= offer.bytes - self.value.len() =>
-            {
+            Some(PeerReply::Record(ReadRecord {
+                version,
+                value: Some(ReadValue::Whole(Value::String(chunk))),
+                ..
+            })) if version == offer.record.version && chunk.len() <= offer.bytes - self.value.len() => {
                 self.value.extend_from_slice(&chunk);
             }
             Some(PeerReply::Refused(reason)) => return self.fail(&reason),
@@ -198,7 +201,10 @@ impl Get {
         if self.value.len() < offer.bytes {
             return TransferProgress::More;
         }
-        let record = ReadRecord { value: Some(std::mem::take(&mut self.value).into()), ..offer.record.clone() };
+        let Some(value) = ReadValue::decode(offer.format, std::mem::take(&mut self.value).into()) else {
+            return self.fail("it is malformed");
+        };
+        let record = ReadRecord { value: Some(value), ..offer.record.clone() };
         let place = *place;
         self.requested = 0;
         self.missing.pop_front();

@@ -27,12 +27,12 @@ fn fault() -> PeerResponse {
 
 fn record(hlc: u64, value: Option<&[u8]>) -> PeerReply {
     let value = value.map(Bytes::copy_from_slice);
-    PeerReply::Record(ReadRecord { version: version(hlc), expires_at: Some(UnixMs(5)), value })
+    PeerReply::Record(ReadRecord { version: version(hlc), expires_at: Some(UnixMs(5)), value: value.map(Into::into) })
 }
 
 fn offer(number: u64, hlc: u64, bytes: usize) -> ValueOffer {
     let PeerReply::Record(record) = record(hlc, None) else { unreachable!("that is a record") };
-    ValueOffer { number, bytes, record }
+    ValueOffer { format: crate::peer::Format::String, number, bytes, record }
 }
 
 /// The placeholder for the value of this number.

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use tokio_util::codec::Decoder;
 
 use crate::codec::{DecodeLimits, Request, RequestDecoder};
-use crate::peer::{PeerRequest, TransactionRequest, UpdateRequest};
+use crate::peer::{Format, Payload, PayloadRef, PeerRequest, TransactionRequest, UpdateRequest};
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -19,6 +19,20 @@ pub(crate) struct MissedWrites {
 impl MissedWrites {
     /// Adds the copy of a write.
     pub(crate) fn push(&mut self, key: &[u8], value: Option<&[u8]>, version: Version, expires_at: Option<UnixMs>) {
+        self.push_payload(key, value.map(Payload::string), version, expires_at);
+    }
+
+    /// Adds the copy of an update's write. A delta is of no use without its base, and is left to repairs.
+    pub(crate) fn push_payload(
+        &mut self,
+        key: &[u8],
+        value: Option<PayloadRef<'_>>,
+        version: Version,
+        expires_at: Option<UnixMs>,
+    ) {
+        if value.is_some_and(|value| value.format == Format::Delta) {
+            return;
+        }
         PeerRequest::Copy { key, value, version, expires_at }.encode(&mut self.bytes);
         self.ends.push((version, self.bytes.len()));
     }
@@ -52,11 +66,11 @@ impl MissedWrites {
                 }
             }
             Ok(PeerRequest::Update(UpdateRequest::Accept { key, value, ballot, expires_at, .. })) => {
-                self.push(key, value, ballot, expires_at);
+                self.push_payload(key, value, ballot, expires_at);
             }
             Ok(PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes })) => {
                 for write in writes {
-                    self.push(write.key, write.value, ballot, write.expires_at);
+                    self.push_payload(write.key, write.value, ballot, write.expires_at);
                 }
             }
             _ => {}
@@ -90,7 +104,7 @@ mod tests {
             batch.push(&PeerRequest::Write { key, value, version, expires_at });
             batch.push(&PeerRequest::Read { key });
             let mut copy = Vec::new();
-            PeerRequest::Copy { key, value, version, expires_at }.encode(&mut copy);
+            PeerRequest::Copy { key, value: value.map(Payload::string), version, expires_at }.encode(&mut copy);
             expected.push((version, copy));
         }
         for answered in 0..=batch.len() {

@@ -1,6 +1,7 @@
 //! Flushes and expiry.
 
 use super::*;
+use crate::store::NewValue;
 
 impl Bench {
     fn set_until(&self, key: &str, expires_at: UnixMs, version: Version) {
@@ -184,8 +185,9 @@ fn the_sweep_stops_at_its_budget_and_goes_on_there() {
 fn what_has_expired_by_a_clock_that_was_ahead_comes_back_with_a_copy() {
     const STEPS: usize = 5;
     let (end, ahead) = (UnixMs(NOW.0 + 60_000), UnixMs(NOW.0 + 3_600_000));
-    let copy =
-        |bench: &Bench, value: Option<&[u8]>, now| bench.store.copy(bench.slot, b"k", value, Some(end), v(1), now);
+    let copy = |bench: &Bench, value: Option<&[u8]>, now| {
+        bench.store.copy(bench.slot, b"k", value.map(NewValue::Copied), Some(end), v(1), now)
+    };
     let untouched = Bench::new();
     copy(&untouched, Some(b"v"), NOW);
     for scenario in 0..STEPS.pow(4) {
@@ -213,7 +215,7 @@ fn what_has_expired_by_a_clock_that_was_ahead_comes_back_with_a_copy() {
 #[test]
 fn what_was_deleted_or_overwritten_does_not_come_back_with_a_copy() {
     let (bench, end) = (Bench::new(), UnixMs(NOW.0 + 60_000));
-    let copy = || bench.store.copy(bench.slot, b"k", Some(b"v"), Some(end), v(1), NOW);
+    let copy = || bench.store.copy(bench.slot, b"k", Some(NewValue::Copied(b"v")), Some(end), v(1), NOW);
     copy();
     bench.delete("k", v(2));
     copy();

@@ -13,6 +13,7 @@ mod transactions;
 mod writes;
 
 use super::*;
+use crate::store::NewValue;
 
 const COMMIT_TIMEOUT_MS: u64 = 1000;
 const NOW: UnixMs = UnixMs(1_000_000);
@@ -55,7 +56,7 @@ impl Bench {
     }
 
     fn copy(&self, key: &str, value: &str, version: Version) -> CopyResult {
-        self.store.copy(self.slot, key.as_bytes(), Some(value.as_bytes()), None, version, NOW)
+        self.store.copy(self.slot, key.as_bytes(), Some(NewValue::Copied(value.as_bytes())), None, version, NOW)
     }
 
     fn revert(&self, key: &str, version: Version) -> RevertResult {
@@ -68,7 +69,7 @@ impl Bench {
 
     fn get_at(&self, key: &str, now: UnixMs) -> Option<String> {
         self.store.read(self.slot, key.as_bytes(), now, |found| {
-            found.live().map(|record| String::from_utf8(record.value().unwrap().to_vec()).unwrap())
+            found.live().map(|record| String::from_utf8(record.string().unwrap().to_vec()).unwrap())
         })
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
+use crate::store::NewValue;
 
 const KEYS: [&str; 2] = ["a", "b"];
 const NODES: u16 = 3;
@@ -212,8 +213,14 @@ impl StoreModel {
         let key = self.key_of(version);
         let (newest, was_held) = (self.newest(key), self.is_held(version));
         let value = (!is_delete(version)).then_some(&b"v"[..]);
-        let copied =
-            self.bench.store.copy(self.bench.slot, KEYS[key].as_bytes(), value, expires_at(version), version, self.now);
+        let copied = self.bench.store.copy(
+            self.bench.slot,
+            KEYS[key].as_bytes(),
+            value.map(NewValue::Copied),
+            expires_at(version),
+            version,
+            self.now,
+        );
         let is_superseded = self.newest_committed(key) > version;
         let may_be_forgotten = self.may_be_forgotten(version);
         let past = self.past.entry(version).or_default();

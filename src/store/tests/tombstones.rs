@@ -1,6 +1,7 @@
 //! Tombstone GC, and what a slot remembers of it.
 
 use super::*;
+use crate::store::NewValue;
 
 const GRACE_MS: u64 = 5_000;
 
@@ -59,7 +60,7 @@ fn a_tombstone_stamped_years_ahead_is_kept_no_longer() {
 #[test]
 fn the_grace_period_of_an_expired_record_begins_when_it_is_found_expired() {
     let bench = Bench::new();
-    bench.store.copy(bench.slot, b"k", Some(b"v"), Some(after(2_000)), now_v(1), NOW);
+    bench.store.copy(bench.slot, b"k", Some(NewValue::Copied(b"v")), Some(after(2_000)), now_v(1), NOW);
     let _ = bench.store.digest(bench.slot, after(2_500));
     assert_eq!(bench.gc_until(after(GRACE_MS)).next, Some(after(2_500 + GRACE_MS)));
     assert_eq!(bench.gc_until(after(2_500 + GRACE_MS)).tombstones, 1);
@@ -89,7 +90,7 @@ fn what_is_older_than_a_dropped_tombstone_is_refused_when_it_is_sent_late() {
 #[test]
 fn what_another_replica_has_is_kept_however_old() {
     let bench = Bench::with_dropped(now_v(5));
-    let copied = bench.store.copy_fetched(bench.slot, b"other", Some(b"v"), None, now_v(4), NOW);
+    let copied = bench.store.copy_fetched(bench.slot, b"other", Some(NewValue::Copied(b"v")), None, now_v(4), NOW);
     assert_eq!((copied, bench.get("other").as_deref()), (CopyResult::Newest, Some("v")));
 }
 

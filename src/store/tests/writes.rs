@@ -170,7 +170,7 @@ fn counts_follow_what_is_held() {
 fn a_write_of_the_same_length_happens_in_place_unless_the_record_has_other_owners() {
     let bench = Bench::unreplicated();
     let address = |bench: &Bench| {
-        bench.store.read(bench.slot, b"k", NOW, |found| found.live().map(|record| record.value().unwrap().as_ptr()))
+        bench.store.read(bench.slot, b"k", NOW, |found| found.live().map(|record| record.string().unwrap().as_ptr()))
     };
     let set = |value: &str, expires_at, hlc| {
         bench.store.stamp_and_write(bench.slot, b"k", Some(value.as_bytes()), expires_at, NOW, |_| v(hlc))
@@ -182,7 +182,7 @@ fn a_write_of_the_same_length_happens_in_place_unless_the_record_has_other_owner
 
     let held = bench.store.read(bench.slot, b"k", NOW, |found| found.live().cloned()).unwrap();
     set("third", None, 3);
-    assert_eq!((held.value(), bench.get("k").as_deref()), (Some(&b"again"[..]), Some("third")));
+    assert_eq!((held.string(), bench.get("k").as_deref()), (Some(&b"again"[..]), Some("third")));
     set("longer", None, 4);
     assert_eq!(bench.get_at("k", LATER).as_deref(), Some("longer"));
     assert_eq!((bench.store.counts().live_keys, bench.store.counts().records), (1, 1));

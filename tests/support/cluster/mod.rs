@@ -194,7 +194,7 @@ impl TestCluster {
     /// GET, as the command does it: from the local store if the node may answer alone.
     pub(crate) async fn get(&self, node: usize, key: &str) -> ClientReply {
         let Some(ClusterNode { store, .. }) = self.find(node) else { return ClientReply::Died };
-        let found = |lookup: ringkv::store::Lookup<'_>| lookup.live().and_then(|record| record.value().map(text));
+        let found = |lookup: ringkv::store::Lookup<'_>| lookup.live().and_then(|record| record.string().map(text));
         let here = store.read_local(slot(key), key.as_bytes(), store.replica.wall.now(), found);
         match here {
             Some(value) => ClientReply::Value(value),
@@ -263,7 +263,7 @@ impl TestCluster {
         let node = self.node(node);
         let replica = node.replica();
         replica.store.read(slot(key), key.as_bytes(), replica.wall.now(), |lookup| {
-            lookup.live().and_then(|record| record.value().map(text))
+            lookup.live().and_then(|record| record.string().map(text))
         })
     }
 

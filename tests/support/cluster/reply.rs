@@ -50,7 +50,7 @@ impl ClientReply {
 impl From<Outcome> for ClientReply {
     fn from(outcome: Outcome) -> Self {
         match outcome {
-            Outcome::Read(found) => Self::Value(found.and_then(|found| found.value).map(|value| text(&value))),
+            Outcome::Read(found) => Self::Value(found.and_then(|found| found.value?.string().map(text))),
             Outcome::Written(before) => Self::Done { existed: before.live },
             Outcome::Failed(error) => error.into(),
         }

@@ -24,7 +24,7 @@ pub(crate) fn parse(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateComman
 
 /// What an account holds; 0 without a record.
 fn balance(context: &UpdateContext<'_>, account: usize) -> i64 {
-    let value = context.current[account].map(|current| current.value);
+    let value = context.current[account].and_then(|current| current.value.as_string());
     value.map_or(0, |value| std::str::from_utf8(value).expect("digits").parse().expect("a number"))
 }
 

@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use super::*;
 use crate::coordinator::{Change, CurrentValue, UpdateContext};
+use crate::value::ValueRef;
 use crate::version::Version;
 
 const NOW: UnixMs = UnixMs(1000);
@@ -15,7 +16,7 @@ const NOW: UnixMs = UnixMs(1000);
 type Keyspace = BTreeMap<Bytes, MovedValue>;
 
 fn content(value: &str, expires_at: Option<u64>) -> MovedValue {
-    MovedValue { value: Bytes::from(value.to_owned()), expires_at: expires_at.map(UnixMs) }
+    MovedValue { is_collection: false, value: Bytes::from(value.to_owned()), expires_at: expires_at.map(UnixMs) }
 }
 
 fn task(kind: MoveKind) -> Move {
@@ -38,7 +39,11 @@ fn apply(keyspace: &mut Keyspace, update: &UpdateCommand) -> Bytes {
             .iter()
             .map(|found| {
                 let version = Version::default();
-                found.as_ref().map(|(value, expires_at)| CurrentValue { value, expires_at: *expires_at, version })
+                found.as_ref().map(|(value, expires_at)| CurrentValue {
+                    value: ValueRef::String(value),
+                    expires_at: *expires_at,
+                    version,
+                })
             })
             .collect();
         let args: Vec<&[u8]> = update.args.iter().map(|word| &**word).collect();
@@ -60,7 +65,11 @@ fn apply(keyspace: &mut Keyspace, update: &UpdateCommand) -> Bytes {
     for (position, change) in changes {
         let key = update.keys[position].clone();
         match change {
-            Change::Put { value, expires_at } => drop(keyspace.insert(key, MovedValue { value, expires_at })),
+            Change::Put { value, expires_at } => {
+                let value = Bytes::copy_from_slice(value.as_ref().as_string().unwrap());
+                keyspace.insert(key, MovedValue { value, is_collection: false, expires_at });
+            }
+            Change::Expire(expires_at) => keyspace.get_mut(&key).unwrap().expires_at = expires_at,
             Change::Delete => drop(keyspace.remove(&key)),
         }
     }

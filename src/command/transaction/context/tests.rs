@@ -3,6 +3,7 @@
 use super::super::super::testing::{NOW, TestBench};
 use super::*;
 use crate::command::table::visible;
+use crate::value::ValueRef;
 
 /// Keys and the values that they hold.
 type Held<'a> = &'a [(&'a str, Option<&'static str>)];
@@ -10,11 +11,14 @@ type Held<'a> = &'a [(&'a str, Option<&'static str>)];
 /// The replies of these commands, the changes by key, and the keys that were missing.
 fn run(held: Held<'_>, commands: &[&str]) -> (String, Vec<(String, Change)>, Vec<Bytes>) {
     let keys: Vec<&[u8]> = held.iter().map(|(key, _)| key.as_bytes()).collect();
-    let current =
-        |value: &'static str| CurrentValue { value: value.as_bytes(), expires_at: None, version: Version::default() };
+    let current = |value: &'static str| CurrentValue {
+        value: ValueRef::String(value.as_bytes()),
+        expires_at: None,
+        version: Version::default(),
+    };
     let current: Vec<_> = held.iter().map(|(_, value)| value.map(current)).collect();
     let (mut out, mut replies) = (Vec::new(), Vec::new());
-    let mut update = updates::context_of(&[], &keys, &current, NOW, Protocol::Resp2, &mut out);
+    let mut update = UpdateContext::new(&[], &keys, &current, NOW, Protocol::Resp2, &mut out);
     let mut context = TransactionContext::new(&update);
     for command in commands {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
@@ -28,7 +32,7 @@ fn run(held: Held<'_>, commands: &[&str]) -> (String, Vec<(String, Change)>, Vec
 }
 
 fn put(value: &'static str) -> Change {
-    Change::Put { value: Bytes::from_static(value.as_bytes()), expires_at: None }
+    Change::Put { value: Bytes::from_static(value.as_bytes()).into(), expires_at: None }
 }
 
 #[test]

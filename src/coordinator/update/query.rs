@@ -1,0 +1,149 @@
+//! Queries: commands that only read, such as HGET, on keys that this node cannot read alone.
+//!
+//! The keys are read like those of a GET, with the client's quorum. Small values come with the replies, and the command
+//! is answered here. Of a large collection only a summary comes, and then the command travels to the value:
+//! `RREAD version word ...` is forwarded like an update. The proposer answers from its own copy if that has the version
+//! that was read; otherwise the key is being updated, and the command shares the next round.
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::forward::error_reply;
+use super::{CurrentValue, UpdateCommand, UpdateContext};
+use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
+use crate::peer::{PeerMessage, PeerReply, PeerRequest, ReadRecord, ReadValue};
+use crate::ring::Slot;
+use crate::time::UnixMs;
+use crate::topology::Quorum;
+use crate::version::Version;
+
+const NAME: &[u8] = b"RREAD";
+
+/// Removes `RREAD version` from the beginning of a command, and returns the version.
+pub(super) fn take_version(args: &mut Vec<Bytes>) -> Option<Version> {
+    let version = match &args[..] {
+        [name, version, _, ..] if name == NAME => Version::parse(version)?,
+        _ => return None,
+    };
+    args.drain(..2);
+    Some(version)
+}
+
+impl UpdateCommand {
+    /// Calls the function on these values, and drops its changes. Returns the further keys that it needs; then it has
+    /// appended no reply.
+    pub(crate) fn evaluate(&self, current: &[Option<CurrentValue<'_>>], now: UnixMs, out: &mut Vec<u8>) -> Vec<Bytes> {
+        let args: SmallVec<[&[u8]; 8]> = self.args.iter().map(|word| &**word).collect();
+        let keys: SmallVec<[&[u8]; 4]> = self.keys.iter().map(|key| &**key).collect();
+        let reply_at = out.len();
+        let mut context = UpdateContext::new(&args, &keys, current, now, self.protocol, out);
+        (self.update_fn)(&mut context);
+        if !context.more_keys.is_empty() {
+            context.out.truncate(reply_at);
+        }
+        context.more_keys
+    }
+}
+
+impl ConsistentHashingKvStore {
+    /// The replies to queries, each of which comes with the outcomes of reading its keys.
+    pub async fn answer_queries(&self, quorum: Quorum, queries: Vec<(UpdateCommand, &[Outcome])>) -> Vec<Bytes> {
+        let (mut replies, mut places, mut forwarded) = (Vec::with_capacity(queries.len()), Vec::new(), Vec::new());
+        for (mut query, outcomes) in queries {
+            let reply =
+                self.answer_here(quorum, &mut query, outcomes).await.unwrap_or_else(|error| Some(error_reply(&error)));
+            if reply.is_none() {
+                if let [Outcome::Read(Some(found))] = outcomes {
+                    query
+                        .args
+                        .splice(..0, [Bytes::from_static(NAME), Bytes::copy_from_slice(&found.version.to_text())]);
+                }
+                places.push(replies.len());
+                forwarded.push(query);
+            }
+            replies.push(reply.unwrap_or_default());
+        }
+        for (place, reply) in places.into_iter().zip(self.update(forwarded).await) {
+            replies[place] = reply;
+        }
+        replies
+    }
+
+    /// The reply to a query; `None` if it is to be forwarded to its values.
+    async fn answer_here(
+        &self,
+        quorum: Quorum,
+        query: &mut UpdateCommand,
+        outcomes: &[Outcome],
+    ) -> Result<Option<Bytes>, QuorumError> {
+        let mut records = outcomes.iter().cloned().map(Outcome::into_read).collect::<Result<Vec<_>, _>>()?;
+        loop {
+            for (key, record) in query.keys.iter().zip(&mut records) {
+                let Some(ReadRecord { version, value: Some(value @ ReadValue::Summary(_)), .. }) = record else {
+                    continue;
+                };
+                match self.replica.store.value_at(Slot::of_key(key), key, *version) {
+                    Some(own) => *value = ReadValue::Whole(own),
+                    None if self.check_transaction(&query.slots()).is_ok() => return Ok(None),
+                    None => *record = Some(self.fetch_whole(key, *version).await?),
+                }
+            }
+            let (now, mut out) = (self.replica.wall.now(), Vec::new());
+            let current: Vec<_> = records.iter().map(|record| current_value(record.as_ref()?)).collect();
+            let more_keys = query.evaluate(&current, now, &mut out);
+            if more_keys.is_empty() {
+                return Ok(Some(out.into()));
+            }
+            records.extend(self.read_all(quorum, &more_keys).await?);
+            query.keys.extend(more_keys);
+        }
+    }
+
+    /// Reads the newest records of these keys.
+    ///
+    /// # Errors
+    /// Too few replicas of one of them have replied.
+    pub async fn read_all(&self, quorum: Quorum, keys: &[Bytes]) -> Result<Vec<Option<ReadRecord>>, QuorumError> {
+        const KEYS_PER_BATCH: usize = 256;
+        let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::Read };
+        let mut records = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(KEYS_PER_BATCH) {
+            for outcome in
+                self.start_with(quorum, keys.iter().map(read).collect(), self.replica.wall.now()).wait().await
+            {
+                records.push(outcome.into_read()?);
+            }
+        }
+        Ok(records)
+    }
+
+    /// Fetches a large collection in this version or a newer one, for a query whose keys no node has all.
+    async fn fetch_whole(&self, key: &[u8], version: Version) -> Result<ReadRecord, QuorumError> {
+        for node in self.reading_order(Slot::of_key(key)).into_iter().filter(|&node| node != self.replica.number) {
+            let mut message = PeerMessage::new();
+            message.push(&PeerRequest::ReadWhole { key });
+            if let Some(PeerReply::Record(record)) = self.peers.exchange(node, message).await.replies.pop()
+                && record.version >= version
+                && !matches!(record.value, Some(ReadValue::Summary(_)))
+            {
+                return Ok(record);
+            }
+        }
+        Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some("none has sent the value".to_owned()) })
+    }
+
+    /// Answers a query of one key from this node's own copy, if that has `version`.
+    pub(super) fn answer_at(&self, query: &UpdateCommand, version: Version, out: &mut Vec<u8>) -> bool {
+        let [key] = &query.keys[..] else { return false };
+        self.replica.store.value_at(query.slot, key, version).is_some_and(|value| {
+            // No query of a value's content depends on its expiry.
+            let current = CurrentValue { value: value.as_ref(), expires_at: None, version };
+            query.evaluate(&[Some(current)], self.replica.wall.now(), out).is_empty()
+        })
+    }
+}
+
+fn current_value(record: &ReadRecord) -> Option<CurrentValue<'_>> {
+    let value = record.value.as_ref()?.whole()?.as_ref();
+    Some(CurrentValue { value, expires_at: record.expires_at, version: record.version })
+}
