@@ -129,7 +129,7 @@ fn sync_connections_work_in_both_protocols() {
         assert_eq!(other.del("large").unwrap(), 1);
         assert_eq!(pipeline("sync").query::<Vec<usize>>(&mut one).unwrap(), numbers());
         assert_eq!(other.get("none").unwrap(), None);
-        assert_unknown(redis::Commands::lpush::<_, _, ()>(&mut one, "list", 1), "LPUSH");
+        assert_unknown(redis::cmd("SWAPDB").arg(0).arg(1).exec(&mut one), "SWAPDB");
         assert_eq!(redis::Commands::publish::<_, _, i64>(&mut one, "channel", 1).unwrap(), 0);
         let length = redis::cmd("EVAL").arg("return #redis.call('GET', KEYS[1])").arg(1).arg(&key).query(&mut one);
         assert_eq!(length, Ok(key.len()));
@@ -176,7 +176,7 @@ async fn assert_works(mut one: impl ConnectionLike + Send + Clone + 'static, pre
         });
     }
     assert_counted(&tasks.join_all().await.concat());
-    assert_unknown(Cmd::lpush("list", 1).query_async::<Value>(&mut one).await, "LPUSH");
+    assert_unknown(redis::cmd("SWAPDB").arg(0).arg(1).query_async::<Value>(&mut one).await, "SWAPDB");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

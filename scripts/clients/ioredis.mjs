@@ -82,7 +82,7 @@ async function checkScripts() {
 
 // There is no check of RESP3: ioredis speaks only RESP2 and cannot read the map in the reply to HELLO 3.
 async function checkRefusals() {
-  expect("LPUSH", true, (await refusal(() => first.lpush("list", "x"))).includes("unknown command 'lpush'"));
+  expect("SWAPDB", true, (await refusal(() => first.swapdb(0, 1))).includes("unknown command 'swapdb'"));
   expect("the connection afterwards", "PONG", await first.ping());
 }
 

@@ -96,7 +96,7 @@ async function checkRefusals() {
     const said = await refusal(action);
     if (!said.includes(`unknown command '${command}'`)) throw new Error(`${command}: ${said}`);
   };
-  await refused("LPUSH", () => first.lPush("list", "x"));
+  await refused("SWAPDB", () => first.sendCommand(["SWAPDB", "0", "1"]));
   expect("the connection afterwards", "PONG", await first.ping());
 }
 

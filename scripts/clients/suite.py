@@ -192,8 +192,8 @@ def check_scripts(client, other):
 
 def check_refusals(client):
     """Unsupported commands get an error with a reason, and the connection stays usable."""
-    said = attempt(lambda: client.lpush("py:list", 1))
-    expect("LPUSH", True, "unknown command 'LPUSH'" in str(said))
+    said = attempt(lambda: client.swapdb(0, 1))
+    expect("SWAPDB", True, "unknown command 'SWAPDB'" in str(said))
     expect("the connection afterwards", True, client.ping())
 
 

@@ -52,7 +52,7 @@ async fn a_transaction_replies_with_an_array() {
 async fn a_refused_command_makes_exec_do_nothing() {
     let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
     let mut bench = TestBench::single_node();
-    for refused in ["SET a", "FOO", "CLIENT FOO", "SHUTDOWN", "LPUSH a x", "DISCARD x", "RHOLD a", "CLIENT REPLY OFF"] {
+    for refused in ["SET a", "FOO", "CLIENT FOO", "SHUTDOWN", "ROLE", "DISCARD x", "RHOLD a", "CLIENT REPLY OFF"] {
         assert_answers(&mut bench, &[("MULTI", OK), ("SET a 1", QUEUED)]).await;
         assert!(bench.ask(refused).starts_with('-'), "{refused}");
         assert_answers(&mut bench, &[("SET a 2", QUEUED), ("EXEC", aborted), ("EXISTS a", ":0\r\n")]).await;
@@ -163,7 +163,7 @@ fn authentication_comes_first() {
     let mut bench = TestBench::single_node();
     bench.ask("CONFIG SET requirepass sesame");
     bench.ask("RESET");
-    for request in ["MULTI", "DISCARD", "WATCH k", "LPUSH l a"] {
+    for request in ["MULTI", "DISCARD", "WATCH k", "ROLE"] {
         assert_eq!(bench.ask(request), "-NOAUTH Authentication required.\r\n", "{request}");
     }
     let answer = "-EXECABORT Transaction discarded because of: NOAUTH Authentication required.\r\n";
