@@ -2,6 +2,7 @@
 //! the folders hold what several families share.
 
 mod arguments;
+mod destination;
 mod double;
 mod replies;
 mod sample;
