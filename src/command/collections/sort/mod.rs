@@ -1,5 +1,105 @@
-//! Commands on the order of elements: SORT.
+//! SORT and `SORT_RO`.
+//!
+//! The keys that patterns name are known only once the collection has been read. The handler asks for them in two
+//! steps: first for those of BY, then for those of GET, which are needed only for the elements within LIMIT. Its last
+//! run sees all of them at one moment.
 
-use crate::command::spec::CommandSpec;
+mod options;
+mod pattern;
+mod specs;
 
-pub(in crate::command) const COMMANDS: &[CommandSpec] = &[];
+use std::cmp::Ordering;
+
+pub(crate) use specs::COMMANDS;
+
+use super::replies::Replies;
+use super::{destination, double};
+use crate::command::errors::CommandError;
+use crate::command::updates::UpdateContextExt;
+use crate::coordinator::UpdateContext;
+use crate::value::{Kind, List, Set, SortedSet, ValueRef};
+use options::SortOptions;
+use pattern::{Named, Pattern, look_up};
+
+/// Whether a request of SORT or `SORT_RO` reads keys that are not among its arguments.
+pub(crate) fn has_key_patterns(args: &[&[u8]]) -> bool {
+    let options = SortOptions::parse(args.get(2..).unwrap_or_default(), true);
+    options.is_ok_and(|options| options.by.iter().chain(&options.get).any(Pattern::names_keys))
+}
+
+fn sort(context: &mut UpdateContext<'_>, may_store: bool) -> Result<(), CommandError> {
+    let mut options = SortOptions::parse(&context.args[2..], may_store)?;
+    let value = context.current[0].map(|current| current.value);
+    match value.map(ValueRef::kind) {
+        Some(Kind::Set) => {
+            // A set has no order to keep or to reverse. A list that is made of it gets a defined one, as in Redis.
+            if options.by.is_none() && options.destination.is_some() {
+                (options.by, options.is_alphabetic) = (Some(Pattern::Element), true);
+            }
+            options.is_descending &= options.by.is_some();
+            sort_elements(context, &options, Set::open(value)?.iter().collect())
+        }
+        Some(Kind::SortedSet) => {
+            sort_elements(context, &options, SortedSet::open(value)?.iter().map(|(member, _)| member).collect())
+        }
+        _ => sort_elements(context, &options, List::open(value)?.iter().collect()),
+    }
+}
+
+fn sort_elements(
+    context: &mut UpdateContext<'_>,
+    options: &SortOptions<'_>,
+    mut elements: Vec<&[u8]>,
+) -> Result<(), CommandError> {
+    if let Some(by) = options.by {
+        let Some(weights) = look_up(context, &[by], &elements)? else { return Ok(()) };
+        elements = if options.is_alphabetic {
+            ordered_by(weights, &elements, options.is_descending)
+        } else {
+            // Equal numbers are in the order of their elements.
+            let numbers =
+                weights.iter().zip(&elements).map(|(weight, element)| Ok((number(weight.as_deref())?, element)));
+            ordered_by(numbers.collect::<Result<_, CommandError>>()?, &elements, options.is_descending)
+        };
+    } else if options.is_descending {
+        elements.reverse();
+    }
+    elements.truncate(options.skip.saturating_add(options.take));
+    let selected = elements.get(options.skip..).unwrap_or_default();
+    let Some(results) = look_up(context, &options.get, selected)? else { return Ok(()) };
+    if let Some(name) = options.destination {
+        return store(context, name, &results);
+    }
+    context.array(results.len());
+    for result in results {
+        context.optional_bulk(result.as_deref());
+    }
+    Ok(())
+}
+
+/// A weight as a number, which is 0 if there is none.
+fn number(weight: Option<&[u8]>) -> Result<f64, CommandError> {
+    let number = weight.map_or(Some(0.0), double::parse_weight);
+    number.ok_or_else(|| CommandError::text("ERR One or more scores can't be converted into double"))
+}
+
+/// The elements in the order of their weights. Those of equal weights keep their order.
+fn ordered_by<'e, W: PartialOrd>(weights: Vec<W>, elements: &[&'e [u8]], is_descending: bool) -> Vec<&'e [u8]> {
+    let mut weighted: Vec<_> = weights.into_iter().zip(elements).collect();
+    weighted.sort_by(|(one, _), (other, _)| {
+        let order = one.partial_cmp(other).unwrap_or(Ordering::Equal);
+        if is_descending { order.reverse() } else { order }
+    });
+    weighted.into_iter().map(|(_, &element)| element).collect()
+}
+
+/// Stores the results as a list, with empty strings for those that are missing.
+fn store(context: &mut UpdateContext<'_>, name: &[u8], results: &[Named<'_>]) -> Result<(), CommandError> {
+    let mut list = List::default();
+    for result in results {
+        list.push_back(result.as_deref().unwrap_or_default());
+    }
+    context.length(results.len());
+    destination::replace(context, destination::position(context, name)?, list.into_value());
+    Ok(())
+}
