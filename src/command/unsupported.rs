@@ -18,58 +18,23 @@ struct Family {
 #[rustfmt::skip]
 const FAMILIES: &[Family] = &[
     Family {
-        reason: "has no lists; keep one in a string, or each element under a key of its own",
+        reason: "has no expiry for the fields of a hash; use EXPIRE on the whole key",
         commands: &[
-            "blmove", "blmpop", "blpop", "brpop", "brpoplpush", "lindex", "linsert", "llen", "lmove", "lmpop", "lpop",
-            "lpos", "lpush", "lpushx", "lrange", "lrem", "lset", "ltrim", "rpop", "rpoplpush", "rpush", "rpushx",
+            "hexpire", "hexpireat", "hexpiretime", "hgetex", "hpersist", "hpexpire", "hpexpireat", "hpexpiretime",
+            "hpttl", "hsetex", "httl",
         ],
     },
     Family {
-        reason: "has no hashes; keep one in a string, or each field under a key of its own",
-        commands: &[
-            "hdel", "hexists", "hexpire", "hexpireat", "hexpiretime", "hget", "hgetall", "hgetdel", "hgetex", "hincrby",
-            "hincrbyfloat", "hkeys", "hlen", "hmget", "hmset", "hpersist", "hpexpire", "hpexpireat", "hpexpiretime",
-            "hpttl", "hrandfield", "hscan", "hset", "hsetex", "hsetnx", "hstrlen", "httl", "hvals",
-        ],
+        reason: "has the hashes of Redis 7.0; use HMGET and HDEL between MULTI and EXEC",
+        commands: &["hgetdel"],
     },
     Family {
-        reason: "has no sets; keep one in a string, or each member under a key of its own",
-        commands: &[
-            "sadd", "scard", "sdiff", "sdiffstore", "sinter", "sintercard", "sinterstore", "sismember", "smembers",
-            "smismember", "smove", "spop", "srandmember", "srem", "sscan", "sunion", "sunionstore",
-        ],
+        reason: "has the streams of Redis 7.0; use XACK and XDEL between MULTI and EXEC",
+        commands: &["xackdel", "xdelex"],
     },
     Family {
-        reason: "has no sorted sets; keep one in a string, or each member under a key of its own",
-        commands: &[
-            "bzmpop", "bzpopmax", "bzpopmin", "zadd", "zcard", "zcount", "zdiff", "zdiffstore", "zincrby", "zinter",
-            "zintercard", "zinterstore", "zlexcount", "zmpop", "zmscore", "zpopmax", "zpopmin", "zrandmember", "zrange",
-            "zrangebylex", "zrangebyscore", "zrangestore", "zrank", "zrem", "zremrangebylex", "zremrangebyrank",
-            "zremrangebyscore", "zrevrange", "zrevrangebylex", "zrevrangebyscore", "zrevrank", "zscan", "zscore",
-            "zunion", "zunionstore",
-        ],
-    },
-    Family {
-        reason: "has no lists, sets or sorted sets that could be sorted; sort what MGET returns",
-        commands: &["sort", "sort_ro"],
-    },
-    Family {
-        reason: "has no geographic indexes; keep positions in strings",
-        commands: &[
-            "geoadd", "geodist", "geohash", "geopos", "georadius", "georadius_ro", "georadiusbymember",
-            "georadiusbymember_ro", "geosearch", "geosearchstore",
-        ],
-    },
-    Family {
-        reason: "has no HyperLogLogs; count exactly with INCR, or with SETBIT and BITCOUNT",
-        commands: &["pfadd", "pfcount", "pfdebug", "pfmerge", "pfselftest"],
-    },
-    Family {
-        reason: "has no streams; use a message broker",
-        commands: &[
-            "xack", "xackdel", "xadd", "xautoclaim", "xclaim", "xdel", "xdelex", "xgroup", "xinfo", "xlen", "xpending",
-            "xrange", "xread", "xreadgroup", "xrevrange", "xsetid", "xtrim",
-        ],
+        reason: "has no commands that debug HyperLogLogs; GET returns their bytes",
+        commands: &["pfdebug", "pfselftest"],
     },
     Family {
         reason: "has no functions; use EVAL and EVALSHA",
@@ -170,9 +135,9 @@ mod tests {
 
     #[test]
     fn a_reason_is_part_of_the_error_and_unknown_words_have_none() {
-        let text = ": ringkv has no lists; keep one in a string, or each element under a key of its own";
-        assert_eq!(Reason::of(b"LPush").to_string(), text);
+        let text = ": ringkv has no functions; use EVAL and EVALSHA";
+        assert_eq!(Reason::of(b"FCall").to_string(), text);
         assert_eq!(Reason::of(b"nosuch").to_string(), "");
-        assert!(Reason::of(b"acl|SETUSER").is_redis_command() && !Reason::of(b"setuser").is_redis_command());
+        assert!(Reason::of(b"cluster|MEET").is_redis_command() && !Reason::of(b"meet").is_redis_command());
     }
 }
