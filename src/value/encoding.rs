@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::flat::Flat;
 use super::wire::{self, Reader, TREE, ensure};
-use super::{DecodeError, Kind, Tree, TreeValue, Value, ValueRef, members, set, sorted_set};
+use super::{DecodeError, Kind, Tree, TreeValue, Value, ValueRef, members, set, sorted_set, stream};
 
 /// More trees than any kind has.
 const MAX_TREES: usize = 16;
@@ -83,7 +83,7 @@ fn are_valid_trees(value: &TreeValue) -> bool {
         (Kind::SortedSet, [by_member, by_score]) => {
             is_by_member(by_member) && ascends(by_score) && sorted_set::trees_agree(by_member, by_score)
         }
-        (Kind::Stream, trees) => trees.iter().all(ascends),
+        (Kind::Stream, trees) => trees.iter().all(ascends) && stream::is_valid(value),
         _ => false,
     }
 }

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use self::flat::Flat;
-pub use self::{hash::Hash, list::List, set::Set, sorted_set::SortedSet, tree::Tree};
+pub use self::{hash::Hash, list::List, set::Set, sorted_set::SortedSet, stream::Stream, tree::Tree};
 
 /// The type of a value, as clients see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
