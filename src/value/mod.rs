@@ -189,3 +189,6 @@ impl<'a> ValueRef<'a> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -215,3 +215,6 @@ impl Drop for Tree {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
