@@ -91,7 +91,8 @@ impl LongDouble {
         }
     }
 
-    fn is_infinite(self) -> bool {
+    /// Whether the number is beyond the finite range of the type.
+    pub(crate) fn is_infinite(self) -> bool {
         self.mantissa != 0 && self.exponent > BINARY_EXPONENT_MAX - 63
     }
 

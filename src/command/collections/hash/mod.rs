@@ -1,5 +1,15 @@
 //! Commands on hashes.
 
-use crate::command::spec::CommandSpec;
+mod read;
+mod specs;
+mod write;
 
-pub(in crate::command) const COMMANDS: &[CommandSpec] = &[];
+pub(in crate::command) use self::specs::COMMANDS;
+use crate::command::errors::CommandError;
+use crate::coordinator::UpdateContext;
+use crate::value::Hash;
+
+/// The hash of the command's key, which is empty if the key is missing.
+fn open<'a>(context: &UpdateContext<'a>) -> Result<Hash<'a>, CommandError> {
+    Ok(Hash::open(context.current[0].map(|current| current.value))?)
+}

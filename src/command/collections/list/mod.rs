@@ -1,5 +1,16 @@
 //! Commands on lists.
 
-use crate::command::spec::CommandSpec;
+mod by_index;
+mod by_value;
+mod ends;
+mod specs;
 
-pub(in crate::command) const COMMANDS: &[CommandSpec] = &[];
+pub(in crate::command) use self::specs::COMMANDS;
+use crate::command::errors::CommandError;
+use crate::coordinator::UpdateContext;
+use crate::value::List;
+
+/// The list of one of the command's keys, which is empty if the key is missing.
+fn open<'a>(context: &UpdateContext<'a>, key: usize) -> Result<List<'a>, CommandError> {
+    Ok(List::open(context.current[key].map(|current| current.value))?)
+}

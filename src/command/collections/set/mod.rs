@@ -1,5 +1,15 @@
 //! Commands on sets.
 
-use crate::command::spec::CommandSpec;
+mod algebra;
+mod members;
+mod specs;
 
-pub(in crate::command) const COMMANDS: &[CommandSpec] = &[];
+pub(in crate::command) use self::specs::COMMANDS;
+use crate::command::errors::CommandError;
+use crate::coordinator::UpdateContext;
+use crate::value::Set;
+
+/// The set of one of the command's keys, which is empty if the key is missing.
+fn open<'a>(context: &UpdateContext<'a>, key: usize) -> Result<Set<'a>, CommandError> {
+    Ok(Set::open(context.current[key].map(|current| current.value))?)
+}

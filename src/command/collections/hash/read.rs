@@ -1,0 +1,105 @@
+//! The commands that read a hash.
+
+use super::open;
+use crate::command::collections::replies::{Replies, check_size};
+use crate::command::collections::sample::{Sample, select};
+use crate::command::collections::scan::{self, ScanOptions};
+use crate::command::errors::CommandError;
+use crate::command::updates::UpdateContextExt;
+use crate::coordinator::UpdateContext;
+
+/// HGET key field.
+pub(super) fn hget(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    context.optional_bulk(open(context)?.get(context.args[2]));
+    Ok(())
+}
+
+/// HMGET key field \[field ...\].
+pub(super) fn hmget(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let (hash, fields, reply_at) = (open(context)?, &context.args[2..], context.out.len());
+    context.array(fields.len());
+    for field in fields {
+        check_size(context.out.len() - reply_at)?;
+        context.optional_bulk(hash.get(field));
+    }
+    Ok(())
+}
+
+/// HEXISTS key field.
+pub(super) fn hexists(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    context.integer(open(context)?.get(context.args[2]).is_some().into());
+    Ok(())
+}
+
+/// HSTRLEN key field.
+pub(super) fn hstrlen(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    context.length(open(context)?.get(context.args[2]).map_or(0, <[u8]>::len));
+    Ok(())
+}
+
+/// HLEN key.
+pub(super) fn hlen(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    context.length(open(context)?.len());
+    Ok(())
+}
+
+/// HGETALL key.
+pub(super) fn hgetall(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let hash = open(context)?;
+    context.map(hash.len());
+    context.bulks(hash.iter().flat_map(<[_; 2]>::from))
+}
+
+/// HKEYS key.
+pub(super) fn hkeys(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let hash = open(context)?;
+    context.array(hash.len());
+    context.bulks(hash.iter().map(|(field, _)| field))
+}
+
+/// HVALS key.
+pub(super) fn hvals(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let hash = open(context)?;
+    context.array(hash.len());
+    context.bulks(hash.iter().map(|(_, value)| value))
+}
+
+/// HRANDFIELD key \[count \[WITHVALUES\]\].
+pub(super) fn hrandfield(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    if context.args.len() == 2 {
+        let hash = open(context)?;
+        let entry = fastrand::choice(0..hash.len()).and_then(|position| hash.get_at(position));
+        context.optional_bulk(entry.map(|(field, _)| field));
+        return Ok(());
+    }
+    let (sample, with_values) = Sample::parse_with(&context.args[2..], "WITHVALUES")?;
+    let hash = open(context)?;
+    let entries = select(&sample.indices(hash.len())?, hash.iter(), |position| hash.get_at(position));
+    if !with_values {
+        context.array(entries.len());
+        return context.bulks(entries.iter().map(|&(field, _)| field));
+    }
+    let reply_at = context.out.len();
+    context.pairs(entries.len());
+    for (field, value) in entries {
+        check_size(context.out.len() - reply_at)?;
+        context.pair();
+        context.bulk(field);
+        context.bulk(value);
+    }
+    Ok(())
+}
+
+/// HSCAN key cursor \[MATCH pattern\] \[COUNT count\].
+pub(super) fn hscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let (cursor, hash) = (scan::cursor(context.args[2])?, open(context)?);
+    if hash.is_empty() {
+        scan::reply_header(context.out, 0, 0);
+        return Ok(());
+    }
+    let options = ScanOptions::parse(&context.args[3..])?;
+    let (next, page) = hash.scan(cursor, options.count);
+    let entries: Vec<_> = page.filter(|(field, _)| options.matches(field)).collect();
+    scan::reply_header(context.out, next, 2 * entries.len());
+    context.bulks(entries.into_iter().flat_map(<[_; 2]>::from))
+}

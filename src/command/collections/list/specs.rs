@@ -1,0 +1,169 @@
+//! The specifications of the commands on lists.
+
+use super::ends::End;
+use super::{by_index, by_value, ends};
+use crate::command::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
+
+const KEY: Argument = Argument::key();
+const ELEMENT: Argument = Argument::new("element", ArgumentKind::String);
+const COUNT: Argument = Argument::new("count", ArgumentKind::Integer);
+const INDEX: Argument = Argument::new("index", ArgumentKind::Integer);
+const START: Argument = Argument::new("start", ArgumentKind::Integer);
+const STOP: Argument = Argument::new("stop", ArgumentKind::Integer);
+const NUMKEYS: Argument = Argument::new("numkeys", ArgumentKind::Integer);
+const TIMEOUT: Argument = Argument::new("timeout", ArgumentKind::Double);
+const SOURCE: Argument = Argument::key_of(0, "source");
+const DESTINATION: Argument = Argument::key_of(1, "destination");
+const FROM: Argument = Argument::one_of("wherefrom", ENDS);
+const TO: Argument = Argument::one_of("whereto", ENDS);
+const WHERE: Argument = Argument::one_of("where", ENDS);
+const SIDE: Argument =
+    Argument::one_of("where", &[Argument::word("before", "BEFORE"), Argument::word("after", "AFTER")]);
+const ENDS: &[Argument] = &[Argument::word("left", "LEFT"), Argument::word("right", "RIGHT")];
+
+const DESTINATION_KEY: KeySpec = KeySpec::second(&["RW", "insert"]);
+
+pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
+    command(CommandId::LPush, "lpush", -3, "Puts elements at the head of a list and returns its length.")
+        .documented(Group::List, "1.0.0", "O(log N) for each element")
+        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .keys(KeySpec::first(&["RW", "insert"]))
+        .arguments(&[KEY, ELEMENT.multiple()])
+        .handler(|context| ends::push(context, End::Left)),
+    command(CommandId::RPush, "rpush", -3, "Puts elements at the tail of a list and returns its length.")
+        .documented(Group::List, "1.0.0", "O(log N) for each element")
+        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .keys(KeySpec::first(&["RW", "insert"]))
+        .arguments(&[KEY, ELEMENT.multiple()])
+        .handler(|context| ends::push(context, End::Right)),
+    command(CommandId::LPushX, "lpushx", -3, "Does what LPUSH does, but creates no list.")
+        .documented(Group::List, "2.2.0", "O(log N) for each element")
+        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .keys(KeySpec::first(&["RW", "insert"]))
+        .arguments(&[KEY, ELEMENT.multiple()])
+        .handler(|context| ends::push_if_exists(context, End::Left)),
+    command(CommandId::RPushX, "rpushx", -3, "Does what RPUSH does, but creates no list.")
+        .documented(Group::List, "2.2.0", "O(log N) for each element")
+        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .keys(KeySpec::first(&["RW", "insert"]))
+        .arguments(&[KEY, ELEMENT.multiple()])
+        .handler(|context| ends::push_if_exists(context, End::Right)),
+    command(CommandId::LPop, "lpop", -2, "Takes elements from the head of a list.")
+        .documented(Group::List, "1.0.0", "O(log N + count)")
+        .flags(Flags::WRITE.union(Flags::FAST))
+        .keys(KeySpec::first(&["RW", "access", "delete"]))
+        .arguments(&[KEY, COUNT.optional()])
+        .handler(|context| ends::pop(context, End::Left)),
+    command(CommandId::RPop, "rpop", -2, "Takes elements from the tail of a list.")
+        .documented(Group::List, "1.0.0", "O(log N + count)")
+        .flags(Flags::WRITE.union(Flags::FAST))
+        .keys(KeySpec::first(&["RW", "access", "delete"]))
+        .arguments(&[KEY, COUNT.optional()])
+        .handler(|context| ends::pop(context, End::Right)),
+    command(CommandId::LMPop, "lmpop", -4, "Takes elements from the first of several lists that has any.")
+        .documented(Group::List, "7.0.0", "O(keys + log N + count)")
+        .flags(Flags::WRITE)
+        .keys(KeySpec::counted(1, &["RW", "access", "delete"]))
+        .arguments(&[NUMKEYS, KEY.multiple(), WHERE, COUNT.token("COUNT").optional()])
+        .handler(ends::lmpop),
+    command(CommandId::LMove, "lmove", 5, "Moves an element from an end of one list to an end of another.")
+        .documented(Group::List, "6.2.0", "O(log N)")
+        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
+        .arguments(&[SOURCE, DESTINATION, FROM, TO])
+        .handler(ends::lmove),
+    command(CommandId::RPopLPush, "rpoplpush", 3, "Moves the tail of one list to the head of another.")
+        .documented(Group::List, "1.2.0", "O(log N)")
+        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
+        .arguments(&[SOURCE, DESTINATION])
+        .handler(ends::rpoplpush),
+    command(CommandId::BLPop, "blpop", -3, "Waits until one of several lists has an element, and takes its head.")
+        .documented(Group::List, "2.0.0", "O(keys + log N)")
+        .flags(Flags::WRITE.union(Flags::BLOCKING).union(Flags::NOSCRIPT))
+        .keys(KeySpec::all_but_last(&["RW", "access", "delete"]))
+        .arguments(&[KEY.multiple(), TIMEOUT])
+        .handler(|context| ends::blocking_pop(context, End::Left)),
+    command(CommandId::BRPop, "brpop", -3, "Waits until one of several lists has an element, and takes its tail.")
+        .documented(Group::List, "2.0.0", "O(keys + log N)")
+        .flags(Flags::WRITE.union(Flags::BLOCKING).union(Flags::NOSCRIPT))
+        .keys(KeySpec::all_but_last(&["RW", "access", "delete"]))
+        .arguments(&[KEY.multiple(), TIMEOUT])
+        .handler(|context| ends::blocking_pop(context, End::Right)),
+    command(CommandId::BLMPop, "blmpop", -5, "Does what LMPOP does, but waits for an element.")
+        .documented(Group::List, "7.0.0", "O(keys + log N + count)")
+        .flags(Flags::WRITE.union(Flags::BLOCKING))
+        .keys(KeySpec::counted(2, &["RW", "access", "delete"]))
+        .arguments(&[TIMEOUT, NUMKEYS, KEY.multiple(), WHERE, COUNT.token("COUNT").optional()])
+        .handler(ends::blmpop),
+    command(CommandId::BLMove, "blmove", 6, "Does what LMOVE does, but waits for an element.")
+        .documented(Group::List, "6.2.0", "O(log N)")
+        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::BLOCKING).union(Flags::NOSCRIPT))
+        .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
+        .arguments(&[SOURCE, DESTINATION, FROM, TO, TIMEOUT])
+        .handler(ends::lmove),
+    command(CommandId::BRPopLPush, "brpoplpush", 4, "Does what RPOPLPUSH does, but waits for an element.")
+        .documented(Group::List, "2.2.0", "O(log N)")
+        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::BLOCKING).union(Flags::NOSCRIPT))
+        .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
+        .arguments(&[SOURCE, DESTINATION, TIMEOUT])
+        .handler(ends::rpoplpush),
+    command(CommandId::LLen, "llen", 2, "Counts the elements of a list.")
+        .documented(Group::List, "1.0.0", "O(1)")
+        .flags(Flags::READONLY.union(Flags::FAST))
+        .keys(KeySpec::first(&["RO"]))
+        .arguments(&[KEY])
+        .handler(by_index::llen),
+    command(CommandId::LIndex, "lindex", 3, "Reads the element at an index of a list.")
+        .documented(Group::List, "1.0.0", "O(log N)")
+        .flags(Flags::READONLY)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(&[KEY, INDEX])
+        .handler(by_index::lindex),
+    command(CommandId::LSet, "lset", 4, "Replaces the element at an index of a list.")
+        .documented(Group::List, "1.0.0", "O(log N)")
+        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .keys(KeySpec::first(&["RW", "update"]))
+        .arguments(&[KEY, INDEX, ELEMENT])
+        .handler(by_index::lset),
+    command(CommandId::LRange, "lrange", 4, "Reads a list from one index to another.")
+        .documented(Group::List, "1.0.0", "O(log N + M) for M elements in the range")
+        .flags(Flags::READONLY)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(&[KEY, START, STOP])
+        .handler(by_index::lrange),
+    command(CommandId::LTrim, "ltrim", 4, "Keeps only the part of a list from one index to another.")
+        .documented(Group::List, "1.0.0", "O(log N)")
+        .flags(Flags::WRITE)
+        .keys(KeySpec::first(&["RW", "delete"]))
+        .arguments(&[KEY, START, STOP])
+        .handler(by_index::ltrim),
+    command(CommandId::LPos, "lpos", -3, "Finds the indices at which a list has an element.")
+        .documented(Group::List, "6.0.6", "O(N)")
+        .flags(Flags::READONLY)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(&[
+            KEY,
+            ELEMENT,
+            Argument::new("rank", ArgumentKind::Integer).token("RANK").optional(),
+            Argument::new("num-matches", ArgumentKind::Integer).token("COUNT").optional(),
+            Argument::new("len", ArgumentKind::Integer).token("MAXLEN").optional(),
+        ])
+        .handler(by_value::lpos),
+    command(CommandId::LRem, "lrem", 4, "Removes the first, the last or all occurrences of an element.")
+        .documented(Group::List, "1.0.0", "O(N + M log N) for M removed elements")
+        .flags(Flags::WRITE)
+        .keys(KeySpec::first(&["RW", "delete"]))
+        .arguments(&[KEY, COUNT, ELEMENT])
+        .handler(by_value::lrem),
+    command(CommandId::LInsert, "linsert", 5, "Puts an element next to the first occurrence of another.")
+        .documented(Group::List, "2.2.0", "O(N)")
+        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .keys(KeySpec::first(&["RW", "insert"]))
+        .arguments(&[KEY, SIDE, Argument::new("pivot", ArgumentKind::String), ELEMENT])
+        .handler(by_value::linsert),
+];
+
+const fn command(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
+    CommandSpec::new(id, name, arity, summary).also_in(Categories::LIST)
+}
