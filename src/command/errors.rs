@@ -482,7 +482,7 @@ impl CommandError {
 }
 
 /// Makes a client's bytes safe for a line of text.
-fn sanitize(bytes: &[u8]) -> String {
+pub(super) fn sanitize(bytes: &[u8]) -> String {
     String::from_utf8_lossy(truncate(bytes, QUOTE_BYTES_MAX)).replace(['\r', '\n'], " ")
 }
 

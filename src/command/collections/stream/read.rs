@@ -1,0 +1,226 @@
+//! XREAD and XREADGROUP. Their handlers never wait: they reply nil if there is nothing to read.
+
+use std::collections::BTreeMap;
+
+use super::replies::StreamReplies;
+use super::{ids, open, open_group, parse_count, save, unlimited_if_zero};
+use crate::codec::Protocol;
+use crate::command::collections::arguments::is;
+use crate::command::collections::replies::{Replies, check_size};
+use crate::command::errors::CommandError;
+use crate::command::integer::parse_i64;
+use crate::command::updates::UpdateContextExt;
+use crate::coordinator::UpdateContext;
+use crate::database::name_of;
+use crate::value::Stream;
+use crate::value::stream::{Consumer, Pending, StreamId};
+
+const UNBALANCED: &str = "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
+const NEW_WITHOUT_GROUP: &str =
+    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.";
+const LAST_WITH_GROUP: &str = "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history \
+    of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an \
+    empty result set.";
+
+/// What has to be known of an XREAD or XREADGROUP in order to wait for its streams.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::command) struct ReadLayout {
+    /// The value of BLOCK; 0 stands for no limit.
+    pub(in crate::command) block_ms: Option<u64>,
+    /// The index of the first key among the arguments.
+    pub(in crate::command) first_key: usize,
+    /// The number of keys. As many IDs follow them.
+    pub(in crate::command) streams: usize,
+}
+
+/// Checks the options of an XREAD or XREADGROUP, whose name is the first of `args`, and finds its keys.
+pub(in crate::command) fn read_layout(args: &[&[u8]]) -> Result<ReadLayout, CommandError> {
+    Options::parse(args).map(|options| options.layout)
+}
+
+struct Options<'a> {
+    layout: ReadLayout,
+    /// The maximum number of entries from each stream.
+    count: usize,
+    reader: Option<GroupReader<'a>>,
+}
+
+/// On whose behalf XREADGROUP reads.
+#[derive(Clone, Copy)]
+struct GroupReader<'a> {
+    group: &'a [u8],
+    consumer: &'a [u8],
+    /// Whether entries are delivered without becoming pending.
+    no_ack: bool,
+}
+
+impl<'a> Options<'a> {
+    fn parse(args: &[&'a [u8]]) -> Result<Self, CommandError> {
+        let has_group = is(args[0], "XREADGROUP");
+        let check_allowed = |option| match has_group {
+            true => Ok(()),
+            false => Err(CommandError::text(format!(
+                "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+            ))),
+        };
+        let (mut block_ms, mut count, mut names, mut no_ack) = (None, 0, None, false);
+        let mut at = 1;
+        let first_key = loop {
+            at += match args[at..] {
+                [word, _, ..] if is(word, "STREAMS") => break at + 1,
+                [word, ms, ..] if is(word, "BLOCK") => {
+                    let ms = parse_i64(ms).ok_or(CommandError::TimeoutNotAnInteger)?;
+                    block_ms = Some(u64::try_from(ms).map_err(|_| CommandError::TimeoutNegative)?);
+                    2
+                }
+                [word, value, ..] if is(word, "COUNT") => {
+                    count = parse_count(value)?;
+                    2
+                }
+                [word, group, consumer, ..] if is(word, "GROUP") => {
+                    check_allowed("GROUP")?;
+                    names = Some((group, consumer));
+                    3
+                }
+                [word, ..] if is(word, "NOACK") => {
+                    check_allowed("NOACK")?;
+                    no_ack = true;
+                    1
+                }
+                _ => return Err(CommandError::Syntax),
+            };
+        };
+        let keys_and_ids = args.len() - first_key;
+        if !keys_and_ids.is_multiple_of(2) {
+            return Err(CommandError::text(UNBALANCED));
+        }
+        if has_group && names.is_none() {
+            return Err(CommandError::text("ERR Missing GROUP option for XREADGROUP"));
+        }
+        Ok(Self {
+            layout: ReadLayout { block_ms, first_key, streams: keys_and_ids / 2 },
+            count: unlimited_if_zero(count),
+            reader: names.map(|(group, consumer)| GroupReader { group, consumer, no_ack }),
+        })
+    }
+}
+
+/// `XREAD [COUNT count] [BLOCK ms] STREAMS key [key ...] id [id ...]`, and XREADGROUP, which also has
+/// `GROUP group consumer` and `[NOACK]`.
+pub(super) fn read(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let Options { layout, count, reader } = Options::parse(context.args)?;
+    let (start, mut served) = (context.out.len(), 0);
+    // If a key is named twice, the second read sees what the first has changed.
+    let mut streams = BTreeMap::new();
+    for (position, id) in context.args[layout.first_key + layout.streams..].iter().enumerate() {
+        check_size(context.out.len() - start)?;
+        served += usize::from(match reader {
+            None => read_alone(context, position, id, count)?,
+            Some(reader) => {
+                let key = context.keys[position];
+                let (stream, ..) = open_group(context, position, reader.group, " in XREADGROUP with GROUP option")?;
+                let (_, stream) = streams.entry(key).or_insert((position, stream));
+                reader.read(context, key, stream, id, count)?
+            }
+        });
+    }
+    for (position, stream) in streams.into_values() {
+        save(context, position, stream);
+    }
+    // The header is known only now, and is moved before the elements.
+    let elements_bytes = context.out.len() - start;
+    match context.protocol {
+        _ if served == 0 => context.null_array(),
+        Protocol::Resp2 => context.array(served),
+        Protocol::Resp3 => context.map(served),
+    }
+    context.out[start..].rotate_left(elements_bytes);
+    Ok(())
+}
+
+/// Replies with the part of one stream in an XREAD. False if the stream has no part.
+fn read_alone(context: &mut UpdateContext<'_>, position: usize, id: &[u8], count: usize) -> Result<bool, CommandError> {
+    let stream = open(context, position)?;
+    let id = match id {
+        b"$" => return Ok(false),
+        b">" => return Err(CommandError::text(NEW_WITHOUT_GROUP)),
+        _ => ids::exact(id)?,
+    };
+    let Some(entries) = stream.as_ref().map(|stream| stream.after(id)).filter(|entries| entries.len() > 0) else {
+        return Ok(false);
+    };
+    begin_part(context, context.keys[position]);
+    context.entries(entries.take(count))?;
+    Ok(true)
+}
+
+impl GroupReader<'_> {
+    /// Replies with the part of one stream in an XREADGROUP. False if the stream has no part.
+    fn read(
+        self,
+        context: &mut UpdateContext<'_>,
+        key: &[u8],
+        stream: &mut Stream<'_>,
+        id: &[u8],
+        count: usize,
+    ) -> Result<bool, CommandError> {
+        // As in Redis, the highest ID means the same as `>`.
+        let pending_from = match id {
+            b"$" => return Err(CommandError::text(LAST_WITH_GROUP)),
+            b">" => None,
+            _ => ids::exact(id)?.successor(),
+        };
+        let has_part = |after| pending_from.is_some() || stream.last().is_some_and(|entry| entry.id > after);
+        let Some((group, progress)) =
+            stream.group(self.group).filter(|(_, progress)| has_part(progress.last_delivered))
+        else {
+            return Ok(false);
+        };
+        begin_part(context, key);
+        let consumer = stream.put_consumer(group, self.consumer, context.now);
+        if let Some(start) = pending_from {
+            deliver_again(context, stream, consumer, start, count)?;
+            return Ok(true);
+        }
+        let mut ids = Vec::new();
+        context.entries(stream.after(progress.last_delivered).take(count).inspect(|entry| ids.push(entry.id)))?;
+        stream.put_group(self.group, stream.advanced(progress, &ids));
+        if !self.no_ack {
+            for id in ids {
+                stream.put_pending(Pending { id, consumer, delivered_at: context.now, deliveries: 1 });
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Replies with the consumer's pending entries from `start` on. One that has been deleted has nil for its fields.
+fn deliver_again(
+    context: &mut UpdateContext<'_>,
+    stream: &mut Stream<'_>,
+    consumer: Consumer,
+    start: StreamId,
+    count: usize,
+) -> Result<(), CommandError> {
+    let pending: Vec<Pending> = stream.pending_of(consumer, start..=StreamId::MAX).take(count).collect();
+    context.array_of(pending.into_iter(), |context, pending| match stream.get(pending.id) {
+        Some(entry) => {
+            context.entry(entry);
+            let deliveries = pending.deliveries.saturating_add(1);
+            stream.put_pending(Pending { delivered_at: context.now, deliveries, ..pending });
+        }
+        None => {
+            context.array(2);
+            context.id(pending.id);
+            context.null_array();
+        }
+    })
+}
+
+/// Begins the part of one stream; its entries follow.
+fn begin_part(context: &mut UpdateContext<'_>, key: &[u8]) {
+    if context.protocol == Protocol::Resp2 {
+        context.array(2);
+    }
+    context.bulk(name_of(key));
+}

@@ -1,0 +1,240 @@
+//! The specifications of the commands on streams.
+
+use super::{claim, groups, info, pending, range, read, write};
+use crate::command::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
+
+const KEY: Argument = Argument::key();
+const ID: Argument = string("id");
+const START: Argument = string("start");
+const END: Argument = string("end");
+const GROUP: Argument = string("group");
+const CONSUMER: Argument = string("consumer");
+const MIN_IDLE: Argument = string("min-idle-time");
+const COUNT: Argument = option("COUNT", "count");
+const BLOCK: Argument = option("BLOCK", "milliseconds");
+const ENTRIES_READ: Argument = option("ENTRIESREAD", "entries_read");
+const JUST_ID: Argument = Argument::word("justid", "JUSTID").optional();
+const ID_OR_LAST: Argument = Argument::one_of("id", &[ID, Argument::word("new_id", "$")]);
+const STREAMS: Argument = Argument::block("streams", &[KEY.multiple(), ID.multiple()]).token("STREAMS");
+const TRIM: Argument = Argument::block(
+    "trim",
+    &[
+        Argument::one_of("strategy", &[Argument::word("maxlen", "MAXLEN"), Argument::word("minid", "MINID")]),
+        Argument::one_of("operator", &[Argument::word("equal", "="), Argument::word("approximately", "~")]).optional(),
+        string("threshold"),
+        option("LIMIT", "count"),
+    ],
+);
+const FILTERS: Argument = Argument::block(
+    "filters",
+    &[option("IDLE", "min-idle-time"), START, END, Argument::new("count", ArgumentKind::Integer), CONSUMER.optional()],
+);
+
+const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
+const WRITE_DENYOOM: Flags = Flags::WRITE.union(Flags::DENYOOM);
+const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
+
+const LOGARITHMIC: &str = "O(log N), N being the size of the stream";
+const RANGE: &str = "O(log N + M), N being the size of the stream and M the number of entries returned or removed";
+const PER_ENTRY: &str = "O(M log N), N being the size of the stream and M the number of entries looked at";
+const PER_ITEM: &str = "O(M log N), N being the size of the stream and M the number of items returned or removed";
+
+pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
+    stream(CommandId::XAdd, "xadd", -5, "Adds an entry at the end of a stream and returns its ID.")
+        .documented(Group::Stream, "5.0.0", RANGE)
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
+        .tips(NONDETERMINISTIC)
+        .keys(KeySpec::first(&["RW", "update"]))
+        .arguments(&[
+            KEY,
+            Argument::word("nomkstream", "NOMKSTREAM").optional(),
+            TRIM.optional(),
+            Argument::one_of("id_or_auto", &[Argument::word("auto_id", "*"), ID]),
+            Argument::block("field_value", &[string("field"), string("value")]).multiple(),
+        ])
+        .handler(write::add),
+    stream(CommandId::XLen, "xlen", 2, "Counts the entries of a stream.")
+        .documented(Group::Stream, "5.0.0", "O(1)")
+        .flags(Flags::READONLY.union(Flags::FAST))
+        .keys(KeySpec::first(&["RO"]))
+        .arguments(&[KEY])
+        .handler(range::len),
+    stream(CommandId::XRange, "xrange", -4, "Returns the entries between two IDs, oldest first.")
+        .documented(Group::Stream, "5.0.0", RANGE)
+        .flags(Flags::READONLY)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(&[KEY, START, END, COUNT])
+        .handler(range::range::<false>),
+    stream(CommandId::XRevRange, "xrevrange", -4, "Returns the entries between two IDs, newest first.")
+        .documented(Group::Stream, "5.0.0", RANGE)
+        .flags(Flags::READONLY)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(&[KEY, END, START, COUNT])
+        .handler(range::range::<true>),
+    stream(CommandId::XDel, "xdel", -3, "Deletes entries by their IDs.")
+        .documented(Group::Stream, "5.0.0", PER_ENTRY)
+        .flags(WRITE_FAST)
+        .keys(KeySpec::first(&["RW", "delete"]))
+        .arguments(&[KEY, ID.multiple()])
+        .handler(write::delete),
+    stream(CommandId::XTrim, "xtrim", -4, "Removes the oldest entries, down to a length or up to an ID.")
+        .documented(Group::Stream, "5.0.0", RANGE)
+        .flags(Flags::WRITE)
+        .tips(NONDETERMINISTIC)
+        .keys(KeySpec::first(&["RW", "delete"]))
+        .arguments(&[KEY, TRIM])
+        .handler(write::trim),
+    stream(CommandId::XSetId, "xsetid", -3, "Sets the ID above which a stream takes new entries.")
+        .documented(Group::Stream, "5.0.0", LOGARITHMIC)
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
+        .keys(KeySpec::first(&["RW", "update"]))
+        .arguments(&[
+            KEY,
+            string("last-id"),
+            option("ENTRIESADDED", "entries_added"),
+            string("max_deleted_entry_id").token("MAXDELETEDID").optional(),
+        ])
+        .handler(write::set_id),
+    stream(CommandId::XRead, "xread", -4, "Returns the entries of streams above given IDs, or waits for some.")
+        .documented(Group::Stream, "5.0.0", RANGE)
+        .flags(Flags::READONLY.union(Flags::BLOCKING))
+        .keys(KeySpec::streams(1, &["RO", "access"]))
+        .arguments(&[COUNT, BLOCK, STREAMS])
+        .handler(read::read),
+    stream(
+        CommandId::XReadGroup,
+        "xreadgroup",
+        -7,
+        "Delivers new or pending entries to a consumer, or waits for some.",
+    )
+    .documented(Group::Stream, "5.0.0", PER_ENTRY)
+    .flags(Flags::WRITE.union(Flags::BLOCKING))
+    .keys(KeySpec::streams(4, &["RO", "access"]))
+    .arguments(&[
+        Argument::block("group_consumer", &[GROUP, CONSUMER]).token("GROUP"),
+        COUNT,
+        BLOCK,
+        Argument::word("noack", "NOACK").optional(),
+        STREAMS,
+    ])
+    .handler(read::read),
+    stream(CommandId::XAck, "xack", -4, "Acknowledges entries, so that they are no longer pending in a group.")
+        .documented(Group::Stream, "5.0.0", PER_ENTRY)
+        .flags(WRITE_FAST)
+        .keys(KeySpec::first(&["RW", "update"]))
+        .arguments(&[KEY, GROUP, ID.multiple()])
+        .handler(pending::acknowledge),
+    stream(CommandId::XPending, "xpending", -3, "Counts or lists the pending entries of a group.")
+        .documented(Group::Stream, "5.0.0", PER_ENTRY)
+        .flags(Flags::READONLY)
+        .tips(NONDETERMINISTIC)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(&[KEY, GROUP, FILTERS.optional()])
+        .handler(pending::list),
+    stream(CommandId::XClaim, "xclaim", -6, "Gives pending entries to a consumer if they have been idle long enough.")
+        .documented(Group::Stream, "5.0.0", PER_ENTRY)
+        .flags(WRITE_FAST)
+        .tips(NONDETERMINISTIC)
+        .keys(KeySpec::first(&["RW", "update"]))
+        .arguments(&[
+            KEY,
+            GROUP,
+            CONSUMER,
+            MIN_IDLE,
+            ID.multiple(),
+            option("IDLE", "ms"),
+            Argument::new("unix-time-milliseconds", ArgumentKind::UnixTime).token("TIME").optional(),
+            option("RETRYCOUNT", "count"),
+            Argument::word("force", "FORCE").optional(),
+            JUST_ID,
+            ID.token("LASTID").optional(),
+        ])
+        .handler(claim::claim),
+    stream(CommandId::XAutoClaim, "xautoclaim", -6, "Looks for idle pending entries and gives them to a consumer.")
+        .documented(Group::Stream, "6.2.0", PER_ENTRY)
+        .flags(WRITE_FAST)
+        .tips(NONDETERMINISTIC)
+        .keys(KeySpec::first(&["RW", "delete"]))
+        .arguments(&[KEY, GROUP, CONSUMER, MIN_IDLE, START, COUNT, JUST_ID])
+        .handler(claim::auto_claim),
+    CommandSpec::new(CommandId::XGroup, "xgroup", -2, "Groups the commands that manage consumer groups.")
+        .documented(Group::Stream, "5.0.0", "That of the subcommand")
+        .subcommands(XGROUP),
+    CommandSpec::new(CommandId::XInfo, "xinfo", -2, "Groups the commands that describe a stream.")
+        .documented(Group::Stream, "5.0.0", "That of the subcommand")
+        .subcommands(XINFO),
+];
+
+const XGROUP: &[CommandSpec] = &[
+    stream(CommandId::XGroupCreate, "xgroup|create", -5, "Creates a group that reads the entries above an ID.")
+        .documented(Group::Stream, "5.0.0", LOGARITHMIC)
+        .flags(WRITE_DENYOOM)
+        .keys(KeySpec::second(&["RW", "insert"]))
+        .arguments(&[KEY, GROUP, ID_OR_LAST, Argument::word("mkstream", "MKSTREAM").optional(), ENTRIES_READ])
+        .handler(groups::create),
+    stream(CommandId::XGroupCreateConsumer, "xgroup|createconsumer", 5, "Adds a consumer to a group.")
+        .documented(Group::Stream, "6.2.0", LOGARITHMIC)
+        .flags(WRITE_DENYOOM)
+        .keys(KeySpec::second(&["RW", "insert"]))
+        .arguments(&[KEY, GROUP, CONSUMER])
+        .handler(groups::create_consumer),
+    stream(CommandId::XGroupDelConsumer, "xgroup|delconsumer", 5, "Removes a consumer with its pending entries.")
+        .documented(Group::Stream, "5.0.0", PER_ITEM)
+        .flags(Flags::WRITE)
+        .keys(KeySpec::second(&["RW", "delete"]))
+        .arguments(&[KEY, GROUP, CONSUMER])
+        .handler(groups::delete_consumer),
+    stream(CommandId::XGroupDestroy, "xgroup|destroy", 4, "Removes a group with its consumers and pending entries.")
+        .documented(Group::Stream, "5.0.0", PER_ITEM)
+        .flags(Flags::WRITE)
+        .keys(KeySpec::second(&["RW", "delete"]))
+        .arguments(&[KEY, GROUP])
+        .handler(groups::destroy),
+    stream(CommandId::XGroupHelp, "xgroup|help", 2, "Lists the subcommands of XGROUP.")
+        .documented(Group::Stream, "5.0.0", "O(1)")
+        .flags(Flags::LOADING.union(Flags::STALE)),
+    stream(CommandId::XGroupSetId, "xgroup|setid", -5, "Sets the ID above which entries are new to a group.")
+        .documented(Group::Stream, "5.0.0", LOGARITHMIC)
+        .flags(Flags::WRITE)
+        .keys(KeySpec::second(&["RW", "update"]))
+        .arguments(&[KEY, GROUP, ID_OR_LAST, ENTRIES_READ])
+        .handler(groups::set_id),
+];
+
+const XINFO: &[CommandSpec] = &[
+    stream(CommandId::XInfoConsumers, "xinfo|consumers", 4, "Describes each consumer of a group.")
+        .documented(Group::Stream, "5.0.0", PER_ITEM)
+        .flags(Flags::READONLY)
+        .tips(NONDETERMINISTIC)
+        .keys(KeySpec::second(&["RO", "access"]))
+        .arguments(&[KEY, GROUP])
+        .handler(info::consumers),
+    stream(CommandId::XInfoGroups, "xinfo|groups", 3, "Describes each group of a stream.")
+        .documented(Group::Stream, "5.0.0", PER_ITEM)
+        .flags(Flags::READONLY)
+        .keys(KeySpec::second(&["RO", "access"]))
+        .arguments(&[KEY])
+        .handler(info::groups),
+    stream(CommandId::XInfoHelp, "xinfo|help", 2, "Lists the subcommands of XINFO.")
+        .documented(Group::Stream, "5.0.0", "O(1)")
+        .flags(Flags::LOADING.union(Flags::STALE)),
+    stream(CommandId::XInfoStream, "xinfo|stream", -3, "Describes a stream, with FULL also its entries and groups.")
+        .documented(Group::Stream, "5.0.0", PER_ITEM)
+        .flags(Flags::READONLY)
+        .keys(KeySpec::second(&["RO", "access"]))
+        .arguments(&[KEY, Argument::block("full", &[COUNT]).token("FULL").optional()])
+        .handler(info::stream),
+];
+
+const fn stream(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
+    CommandSpec::new(id, name, arity, summary).also_in(Categories::STREAM)
+}
+
+const fn string(name: &'static str) -> Argument {
+    Argument::new(name, ArgumentKind::String)
+}
+
+/// An optional keyword with an integer.
+const fn option(token: &'static str, name: &'static str) -> Argument {
+    Argument::new(name, ArgumentKind::Integer).token(token).optional()
+}
