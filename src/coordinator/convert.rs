@@ -96,6 +96,7 @@ pub(super) fn refusal_reason(reply: &PeerReply) -> String {
         | PeerReply::Subscribers(_)
         | PeerReply::Scan(_)
         | PeerReply::Intents(_)
+        | PeerReply::Text(_)
         | PeerReply::Integer(_) => "a replica answered something else than was asked".to_owned(),
     }
 }

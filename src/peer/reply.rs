@@ -87,6 +87,8 @@ pub enum PeerReply {
     /// A number: live keys to RCOUNT, subscribers to RPUBLISH, the hybrid clock's bits to RCLOCK, the wall clock's
     /// milliseconds to RBEAT. From 2^63 on it is negative on the wire.
     Integer(u64),
+    /// Text: a bulk string. To INFO, which the dashboard sends over the links.
+    Text(Bytes),
     /// Any other error, with its whole text. The receiver did not serve the request and changed nothing.
     Refused(String),
 }
@@ -166,6 +168,7 @@ impl PeerReply {
             Self::Intents(intents) => transaction_request::encode_intents(intents, out),
             Self::Subscribers(found) => publish::encode_subscribers(found, out),
             Self::Integer(number) => reply::integer(out, number.cast_signed()),
+            Self::Text(text) => reply::bulk(out, text),
             Self::Refused(text) => error_line(b"-", text, out),
         }
     }
@@ -182,7 +185,7 @@ impl PeerReply {
             ReplyFrame::Integer(number) => Ok(Self::Integer(number.cast_unsigned())),
             ReplyFrame::Null => Ok(Self::Missing),
             ReplyFrame::Array(parts) => from_array(&parts),
-            ReplyFrame::Bulk(bytes) => Err(unexpected("a bulk string", &bytes)),
+            ReplyFrame::Bulk(bytes) => Ok(Self::Text(bytes)),
         }
     }
 
@@ -445,7 +448,6 @@ mod tests {
             ReplyFrame::Simple(bytes(b"PONG")),
             ReplyFrame::Simple(bytes(b"LIVE one")),
             ReplyFrame::Error(bytes(b"STALE one")),
-            ReplyFrame::Bulk(bytes(b"value")),
             ReplyFrame::Array(vec![]),
             ReplyFrame::Array(vec![bytes(b"1-1-1"), bytes(b"-")]),
             ReplyFrame::Array(vec![bytes(b"1-1-1"), bytes(b"soon"), bytes(b"v")]),
