@@ -3,6 +3,7 @@
 use crate::codec::{Protocol, reply};
 use crate::coordinator::UpdateContext;
 use crate::peer::{ReadRecord, ReadValue, Summary};
+use crate::rdb;
 use crate::store::{Lookup, Record};
 use crate::time::UnixMs;
 use crate::value::ValueRef;
@@ -11,7 +12,7 @@ use super::errors::CommandError;
 use super::integer::saturating_i64;
 use super::spec::{CommandId, CommandSpec};
 use super::value_query::ValueQuery;
-use super::{dump, objects, table, value_query};
+use super::{objects, table, value_query};
 
 /// What a command reads from a key's record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -142,7 +143,7 @@ pub(super) fn write_reply(
         (ReadQuery::Value | ReadQuery::ValueOrNil, Some(string)) => reply::bulk(out, string),
         (ReadQuery::Length, Some(string)) => reply::integer(out, saturating_i64(string.len() as u64)),
         (ReadQuery::Part(part), Some(string)) => part.write_reply(Some(string), out),
-        (ReadQuery::Payload, Some(string)) => reply::bulk(out, &dump::encode(string)),
+        (ReadQuery::Payload, _) => reply::bulk(out, &rdb::dump(value)),
         (ReadQuery::Encoding, string) => {
             let encoding = value.encoding().unwrap_or_else(|| objects::encoding(string.unwrap_or_default()));
             reply::bulk(out, encoding.as_bytes());

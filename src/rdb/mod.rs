@@ -1,1 +1,30 @@
-//! Redis' RDB format: files and the payloads of DUMP.
+//! RDB, the format of Redis' snapshots and of the payloads of DUMP and RESTORE.
+//!
+//! A version number is never a reason to refuse data, because a record type keeps its meaning in later versions. Valid
+//! content that ringkv has no place for is reported as [`Unsupported`], and the caller decides what becomes of it.
+//!
+//! A checksum does not protect against attackers, so no stated length or count is trusted: memory grows with the bytes
+//! that were read. Compression expands them 88 times at most, and the shared field names of a stream 1024 times.
+
+mod crc64;
+mod decode;
+mod encode;
+mod error;
+mod format;
+mod input;
+mod lzf;
+mod output;
+mod packed;
+mod payload;
+mod reader;
+mod skip;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+pub use decode::Decoded;
+pub use error::{RdbError, Unsupported};
+pub use payload::{Payload, dump};
+pub use reader::{Entry, Item, Reader};
+pub use writer::Writer;

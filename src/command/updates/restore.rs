@@ -1,10 +1,11 @@
 //! RESTORE: a value from a payload of DUMP, with or without a time to live.
 
-use crate::command::dump;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::coordinator::UpdateContext;
+use crate::rdb::{Payload, RdbError};
 use crate::time::UnixMs;
+use crate::value::Value;
 
 use super::UpdateContextExt;
 
@@ -19,7 +20,7 @@ pub(super) fn restore(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     }
     let ttl = parse_i64(context.args[2]).ok_or(CommandError::NotAnInteger)?;
     let ttl = u64::try_from(ttl).map_err(|_| CommandError::InvalidTtl)?;
-    let value = dump::decode(context.args[3])?;
+    let value = decode(context.args[3])?;
     let expires_at = match ttl {
         0 => None,
         at if options.is_absolute => Some(UnixMs(at)),
@@ -32,6 +33,18 @@ pub(super) fn restore(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     }
     context.ok();
     Ok(())
+}
+
+/// The value of a payload, if all of it can be kept.
+fn decode(payload: &[u8]) -> Result<Value, CommandError> {
+    let decoded = Payload::parse(payload).and_then(Payload::decode).map_err(|error| match error {
+        RdbError::Checksum => CommandError::PayloadVersionOrChecksum,
+        _ => CommandError::BadPayload,
+    })?;
+    match decoded.unsupported.first() {
+        Some(what) => Err(CommandError::text(format!("ERR the payload holds {what}, which ringkv cannot keep"))),
+        None => decoded.value.ok_or(CommandError::BadPayload),
+    }
 }
 
 #[derive(Clone, Copy, Default)]
@@ -160,11 +173,21 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_of_another_type_is_refused_by_its_name() {
+    fn a_collection_is_restored_and_dumped() {
         let mut bench = TestBench::single_node();
         let list = r#""\x12\x01\x02\x0a\x0a\x00\x00\x00\x01\x00\x81a\x02\xff\x0a\x00\x09\xb9\xed\xf5\x94\xde\xd9\x95""#;
-        let reply = bench.ask(&format!("RESTORE k 0 {list}"));
-        assert_eq!(reply, "-ERR the payload holds a list, and only strings can be kept here\r\n");
+        assert_eq!(bench.ask(&format!("RESTORE k 0 {list}")), OK);
+        assert_eq!(bench.ask("TYPE k"), "+list\r\n");
+        assert!(bench.ask_bytes("DUMP k").starts_with(b"$14\r\n\x01\x01\x01a\x0a\x00"));
+    }
+
+    #[test]
+    fn what_cannot_be_kept_is_refused_by_its_name() {
+        let mut bench = TestBench::single_node();
+        // A hash of Valkey 9.1.0 after HPEXPIREAT.
+        let hash = r#""\x16\x01\x01a\xc0\x01\xff\x9frN\x18\x09\x00\x00P\x00$\xb6\x8ao\x1b\x99\x0f\x86""#;
+        let reply = bench.ask(&format!("RESTORE k 0 {hash}"));
+        assert_eq!(reply, "-ERR the payload holds expiries of single fields, which ringkv cannot keep\r\n");
         assert_eq!(bench.ask("EXISTS k"), ":0\r\n");
     }
 }

@@ -19,9 +19,9 @@ const TABLE: [u64; 256] = {
     table
 };
 
-/// The checksum of `data`.
-pub(super) fn of(data: &[u8]) -> u64 {
-    data.iter().fold(0, |sum: u64, byte| sum >> 8 ^ TABLE[usize::from(sum.to_le_bytes()[0] ^ byte)])
+/// Extends `checksum`, which is 0 for no bytes, by `data`.
+pub(super) fn update(checksum: u64, data: &[u8]) -> u64 {
+    data.iter().fold(checksum, |sum: u64, byte| sum >> 8 ^ TABLE[usize::from(sum.to_le_bytes()[0] ^ byte)])
 }
 
 #[cfg(test)]
@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn the_usual_check_value_comes_out() {
-        assert_eq!(of(b"123456789"), 0xE9C6_D914_C4B8_D9CA);
-        assert_eq!(of(b""), 0);
+        assert_eq!(update(update(0, b"1234"), b"56789"), 0xE9C6_D914_C4B8_D9CA);
+        assert_eq!(update(0, b""), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! Payloads compared with those of redis-server 7.0.15.
+//! Payloads of strings, compared with those of redis-server 7.0.15.
 
 use proptest::prelude::*;
 
@@ -31,14 +31,12 @@ const COMPRESSED: &[(&[u8], &[u8])] = &[
     (&[b'x'; 64], b"\x00\xc3\x09@@\x01xx\xe03\x00\x01xx\x0a\x00vq\xd5v\xc5yTB"),
 ];
 
-/// `object` with a valid version and checksum.
-fn payload(object: &[u8]) -> Vec<u8> {
-    versioned(object, RDB_VERSION)
+fn encode(value: &[u8]) -> Vec<u8> {
+    dump(ValueRef::String(value))
 }
 
-fn versioned(object: &[u8], version: u16) -> Vec<u8> {
-    let checked = [object, &version.to_le_bytes()].concat();
-    [&checked[..], &crc64::of(&checked).to_le_bytes()].concat()
+fn decode(payload: &[u8]) -> Option<Vec<u8>> {
+    restore(payload).ok()?.value?.as_ref().as_string().map(<[u8]>::to_vec)
 }
 
 #[test]
@@ -51,7 +49,7 @@ fn payloads_are_those_of_redis_where_it_does_not_compress() {
 #[test]
 fn payloads_of_redis_are_read_compressed_or_not() {
     for (value, payload) in PLAIN.iter().chain(COMPRESSED) {
-        assert_eq!(decode(payload).as_deref(), Ok(*value), "{}", value.escape_ascii());
+        assert_eq!(decode(payload).as_deref(), Some(*value), "{}", value.escape_ascii());
     }
 }
 
@@ -60,11 +58,11 @@ fn every_way_to_write_a_length_is_read() {
     for object in
         [&b"\x00\x01a"[..], b"\x00\x40\x01a", b"\x00\x80\0\0\0\x01a", b"\x00\x81\0\0\0\0\0\0\0\x01a", b"\x00\x01aXYZ"]
     {
-        assert_eq!(decode(&payload(object)).as_deref(), Ok(&b"a"[..]), "{}", object.escape_ascii());
+        assert_eq!(decode(&payload(object)).as_deref(), Some(&b"a"[..]), "{}", object.escape_ascii());
     }
-    assert_eq!(decode(&payload(b"\x00\xc3\x00\x00")).as_deref(), Ok(&b""[..]));
+    assert_eq!(decode(&payload(b"\x00\xc3\x00\x00")).as_deref(), Some(&b""[..]));
     for len in [0, 0x3F, 0x40, 0x3FFF, 0x4000, 0x10000] {
-        assert_eq!(decode(&encode(&vec![b'v'; len])).map(|value| value.len()), Ok(len));
+        assert_eq!(decode(&encode(&vec![b'v'; len])).map(|value| value.len()), Some(len));
     }
 }
 
@@ -86,7 +84,7 @@ fn malformed_data_are_refused_without_allocating_the_length_they_claim() {
         b"\x00\xc3\x05\x81\x00\xff\xff\xff\xff\xff\xff\xff\x00a\xe0\x01\x00",
         b"\x00\xc3\x05\x80\x20\x00\x00\x00\x00a\xe0\x01\x00",
     ] {
-        assert_eq!(decode(&payload(object)), Err(CommandError::BadPayload), "{}", object.escape_ascii());
+        assert!(restore(&payload(object)).is_err(), "{}", object.escape_ascii());
     }
 }
 
@@ -94,7 +92,7 @@ fn malformed_data_are_refused_without_allocating_the_length_they_claim() {
 fn strings_of_any_version_are_read() {
     // Redis 7.0, 7.2, 7.4 and 8, Valkey 9, and possible later versions.
     for version in [0, 10, 11, 12, 13, 80, u16::MAX] {
-        assert_eq!(decode(&versioned(b"\x00\x01a", version)).as_deref(), Ok(&b"a"[..]), "{version}");
+        assert_eq!(decode(&versioned(b"\x00\x01a", version)).as_deref(), Some(&b"a"[..]), "{version}");
     }
 }
 
@@ -105,47 +103,28 @@ fn wrong_checksums_are_refused() {
     let mut other_version = payload(b"\x00\x01a");
     other_version[3] += 1;
     for payload in [torn, other_version, b"123456789".to_vec(), Vec::new()] {
-        assert_eq!(decode(&payload), Err(CommandError::PayloadVersionOrChecksum));
+        assert!(matches!(restore(&payload), Err(RdbError::Checksum)));
     }
-}
-
-#[test]
-fn other_types_than_strings_are_named_in_the_error() {
-    for (kind, name) in [
-        (1, "list"),
-        (18, "list"),
-        (11, "set"),
-        (17, "sorted set"),
-        (16, "hash"),
-        (19, "stream"),
-        (20, "set"),
-        (24, "hash"),
-    ] {
-        assert_eq!(decode(&payload(&[kind, 1, 1, b'a'])), Err(CommandError::PayloadIsNoString(name)));
-    }
-    // A list of one element, as redis-server 7.0.15 dumps it.
-    let list = b"\x12\x01\x02\x0a\x0a\x00\x00\x00\x01\x00\x81a\x02\xff\x0a\x00\x09\xb9\xed\xf5\x94\xde\xd9\x95";
-    assert_eq!(decode(list), Err(CommandError::PayloadIsNoString("list")));
 }
 
 proptest! {
     #[test]
     fn every_value_comes_back(value in prop::collection::vec(any::<u8>(), 0..300)) {
-        prop_assert_eq!(decode(&encode(&value)), Ok(value));
+        prop_assert_eq!(decode(&encode(&value)), Some(value));
     }
 
     #[test]
     fn every_number_comes_back(number: i64) {
         for number in [number, number >> 32, number >> 48, number >> 56] {
             let value = number.to_string().into_bytes();
-            prop_assert_eq!(decode(&encode(&value)), Ok(value));
+            prop_assert_eq!(decode(&encode(&value)), Some(value));
         }
     }
 
     #[test]
     fn any_payload_is_read_or_refused(object in prop::collection::vec(any::<u8>(), 0..60)) {
         let _ = decode(&payload(&object));
-        let _ = decode(&payload(&[&[STRING], &object[..]].concat()));
-        let _ = decode(&payload(&[&[STRING, 0xC3], &object[..]].concat()));
+        let _ = decode(&payload(&[&[format::value_type::STRING], &object[..]].concat()));
+        let _ = decode(&payload(&[&[format::value_type::STRING, 0xC3], &object[..]].concat()));
     }
 }

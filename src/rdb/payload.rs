@@ -1,0 +1,53 @@
+//! Payloads of DUMP and RESTORE: a type, a value, the format's version in two bytes, and a checksum in eight.
+
+use super::decode::{self, Decoded};
+use super::format::VERSION;
+use super::input::Input;
+use super::{RdbError, crc64, encode};
+use crate::value::ValueRef;
+
+/// Room for the type, a length, the version and the checksum.
+const FRAME_BYTES: usize = 16;
+
+/// The payload of a value, which Redis 7.0 and later and Valkey restore.
+#[must_use]
+pub fn dump(value: ValueRef<'_>) -> Vec<u8> {
+    let mut out = Vec::with_capacity(value.byte_len() + FRAME_BYTES);
+    encode::value(&mut out, value);
+    out.extend_from_slice(&VERSION.to_le_bytes());
+    let checksum = crc64::update(0, &out);
+    out.extend_from_slice(&checksum.to_le_bytes());
+    out
+}
+
+/// A payload whose checksum is right.
+#[derive(Clone, Copy, Debug)]
+pub struct Payload<'a> {
+    pub(super) value_type: u8,
+    pub(super) body: &'a [u8],
+    pub(super) version: u16,
+}
+
+impl<'a> Payload<'a> {
+    /// Checks the frame of a payload of any version.
+    ///
+    /// # Errors
+    /// [`RdbError::Checksum`] if the checksum is missing or wrong, and [`RdbError::Truncated`] if there is no value.
+    pub fn parse(bytes: &'a [u8]) -> Result<Self, RdbError> {
+        let (checked, checksum) = bytes.split_last_chunk().ok_or(RdbError::Checksum)?;
+        let (object, version) = checked.split_last_chunk().ok_or(RdbError::Checksum)?;
+        if crc64::update(0, checked) != u64::from_le_bytes(*checksum) {
+            return Err(RdbError::Checksum);
+        }
+        let (&value_type, body) = object.split_first().ok_or(RdbError::Truncated)?;
+        Ok(Self { value_type, body, version: u16::from_le_bytes(*version) })
+    }
+
+    /// The value. As in Redis, bytes behind it are ignored.
+    ///
+    /// # Errors
+    /// If the value is malformed or of an unknown type.
+    pub fn decode(mut self) -> Result<Decoded, RdbError> {
+        decode::value(&mut Input::new(&mut self.body), self.value_type, self.version)
+    }
+}

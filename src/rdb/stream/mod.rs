@@ -1,0 +1,126 @@
+//! Streams, in the five record types of Redis 5.0 to 8.8. Each adds fields to the one before; the second is written.
+//!
+//! A record has the entries in nodes, then the stream's counters, then its groups. A group lists its pending entries,
+//! and then its consumers, each with the IDs of those that it owns.
+
+mod node;
+
+use std::collections::BTreeMap;
+
+use bytes::BufMut;
+
+use super::format::value_type::{STREAM_2, STREAM_3, STREAM_4, STREAM_5};
+use super::input::Input;
+use super::{Decoded, RdbError, Unsupported, output, skip};
+use crate::time::UnixMs;
+use crate::value::Stream;
+use crate::value::stream::{Group, Metadata, Pending, Progress, StreamId};
+
+/// Stands for an unknown number of entries that a group has read.
+const UNKNOWN: u64 = u64::MAX;
+const INVALID_GROUP: RdbError = RdbError::Invalid("consumer group");
+
+pub(super) fn decode(input: &mut Input<'_>, value_type: u8) -> Result<Decoded, RdbError> {
+    let mut stream = Stream::default();
+    for _ in 0..input.length()? {
+        node::decode(input, &mut stream)?;
+    }
+    let len = input.length()?;
+    let mut metadata = Metadata { last_id: read_id(input)?, max_deleted_id: StreamId::MIN, entries_added: len };
+    if value_type >= STREAM_2 {
+        let _first_id = read_id(input)?;
+        (metadata.max_deleted_id, metadata.entries_added) = (read_id(input)?, input.length()?);
+    }
+    if len != stream.len() as u64 || metadata.last_id < stream.last_id() || metadata.entries_added < len {
+        return Err(RdbError::Invalid("counters of a stream"));
+    }
+    stream.set_metadata(metadata);
+    let mut unsupported = Vec::new();
+    for _ in 0..input.length()? {
+        let (name, last_delivered) = (input.string()?, read_id(input)?);
+        let entries_read = if value_type >= STREAM_2 { input.length()? } else { UNKNOWN };
+        if stream.group(&name).is_some() {
+            return Err(INVALID_GROUP);
+        }
+        let group = stream.put_group(
+            &name,
+            Progress { last_delivered, entries_read: (entries_read != UNKNOWN).then_some(entries_read) },
+        );
+        unsupported.extend(decode_consumers(input, value_type, &mut stream, group)?);
+    }
+    if value_type >= STREAM_4 {
+        unsupported.extend(skip::idempotency_records(input)?);
+    }
+    Ok(Decoded { value: stream.into_value(), unsupported })
+}
+
+fn decode_consumers(
+    input: &mut Input<'_>,
+    value_type: u8,
+    stream: &mut Stream<'_>,
+    group: Group,
+) -> Result<Option<Unsupported>, RdbError> {
+    let mut unowned = BTreeMap::new();
+    for _ in 0..input.length()? {
+        if unowned.insert(input.array()?, (UnixMs(input.time()?), input.length()?)).is_some() {
+            return Err(INVALID_GROUP);
+        }
+    }
+    for _ in 0..input.length()? {
+        let (name, seen_at) = (input.string()?, UnixMs(input.time()?));
+        if value_type >= STREAM_3 {
+            let _active_at = input.time()?;
+        }
+        if stream.consumer(group, &name).is_some() {
+            return Err(INVALID_GROUP);
+        }
+        let consumer = stream.put_consumer(group, &name, seen_at);
+        for _ in 0..input.length()? {
+            let (id, (delivered_at, deliveries)) = unowned.remove_entry(&input.array::<16>()?).ok_or(INVALID_GROUP)?;
+            stream.put_pending(Pending { id: StreamId::from_bytes(id), consumer, delivered_at, deliveries });
+        }
+    }
+    let released = if value_type >= STREAM_5 { input.length()? } else { 0 };
+    for _ in 0..released {
+        unowned.remove(&input.array::<16>()?).ok_or(INVALID_GROUP)?;
+    }
+    if unowned.is_empty() { Ok((released > 0).then_some(Unsupported::ReleasedEntries)) } else { Err(INVALID_GROUP) }
+}
+
+/// Appends the record type and the stream.
+pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream<'_>) {
+    out.push(STREAM_2);
+    node::encode_all(out, stream);
+    let metadata = stream.metadata();
+    output::length(out, stream.len() as u64);
+    write_id(out, metadata.last_id);
+    write_id(out, stream.first().map_or(StreamId::MIN, |entry| entry.id));
+    write_id(out, metadata.max_deleted_id);
+    output::length(out, metadata.entries_added);
+    output::sequence(out, stream.groups(), |out, (name, group, progress)| {
+        output::string(out, name);
+        write_id(out, progress.last_delivered);
+        output::length(out, progress.entries_read.unwrap_or(UNKNOWN));
+        output::sequence(out, stream.pending(group, StreamId::ALL), |out, pending| {
+            out.put_slice(&pending.id.to_bytes());
+            out.put_u64_le(pending.delivered_at.0);
+            output::length(out, pending.deliveries);
+        });
+        output::sequence(out, stream.consumers(group), |out, (name, consumer, seen_at)| {
+            output::string(out, name);
+            out.put_u64_le(seen_at.0);
+            output::sequence(out, stream.pending_of(consumer, StreamId::ALL), |out, pending| {
+                out.put_slice(&pending.id.to_bytes())
+            });
+        });
+    });
+}
+
+fn read_id(input: &mut Input<'_>) -> Result<StreamId, RdbError> {
+    Ok(StreamId::new(input.length()?, input.length()?))
+}
+
+fn write_id(out: &mut Vec<u8>, id: StreamId) {
+    output::length(out, id.ms);
+    output::length(out, id.sequence);
+}
