@@ -25,7 +25,6 @@ mod control;
 mod cursor;
 mod deferred;
 mod dispatch;
-mod dump;
 pub mod errors;
 pub mod expiry;
 mod frame;
