@@ -16,6 +16,7 @@ pub mod database;
 pub mod disk;
 pub mod flush;
 pub mod glob;
+mod health;
 pub mod http;
 pub mod mutation;
 pub mod peer;

@@ -19,7 +19,7 @@ const LAYERS: &[&[&str]] = &[
     &["disk"],
     &["store", "peer"],
     &["pubsub", "tls", "rdb"],
-    &["topology"],
+    &["topology", "health"],
     &["config", "codec", "clock", "flush"],
     &["version", "value", "database"],
     &["ring"],

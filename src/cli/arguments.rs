@@ -4,20 +4,22 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::builder::RangedU64ValueParser;
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
 use super::log_filter::log_filter;
 use super::simulate::SimulateArguments;
 use super::status::StatusArguments;
 use crate::config::{
     AppendFsync, DATABASES, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SECRET_BYTES_MAX, SaveRules,
-    Secret, TlsAuthClients, WORKER_THREADS, parse_http_address, parse_memory,
+    Secret, Supervised, TlsAuthClients, WORKER_THREADS, parse_http_address, parse_memory,
 };
 
 const EXAMPLES: &str = "\
 Examples:
   ringkv                                         One node on 127.0.0.1:6379, without a file
   RINGKV_REQUIREPASS=s3cret ringkv --bind 0.0.0.0 The same, for other machines that know a password
+  ringkv --dir data --http 127.0.0.1:8001        One node with its data on disk, and a dashboard
+  ringkv redis.conf                              One node with the settings of a Redis
   ringkv --config cluster.toml --node node-1     One of the nodes of a cluster
   ringkv check --config cluster.toml             What is wrong with the file, or what it promises
   ringkv ring --config cluster.toml --key foo    Which nodes keep how much, and who keeps `foo`
@@ -62,6 +64,9 @@ pub struct Cli {
     /// The file that describes the cluster, the same for all of its nodes.
     #[arg(long, value_name = "FILE", env = "RINGKV_CONFIG", global = true)]
     pub config: Option<PathBuf>,
+    /// A redis.conf to serve by, as a single node; arguments outrank it
+    #[arg(value_name = "FILE.conf", conflicts_with = "config", value_parser = redis_conf)]
+    pub redis_conf: Option<PathBuf>,
     /// Arguments for serving.
     #[command(flatten)]
     pub serve: ServeArguments,
@@ -84,6 +89,13 @@ pub enum Command {
     /// Show running nodes at a glance: who is up, holds how much, and lags how far behind; exits by what it finds
     #[command(after_help = STATUS_EXIT_CODES)]
     Status(StatusArguments),
+    /// Print the script that completes these arguments in a shell
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Print the man page, in roff
+    Man,
 }
 
 /// Arguments for serving.
@@ -126,6 +138,9 @@ pub struct ServeArguments {
     /// Serve the dashboard, metrics, health checks and the JSON interface at this host:port [default: off]
     #[arg(long, value_name = "ADDR", env = "RINGKV_HTTP", value_parser = parse_http_address)]
     pub http: Option<String>,
+    /// Report the start, the readiness and the stop to systemd, for units with Type=notify [default: no]
+    #[arg(long, value_name = "no|systemd|auto", env = "RINGKV_SUPERVISED")]
+    pub supervised: Option<Supervised>,
     /// Keep this node's data in this directory [default: in memory alone]
     #[arg(long, value_name = "DIR", env = "RINGKV_DIR", help_heading = "Disk and memory")]
     pub dir: Option<PathBuf>,
@@ -194,6 +209,16 @@ pub(super) fn password(text: &str) -> Result<Secret, String> {
     }
 }
 
+/// Parses the path of a redis.conf. A plain word is more likely a mistyped subcommand.
+fn redis_conf(text: &str) -> Result<PathBuf, String> {
+    if text.contains(['.', '/']) {
+        return Ok(text.into());
+    }
+    let command = Cli::command();
+    let names: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
+    Err(format!("unrecognized subcommand; write one of {}, or the path of a file", names.join(", ")))
+}
+
 /// A parser that accepts the values which `setting` may have in the file.
 fn legal(setting: &NumericSetting) -> RangedU64ValueParser<usize> {
     RangedU64ValueParser::new().range(setting.range())
@@ -201,7 +226,6 @@ fn legal(setting: &NumericSetting) -> RangedU64ValueParser<usize> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
     use clap::error::ErrorKind;
 
     use super::*;
@@ -217,7 +241,9 @@ mod tests {
 
     #[test]
     fn every_argument_has_its_environment_variable() {
-        for argument in Cli::command().get_arguments().filter(|argument| !argument.is_global_set()) {
+        for argument in
+            Cli::command().get_arguments().filter(|argument| !argument.is_global_set() && !argument.is_positional())
+        {
             let name = argument.get_long().unwrap().to_uppercase().replace('-', "_");
             let variable = argument.get_env().and_then(|variable| variable.to_str());
             assert_eq!(variable, Some(format!("RINGKV_{name}").as_str()));

@@ -6,6 +6,8 @@
 mod arguments;
 mod environment;
 mod log_filter;
+mod manual;
+mod redis_conf;
 mod report;
 mod serve;
 mod simulate;
@@ -58,9 +60,18 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
     let file = cli.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
     match cli.command {
         None => {
-            serve(cli.serve.options(cli.config.as_deref())?).map_err(|error| Failure::from_error(error.as_ref()))?;
+            let options = match &cli.redis_conf {
+                Some(file) => cli.serve.options_with_redis_conf(file)?,
+                None => cli.serve.options(cli.config.as_deref())?,
+            };
+            serve(options).map_err(|error| Failure::from_error(error.as_ref()))?;
         }
-        Some(Command::Check) => print(&report::check(file, cli.serve.requirepass)?)?,
+        Some(_) if cli.redis_conf.is_some() => {
+            return Err(Failure::usage_error("a redis.conf is for serving; leave it or the subcommand out".to_owned()));
+        }
+        Some(Command::Completions { shell }) => print(&manual::completions(shell))?,
+        Some(Command::Man) => print(&manual::man_page().map_err(|error| Failure::from_error(&error))?)?,
+        Some(Command::Check) => print(&report::check(file, &cli.serve)?)?,
         Some(Command::Ring { simulation, .. }) if simulation.simulate => print(&simulate::report(&simulation))?,
         Some(Command::Ring { keys, .. }) => print(&report::ring(&ClusterConfig::load(file)?.cluster, &keys))?,
         Some(Command::Status(arguments)) => return status::run(&arguments, cli.config.as_deref()),

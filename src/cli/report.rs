@@ -2,20 +2,29 @@
 
 use std::path::Path;
 
-use super::Failure;
+use super::{Failure, ServeArguments};
 use crate::config::{ClusterConfig, LoadedConfig, Secret, ServerConfig};
 use crate::ring::{HashRing, NodeNumber, SLOT_COUNT, Share, Slot};
 
-/// A summary of the configuration in `file`, with warnings. `password` is given separately and outranks the file's.
-pub(super) fn check(file: &Path, password: Option<Secret>) -> Result<String, Failure> {
+/// A summary of the configuration in `file`, with warnings. `arguments` outrank the file, as for a node.
+pub(super) fn check(file: &Path, arguments: &ServeArguments) -> Result<String, Failure> {
     let (mut config, config_warnings) = ClusterConfig::load_with_warnings(file)?;
     let mut warnings: Vec<String> = config_warnings.iter().map(ToString::to_string).collect();
-    if password.as_ref().is_some_and(Secret::ends_in_line_break) {
+    if arguments.requirepass.as_ref().is_some_and(Secret::ends_in_line_break) {
         warnings.push(format!("RINGKV_REQUIREPASS (or --requirepass) {}", Secret::LINE_BREAK_WARNING));
     }
-    config.server.requirepass = password.or(config.server.requirepass);
+    let mut lines = Vec::new();
+    for (number, node) in config.cluster.node_numbers().zip(&config.cluster.nodes) {
+        let mut own = config.clone();
+        own.select_node(number);
+        let checked = arguments.clone().apply(&mut own, number);
+        checked.map_err(|error| Failure::usage_error(format!("{}: {}: {error}", file.display(), node.id)))?;
+        lines.extend(optional_features(&own).map(|features| format!("{}: {features}\n", node.id)));
+    }
+    config.server.requirepass = arguments.requirepass.clone().or(config.server.requirepass);
     config.apply_default_secret();
     let mut text = summary(&config, file);
+    text.extend(lines);
     for warning in warnings {
         text.extend(["warning: ", &warning, "\n"]);
     }
@@ -41,6 +50,18 @@ fn summary(config: &LoadedConfig, file: &Path) -> String {
     let width = id_width(cluster);
     lines.extend(cluster.nodes.iter().map(|node| format!("  {:width$}  {}", node.id.as_str(), node.announced())));
     text(&lines)
+}
+
+/// What a node has switched on of disk, memory limit, TLS and HTTP, if anything.
+fn optional_features(LoadedConfig { cluster, server }: &LoadedConfig) -> Option<String> {
+    let disk = server.disk().map(|disk| match disk.appendonly {
+        true => format!("log in {} (appendfsync {})", disk.dir.display(), disk.appendfsync),
+        false => format!("snapshots in {} (save \"{}\")", disk.dir.display(), disk.save),
+    });
+    let memory = (server.maxmemory > 0).then(|| format!("{} at {} bytes", cluster.maxmemory_policy, server.maxmemory));
+    let tls = server.tls_port.map(|port| format!("TLS on port {port}"));
+    let http = server.http.as_ref().map(|address| format!("HTTP on {address}"));
+    [disk, memory, tls, http].into_iter().flatten().reduce(|all, next| format!("{all}, {next}"))
 }
 
 /// Which clients are served.
@@ -141,15 +162,19 @@ mod tests {
         let file = directory.path().join("cluster.toml");
         let node = "[[nodes]]\nid = \"a\"\naddr = \"a:1\"\n";
         std::fs::write(&file, format!("[server]\nrequirepass = \"s3s3\\n\"\n{node}")).unwrap();
-        let shown = check(&file, None).unwrap();
+        let shown = check(&file, &ServeArguments::default()).unwrap();
         let warning = format!("warning: {}:2: `requirepass` ends in a line break", file.display());
         assert!(shown.contains(&warning) && !shown.contains("s3s3"), "{shown}");
 
         std::fs::write(&file, node).unwrap();
-        let shown = check(&file, Some(Secret::new("s3s3\n".to_owned()))).unwrap();
+        let shown = check(
+            &file,
+            &ServeArguments { requirepass: Some(Secret::new("s3s3\n".to_owned())), ..ServeArguments::default() },
+        )
+        .unwrap();
         assert!(shown.contains("warning: RINGKV_REQUIREPASS") && !shown.contains("s3s3"), "{shown}");
         assert!(shown.contains("clients: must know the password"), "{shown}");
-        assert!(!check(&file, None).unwrap().contains("warning"));
+        assert!(!check(&file, &ServeArguments::default()).unwrap().contains("warning"));
     }
 
     #[test]
@@ -161,7 +186,7 @@ mod tests {
                 "[[nodes]]\nid = \"node-1\"\naddr = \"a:1\"\n[[nodes]]\nid = \"{lookalike}\"\naddr = \"b:1\"\n"
             );
             std::fs::write(&file, text).unwrap();
-            let failure = check(&file, None).unwrap_err();
+            let failure = check(&file, &ServeArguments::default()).unwrap_err();
             assert_eq!(failure.exit_code, 2);
             let message = failure.message;
             assert!(message.contains("cluster.toml:5: ") && message.contains("\"node-1\" on line 2"), "{message}");

@@ -1,10 +1,12 @@
 //! Arguments and configuration file, combined into what a node needs to serve.
 
+use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{self, Path, PathBuf};
 
 use super::arguments::Switch;
-use super::{Failure, ServeArguments};
+use super::redis_conf::RedisConf;
+use super::{Failure, ServeArguments, write_final};
 use crate::config::{ClusterConfig, ConfigError, LoadedConfig, NodeConfig, ServerConfig};
 use crate::ring::NodeNumber;
 
@@ -29,10 +31,40 @@ pub struct ServeOptions {
 impl ServeArguments {
     /// Combines these arguments with the file at `config`, if there is one.
     pub(super) fn options(self, config: Option<&Path>) -> Result<ServeOptions, Failure> {
-        let (mut loaded, node) = match config {
+        let (loaded, node) = match config {
             Some(file) => self.load_cluster(file)?,
             None => self.single_node()?,
         };
+        self.finish(loaded, node, config)
+    }
+
+    /// Combines these arguments with the redis.conf at `file`, and prints what differs from Redis.
+    pub(super) fn options_with_redis_conf(mut self, file: &Path) -> Result<ServeOptions, Failure> {
+        let RedisConf { mut config, arguments, warnings, .. } = RedisConf::load(file).map_err(Failure::usage_error)?;
+        self.tls_port = self.tls_port.or(arguments.tls_port);
+        if let (None, Some(0), None | Some(0)) = (self.port, arguments.port, self.tls_port) {
+            let message =
+                format!("{}: `port 0` leaves nothing to listen on; write a port or a `tls-port`", file.display());
+            return Err(Failure::usage_error(message));
+        }
+        self.bind = self.bind.or(arguments.bind);
+        self.port = self.port.or(arguments.port);
+        self.log = self.log.or(arguments.log);
+        let (single, node) = self.single_node()?;
+        config.cluster.nodes = single.cluster.nodes;
+        let shown = file.display().to_string();
+        write_final(move || {
+            warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {shown}: {warning}"))
+        });
+        self.finish(config, node, Some(file))
+    }
+
+    fn finish(
+        self,
+        mut loaded: LoadedConfig,
+        node: NodeNumber,
+        config: Option<&Path>,
+    ) -> Result<ServeOptions, Failure> {
         let log = self.log.clone();
         self.apply(&mut loaded, node)?;
         let LoadedConfig { cluster, server } = loaded;
@@ -48,6 +80,7 @@ impl ServeArguments {
         server.max_value_bytes = self.max_value_bytes.unwrap_or(server.max_value_bytes);
         server.protected_mode = self.protected_mode.map_or(server.protected_mode, |switch| switch == Switch::Yes);
         server.requirepass = self.requirepass.or(server.requirepass.take());
+        server.supervised = self.supervised.unwrap_or(server.supervised);
         server.databases = self.databases.unwrap_or(server.databases);
         server.maxmemory = self.maxmemory.unwrap_or(server.maxmemory);
         server.appendfsync = self.appendfsync.unwrap_or(server.appendfsync);
@@ -179,6 +212,37 @@ mod tests {
             options.server,
             ServerConfig { worker_threads: 5, max_clients: 7, max_value_bytes: 2048, ..ServerConfig::default() }
         );
+    }
+
+    #[test]
+    fn each_node_of_a_file_has_its_own_directory_and_ports() {
+        let file = "[server]\ndir = 'data'\nhttp = 'a:80'\ntls_port = 2\ntls_cert_file = 'c'\ntls_key_file = 'k'\n\
+                    tls_auth_clients = false\nmaxmemory = '1kb'\n[[nodes]]\nid = 'a'\naddr = 'a:1'\n\
+                    [[nodes]]\nid = 'b/..'\naddr = 'b:1'\ntls_port = 3\nhttp = 'b:81'";
+        let ServeOptions { cluster, server, .. } = options(&["--node", "b/.."], Some(file)).unwrap();
+        let disk = server.disk().unwrap();
+        assert_eq!((disk.dir, disk.appendonly, disk.appendfsync.name()), ("data/b%2F..".into(), true, "everysec"));
+        assert_eq!((server.tls_port, server.http.as_deref(), server.maxmemory), (Some(3), Some("b:81"), 1024));
+        assert_eq!([0, 1].map(|node| cluster.tls_address(NodeNumber(node)).unwrap()), ["a:2", "b:3"]);
+        let server = options(&["--node", "a", "--dir", "own", "--appendonly", "no"], Some(file)).unwrap().server;
+        let disk = server.disk().unwrap();
+        assert_eq!((disk.dir, disk.save.0.len(), server.tls_port), ("own".into(), 3, Some(2)));
+    }
+
+    #[test]
+    fn a_setting_that_would_have_no_effect_names_what_it_needs() {
+        for (arguments, needed) in [
+            ("--appendonly yes", "--dir"),
+            ("--appendfsync always", "--dir"),
+            ("--tls-cert-file c", "--tls-port"),
+            ("--tls-replication yes", "--tls-port"),
+            ("--tls-port 1 --tls-cert-file c", "--tls-key-file"),
+            ("--tls-port 1 --tls-cert-file c --tls-key-file k", "tls_ca_cert_file"),
+        ] {
+            let failure = options(&arguments.split(' ').collect::<Vec<_>>(), None).unwrap_err();
+            assert!(failure.exit_code == 2 && failure.message.contains(needed), "{failure:?}");
+        }
+        assert!(options(&["--appendonly", "no", "--save", ""], None).is_ok());
     }
 
     #[test]

@@ -105,6 +105,8 @@ pub(super) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("cluster-enabled", "no".to_owned()),
         // A slot without enough nodes does not affect the other slots.
         ("cluster-require-full-coverage", "no".to_owned()),
+        ("supervised", server_config.supervised.to_string()),
+        ("http", server_config.http.clone().unwrap_or_default()),
         ("replication-factor", cluster.replication_factor.to_string()),
         ("write-quorum", cluster.write_quorum.to_string()),
         ("read-quorum", cluster.read_quorum.to_string()),

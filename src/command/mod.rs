@@ -93,5 +93,6 @@ pub(crate) use dispatch::{Flow, Invocation, dispatch};
 pub(crate) use metrics::OpsPerSecond;
 pub(crate) use monitor::stop as stop_monitoring;
 pub(crate) use pubsub::unsubscribe_from_all;
+pub(crate) use ready::not_ready_reason;
 pub(crate) use slowlog::log_if_slow;
 pub(crate) use wait::{WaitRequest, wait};

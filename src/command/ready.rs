@@ -28,7 +28,7 @@ pub(super) fn ready(context: &mut Context<'_>) -> Flow {
 }
 
 /// Why clients should be sent to other nodes; `None` if this node is ready.
-fn not_ready_reason(server: &Server) -> Option<String> {
+pub(crate) fn not_ready_reason(server: &Server) -> Option<String> {
     let replica = &server.store.replica;
     let ClusterConfig { write_quorum, read_quorum, nodes, .. } = &replica.config;
     let id = &nodes[replica.number.as_usize()].id;

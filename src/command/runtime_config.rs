@@ -18,6 +18,8 @@ pub struct RuntimeConfig {
     max_clients: AtomicUsize,
     /// Does not change. It determines how many file descriptors are left for clients.
     worker_threads: usize,
+    /// Does not change either: whether the HTTP port needs file descriptors.
+    has_http: bool,
     max_value_bytes: AtomicUsize,
     timeout_seconds: AtomicU64,
     tcp_keepalive_seconds: AtomicU64,
@@ -50,6 +52,7 @@ impl RuntimeConfig {
         Self {
             max_clients: config.max_clients.into(),
             worker_threads: config.worker_threads,
+            has_http: config.http.is_some(),
             max_value_bytes: config.max_value_bytes.into(),
             timeout_seconds: config.timeout.into(),
             tcp_keepalive_seconds: config.tcp_keepalive.into(),

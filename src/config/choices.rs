@@ -90,3 +90,16 @@ choice! {
         Optional = "optional",
     }
 }
+
+choice! {
+    /// Whether the node reports to a service manager.
+    Supervised {
+        /// It does not.
+        #[default]
+        No = "no",
+        /// It reports to systemd.
+        Systemd = "systemd",
+        /// It reports to systemd if that has started it.
+        Auto = "auto",
+    }
+}

@@ -201,6 +201,7 @@ impl Document<'_> {
             tls_auth_clients: self.parsed("tls_auth_clients", raw.tls_auth_clients, str::parse)?.unwrap_or_default(),
             tls_replication: self.parsed("tls_replication", raw.tls_replication, parse_switch)?.unwrap_or_default(),
             http: self.parsed("http", raw.http, parse_http_address)?,
+            ..default
         })
     }
 

@@ -26,15 +26,15 @@ use std::time::Duration;
 
 use crate::ring::{HashRing, NodeId, NodeNumber};
 
-pub use choices::{AppendFsync, MaxmemoryPolicy, TlsAuthClients};
+pub use choices::{AppendFsync, MaxmemoryPolicy, Supervised, TlsAuthClients};
 pub use consistency::Consistency;
 pub use disk::{DiskConfig, SaveRule, SaveRules};
 pub use error::ConfigError;
 pub use file::LoadedConfig;
 pub use numeric_setting::{
-    ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES,
-    NAME_BYTES_MAX, NODES_MAX, NumericSetting, REQUEST_TIMEOUT_MS, SECRET_BYTES_MAX, SYNC_TIMEOUT_MS, TCP_KEEPALIVE,
-    TIMEOUT, VIRTUAL_NODES, WORKER_THREADS,
+    ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX,
+    MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES, NAME_BYTES_MAX, NODES_MAX, NumericSetting, REQUEST_TIMEOUT_MS,
+    SECRET_BYTES_MAX, SYNC_TIMEOUT_MS, TCP_KEEPALIVE, TIMEOUT, VIRTUAL_NODES, WORKER_THREADS,
 };
 pub use output_limits::{OutputLimit, OutputLimits, parse_bytes};
 pub use secret::Secret;
@@ -187,6 +187,12 @@ pub struct ServerConfig {
     pub tls_replication: bool,
     /// The address for HTTP, `host:port`; none by default.
     pub http: Option<String>,
+    /// Whether the node reports to systemd. It belongs to the way of starting, so cluster.toml does not have it.
+    pub supervised: Supervised,
+    /// The threshold of the slow log in microseconds, if a redis.conf sets it.
+    pub slowlog_log_slower_than: Option<i64>,
+    /// The length of the slow log, if a redis.conf sets it.
+    pub slowlog_max_len: Option<u64>,
 }
 
 impl ServerConfig {
@@ -223,6 +229,9 @@ impl Default for ServerConfig {
             tls_auth_clients: TlsAuthClients::default(),
             tls_replication: false,
             http: None,
+            supervised: Supervised::No,
+            slowlog_log_slower_than: None,
+            slowlog_max_len: None,
         }
     }
 }

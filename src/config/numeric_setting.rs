@@ -8,6 +8,10 @@ pub const NODES_MAX: usize = 1024;
 pub const NAME_BYTES_MAX: usize = 64;
 /// The most bytes of a cluster's secret or a password.
 pub const SECRET_BYTES_MAX: usize = 1024;
+/// The most connections to the HTTP port.
+pub const HTTP_CONNECTIONS_MAX: usize = 256;
+/// The most HTTP requests that run commands at a time.
+pub const HTTP_SESSIONS_MAX: usize = 64;
 
 /// `virtual_nodes`: 4096 for each of [`NODES_MAX`] nodes still make a ring in seconds.
 pub const VIRTUAL_NODES: NumericSetting = NumericSetting::new("virtual_nodes", 1, 4096);

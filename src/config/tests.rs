@@ -419,3 +419,34 @@ fn settings_for_client_connections_are_checked() {
         assert_mistake(three_nodes(&format!("[server]\n{line}")), 2, &parts);
     }
 }
+
+#[test]
+fn values_in_the_words_of_redis_are_checked() {
+    for (line, advice) in [
+        ("maxmemory = '4 GiB'", "4gb"),
+        ("maxmemory = -1", "4gb"),
+        ("appendfsync = 'often'", "everysec, always, no"),
+        ("save = '60'", "pairs"),
+        ("dir = ''", "a path"),
+        ("databases = 17", "1 to 16"),
+        ("http = 8001", "host:port"),
+        ("maxmemory_policy = 'allkeys-lru'", "[cluster]"),
+    ] {
+        assert_mistake(three_nodes(&format!("[server]\n{line}")), 2, &[advice]);
+    }
+}
+
+#[test]
+fn the_eviction_policy_is_not_compared_with_peers() {
+    let settings = |line| cluster(line).unwrap().cluster.peer_settings();
+    assert_eq!(settings("maxmemory_policy = 'allkeys-lru'"), settings(""));
+}
+
+#[test]
+fn a_user_has_rules_and_a_name_of_its_own() {
+    let user = "[[users]]\nname = 'app'\nrules = 'on >sesame'\n";
+    assert!(!format!("{:?}", three_nodes(user).unwrap()).contains("sesame"));
+    assert_mistake(three_nodes(&user.repeat(2)), 4, &["named `app` too"]);
+    assert_mistake(three_nodes("[[users]]\nname = 'app'"), 1, &["no `rules`"]);
+    assert_mistake(three_nodes("[users]\nname = 'app'"), 1, &["`[[users]]`"]);
+}

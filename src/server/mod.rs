@@ -6,6 +6,7 @@ mod memory;
 mod rates;
 mod rebalance;
 mod signals;
+mod supervisor;
 #[cfg(test)]
 mod tests;
 mod workers;
@@ -16,6 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
@@ -23,7 +25,9 @@ use crate::cli::ServeOptions;
 use crate::command::{
     Clients, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, parse_update,
 };
+use crate::config::ServerConfig;
 use crate::coordinator::{ConsistentHashingKvStore, run_updates};
+use crate::http;
 use crate::peer::{LinkOptions, LocalNode, RespCommunicator};
 use crate::replica::{Replica, anti_entropy, catch_up, hints, janitor};
 use crate::ring::NodeNumber;
@@ -32,6 +36,7 @@ use crate::time::WallClock;
 
 use accept::Listeners;
 use signals::{IgnoredSignals, StopSignals};
+use supervisor::Supervisor;
 use workers::Workers;
 
 /// How long running commands may take to finish after the node was told to stop, and then its tasks.
@@ -82,11 +87,14 @@ pub fn run(options: ServeOptions) -> Result<(), ServeError> {
         // The handlers come first: a signal that arrives during the start stops the node in order, too.
         let stop = StopSignals::new()?;
         tokio::spawn(IgnoredSignals::new()?.log());
+        let supervisor = Supervisor::new(options.server.supervised);
         let node = Node::start(options).await?;
         tokio::select! {
             () = stop.received() => {}
+            () = supervisor.report(&node.server) => {}
             () = node.server.shutdown.cancelled() => tracing::info!("stopping"),
         }
+        supervisor.report_stop();
         node.stop().await;
         Ok(())
     });
@@ -115,9 +123,10 @@ impl Node {
     /// # Errors
     /// [`ServeError::Bind`] if the address cannot be bound.
     pub async fn start(options: ServeOptions) -> Result<Self, ServeError> {
-        let ServeOptions { cluster, node: index, server: settings, config_file, .. } = options;
+        let ServeOptions { cluster, node: index, server: mut settings, config_file, .. } = options;
         let listeners = Listeners::bind(&cluster.nodes[index.as_usize()].addr).await?;
         let address = listeners.local_addr()?;
+        let http_listener = bind_http(&mut settings).await?;
         let wall = WallClock::System;
         let replica = Replica::new(cluster, index, wall.clone()).with_hint_bytes_max(settings.hint_bytes_max);
         let replica = Arc::new(replica);
@@ -139,6 +148,7 @@ impl Node {
             metrics: Metrics::default(),
         });
         server.runtime_config.reserve_open_files(server.store.replica.topology.members().len() - 1)?;
+        configure_slow_log(&server);
         log_startup(&server, address);
         let node = Self {
             server,
@@ -150,6 +160,10 @@ impl Node {
         };
         peers.start(&node.tasks, &node.stop_tasks);
         node.start_tasks(listeners);
+        if let Some(listener) = http_listener {
+            let server = Arc::clone(&node.server);
+            node.sessions.spawn(http::serve(server, listener, node.sessions.clone(), node.stop_sessions.clone()));
+        }
         Ok(node)
     }
 
@@ -208,6 +222,27 @@ impl Node {
     }
 }
 
+/// Opens the HTTP port if there is one, and puts a port that the system has chosen into the setting.
+async fn bind_http(settings: &mut ServerConfig) -> Result<Option<TcpListener>, ServeError> {
+    let Some(address) = &mut settings.http else { return Ok(None) };
+    let advice = "give `http` (--http) a free port and an address of this machine";
+    let listener = TcpListener::bind(address.as_str()).await;
+    let listener = listener.map_err(|source| ServeError::Bind { address: address.clone(), source, advice })?;
+    if let Some(host) = address.strip_suffix(":0") {
+        *address = format!("{host}:{}", listener.local_addr()?.port());
+    }
+    Ok(Some(listener))
+}
+
+fn configure_slow_log(Server { settings, metrics, .. }: &Server) {
+    if let Some(micros) = settings.slowlog_log_slower_than {
+        metrics.slow_log.set_slower_than(micros);
+    }
+    if let Some(commands) = settings.slowlog_max_len {
+        metrics.slow_log.set_len_max(commands);
+    }
+}
+
 /// Waits for the tasks of `tracker`, which were told to end.
 async fn join_tasks(tracker: &TaskTracker, what: &str) {
     tracker.close();
@@ -240,6 +275,7 @@ fn log_startup(server: &Server, address: SocketAddr) {
         version = env!("CARGO_PKG_VERSION"),
         node = %replica.topology.name(replica.number),
         %address,
+        http = server.settings.http.as_deref().map(tracing::field::display),
         ring = %replica.topology.ring.fingerprint(),
         threads = server.settings.worker_threads,
         "ringkv started"

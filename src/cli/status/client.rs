@@ -1,6 +1,5 @@
 //! Asks all nodes for their INFO at once, so that nodes that hang cost one timeout together.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
@@ -10,22 +9,15 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_util::codec::Decoder;
 
-use super::node_report::NodeReport;
 use crate::codec::{DecodeLimits, ReplyDecoder, ReplyFrame, reply};
 use crate::config::{NODES_MAX, Secret};
+use crate::health::Survey;
+use crate::health::node_report::NodeReport;
 
 /// INFO ring convergence.
 const REQUEST: &[u8] = b"*3\r\n$4\r\nINFO\r\n$4\r\nring\r\n$11\r\nconvergence\r\n";
 /// Limit of a reply, which has a line of some hundred bytes for each of a thousand nodes.
 const REPLY_BYTES_MAX: usize = 4 << 20;
-
-/// Reports and errors of the nodes, by address.
-#[derive(Debug, Default)]
-pub(super) struct Survey {
-    pub(super) reports: BTreeMap<String, NodeReport>,
-    /// Why a node did not answer.
-    pub(super) errors: BTreeMap<String, String>,
-}
 
 /// Asks `seeds`, and then all nodes that these know.
 pub(super) async fn survey(seeds: &[String], password: Option<&Secret>, timeout: Duration) -> Survey {

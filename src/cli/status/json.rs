@@ -2,9 +2,9 @@
 
 use std::fmt::{Display, Write as _};
 
-use super::client::Survey;
 use super::table;
-use super::verdict::{Assessment, Row};
+use crate::health::Survey;
+use crate::health::verdict::{Assessment, Row};
 
 /// The cluster at a glance.
 pub(super) fn text(assessment: &Assessment) -> String {
@@ -72,9 +72,9 @@ fn string(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::node_report::NodeState;
-    use super::super::verdict::Verdict;
     use super::*;
+    use crate::health::node_report::NodeState;
+    use crate::health::verdict::Verdict;
 
     #[test]
     fn a_node_that_says_nothing_has_nulls() {

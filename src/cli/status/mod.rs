@@ -2,14 +2,12 @@
 //!
 //! No node knows the state of the cluster: each has its own view, and a node that is cut off sees all others as down.
 //! So the first node is only asked who the others are, then each is asked for its view, and a plain function combines
-//! these ([`verdict`]). Everything needed is in INFO, so this is an ordinary client.
+//! these ([`assess`]). Everything needed is in INFO, so this is an ordinary client.
 
 mod client;
 mod json;
-mod node_report;
 mod ready;
 mod table;
-mod verdict;
 mod wait;
 
 use std::io::{self, ErrorKind, IsTerminal, Write};
@@ -22,14 +20,13 @@ use tokio::time::MissedTickBehavior;
 use super::Failure;
 use super::arguments::password;
 use crate::config::{ClusterConfig, Secret};
+use crate::health::UNAVAILABLE;
+use crate::health::verdict::assess;
 
 use client::survey;
-use verdict::assess;
 
 /// The address that is asked by default: that of a node without a file.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:6379";
-/// The exit code if some keys have no quorum, or if no node replies.
-const UNAVAILABLE: u8 = 2;
 
 /// Arguments of `ringkv status`.
 #[derive(Args, Debug)]

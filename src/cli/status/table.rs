@@ -1,8 +1,8 @@
 //! The text of `ringkv status`: a line for each node, and the verdict.
 
-use super::client::Survey;
-use super::node_report::NodeState;
-use super::verdict::{Assessment, Row};
+use crate::health::Survey;
+use crate::health::node_report::NodeState;
+use crate::health::verdict::{Assessment, Row};
 use crate::ring::SLOT_COUNT;
 
 /// What to do if no node replies.
@@ -88,8 +88,8 @@ fn aligned(lines: &[[String; COLUMNS]]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::verdict::Verdict;
     use super::*;
+    use crate::health::verdict::Verdict;
 
     #[test]
     fn columns_are_aligned_and_what_is_not_known_is_a_dash() {

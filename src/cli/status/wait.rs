@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::client::{Survey, survey};
-use super::node_report::{NodeReport, NodeState};
+use super::client::survey;
 use super::{Failure, show_once};
 use crate::cli::USAGE_ERROR;
 use crate::config::Secret;
+use crate::health::Survey;
+use crate::health::node_report::{NodeReport, NodeState};
 
 /// Default limit of the wait, in which some gigabytes can be copied.
 const DEFAULT_SECONDS: u64 = 300;

@@ -1,7 +1,7 @@
 //! What keeps three nodes from being ready, and how it is reported.
 
-use super::super::node_report::tests::info;
 use super::*;
+use crate::health::node_report::tests::info;
 
 /// INFO of the three nodes, each with additional lines.
 fn all(more: [&str; 3]) -> Vec<String> {

@@ -9,6 +9,7 @@ use std::io;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::RuntimeConfig;
+use crate::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX};
 
 /// Files besides served connections: standard streams, what the runtime and the listening sockets need, name look-ups,
 /// what INFO reads below /proc, and connections that are about to be rejected. Redis reserves as many.
@@ -70,8 +71,15 @@ impl RuntimeConfig {
 
     /// Files that are not available to clients, with `peers` other nodes.
     fn reserved_files(&self, peers: usize) -> usize {
-        OWN_FILES + FILES_PER_PEER * peers + FILES_PER_THREAD * self.worker_threads.saturating_sub(1)
+        let http = if self.has_http { http_files() } else { 0 };
+        OWN_FILES + http + FILES_PER_PEER * peers + FILES_PER_THREAD * self.worker_threads.saturating_sub(1)
     }
+}
+
+/// Files for the HTTP port, whose sessions take two each. A low hard limit is left to the Redis port for the most part.
+fn http_files() -> usize {
+    let share = getrlimit(Resource::Nofile).maximum.and_then(|hard| usize::try_from(hard / 4).ok());
+    (HTTP_CONNECTIONS_MAX + 2 * HTTP_SESSIONS_MAX).min(share.unwrap_or(usize::MAX))
 }
 
 /// How many files this process may have open.

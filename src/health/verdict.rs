@@ -8,44 +8,44 @@
 
 use std::collections::BTreeSet;
 
-use super::client::Survey;
+use super::Survey;
 use super::node_report::{NodeReport, NodeState, ReportedClock};
 use crate::config::{NODES_MAX, VIRTUAL_NODES};
 use crate::ring::{HashRing, NodeId, SLOT_COUNT};
 
 /// The cluster at a glance.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Assessment {
-    pub(super) cluster: String,
+pub(crate) struct Assessment {
+    pub(crate) cluster: String,
     /// N, W and R.
-    pub(super) quorum: (u16, u16, u16),
-    pub(super) rows: Vec<Row>,
+    pub(crate) quorum: (u16, u16, u16),
+    pub(crate) rows: Vec<Row>,
     /// Problems that do not affect clients but should be fixed.
-    pub(super) warnings: Vec<String>,
-    pub(super) verdict: Verdict,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) verdict: Verdict,
 }
 
 /// One node.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Row {
-    pub(super) id: String,
-    pub(super) address: String,
-    pub(super) state: NodeState,
+pub(crate) struct Row {
+    pub(crate) id: String,
+    pub(crate) address: String,
+    pub(crate) state: NodeState,
     /// Why it did not answer, if it did not.
-    pub(super) error: Option<String>,
-    pub(super) keys_held: Option<u64>,
-    pub(super) slots_owned: Option<u16>,
-    pub(super) sync_percent: Option<u8>,
+    pub(crate) error: Option<String>,
+    pub(crate) keys_held: Option<u64>,
+    pub(crate) slots_owned: Option<u16>,
+    pub(crate) sync_percent: Option<u8>,
     /// How far its clock is ahead of the others': the median of their measurements.
-    pub(super) clock_offset_ms: Option<i64>,
+    pub(crate) clock_offset_ms: Option<i64>,
     /// Hints that all other nodes together keep for it, and their bytes.
-    pub(super) hints: Option<(u64, u64)>,
+    pub(crate) hints: Option<(u64, u64)>,
     /// The longest time since it last agreed with one of the other nodes.
-    pub(super) lag_ms: Option<u64>,
+    pub(crate) lag_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// All nodes are alive, and nothing is known to differ.
     Converged(String),
     /// All nodes are alive, and what differs is being made equal.
@@ -58,7 +58,7 @@ pub(super) enum Verdict {
 
 impl Verdict {
     /// The verdict as one word.
-    pub(super) fn word(&self) -> &'static str {
+    pub(crate) fn word(&self) -> &'static str {
         match self {
             Self::Converged(_) => "converged",
             Self::Repairing(_) => "repairing",
@@ -68,7 +68,7 @@ impl Verdict {
     }
 
     /// The reason for it.
-    pub(super) fn reason(&self) -> &str {
+    pub(crate) fn reason(&self) -> &str {
         match self {
             Self::Converged(reason) | Self::Repairing(reason) | Self::Degraded(reason) | Self::Unavailable(reason) => {
                 reason
@@ -76,7 +76,7 @@ impl Verdict {
         }
     }
 
-    pub(super) fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Converged(_) => 0,
             Self::Repairing(_) | Self::Degraded(_) => 1,
@@ -86,7 +86,7 @@ impl Verdict {
 }
 
 /// Assesses the nodes' reports; `None` if there are none.
-pub(super) fn assess(survey: &Survey) -> Option<Assessment> {
+pub(crate) fn assess(survey: &Survey) -> Option<Assessment> {
     let reports: Vec<&NodeReport> = survey.reports.values().collect();
     let first = *reports.first()?;
     let ids: BTreeSet<&str> = reports.iter().flat_map(|report| names(report)).collect();

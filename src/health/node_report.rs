@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 /// State of a node, from good to bad.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum NodeState {
+pub(crate) enum NodeState {
     Alive,
     /// Slow to answer.
     Suspect,
@@ -19,7 +19,7 @@ pub(super) enum NodeState {
 }
 
 impl NodeState {
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Alive => "alive",
             Self::Suspect => "suspect",
@@ -32,28 +32,28 @@ impl NodeState {
 
 /// One node's INFO.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct NodeReport {
-    pub(super) id: String,
-    pub(super) cluster: String,
-    pub(super) replication_factor: u16,
-    pub(super) write_quorum: u16,
-    pub(super) read_quorum: u16,
-    pub(super) virtual_nodes: u32,
-    pub(super) ring_fingerprint: String,
+pub(crate) struct NodeReport {
+    pub(crate) id: String,
+    pub(crate) cluster: String,
+    pub(crate) replication_factor: u16,
+    pub(crate) write_quorum: u16,
+    pub(crate) read_quorum: u16,
+    pub(crate) virtual_nodes: u32,
+    pub(crate) ring_fingerprint: String,
     /// Changes when the node restarts.
-    pub(super) incarnation: Option<u64>,
-    pub(super) keys_held: Option<u64>,
-    pub(super) slots_owned: Option<u16>,
-    pub(super) slots_syncing: u16,
-    pub(super) sync_percent: Option<u8>,
-    pub(super) clock: ReportedClock,
+    pub(crate) incarnation: Option<u64>,
+    pub(crate) keys_held: Option<u64>,
+    pub(crate) slots_owned: Option<u16>,
+    pub(crate) slots_syncing: u16,
+    pub(crate) sync_percent: Option<u8>,
+    pub(crate) clock: ReportedClock,
     /// The other nodes by their ids.
-    pub(super) peers: BTreeMap<String, PeerView>,
+    pub(crate) peers: BTreeMap<String, PeerView>,
 }
 
 /// What a node reports of its clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum ReportedClock {
+pub(crate) enum ReportedClock {
     /// Nothing is wrong, or the node does not report it.
     #[default]
     Right,
@@ -79,22 +79,22 @@ impl ReportedClock {
 
 /// A node as another one sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct PeerView {
-    pub(super) address: String,
-    pub(super) state: NodeState,
+pub(crate) struct PeerView {
+    pub(crate) address: String,
+    pub(crate) state: NodeState,
     /// How far its clock is ahead of the other one's.
-    pub(super) clock_offset_ms: Option<i64>,
-    pub(super) convergence: Convergence,
+    pub(crate) clock_offset_ms: Option<i64>,
+    pub(crate) convergence: Convergence,
     /// Hints that the other one keeps for it, and their bytes.
-    pub(super) hints: Option<(u64, u64)>,
+    pub(crate) hints: Option<(u64, u64)>,
 }
 
 /// Result of comparing the slots that both nodes keep.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Convergence {
-    pub(super) slots_differing: Option<u64>,
+pub(crate) struct Convergence {
+    pub(crate) slots_differing: Option<u64>,
     /// How long ago all of them were equal.
-    pub(super) agreed_age_ms: Option<u64>,
+    pub(crate) agreed_age_ms: Option<u64>,
 }
 
 impl NodeReport {
@@ -102,7 +102,7 @@ impl NodeReport {
     ///
     /// # Errors
     /// The text is not from a node of ringkv.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let fields: BTreeMap<&str, &str> = text.lines().filter_map(|line| line.split_once(':')).collect();
         let id = fields.get("node_id").ok_or("no node of ringkv answers there: its INFO has no node_id")?;
         let replication_factor = number(&fields, "replication_factor").unwrap_or(1).max(1);
@@ -125,12 +125,12 @@ impl NodeReport {
     }
 
     /// What the node says of itself.
-    pub(super) fn own_state(&self) -> NodeState {
+    pub(crate) fn own_state(&self) -> NodeState {
         if self.slots_syncing > 0 { NodeState::Syncing } else { NodeState::Alive }
     }
 
     /// How this node sees `id`; `None` if it does not know it.
-    pub(super) fn view_of(&self, id: &str) -> Option<NodeState> {
+    pub(crate) fn view_of(&self, id: &str) -> Option<NodeState> {
         if id == self.id { Some(self.own_state()) } else { self.peers.get(id).map(|peer| peer.state) }
     }
 }
@@ -199,14 +199,14 @@ fn sanitize(text: &str) -> String {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use std::fmt::Write as _;
 
     use super::*;
     use crate::ring::{HashRing, NodeId};
 
     /// INFO of one of three nodes with N=3, W=2, R=1, and its view of the others.
-    pub(in super::super) fn info(number: u16, peers: &[(u16, &str)]) -> String {
+    pub(crate) fn info(number: u16, peers: &[(u16, &str)]) -> String {
         let ids: Vec<NodeId> = (1..=3).map(|number| NodeId::from(format!("node-{number}").as_str())).collect();
         let mut text = format!(
             "# Ring\r\nnode_id:node-{number}\r\ncluster_name:test\r\nreplication_factor:3\r\nwrite_quorum:2\r\n\

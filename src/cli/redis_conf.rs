@@ -1,0 +1,227 @@
+//! Reads a redis.conf as the settings of a single node, and names the directives that have no meaning here.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::fs;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use bytes::BytesMut;
+use tokio_util::codec::Decoder;
+
+use super::arguments::password;
+use super::{ServeArguments, log_filter};
+use crate::codec::{DecodeLimits, RequestDecoder};
+use crate::config::{
+    ClusterConfig, DATABASES, LoadedConfig, MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SaveRules, Secret,
+    ServerConfig, TCP_KEEPALIVE, TIMEOUT, UserConfig, WORKER_THREADS, parse_http_address, parse_memory,
+};
+
+/// How deeply files may include each other.
+const INCLUDE_DEPTH_MAX: usize = 8;
+
+/// What a redis.conf says.
+#[derive(Debug)]
+pub(super) struct RedisConf {
+    pub(super) config: LoadedConfig,
+    /// What a node without a cluster.toml takes as arguments: `bind`, `port`, `tls_port` and `log`.
+    pub(super) arguments: ServeArguments,
+    /// What differs from Redis, for the operator.
+    pub(super) warnings: Vec<String>,
+    ignored: BTreeSet<String>,
+}
+
+impl RedisConf {
+    /// Reads `file`. An error names the file and the line, but no value, which may be a password.
+    pub(super) fn load(file: &Path) -> Result<Self, String> {
+        let config = LoadedConfig { cluster: ClusterConfig::single_node(), server: ServerConfig::default() };
+        let mut conf =
+            Self { config, arguments: ServeArguments::default(), warnings: Vec::new(), ignored: BTreeSet::new() };
+        conf.read(file, 0)?;
+        let server = &mut conf.config.server;
+        if server.appendonly == Some(true) || server.save.as_ref().is_some_and(|rules| !rules.0.is_empty()) {
+            server.dir.get_or_insert_with(|| ".".into());
+        }
+        for name in ["dump.rdb", "appendonlydir"] {
+            if let Some(path) = server.dir.as_ref().map(|dir| dir.join(name)).filter(|path| path.exists()) {
+                conf.warnings
+                    .push(format!("{} is not loaded; `ringkv import` brings in the data of Redis", path.display()));
+            }
+        }
+        if !conf.ignored.is_empty() {
+            let names: Vec<&str> = conf.ignored.iter().map(String::as_str).collect();
+            conf.warnings.push(format!("these directives have no meaning here and are ignored: {}", names.join(", ")));
+        }
+        Ok(conf)
+    }
+
+    fn read(&mut self, file: &Path, depth: usize) -> Result<(), String> {
+        let text = fs::read(file).map_err(|error| format!("{}: cannot be read: {error}", file.display()))?;
+        let lines = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text).split(|&byte| byte == b'\n');
+        for (number, line) in (1..).zip(lines.map(<[u8]>::trim_ascii)) {
+            let error = |why: &str| format!("{}:{number}: {why}", file.display());
+            let words = split(line).map_err(error)?;
+            let Some((name, values)) = words.split_first() else { continue };
+            match (name.to_ascii_lowercase().as_str(), values) {
+                ("include" | "aclfile", _) if depth == INCLUDE_DEPTH_MAX => {
+                    return Err(error("files include each other too deeply; remove the cycle"));
+                }
+                ("include" | "aclfile", [other]) if !other.is_empty() => self.read(Path::new(other), depth + 1)?,
+                (name, _) => self.apply(name, values, number).map_err(|why| error(&format!("`{name}`: {why}")))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, name: &str, values: &[String], line: usize) -> Result<(), String> {
+        let (LoadedConfig { cluster, server }, arguments) = (&mut self.config, &mut self.arguments);
+        let value = match values {
+            [value] => Ok(value.as_str()),
+            _ => Err("write exactly one value"),
+        };
+        let optional = value.map(|value| Some(value).filter(|value| !value.is_empty()));
+        match name {
+            "bind" => {
+                let (first, others) = values.split_first().ok_or("write an address")?;
+                arguments.bind = Some(bind_address(first)?);
+                if !others.is_empty() {
+                    self.warnings.push(format!("only the first address of `bind` is used, not {}", others.join(" ")));
+                }
+            }
+            "port" => arguments.port = Some(number(value?)?),
+            "tls-port" => arguments.tls_port = Some(number(value?)?),
+            "loglevel" => arguments.log = Some(log_filter(value?)?),
+            "supervised" => server.supervised = value?.parse()?,
+            "http" => server.http = Some(parse_http_address(value?)?),
+            "requirepass" => server.requirepass = optional?.map(password).transpose()?,
+            "protected-mode" => server.protected_mode = switch(value?)?,
+            "maxclients" => server.max_clients = in_range(number(value?)?, &MAX_CLIENTS)?,
+            "io-threads" => server.worker_threads = in_range(number(value?)?, &WORKER_THREADS)?,
+            "proto-max-bulk-len" => server.max_value_bytes = in_range(parse_memory(value?)?, &MAX_VALUE_BYTES)?,
+            "timeout" => server.timeout = in_range(number(value?)?, &TIMEOUT)?,
+            "tcp-keepalive" => server.tcp_keepalive = in_range(number(value?)?, &TCP_KEEPALIVE)?,
+            "databases" => server.databases = in_range(number(value?)?, &DATABASES)?,
+            "slowlog-log-slower-than" => server.slowlog_log_slower_than = Some(number(value?)?),
+            "slowlog-max-len" => server.slowlog_max_len = Some(number(value?)?),
+            "client-output-buffer-limit" => {
+                server.client_output_buffer_limit = server.client_output_buffer_limit.changed_by(&values.join(" "))?;
+            }
+            "maxmemory" => server.maxmemory = parse_memory(value?)?,
+            "maxmemory-policy" => cluster.maxmemory_policy = value?.parse()?,
+            "dir" => server.dir = optional?.map(PathBuf::from),
+            "appendonly" => server.appendonly = Some(switch(value?)?),
+            "appendfsync" => server.appendfsync = value?.parse()?,
+            // Lines add up, and an empty one begins anew.
+            "save" => match values.join(" ").parse()? {
+                SaveRules(rules) if rules.is_empty() => server.save = Some(SaveRules::default()),
+                SaveRules(rules) => server.save.get_or_insert_default().0.extend(rules),
+            },
+            "tls-cert-file" => server.tls_cert_file = optional?.map(PathBuf::from),
+            "tls-key-file" => server.tls_key_file = optional?.map(PathBuf::from),
+            "tls-ca-cert-file" => server.tls_ca_cert_file = optional?.map(PathBuf::from),
+            "tls-auth-clients" => server.tls_auth_clients = value?.parse()?,
+            "user" => {
+                let (name, rules) = values.split_first().ok_or("write a name and rules")?;
+                if cluster.users.iter().any(|user| user.name == *name) {
+                    return Err("another line declares this user too; write it once".to_owned());
+                }
+                if rules.iter().any(|rule| rule.starts_with('>') && rule.contains(char::is_whitespace)) {
+                    return Err("a password has a space in it; write `#` and its SHA-256 instead".to_owned());
+                }
+                cluster.users.push(UserConfig { name: name.clone(), rules: Secret::new(rules.join(" ")), line });
+            }
+            "rename-command" => {
+                let command = values.first().ok_or("write a command")?;
+                self.warnings.push(format!(
+                    "`rename-command` is ignored, so {command} stays available; forbid it with a `user` line"
+                ));
+            }
+            _ => drop(self.ignored.insert(name.escape_debug().to_string())),
+        }
+        Ok(())
+    }
+}
+
+/// The words of a line, which are quoted like those of an inline command.
+fn split(line: &[u8]) -> Result<Vec<String>, &'static str> {
+    match line.first() {
+        None | Some(b'#') => return Ok(Vec::new()),
+        Some(first) if first.is_ascii_alphabetic() => {}
+        Some(_) => return Err("this is no directive of redis.conf; name a cluster.toml with --config"),
+    }
+    let mut input = BytesMut::from([line, b"\r\n"].concat().as_slice());
+    let Ok(Some(requests)) = RequestDecoder::new(DecodeLimits::default()).decode(&mut input) else {
+        return Err("the quotes do not match, or the line is too long");
+    };
+    let words = requests.iter().flat_map(|request| request.args().map(<[u8]>::to_vec).collect::<Vec<_>>());
+    words.map(|word| String::from_utf8(word).map_err(|_| "write the line in UTF-8")).collect()
+}
+
+fn number<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
+    text.parse().map_err(|error| format!("{error}; write a whole number"))
+}
+
+fn in_range<T: TryFrom<u64>>(number: u64, setting: &NumericSetting) -> Result<T, String> {
+    let legal = T::try_from(number).ok().filter(|_| setting.range().contains(&number));
+    legal.ok_or_else(|| format!("write a number from {} to {}", setting.min, setting.max))
+}
+
+fn switch(text: &str) -> Result<bool, &'static str> {
+    let is_on = text.eq_ignore_ascii_case("yes");
+    (is_on || text.eq_ignore_ascii_case("no")).then_some(is_on).ok_or("write yes or no")
+}
+
+/// An address of `bind`, where a `-` marks one that the machine may lack.
+fn bind_address(text: &str) -> Result<IpAddr, &'static str> {
+    let address = match text.trim_start_matches('-') {
+        "*" => "0.0.0.0",
+        "::*" => "::",
+        "localhost" => "127.0.0.1",
+        address => address,
+    };
+    address.parse().map_err(|_| "write an IP address")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Loads `text`, in which `SELF` stands for the file's own path.
+    fn load(text: &str) -> Result<RedisConf, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, text.replace("SELF", file.path().to_str().unwrap())).unwrap();
+        RedisConf::load(file.path())
+    }
+
+    #[test]
+    fn directives_are_read_as_redis_reads_them() {
+        let text = "# it's a comment\r\nPORT 1\nport 2\nbind * -::*\nrequirepass \"a \\x41#\"\nmaxmemory 1kb\n\
+                    save 1 1\nsave ''\nsave 900 1\nsave 60 5\nuser app on >pw\nhz 10\nmasterauth sesame";
+        let RedisConf { config: LoadedConfig { cluster, server }, arguments, warnings, .. } = load(text).unwrap();
+        assert_eq!((arguments.port, arguments.bind), (Some(2), Some([0; 4].into())));
+        let disk = server.disk().unwrap();
+        assert_eq!((disk.dir, disk.save.to_string()), (".".into(), "900 1 60 5".to_owned()));
+        assert_eq!((server.requirepass.unwrap().reveal(), server.maxmemory), ("a A#", 1024));
+        assert_eq!(cluster.users[0].rules.reveal(), "on >pw");
+        assert!(warnings[0].ends_with("not -::*"), "{warnings:?}");
+        assert!(warnings.last().unwrap().ends_with("ignored: hz, masterauth"), "{warnings:?}");
+    }
+
+    #[test]
+    fn mistakes_are_reported_with_their_line_and_without_their_value() {
+        for (line, part) in [
+            ("requirepass open sesame", "exactly one value"),
+            ("requirepass \"sesame", "quotes"),
+            ("user app \">sesame nopass\"", "SHA-256"),
+            ("databases 17", "from 1 to 16"),
+            ("appendonly maybe", "yes or no"),
+            ("save 60", "pairs"),
+            ("[cluster]", "--config"),
+            ("include SELF", "cycle"),
+        ] {
+            let error = load(&format!("\n{line}")).unwrap_err();
+            assert!(error.contains(":2: ") && error.contains(part) && !error.contains("sesame"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! `/overview`: the state of the whole cluster as JSON, which the dashboard draws.
+//!
+//! The other nodes are asked for their INFO over the links, so they need no HTTP port and no password leaves this node.
+//! States and verdict are those of `ringkv status`.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use serde_json::{Map, Value, json};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::Service;
+use super::info::Fields;
+use super::local_client::LocalClient;
+use super::response::HttpError;
+use crate::codec::reply;
+use crate::command::{Server, table};
+use crate::health::Survey;
+use crate::health::node_report::NodeReport;
+use crate::health::verdict::{Assessment, Row, assess};
+use crate::peer::{PeerMessage, PeerReply};
+
+/// The sections of INFO that each node is asked for.
+const SECTIONS: [&str; 8] =
+    ["server", "clients", "memory", "persistence", "commandstats", "latencystats", "ring", "convergence"];
+/// The numbers of INFO that are passed on as they are.
+const NUMBERS: [&str; 9] = [
+    "server_time_usec",
+    "uptime_in_seconds",
+    "connected_clients",
+    "used_memory",
+    "maxmemory",
+    "tombstones",
+    "repairs_by_hint",
+    "repairs_by_read",
+    "repairs_by_anti_entropy",
+];
+/// How long one overview serves all viewers.
+const CACHE_TIME: Duration = Duration::from_secs(1);
+/// How many slow commands are shown.
+const SLOW_COMMANDS: usize = 10;
+
+/// The last overview, and when it was made.
+#[derive(Default)]
+pub(super) struct Cache(Mutex<Option<(Instant, Value)>>);
+
+/// The overview for the user of `client`, who needs INFO, and SLOWLOG GET to see slow commands.
+pub(super) async fn get(service: &Service, mut client: LocalClient) -> Result<Value, HttpError> {
+    let own_info = client.info(&SECTIONS).await?;
+    let slow = match client.call(&["SLOWLOG", "GET", "0"]).await {
+        Ok(_) => slow_commands(&service.server),
+        Err(error) if error.status == StatusCode::FORBIDDEN => Value::Null,
+        Err(error) => return Err(error),
+    };
+    drop(client);
+    let mut cache = service.overview.0.lock().await;
+    let mut overview = match &*cache {
+        Some((made_at, overview)) if made_at.elapsed() < CACHE_TIME => overview.clone(),
+        _ => {
+            let server = Arc::clone(&service.server);
+            let infos = ask_peers(&server, &own_info).await;
+            // The verdict visits every slot for every node, which clients should not wait for.
+            let overview = tokio::task::spawn_blocking(move || describe(&server, &infos)).await;
+            let overview = overview.map_err(HttpError::internal)??;
+            cache.insert((Instant::now(), overview)).1.clone()
+        }
+    };
+    overview["slow_commands"] = slow;
+    Ok(overview)
+}
+
+/// The INFO of each node in the order of their numbers, or why there is none.
+async fn ask_peers(server: &Server, own_info: &str) -> Vec<Result<String, String>> {
+    let (replica, mut message) = (&server.store.replica, PeerMessage::new());
+    message.push_with(|out| {
+        reply::array(out, 1 + SECTIONS.len());
+        for word in ["INFO"].into_iter().chain(SECTIONS) {
+            reply::bulk(out, word.as_bytes());
+        }
+    });
+    let ask = |node| (node != replica.number).then(|| server.store.peers.exchange(node, message.clone()));
+    let exchanges: Vec<_> = replica.topology.numbers().map(ask).collect();
+    let mut infos = Vec::new();
+    for exchange in exchanges {
+        infos.push(match exchange {
+            None => Ok(own_info.to_owned()),
+            Some(exchange) => match exchange.await.replies.into_iter().next() {
+                Some(PeerReply::Text(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
+                Some(PeerReply::Refused(reason)) => Err(reason),
+                _ => Err("it does not answer".to_owned()),
+            },
+        });
+    }
+    infos
+}
+
+fn describe(server: &Server, infos: &[Result<String, String>]) -> Result<Value, HttpError> {
+    let replica = &server.store.replica;
+    let (mut survey, mut fields) = (Survey::default(), BTreeMap::new());
+    for (node, info) in replica.config.nodes.iter().zip(infos) {
+        let address = node.announced().to_owned();
+        match info.as_deref().map_err(String::clone).and_then(NodeReport::parse) {
+            Ok(report) => drop(survey.reports.insert(address, report)),
+            Err(reason) => drop(survey.errors.insert(address, reason)),
+        }
+        fields.extend(info.as_deref().ok().map(|info| (node.id.as_str(), Fields::of_info(info))));
+    }
+    let Assessment { cluster, quorum: (n, w, r), rows, warnings, verdict } =
+        assess(&survey).ok_or_else(|| HttpError::internal("no node has reported its state"))?;
+    let internal = table::everything().filter(|spec| spec.is_internal()).map(|spec| spec.name).collect();
+    let nodes: Value = rows.iter().map(|row| describe_node(row, fields.get(row.id.as_str()), &internal)).collect();
+    let ranges = replica.topology.ring.ranges();
+    let ranges: Value =
+        ranges.map(|(first, last, list)| json!([first.number(), last.number(), list.as_slice()[0].0])).collect();
+    Ok(json!({
+        "cluster": cluster,
+        "node": replica.topology.name(replica.number),
+        "quorum": { "n": n, "w": w, "r": r },
+        "verdict": verdict.word().to_lowercase(),
+        "reason": verdict.reason(),
+        "warnings": warnings,
+        "nodes": nodes,
+        "ranges": ranges,
+    }))
+}
+
+/// One node, without the commands between nodes, whose names are `internal`.
+fn describe_node(row: &Row, info: Option<&Fields<'_>>, internal: &HashSet<&str>) -> Value {
+    let mut node = json!({
+        "id": row.id,
+        "address": row.address,
+        "state": row.state.word(),
+        "keys": row.keys_held,
+        "slots": row.slots_owned,
+        "sync_percent": row.sync_percent,
+        "hints": row.hints.map(|(count, _)| count),
+        "lag_ms": row.lag_ms,
+    });
+    let Some(info) = info else { return node };
+    for name in NUMBERS {
+        node[name] = info.number(name).into();
+    }
+    let commands = info.lines("cmdstat_").filter(|(name, _)| !internal.contains(name)).map(|(name, line)| {
+        let p99 = Fields::of_line(&info.text(&format!("latency_percentiles_usec_{name}"))).number("p99");
+        (name.to_owned(), json!({ "calls": line.number("calls"), "usec": line.number("usec"), "p99_usec": p99 }))
+    });
+    node["commands"] = commands.collect::<Map<_, _>>().into();
+    node["version"] = info.text("ringkv_version").into();
+    node
+}
+
+fn slow_commands(server: &Server) -> Value {
+    let entries = server.metrics.slow_log.latest(SLOW_COMMANDS).into_iter().map(|entry| {
+        let command = String::from_utf8_lossy(&entry.args.join(&b' ')).into_owned();
+        json!({ "at_ms": entry.at.0, "usec": entry.took.as_secs_f64() * 1e6, "command": command })
+    });
+    entries.collect()
+}

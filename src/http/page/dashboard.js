@@ -1,0 +1,225 @@
+// Fetches /overview over and over and draws it. Whatever comes from the cluster enters the page as text, never as markup.
+
+const PERIOD_MS = 2000;
+const TIMEOUT_MS = 10000;
+const HISTORY_LENGTH = 90;
+const COMMANDS_SHOWN = 6;
+const SLOTS = 16384;
+const COLORS = ["#4f7df3", "#19b3a6", "#b06ee8", "#e9963a", "#e5679c", "#7fae3a", "#3cb1e6", "#a98867"];
+// The page's own commands, which would be the only traffic of an idle cluster.
+const OWN_COMMANDS = new Set(["info", "slowlog|get", "auth"]);
+
+// ---- numbers ----
+
+const sum = (items, of) => items.reduce((total, item) => total + (of(item) ?? 0), 0);
+const orDash = (format) => (value) => (Number.isFinite(value) ? format(value) : "–");
+const count = orDash((value) => Math.round(value).toLocaleString("en"));
+const share = orDash((slots) => `${((100 * slots) / SLOTS).toFixed(1)}%`);
+const bytes = withUnits({ B: 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30, TiB: 2 ** 40 });
+const duration = withUnits({ µs: 1, ms: 1e3, s: 1e6, min: 6e7, h: 3.6e9, d: 8.64e10 });
+
+function withUnits(sizes) {
+  const units = Object.entries(sizes);
+  return orDash((value) => {
+    const [unit, size] = units.findLast(([, size]) => value >= size) ?? units[0];
+    return `${Number((value / size).toPrecision(3))} ${unit}`;
+  });
+}
+
+// The calls and microseconds per second of each command of a node since its report `before`; undefined if unknown.
+function ratesOf(node, before) {
+  const seconds = (node.server_time_usec - before?.server_time_usec) / 1e6;
+  if (seconds === 0) return before.rates;
+  if (!(seconds > 0)) return undefined;
+  return Object.entries(node.commands)
+    .filter(([name]) => !OWN_COMMANDS.has(name))
+    .map(([name, now]) => {
+      // Counters begin anew after a restart and after CONFIG RESETSTAT.
+      const old = before.commands[name]?.calls <= now.calls ? before.commands[name] : { calls: 0, usec: 0 };
+      const rate = (field) => Math.max(0, now[field] - old[field]) / seconds;
+      return { name, calls: rate("calls"), usec: rate("usec"), total: now.calls, p99: now.p99_usec };
+    });
+}
+
+const throughput = (rates) => rates && sum(rates, (rate) => rate.calls);
+const latency = (rates) => rates && sum(rates, (rate) => rate.usec) / throughput(rates);
+
+// ---- elements ----
+
+const byId = (id) => document.getElementById(id);
+const color = (index) => COLORS[index] ?? `hsl(${(index * 137.5) % 360} 55% 58%)`;
+const html = (tag, ...rest) => filled(document.createElement(tag), ...rest);
+const svg = (tag, ...rest) => filled(document.createElementNS(byId("ring").namespaceURI, tag), ...rest);
+const note = (text) => html("p", { class: "note" }, text);
+const facts = (values) =>
+  Object.entries(values).map(([name, value]) => html("div", {}, html("dt", {}, name), html("dd", {}, value)));
+
+function filled(element, attributes, ...children) {
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
+  element.replaceChildren(...children);
+  return element;
+}
+
+// Replaces an element's content only if it differs, which keeps selections and spares screen readers repetitions.
+function show(id, ...children) {
+  const next = filled(byId(id).cloneNode(), {}, ...children);
+  if (!next.isEqualNode(byId(id))) byId(id).replaceChildren(...next.childNodes);
+}
+
+function table(heads, rows, ifEmpty) {
+  const row = (tag, cells) => html("tr", {}, ...cells.map((cell) => html(tag, {}, cell)));
+  return rows.length ? html("table", {}, row("th", heads), ...rows.map((cells) => row("td", cells))) : note(ifEmpty);
+}
+
+// ---- parts of the page ----
+
+function drawStatus(verdict, reason) {
+  byId("status").className = verdict;
+  show("verdict", verdict);
+  show("reason", reason);
+  document.title = `${byId("cluster").textContent}: ${verdict}`;
+}
+
+const histories = {};
+
+function drawFigure(id, value, format) {
+  byId(id).querySelector("b").textContent = format(value);
+  if (value === undefined) return;
+  const history = (histories[id] = [...(histories[id] ?? []), value || 0].slice(-HISTORY_LENGTH));
+  if (history.length < 2) return;
+  const top = Math.max(...history) || 1;
+  const points = history.map((y, x) => `${(100 * x) / (history.length - 1)},${96 - (80 * y) / top}`).join(" ");
+  const shapes = [svg("polygon", { points: `0,100 ${points} 100,100` }), svg("polyline", { points })];
+  filled(byId(id).querySelector("svg"), { viewBox: "0 0 100 100", preserveAspectRatio: "none" }, ...shapes);
+}
+
+// The path along a circle between two slots. It has two halves, because one arc cannot be a whole circle.
+function arc(radius, from, to) {
+  const point = (slot) => {
+    const angle = (2 * Math.PI * slot) / SLOTS;
+    return `${(radius * Math.sin(angle)).toFixed(3)} ${(-radius * Math.cos(angle)).toFixed(3)}`;
+  };
+  return `M${point(from)}` + [(from + to) / 2, to].map((slot) => `A${radius} ${radius} 0 0 1 ${point(slot)}`).join("");
+}
+
+function drawRing(nodes) {
+  const gap = nodes.length > 1 ? Math.min(40, SLOTS / nodes.length / 8) : 0;
+  let end = 0;
+  const groups = nodes.map((node, index) => {
+    const start = end;
+    end += node.primary;
+    return svg(
+      "g",
+      { stroke: color(index), class: node.state },
+      svg("title", {}, `${node.id}: ${node.state}, primary of ${share(node.primary)} of the slots`),
+      svg("path", { d: arc(90, start + gap, end - gap), "stroke-width": 17 }),
+      svg("path", { d: node.ranges.map(([first, last]) => arc(71, first, last + 1)).join(""), "stroke-width": 9 }),
+    );
+  });
+  const alive = `${nodes.filter((node) => node.state === "alive").length} of ${nodes.length}`;
+  show("ring", ...groups, svg("text", { y: 4, class: "count" }, alive), svg("text", { y: 20 }, "nodes alive"));
+}
+
+function describeNode(node, index) {
+  const swatch = html("span", { class: "swatch" });
+  swatch.style.background = color(index);
+  const running = node.version ? ` · v${node.version} · up ${duration(Math.max(1, node.uptime_in_seconds) * 1e6)}` : "";
+  const state = html("span", { class: `state ${node.state}` }, node.state);
+  const values = facts({
+    Share: share(node.primary),
+    Keys: count(node.keys),
+    [node.maxmemory ? `Memory, ${count((100 * node.used_memory) / node.maxmemory)}%` : "Memory"]: bytes(node.used_memory),
+    Clients: count(node.connected_clients),
+    "Commands/s": count(throughput(node.rates)),
+    Latency: duration(latency(node.rates)),
+  });
+  const title = html("h3", {}, swatch, node.id, state, html("span", { class: "note" }, node.address + running));
+  return html("article", {}, title, html("dl", {}, ...values));
+}
+
+function drawRepairs({ nodes, verdict }) {
+  const items = [];
+  for (const { id, sync_percent: value, hints } of nodes) {
+    if (value !== null && value < 100) items.push([`${id} is catching up: ${value}%`, html("progress", { value, max: 100 })]);
+    if (hints > 0) items.push([`Missed writes that wait for ${id}: ${count(hints)}`]);
+  }
+  if (!items.length) items.push([verdict === "repairing" ? "Replicas are being compared." : "Nothing is being repaired."]);
+  show("repairs", ...items.map((item) => html("li", {}, ...item)));
+  const total = (field) => count(sum(nodes, (node) => node[field]));
+  const lags = nodes.filter((node) => node.lag_ms !== null).map((node) => node.lag_ms * 1000);
+  const values = facts({
+    "Repaired by hints": total("repairs_by_hint"),
+    "By reads": total("repairs_by_read"),
+    "By anti-entropy": total("repairs_by_anti_entropy"),
+    Tombstones: total("tombstones"),
+    "Since all were equal": duration(Math.max(...lags)),
+  });
+  show("repaired", ...values);
+}
+
+function drawCommands(rates) {
+  const total = (group) => sum(group, (rate) => rate.total);
+  const p99 = (group) => duration(Math.max(...group.map((rate) => rate.p99)));
+  const rows = [...new Set(rates?.map((rate) => rate.name))]
+    .map((name) => rates.filter((rate) => rate.name === name))
+    .sort((a, b) => throughput(b) - throughput(a) || total(b) - total(a))
+    .slice(0, COMMANDS_SHOWN)
+    .map((group) => [group[0].name.toUpperCase().replace("|", " "), count(throughput(group)), duration(latency(group)), p99(group)]);
+  const heads = ["Command", "Per second", "Mean now", "Worst p99 since start"];
+  show("commands", table(heads, rows, rates ? "No client has sent a command yet." : "Measuring…"));
+}
+
+function drawSlowCommands({ node, slow_commands: entries }) {
+  const rows = (entries ?? []).map(({ command, usec, at_ms }) => [command, duration(usec), new Date(at_ms).toLocaleTimeString()]);
+  show("slow-title", `Slow commands on ${node}`);
+  show("slow", table(["Command", "Took", "At"], rows, entries ? "No command was slow." : "This user may not run SLOWLOG GET."));
+}
+
+function draw(overview, previous) {
+  const { nodes, quorum } = overview;
+  nodes.forEach((node, index) => {
+    node.rates = ratesOf(node, previous?.nodes.find(({ id }) => id === node.id));
+    node.ranges = overview.ranges.filter(([, , primary]) => primary === index);
+    node.primary = sum(node.ranges, ([first, last]) => last - first + 1);
+  });
+  const rates = previous && nodes.flatMap((node) => node.rates ?? []);
+  // Each key is on several nodes. If some of them cannot tell, the number is extrapolated from the slots of the others.
+  const complete = nodes.filter((node) => node.sync_percent === 100);
+  const keys = (sum(complete, (node) => node.keys) * SLOTS) / sum(complete, (node) => node.slots);
+
+  show("cluster", overview.cluster);
+  show("summary", `Replicas ${quorum.n} · write quorum ${quorum.w} · read quorum ${quorum.r} · seen from ${overview.node}`);
+  drawStatus(overview.verdict, overview.reason);
+  show("warnings", ...overview.warnings.map((warning) => html("li", {}, warning)));
+  drawFigure("throughput", throughput(rates), count);
+  drawFigure("latency", latency(rates), duration);
+  drawFigure("keys", keys, (value) => (complete.length < nodes.length && value ? "≈ " : "") + count(value));
+  drawFigure("memory", sum(nodes, (node) => node.used_memory), bytes);
+  drawRing(nodes);
+  show("nodes", ...nodes.map(describeNode));
+  drawRepairs(overview);
+  drawCommands(rates);
+  drawSlowCommands(overview);
+}
+
+async function fetchOverview() {
+  // A relative address would inherit a password from that of the page, which fetch refuses.
+  const address = new URL("overview", location.origin + location.pathname);
+  const response = await fetch(address, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const body = await response.json();
+  if (!response.ok) throw new Error(body.error);
+  return body;
+}
+
+async function refresh(previous) {
+  let overview;
+  try {
+    if (!document.hidden) overview = await fetchOverview();
+  } catch (error) {
+    drawStatus("disconnected", `This node sends no data (${error.message}). The page keeps trying.`);
+  }
+  setTimeout(refresh, PERIOD_MS, overview);
+  if (overview) draw(overview, previous);
+}
+
+refresh();

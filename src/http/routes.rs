@@ -1,0 +1,156 @@
+//! Which path does what, and who may ask for it.
+
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use hyper::header::{ALLOW, AUTHORIZATION, HeaderValue};
+use hyper::{HeaderMap, Request, StatusCode};
+use serde_json::json;
+use tokio::time::{Instant, timeout_at};
+
+use super::credentials::Credentials;
+use super::kv::{KeyRequest, Operation};
+use super::local_client::LocalClient;
+use super::response::{HttpError, Response, with_body, with_json};
+use super::{BODY_BYTES_MAX, Endpoints, READ_TIMEOUT, Service, guards, metrics, overview};
+use crate::command::{Server, SessionState, not_ready_reason};
+
+/// Up to this size a body that is too large is still received, because many clients read no response before they have
+/// sent everything.
+const DISCARDED_BYTES_MAX: usize = 64 << 20;
+const PROTECTED: &str = "DENIED this node is in protected mode and serves only its own machine; set a password, or \
+                         switch protected mode off";
+
+/// What a path stands for.
+#[derive(Clone, Copy)]
+enum Route {
+    Live,
+    Ready,
+    /// A file of the dashboard, with its content type. It holds no data.
+    File(&'static str, &'static str),
+    Overview,
+    Metrics,
+    Key(Operation),
+}
+
+impl Route {
+    fn of(path: &str) -> Option<Self> {
+        Some(match path {
+            "/health/live" => Self::Live,
+            "/health/ready" => Self::Ready,
+            "/" => Self::File("text/html; charset=utf-8", include_str!("page/index.html")),
+            "/dashboard.css" => Self::File("text/css; charset=utf-8", include_str!("page/dashboard.css")),
+            "/dashboard.js" => Self::File("text/javascript; charset=utf-8", include_str!("page/dashboard.js")),
+            "/icon.svg" => Self::File("image/svg+xml", include_str!("page/icon.svg")),
+            "/overview" => Self::Overview,
+            "/metrics" => Self::Metrics,
+            "/kv/get" => Self::Key(Operation::Get),
+            "/kv/set" => Self::Key(Operation::Set),
+            "/kv/delete" => Self::Key(Operation::Delete),
+            _ => return None,
+        })
+    }
+
+    /// The methods that it takes, as the header `Allow` lists them.
+    fn methods(self) -> &'static str {
+        if matches!(self, Self::Key(_)) { "POST" } else { "GET, HEAD" }
+    }
+}
+
+/// Answers one request.
+pub(super) async fn respond(
+    service: &Service,
+    endpoints: Endpoints,
+    request: Request<Incoming>,
+) -> Result<Response, HttpError> {
+    let (server, (head, body)) = (&*service.server, request.into_parts());
+    if server.runtime_config.is_protected() && !endpoints.remote.ip().to_canonical().is_loopback() {
+        return Err(HttpError::new(StatusCode::FORBIDDEN, PROTECTED));
+    }
+    let route = Route::of(head.uri.path()).ok_or_else(|| HttpError::new(StatusCode::NOT_FOUND, "no such path"))?;
+    // Other sites may link to the dashboard.
+    if !matches!(route, Route::File(..)) {
+        guards::check_origin(&head.headers)?;
+    }
+    let methods = route.methods();
+    if !methods.split(", ").any(|method| head.method == method) {
+        let mut response = HttpError::new(StatusCode::METHOD_NOT_ALLOWED, format!("use {methods}")).into_response();
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
+        return Ok(response);
+    }
+    let client = log_in(service, endpoints, &head.headers);
+    match route {
+        Route::Ready if let Some(reason) = not_ready_reason(server) => Err(HttpError::unavailable(reason)),
+        Route::Live | Route::Ready => Ok(with_json(&json!({ "ok": true }))),
+        Route::File(content_type, content) => client.await.map(|_| with_body(content_type, content)),
+        Route::Overview => Ok(with_json(&overview::get(service, client.await?).await?)),
+        Route::Metrics => {
+            let info = client.await?.info(&["everything"]).await?;
+            Ok(with_body(metrics::CONTENT_TYPE, metrics::render(server, &info)))
+        }
+        Route::Key(operation) => serve_key(server, client.await?, operation, body).await,
+    }
+}
+
+/// A session of the user that the request names, or of the default user if that needs no password.
+async fn log_in(service: &Service, endpoints: Endpoints, headers: &HeaderMap) -> Result<LocalClient, HttpError> {
+    let server = &service.server;
+    let credentials = headers.get(AUTHORIZATION).map(|header| Credentials::parse(header.as_bytes())).transpose()?;
+    if SessionState::new(server).authenticated {
+        let replica = &server.store.replica;
+        let node = &replica.config.nodes[replica.number.as_usize()];
+        guards::check_host(
+            headers,
+            &[&node.addr, node.announced(), server.settings.http.as_deref().unwrap_or_default()],
+        )?;
+    } else if credentials.is_none() {
+        return Err(Credentials::required());
+    }
+    let mut client = LocalClient::connect(service, endpoints).await?;
+    if let Some(Credentials { user, password }) = credentials {
+        client.call(&["AUTH".into(), user, password]).await?;
+    }
+    Ok(client)
+}
+
+async fn serve_key(
+    server: &Server,
+    mut client: LocalClient,
+    operation: Operation,
+    body: Incoming,
+) -> Result<Response, HttpError> {
+    let request = KeyRequest::parse(operation, &read_body(body).await?)?;
+    let (databases, bytes_max) = (server.settings.databases, server.runtime_config.max_value_bytes());
+    if request.command.iter().any(|word| word.len() > bytes_max) {
+        return Err(too_large("a key or value", bytes_max));
+    }
+    if request.database >= databases {
+        return Err(HttpError::bad_request(format!("db must be below {databases}")));
+    }
+    if request.database > 0 {
+        client.call(&["SELECT", &request.database.to_string()]).await?;
+    }
+    let reply = client.call(&request.command).await?;
+    Ok(with_json(&request.response(reply)?))
+}
+
+async fn read_body(mut body: Incoming) -> Result<Vec<u8>, HttpError> {
+    if body.size_hint().lower() > DISCARDED_BYTES_MAX as u64 {
+        return Err(too_large("the body", BODY_BYTES_MAX));
+    }
+    let (mut bytes, mut received, deadline) = (Vec::new(), 0, Instant::now() + READ_TIMEOUT);
+    let late = |_| HttpError::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time");
+    while received <= DISCARDED_BYTES_MAX
+        && let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(late)?
+    {
+        let Ok(data) = frame.map_err(HttpError::bad_request)?.into_data() else { continue };
+        received += data.len();
+        if received <= BODY_BYTES_MAX {
+            bytes.extend_from_slice(&data);
+        }
+    }
+    if received > BODY_BYTES_MAX { Err(too_large("the body", BODY_BYTES_MAX)) } else { Ok(bytes) }
+}
+
+fn too_large(what: &str, bytes_max: usize) -> HttpError {
+    HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("{what} may have at most {bytes_max} bytes"))
+}

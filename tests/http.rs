@@ -1,0 +1,198 @@
+//! Real nodes as a service: the HTTP port, and the reports to systemd.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
+mod harness;
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::net::UnixDatagram;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use ringkv::config::HTTP_CONNECTIONS_MAX;
+use serde_json::{Value, json};
+
+use harness::{Cluster, Layout, NodeProcess, Reply, Signal, TIMEOUT, poll, ringkv_command, wait_until};
+
+fn start(nodes: usize) -> Cluster {
+    Cluster::start(&Layout {
+        server: "http = '127.0.0.1:0'".to_owned(),
+        read_quorum: nodes.min(2),
+        ..Layout::of(nodes)
+    })
+}
+
+/// A client of a node's HTTP port.
+struct Http {
+    address: String,
+    /// A header for every request.
+    header: String,
+}
+
+impl Http {
+    fn of(node: &NodeProcess) -> Self {
+        let Reply::Array(setting) = node.client().ask(&["CONFIG", "GET", "http"]) else { panic!("no setting") };
+        Self { address: setting[1].text(), header: "Host: localhost".to_owned() }
+    }
+
+    fn with(&self, header: &str) -> Self {
+        Self { address: self.address.clone(), header: header.to_owned() }
+    }
+
+    fn as_user(&self, credentials: &str) -> Self {
+        self.with(&format!("Authorization: Basic {}", BASE64_STANDARD.encode(credentials)))
+    }
+
+    /// The status and the body of the response.
+    fn request(&self, target: &str, body: &str) -> (u16, String) {
+        let mut stream = TcpStream::connect(&self.address).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let head =
+            format!("{target} HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n{}", body.len(), self.header);
+        stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        (response[9..12].parse().unwrap(), response.split_once("\r\n\r\n").unwrap().1.to_owned())
+    }
+
+    fn get(&self, path: &str) -> (u16, String) {
+        self.request(&format!("GET {path}"), "")
+    }
+
+    fn kv(&self, operation: &str, body: &str) -> (u16, Value) {
+        let (status, body) = self.request(&format!("POST /kv/{operation}"), body);
+        (status, serde_json::from_str(&body).unwrap())
+    }
+
+    fn overview(&self) -> Value {
+        serde_json::from_str(&self.get("/overview").1).unwrap()
+    }
+}
+
+#[test]
+fn any_node_serves_any_key_as_text_or_bytes() {
+    let cluster = start(4);
+    let (first, last, ok) = (Http::of(cluster.node(0)), Http::of(cluster.node(3)), (200, json!({ "ok": true })));
+    for key in "abcdefgh".chars() {
+        let named = json!({ "key": key }).to_string();
+        assert_eq!(first.kv("set", &json!({ "key": key, "value": "grün\r\n" }).to_string()), ok);
+        assert_eq!(last.kv("get", &named), (200, json!({ "value": "grün\r\n" })));
+        assert_eq!(last.kv("delete", &named), ok);
+        assert_eq!(first.kv("get", &named), (404, json!({ "error": "not found" })));
+    }
+    assert_eq!(first.kv("set", r#"{"key":"k","value":"/wA=","encoding":"base64","ttl":1000}"#), ok);
+    let bytes = json!({ "value": "/wA=", "encoding": "base64" });
+    assert_eq!(last.kv("get", r#"{"key":"aw==","key_encoding":"base64"}"#), (200, bytes));
+    let mut client = cluster.node(1).client();
+    assert_eq!(client.ask(&["STRLEN", "k"]), Reply::Integer(2));
+    assert!(matches!(client.ask(&["TTL", "k"]), Reply::Integer(800..=1000)));
+}
+
+#[test]
+fn bad_requests_are_explained_and_change_nothing() {
+    let cluster = start(1);
+    let (http, mut client) = (Http::of(cluster.node(0)), cluster.node(0).client());
+    for (body, part) in [
+        ("", "key required"),
+        (r#"{"key":"","value":"v"}"#, "key required"),
+        (r#"{"key":"k"}"#, "value required"),
+        (r#"["k","v"]"#, "object"),
+        (r#"{"key":"k","value":1}"#, "expected a string"),
+        (r#"{"key":"k","value":"v","expire":1}"#, "`ttl`"),
+        (r#"{"key":"k","value":"v","ttl":0}"#, "nonzero"),
+        (r#"{"key":"k","value":"v","ttl":18446744073709551615}"#, "years"),
+        (r#"{"key":"k","value":"v","db":16}"#, "below 16"),
+        (r#"{"key":"k","value":"?","encoding":"base64"}"#, "not base64"),
+    ] {
+        let (status, error) = http.request("POST /kv/set", body);
+        assert!(status == 400 && error.contains(part), "{body}: {status} {error}");
+    }
+    let large = "x".repeat(5 << 20);
+    assert_eq!((http.kv("set", &large).0, http.get("/kv/set").0, http.get("/nothing").0), (413, 405, 404));
+    for header in ["Origin: http://other.example", "Sec-Fetch-Site: cross-site", "Host: other.example"] {
+        assert_eq!(http.with(header).kv("set", r#"{"key":"k","value":"v"}"#).0, 403, "{header}");
+    }
+    assert_eq!(client.ask(&["DBSIZE"]), Reply::Integer(0));
+    client.ask(&["SET", "k", &large]);
+    let (status, error) = http.request("POST /kv/get", r#"{"key":"k"}"#);
+    assert!(status == 500 && error.contains("Redis client"), "{status}");
+}
+
+#[test]
+fn all_but_the_health_checks_need_the_password() {
+    let cluster = start(1);
+    let http = Http::of(cluster.node(0));
+    cluster.node(0).client().ask(&["CONFIG", "SET", "requirepass", "open:sesame"]);
+    let statuses = |http: Http| ["/", "/metrics", "/overview", "/health/ready"].map(|path| http.get(path).0);
+    for header in ["Accept: */*", "Authorization: Bearer wrong", "Authorization: Basic ?"] {
+        assert_eq!(statuses(http.with(header)), [401, 401, 401, 200], "{header}");
+        assert_eq!(http.with(header).kv("get", r#"{"key":"k"}"#).0, 401);
+    }
+    assert_eq!(statuses(http.with("Authorization: Bearer open:sesame")), [200; 4]);
+    assert_eq!(statuses(http.as_user("default:open:sesame")), [200; 4]);
+    assert_eq!(statuses(http.as_user(":open:sesame")), [200; 4]);
+}
+
+#[test]
+fn a_lost_quorum_shows_everywhere() {
+    let mut cluster = start(3);
+    let (http, write) = (Http::of(cluster.node(0)), r#"{"key":"k","value":"v"}"#);
+    let assert_metrics = |lines: &[&str]| {
+        let (_, metrics) = http.get("/metrics");
+        assert!(lines.iter().all(|line| metrics.contains(&format!("\n{line}\n"))), "{metrics}");
+    };
+    assert_eq!(http.kv("set", write).0, 200);
+    assert_metrics(&[
+        "ringkv_ready 1",
+        r#"redis_db_keys{db="db0"} 1"#,
+        r#"redis_commands_total{cmd="set"} 1"#,
+        r#"redis_commands_latencies_usec_bucket{cmd="set",le="+Inf"} 1"#,
+    ]);
+    wait_until("a peer reports its key", || http.overview()["nodes"][2]["keys"] == 1);
+    cluster.kill(1);
+    cluster.kill(2);
+    wait_until("the node is not ready", || http.get("/health/ready").0 == 503);
+    assert_eq!((http.kv("set", write).0, http.get("/health/live").0), (503, 200));
+    assert_metrics(&[
+        "ringkv_ready 0",
+        r#"ringkv_peer_up{peer="node-2"} 0"#,
+        r#"ringkv_quorum_failures_total{outcome="refused"} 1"#,
+    ]);
+    wait_until("the verdict changes", || http.overview()["verdict"] == "unavailable");
+}
+
+#[test]
+fn silent_connections_keep_neither_requests_nor_the_stop_waiting() {
+    let mut cluster = start(1);
+    let http = Http::of(cluster.node(0));
+    let _silent: Vec<_> = (0..=HTTP_CONNECTIONS_MAX).map(|_| TcpStream::connect(&http.address).unwrap()).collect();
+    assert_eq!(http.get("/metrics").0, 200);
+    let mut node = cluster.detach(0);
+    node.signal(Signal::Terminate);
+    assert!(node.wait_for_exit(TIMEOUT).success());
+    assert!(!node.log().contains("not all ended"));
+}
+
+#[test]
+fn systemd_is_told_of_the_start_and_the_stop() {
+    let cluster = Cluster::configure(Layout::of(1));
+    let path = cluster.config.with_file_name("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let expect = |event: &str| {
+        poll(event, TIMEOUT, || {
+            let mut message = [0; 512];
+            socket.recv(&mut message).unwrap();
+            message.starts_with(event.as_bytes()).then_some(())
+        });
+    };
+    let mut command = ringkv_command(None);
+    command.args(["--supervised", "systemd"]).env("NOTIFY_SOCKET", &path);
+    let node = NodeProcess::spawn_with(command, &cluster.config, "node-1", cluster.ports[0]);
+    expect("READY=1\n");
+    assert_eq!(node.client().ask(&["PING"]).text(), "PONG");
+    expect("WATCHDOG=1\nSTATUS=Ready");
+    node.signal(Signal::Terminate);
+    expect("STOPPING=1\n");
+}
