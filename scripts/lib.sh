@@ -494,7 +494,7 @@ require_node_clients() {
     exec 7>"$ROOT/target/clients.lock"
     flock -w 600 7 || die "waited 10 minutes for $ROOT/target/clients.lock"
     if ! cmp -s "$ROOT/scripts/clients/package-lock.json" "$dir/installed.json"; then
-        say "installing ioredis and node-redis with npm into target/clients"
+        say "installing ioredis, node-redis and playwright-core with npm into target/clients"
         cp "$ROOT"/scripts/clients/package*.json "$dir"
         (cd "$dir" && timeout 300 npm ci --no-audit --no-fund --ignore-scripts --loglevel=error </dev/null 7<&-) \
             || die "npm could not install what scripts/clients/package-lock.json lists, see above"

@@ -1,0 +1,62 @@
+// The checks of scripts/dashboard.sh. Arguments: the browser, the port of node-1, and the pids of node-1 and node-3, which it kills.
+
+import assert from "node:assert/strict";
+import Redis from "ioredis";
+import { chromium } from "playwright-core";
+
+const [executablePath, port, firstPid, thirdPid] = process.argv.slice(2);
+const MARKUP = '<img id="stored" src="x">';
+
+const redis = new Redis(Number(port), "127.0.0.1");
+const [, address] = await redis.config("GET", "http");
+const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
+let load;
+try {
+  await redis.config("SET", "requirepass", "sesame");
+  const page = await browser.newPage({ httpCredentials: { username: "default", password: "sesame" } });
+  page.setDefaultTimeout(60000);
+  const problems = [];
+  page.on("pageerror", (error) => problems.push(error.message));
+  page.on("console", (message) => message.type() === "error" && problems.push(message.text()));
+  page.on("request", (request) => new URL(request.url()).host !== address && problems.push(request.url()));
+  const shows = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
+  const screenshot = (name) =>
+    process.env.SCREENSHOTS && page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png`, fullPage: true });
+
+  await page.goto(`http://${address}/`);
+  await shows("#ring", "3 of 3");
+  assert.equal(await page.locator("#ring g").count(), 3);
+
+  await Promise.all(Array.from({ length: 1234 }, (_, number) => redis.set(`key:${number}`, "value")));
+  load = setInterval(() => redis.get("key:1"), 5);
+  await shows("#keys b", /^1,234$/);
+  await shows("#throughput b", /^[1-9]/);
+  await shows("#commands td", "GET");
+
+  await redis.pipeline().config("SET", "slowlog-log-slower-than", 0).keys(MARKUP + "x".repeat(90)).config("SET", "slowlog-log-slower-than", -1).exec();
+  await shows("#slow td", MARKUP);
+  assert.equal(await page.locator("#stored").count(), 0);
+  await shows("#verdict", "converged");
+  await screenshot("desktop");
+
+  clearInterval(load);
+  process.kill(Number(thirdPid), "SIGKILL");
+  await shows("#nodes .state", "down");
+  await redis.set("missed", "value");
+  await shows("#repairs", "wait for node-3");
+  await shows("#verdict", "degraded");
+  await page.setViewportSize({ width: 360, height: 740 });
+  await page.emulateMedia({ colorScheme: "dark" });
+  const tooWide = (elements) => elements.filter((element) => element.scrollWidth > element.clientWidth).length;
+  await screenshot("phone");
+  assert.equal(await page.locator("html, section").evaluateAll(tooWide), 0);
+  assert.deepEqual(problems, []);
+
+  redis.disconnect();
+  process.kill(Number(firstPid), "SIGKILL");
+  await shows("#verdict", "disconnected");
+} finally {
+  clearInterval(load);
+  redis.disconnect();
+  await browser.close();
+}
