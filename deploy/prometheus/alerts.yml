@@ -1,0 +1,91 @@
+# Alert rules for nodes that are scraped as the job `ringkv`.
+groups:
+  - name: ringkv
+    rules:
+      - alert: RingkvNodeDown
+        expr: up{job="ringkv"} == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          description: "Start the node. `ringkv status` shows whether all keys still have their quorums."
+
+      - alert: RingkvNoNodeReady
+        expr: absent(ringkv_ready == 1)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node is ready"
+          description: "Start the nodes that are down, or repair the network between them."
+
+      - alert: RingkvNodeNotReady
+        expr: ringkv_ready == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is not ready"
+          description: "/health/ready says whether it is catching up or reaches too few nodes."
+
+      - alert: RingkvQuorumFailures
+        expr: sum without (outcome) (rate(ringkv_quorum_failures_total[1m])) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} fails commands for lack of a quorum"
+          description: "`ringkv status` names the nodes that are missing."
+
+      - alert: RingkvPeerUnreachable
+        expr: ringkv_peer_up == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}"
+          description: "If both nodes run, their logs say why the link fails."
+
+      - alert: RingkvReplicasLag
+        expr: ringkv_peer_lag_seconds > 600 and ringkv_peer_up == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has long differed from {{ $labels.peer }}"
+          description: "Reads with R = 1 may be stale. See INFO convergence."
+
+      - alert: RingkvDiskUnwell
+        expr: ringkv_disk_unwell == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has a full, slow or broken disk"
+          description: "The node counts for no write. See INFO persistence."
+
+      - alert: RingkvSnapshotFailed
+        expr: redis_rdb_last_bgsave_status{job="ringkv"} == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} could not write its last snapshot"
+          description: "The log of the node says why."
+
+      - alert: RingkvMemoryNearLimit
+        expr: redis_memory_used_bytes{job="ringkv"} / (redis_memory_max_bytes > 0) > 0.9 and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90% of maxmemory"
+          description: "Writes are refused at the limit. Raise it or delete keys."
+
+      - alert: RingkvClientsNearLimit
+        expr: redis_connected_clients{job="ringkv"} / redis_max_clients > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has over 90% of maxclients"
+          description: "Raise the limit, or find leaked connections with CLIENT LIST."
+
+      - alert: RingkvClockOffset
+        expr: abs(ringkv_peer_clock_offset_seconds) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} and {{ $labels.peer }} disagree about the time"
+          description: "Keys expire early or late. Check the time synchronisation."
