@@ -1,0 +1,17 @@
+# An image with the binary alone, which runs without root. See docs/installing.md.
+FROM rust:1.95-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN CARGO_PROFILE_RELEASE_STRIP=debuginfo cargo build --release --locked && mkdir /data
+
+FROM gcr.io/distroless/cc-debian12:nonroot
+COPY --from=build /src/target/release/ringkv /usr/local/bin/ringkv
+COPY --from=build --chown=65532:65532 /data /data
+USER 65532:65532
+WORKDIR /data
+ENV RINGKV_DIR=/data
+VOLUME /data
+EXPOSE 6379 8001
+HEALTHCHECK --interval=5s --timeout=3s --start-period=60s CMD ["ringkv", "status", "--ready"]
+ENTRYPOINT ["ringkv"]
+CMD ["--bind", "0.0.0.0"]

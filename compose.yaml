@@ -1,0 +1,39 @@
+# Three nodes on the ports 7001 to 7003 of this machine, with dashboards on 8001 to 8003. See docs/installing.md.
+#
+#     RINGKV_PASSWORD=... docker compose up --build --wait
+name: ringkv
+
+x-environment: &environment
+  RINGKV_CONFIG: /etc/ringkv/cluster.toml
+  RINGKV_REQUIREPASS: ${RINGKV_PASSWORD:?set RINGKV_PASSWORD to a password for the cluster}
+
+x-node: &node
+  build: .
+  command: ["--http", "0.0.0.0:8001"]
+  restart: unless-stopped
+  stop_grace_period: 1m
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+
+services:
+  node-1:
+    <<: *node
+    environment: { <<: *environment, RINGKV_NODE: node-1 }
+    ports: ["127.0.0.1:7001:6379", "127.0.0.1:8001:8001"]
+    volumes: ["./deploy/compose:/etc/ringkv:ro", "node-1:/data"]
+  node-2:
+    <<: *node
+    environment: { <<: *environment, RINGKV_NODE: node-2 }
+    ports: ["127.0.0.1:7002:6379", "127.0.0.1:8002:8001"]
+    volumes: ["./deploy/compose:/etc/ringkv:ro", "node-2:/data"]
+  node-3:
+    <<: *node
+    environment: { <<: *environment, RINGKV_NODE: node-3 }
+    ports: ["127.0.0.1:7003:6379", "127.0.0.1:8003:8001"]
+    volumes: ["./deploy/compose:/etc/ringkv:ro", "node-3:/data"]
+
+volumes:
+  node-1:
+  node-2:
+  node-3:

@@ -1,0 +1,27 @@
+#!/usr/bin/env bash
+# Builds the Debian package into target/debian, with the man page and the completions that the binary prints.
+#
+# Usage: scripts/deb.sh [--help]
+#
+# Needs cargo-deb (`cargo install cargo-deb`).
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+
+main() {
+    local assets shell
+    read_options -- "$@"
+    cd "$ROOT"
+    require_cargo
+    cargo deb --version &>/dev/null || die "cargo-deb is missing; install it with: cargo install cargo-deb"
+    RINGKV_BIN='' find_or_build_binary
+    assets=$(dirname "$BIN")/assets
+    mkdir -p "$assets"
+    "$BIN" man | gzip -9n >"$assets/ringkv.1.gz"
+    for shell in bash zsh fish; do
+        "$BIN" completions "$shell" >"$assets/ringkv.$shell"
+    done
+    cargo deb --no-build
+}
+
+main "$@"
