@@ -12,6 +12,7 @@ use crate::codec::Protocol;
 use crate::ring::NodeNumber;
 use crate::time::{LastClockStep, UnixMs};
 
+use super::blocking::Blocked;
 use super::kill_token::KillToken;
 use super::pubsub::SubscriptionCounts;
 use super::spec::CommandId;
@@ -19,6 +20,7 @@ use super::table;
 
 /// What a client has set for its connection. CLIENT LIST shows it to other clients.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of CLIENT LIST")]
 pub struct ClientInfo {
     /// Set by CLIENT SETNAME or HELLO SETNAME.
     pub name: String,
@@ -34,6 +36,8 @@ pub struct ClientInfo {
     pub no_touch: bool,
     /// Whether the client is in MONITOR mode.
     pub is_monitor: bool,
+/// Whether the client waits in a blocking command.
+pub is_blocked: bool,
     /// What the client is subscribed to.
     pub subscriptions: SubscriptionCounts,
     /// The node at the other end if this is the connection of a peer, known from its handshake.
@@ -125,6 +129,7 @@ impl Client {
         flags.push_str(if client_info.is_monitor { "O" } else { "" });
         flags.push_str(if client_info.peer.is_some() { "S" } else { "" });
         flags.push_str(if client_info.subscriptions.any() { "P" } else { "" });
+flags.push_str(if client_info.is_blocked { "b" } else { "" });
         flags.push_str(if client_info.no_evict { "e" } else { "" });
         flags.push_str(if client_info.no_touch { "T" } else { "" });
         if flags.is_empty() {
@@ -154,6 +159,8 @@ impl Client {
 /// All connected clients, by id.
 #[derive(Debug, Default)]
 pub struct Clients {
+/// Those that wait in blocking commands.
+pub blocked: Blocked,
     connected: Mutex<BTreeMap<u64, Arc<Client>>>,
     next_id: AtomicU64,
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::topology::Quorum;
 
+use super::blocking::Unblock;
 use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::frame::{array, bulk, integer, map, set};
@@ -75,17 +76,18 @@ pub(super) fn unpause(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     Ok(context.ok())
 }
 
-/// CLIENT UNBLOCK: always 0. The only command that blocks a client is WAIT, which cannot be unblocked.
+/// CLIENT UNBLOCK: ends the wait of a client of this node in a blocking command other than WAIT.
 pub(super) fn unblock(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let request = context.request;
-    match request.len() {
-        3 => {}
-        4 if [&b"timeout"[..], b"error"].iter().any(|word| request.arg(3).eq_ignore_ascii_case(word)) => {}
+let how = match request.len() {
+3 => Unblock::Timeout,
+4 if request.arg(3).eq_ignore_ascii_case(b"timeout") => Unblock::Timeout,
+4 if request.arg(3).eq_ignore_ascii_case(b"error") => Unblock::Error,
         4 => return Err(CommandError::UnblockReason),
         _ => return Err(CommandError::SubcommandArguments { name: "UNBLOCK", container: "CLIENT" }),
-    }
-    parse_i64(request.arg(2)).ok_or(CommandError::NotAnInteger)?;
-    Ok(context.integer(0))
+    };
+let client = parse_i64(request.arg(2)).ok_or(CommandError::NotAnInteger)?;
+Ok(context.integer(context.server.clients.blocked.unblock(client.cast_unsigned(), how).into()))
 }
 
 /// CLIENT TRACKING: accepts only OFF, because tracking is not supported.

@@ -16,6 +16,7 @@ use crate::topology::Quorum;
 
 use super::batch::RequestBatch;
 use super::bitfield::{self, Field};
+use super::blocking::BlockingCommand;
 use super::client_registry::Client;
 use super::connection::SessionState;
 use super::errors::CommandError;
@@ -71,6 +72,8 @@ pub(crate) enum DeferredCommand {
     Update(Box<UpdateCommand>),
     /// SCRIPT LOAD and SCRIPT FLUSH.
     ChangeScripts(CacheChange),
+    /// A command that may wait for other clients.
+    Block(Box<BlockingCommand>),
     /// Any command that needs nothing of its connection while it waits.
     Task(Task),
 }
@@ -162,6 +165,7 @@ pub(crate) async fn run_deferred(
             scripting::change_caches(server, change, out).await;
             Ok(())
         }
+DeferredCommand::Block(_) => unreachable!("only a session waits, since it has to watch its connection"),
         DeferredCommand::Task(task) => {
             out.extend_from_slice(&task.into_future().await);
             Ok(())

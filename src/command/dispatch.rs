@@ -363,6 +363,7 @@ impl Context<'_> {
             Id::CommandInfo => Ok(self.command_info()),
             Id::GetDel | Id::GetSet => self.read_and_write(spec),
             _ if let Some(serve) = spec.serve => serve(self),
+_ if spec.flags.contains(Flags::BLOCKING) => self.block(spec),
             _ if spec.flags.contains(Flags::PUBSUB) => pubsub::dispatch(self, spec),
             // Updates, and what reads one key; otherwise COMMAND and HELP, which need only the command table.
             _ => match self.update(spec).or_else(|| self.read_one(spec)) {

@@ -147,7 +147,7 @@ impl<'a> Report<'a> {
         self.field("connected_clients", clients.len() - peers);
         self.field("cluster_connections", peers);
         self.field("maxclients", server.runtime_config.max_clients());
-        self.field("blocked_clients", 0);
+        self.field("blocked_clients", self.server.clients.blocked.count());
         self.field("tracking_clients", 0);
     }
 

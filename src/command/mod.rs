@@ -75,6 +75,7 @@ mod wait;
 use crate::glob;
 
 pub use batch::RequestBatch;
+pub use blocking::{Blocked, wake_clients};
 pub use client_registry::{Client, ClientInfo, Clients};
 pub use connection::SessionState;
 pub use control::ReplyMode;
@@ -88,6 +89,7 @@ pub use runtime_config::RuntimeConfig;
 pub use server::{Server, Statistics};
 pub use updates::parse_update;
 
+pub(crate) use blocking::{BlockingCommand, serve_blocking};
 pub(crate) use deferred::{DeferredCommand, run_deferred};
 pub(crate) use dispatch::{Flow, Invocation, dispatch};
 pub(crate) use metrics::OpsPerSecond;

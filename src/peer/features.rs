@@ -76,7 +76,7 @@ impl Feature {
     ];
 
     /// Its name in a [`Hello`](super::Hello): lower case and without commas.
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::ChunkedValues => "values-in-parts",
             Self::UnlimitedDrift => "any-stamp",

@@ -97,6 +97,18 @@ impl Replica {
         self.capabilities.features.contains(feature) && self.nodes_without(feature).next().is_none()
     }
 
+    /// Checks that all nodes can store what `feature` brings.
+    ///
+    /// # Errors
+    /// The error for a client, which names the nodes to upgrade.
+    pub fn require(&self, feature: Feature) -> Result<(), String> {
+        if self.all_support(feature) {
+            return Ok(());
+        }
+        let names: Vec<&str> = self.nodes_without(feature).map(|node| self.topology.name(node)).collect();
+        Err(format!("ERR {} can be used when all nodes run this release; upgrade {}", feature.name(), names.join(", ")))
+    }
+
     /// The other nodes that are known not to support `feature`.
     pub fn nodes_without(&self, feature: Feature) -> impl Iterator<Item = NodeNumber> {
         let peers = (0_u16..).map(NodeNumber).take(self.peers.len()).filter(|&node| node != self.number);

@@ -23,7 +23,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::cli::ServeOptions;
 use crate::command::{
-    Clients, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, parse_update,
+    Clients, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, parse_update, wake_clients,
 };
 use crate::config::ServerConfig;
 use crate::coordinator::{ConsistentHashingKvStore, run_updates};
@@ -177,6 +177,7 @@ impl Node {
         self.spawn_background(catch_up::run(Arc::clone(&store.replica), Arc::clone(&store.peers)));
         self.spawn_background(hints::run(Arc::clone(&store.replica), Arc::clone(&store.peers)));
         self.spawn_background(janitor::run(Arc::clone(&store.replica)));
+self.spawn_background(wake_clients(Arc::clone(&self.server)));
         self.spawn_background(run_updates(Arc::clone(store), parse_update));
         let server = Arc::clone(&self.server);
         self.spawn_background(async move { server.store.run_read_repair().await });

@@ -238,10 +238,7 @@ impl Session {
         }
         self.record_metrics(began);
         match end {
-            BatchEnd::Deferred(request) => {
-                Box::pin(self.run_deferred(*request)).await;
-                end = BatchEnd::Continue;
-            }
+            BatchEnd::Deferred(request) => end = Box::pin(self.run_deferred(*request, killed)).await,
             BatchEnd::Wait(request) => end = Box::pin(self.wait(*request, killed)).await,
             BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close => {}
         }

@@ -1,9 +1,11 @@
 //! What a batch waits for: other replicas, and the whole cluster.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::{BatchEnd, Session};
-use crate::command::{self, DeferredCommand, KillToken, RequestBatch, WaitRequest};
+use crate::command::{self, BlockingCommand, DeferredCommand, KillToken, RequestBatch, WaitRequest};
 use crate::coordinator::{ConsistentHashingKvStore, Outcomes};
 use crate::ring::Slot;
 use crate::time::UnixMs;
@@ -50,7 +52,7 @@ impl Session {
     }
 
     /// Runs the command that was dispatched last, which has to ask the whole cluster. It is timed alone.
-    pub(super) async fn run_deferred(&mut self, request: DeferredCommand) {
+    pub(super) async fn run_deferred(&mut self, request: DeferredCommand, killed: &KillToken) -> BatchEnd {
         let (began, reply_at) = (Instant::now(), self.batch.out.len());
         let Self { server, client, state, batch, .. } = self;
         let (store, updated_slots, spec) = (&server.store, request.updated_slots(), batch.timer.current());
@@ -58,6 +60,9 @@ impl Session {
             true => state.quorum.after_updates(store.quorum()),
             false => state.quorum,
         };
+if let DeferredCommand::Block(command) = request {
+return self.block(*command, quorum, killed).await;
+}
         command::run_deferred(server, client, state, quorum, request, batch).await;
         if !updated_slots.is_empty() {
             updated_slots.iter().for_each(|&slot| batch.written_slots.insert(slot));
@@ -69,6 +74,29 @@ impl Session {
             command::log_if_slow(&self.server, &self.client, (spec, &request), 0, elapsed);
         }
         self.requests.advance(&self.server.store.replica.store);
+        BatchEnd::Continue
+    }
+
+    /// Serves a blocking command: until it is done, or the client leaves or is killed. As in Redis, the wait counts
+    /// neither as the command's time nor for the slow log.
+    async fn block(&mut self, command: BlockingCommand, quorum: Quorum, killed: &KillToken) -> BatchEnd {
+        let (slots, connection) = (command.slots(), &self.connection);
+        let left = || async {
+            tokio::select! {
+                () = killed.killed() => {}
+                () = connection.client_closed() => {}
+            }
+        };
+        let Some(reply) = command::serve_blocking(&self.server, &self.client, quorum, command, left).await else {
+            return BatchEnd::Close;
+        };
+        slots.iter().for_each(|&slot| self.batch.written_slots.insert(slot));
+        record_updates(&mut self.batch, &self.server.store, slots);
+        self.server.metrics.add_deferred(self.batch.timer.current().id, Duration::ZERO, &reply);
+        self.client.record_command(self.state.last_command, self.server.store.replica.wall.now());
+        self.batch.out.extend_from_slice(&reply);
+        self.requests.advance(&self.server.store.replica.store);
+        BatchEnd::Continue
     }
 
     /// Serves WAIT, which may take for ever: until it is done, or the client leaves or is killed.

@@ -14,6 +14,7 @@
 
 mod abort_markers;
 mod accept;
+mod awaited_keys;
 mod commit;
 mod copy;
 mod counts;
@@ -59,6 +60,7 @@ use crate::value::Value;
 use crate::version::{Hlc, Incarnation, Version};
 
 pub use accept::UpdateWrite;
+pub use awaited_keys::AwaitedKeys;
 pub use counts::StoreCounts;
 pub use digest::{RecordMeta, RecordPage, SlotDigest};
 pub use edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
@@ -137,6 +139,8 @@ pub struct LocalKvStore {
     uncommitted: UncommittedIndex,
     promises: Promises,
     intents: Intents,
+    /// The keys that blocked clients wait for.
+    pub awaited_keys: AwaitedKeys,
     commit_rules: CommitRules,
     hash_state: RandomState,
     flushes: FlushTracker,
@@ -159,6 +163,7 @@ impl LocalKvStore {
             uncommitted: UncommittedIndex::new(options.nodes),
             promises: Promises::new(),
             intents: Intents::default(),
+awaited_keys: AwaitedKeys::default(),
             commit_rules: CommitRules::new(&options),
             hash_state: RandomState::default(),
             flushes: FlushTracker::default(),
@@ -299,7 +304,10 @@ impl LocalKvStore {
         let version = record.version();
         self.change(slot, now, |table, context| match self.copy_conflict((slot, key.hash), version, origin, context) {
             Some(refusal) if !table.has_at_least(key, version) => refusal,
-            _ => table.copy(key, record, origin, context),
+            _ => {
+self.awaited_keys.note_change(key.bytes);
+table.copy(key, record, origin, context)
+}
         })
     }
 

@@ -23,7 +23,7 @@ mod strings;
 mod transactions;
 
 use crate::command::spec::CommandSpec;
-use crate::command::{collections, persistence};
+use crate::command::{blocking, collections, persistence};
 
 /// Every command, internal ones and those with subcommands included.
 pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
@@ -51,6 +51,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
         collections::sorted_set::COMMANDS,
         collections::stream::COMMANDS,
         persistence::COMMANDS,
+blocking::COMMANDS,
         internal::COMMANDS,
     ];
     subjects.into_iter().flatten()

@@ -17,6 +17,7 @@ mod strings;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use crate::peer::Feature;
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{Change, CurrentValue, UpdateCommand, UpdateContext, UpdateRef};
 use crate::ring::Slot;
@@ -154,6 +155,11 @@ pub(super) async fn run(server: &Server, update: UpdateCommand) -> Bytes {
 }
 
 impl Context<'_> {
+    /// Fails while a node of the cluster has no collections.
+    pub(super) fn require_collections(&self) -> Result<(), CommandError> {
+        self.server.store.replica.require(Feature::Collections).map_err(CommandError::text)
+    }
+
     /// The request as an update whose keys are the arguments at `positions`.
     pub(super) fn to_update(&self, slot: Slot, positions: &[usize]) -> UpdateCommand {
         let request = self.request;
@@ -181,6 +187,11 @@ impl Context<'_> {
         if spec.flags.contains(Flags::READONLY) {
             return Some(Ok(self.query(spec, slot, &args, &positions)));
         }
+if spec.handler.is_some() && let Err(refusal) = self.require_collections() {
+return Some(Err(refusal));
+}
+// These find out about further keys only when they run.
+let runs_alone = matches!(spec.id, CommandId::Sort | CommandId::Move);
         let others = positions[1..].iter().map(|&position| Slot::of_key(request.arg(position)));
         let slots = ascending_slots(std::iter::once(slot).chain(others));
         if slots.len() > 1
@@ -190,7 +201,7 @@ impl Context<'_> {
             let error = argument_error(handler, &args, &keys);
             return Some(Err(error.unwrap_or(CommandError::Transaction(refusal))));
         }
-        if !self.batch.may_update_all(&slots) {
+        if !self.batch.may_update_all(&slots) || runs_alone && self.batch.has_pending() {
             return Some(Ok(Flow::Barrier));
         }
         let key_args: SmallVec<[&[u8]; 4]> = positions.iter().map(|&position| args[position]).collect();
@@ -198,7 +209,7 @@ impl Context<'_> {
         let words = UpdateRef { slot, keys: &key_args, args: &args, protocol, update_fn: apply_update };
         if !store.update_local(&words, now, &mut self.batch.out) {
             self.batch.push_update_with_reply(self.to_update(slot, &positions));
-            if slots.len() > 1 {
+            if slots.len() > 1 || runs_alone {
                 // Later updates of these keys may have other proposers, so they have to wait for this one.
                 return Some(Ok(Flow::Yield));
             }

@@ -181,6 +181,12 @@ impl ConsistentHashingKvStore {
         if command.slots().len() > 1 { eligible.min() } else { eligible.next() }
     }
 
+    /// The first replica of a slot that is reachable and in sync.
+    #[must_use]
+    pub fn first_eligible(&self, slot: Slot) -> Option<NodeNumber> {
+        self.replica.topology.replicas(slot).iter().copied().find(|&node| self.is_eligible(node, slot))
+    }
+
     /// Whether this node proposes the updates of `slot` although it is not their preferred proposer.
     fn proposes_locally(&self, slot: Slot, commands: &[UpdateCommand], refused_by: &[NodeNumber]) -> bool {
         self.quorum().replicas > 1

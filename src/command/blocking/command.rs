@@ -1,0 +1,153 @@
+//! The words of a blocking command: which keys it waits for, for how long, and the same command for one of them.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use memchr::memchr;
+use smallvec::SmallVec;
+
+use super::parse_timeout;
+use crate::codec::{Protocol, Request};
+use crate::command::collections::stream::read_layout;
+use crate::command::spec::{CommandId, CommandSpec, Group};
+use crate::ring::Slot;
+
+/// A command that waits until one of its keys has something for it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct BlockingCommand {
+    pub(super) spec: &'static CommandSpec,
+    pub(super) words: Vec<Bytes>,
+    /// The words that are the keys it waits for.
+    pub(super) keys: Range<usize>,
+    /// `None` waits for ever.
+    pub(super) timeout: Option<Duration>,
+    pub(super) protocol: Protocol,
+}
+
+impl BlockingCommand {
+    /// Reads a request; `None` if it does not wait, or its keys or its timeout are malformed.
+    pub(super) fn parse(spec: &'static CommandSpec, request: &Request<'_>, protocol: Protocol) -> Option<Self> {
+        let args: SmallVec<[&[u8]; 8]> = request.args().collect();
+        let last = args.len() - 1;
+        let (keys, timeout) = match spec.id {
+            CommandId::XRead | CommandId::XReadGroup => {
+                let layout = read_layout(&args).ok()?;
+                let timeout = Some(layout.block_ms?).filter(|&ms| ms > 0).map(Duration::from_millis);
+                (layout.first_key..layout.first_key + layout.streams, timeout)
+            }
+            CommandId::BLMPop | CommandId::BZMPop => {
+                let positions = spec.key_positions(&args);
+                (*positions.first()?..positions.last().filter(|&&key| key < last)? + 1, parse_timeout(args[1]).ok()?)
+            }
+            CommandId::BLMove | CommandId::BRPopLPush => (1..2, parse_timeout(args[last]).ok()?),
+            _ => (1..last, parse_timeout(args[last]).ok()?),
+        };
+        // They are kept for long, and their buffer is not.
+        let words = args.into_iter().map(Bytes::copy_from_slice).collect();
+        Some(Self { spec, words, keys, timeout, protocol })
+    }
+
+    /// The slots of all its keys.
+    pub(crate) fn slots(&self) -> SmallVec<[Slot; 2]> {
+        self.spec.key_positions(&self.words).iter().map(|&key| Slot::of_key(&self.words[key])).collect()
+    }
+
+    /// The same command for the key at this position alone.
+    pub(super) fn for_key(&self, key: usize) -> Vec<Bytes> {
+        let mut words = self.words[..self.keys.start].to_vec();
+        if matches!(self.spec.id, CommandId::BLMPop | CommandId::BZMPop) {
+            words[self.keys.start - 1] = Bytes::from_static(b"1");
+        }
+        words.push(self.words[key].clone());
+        match self.spec.group {
+            Group::Stream => words.push(self.words[key + self.keys.len()].clone()),
+            _ => words.extend_from_slice(&self.words[self.keys.end..]),
+        }
+        words
+    }
+
+    /// The command that puts back what `reply` has taken from `key`; `None` if it is not lost without its client.
+    pub(super) fn put_back(&self, key: &Bytes, reply: &Bytes) -> Option<Vec<Bytes>> {
+        let mut taken = strings_of(reply);
+        taken.reverse();
+        // The first string of the reply is the name of the key.
+        taken.pop()?;
+        let (name, option): (&'static str, Option<&'static str>) = match self.spec.id {
+            CommandId::BLPop => ("LPUSH", None),
+            CommandId::BLMPop if self.words[self.keys.end].eq_ignore_ascii_case(b"LEFT") => ("LPUSH", None),
+            CommandId::BRPop | CommandId::BLMPop => ("RPUSH", None),
+            CommandId::BZPopMin | CommandId::BZPopMax | CommandId::BZMPop => ("ZADD", Some("NX")),
+            _ => return None,
+        };
+        Some([name.into(), key.clone()].into_iter().chain(option.map(Bytes::from)).chain(taken).collect())
+    }
+}
+
+/// Whether a reply says that there was nothing.
+pub(super) fn is_nil(reply: &[u8]) -> bool {
+    matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+}
+
+/// The strings and doubles of a reply, at any depth, in order.
+pub(super) fn strings_of(reply: &Bytes) -> Vec<Bytes> {
+    let (mut strings, mut rest) = (Vec::new(), &reply[..]);
+    while let Some(end) = memchr(b'\r', rest) {
+        let line = &rest[..end];
+        rest = rest.get(end + 2..).unwrap_or_default();
+        let length = line.strip_prefix(b"$").and_then(|length| std::str::from_utf8(length).ok()?.parse().ok());
+        if let Some((string, behind)) = length.and_then(|length| rest.split_at_checked(length)) {
+            strings.push(reply.slice_ref(string));
+            rest = behind.get(2..).unwrap_or_default();
+        } else if let Some(double) = line.strip_prefix(b",") {
+            strings.push(reply.slice_ref(double));
+        }
+    }
+    strings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{table, testing};
+
+    fn parse(line: &str) -> Option<BlockingCommand> {
+        let requests = testing::request(line);
+        let request = requests.first();
+        BlockingCommand::parse(table::resolve(request.args()).unwrap(), &request, Protocol::Resp2)
+    }
+
+    fn line(words: &[Bytes]) -> String {
+        String::from_utf8(words.join(&b' ')).unwrap()
+    }
+
+    #[test]
+    fn a_command_is_narrowed_to_one_key() {
+        for (whole, last) in [
+            ("BLPOP a b 1.5", "BLPOP b 1.5"),
+            ("BLMOVE a b LEFT RIGHT 0", "BLMOVE a b LEFT RIGHT 0"),
+            ("BZMPOP 0 2 a b MIN COUNT 3", "BZMPOP 0 1 b MIN COUNT 3"),
+            ("XREAD BLOCK 5 STREAMS a b 1 2", "XREAD BLOCK 5 STREAMS b 2"),
+        ] {
+            let command = parse(whole).unwrap();
+            assert_eq!(line(&command.for_key(command.keys.end - 1)), last);
+        }
+        for request in ["BLPOP a -1", "BLPOP a soon", "BLMPOP 0 2 a LEFT", "BLMPOP 0 0 a LEFT", "XREAD STREAMS a 0"] {
+            assert_eq!(parse(request), None, "{request}");
+        }
+    }
+
+    #[test]
+    fn what_was_taken_goes_back_to_its_place() {
+        for (request, reply, undone) in [
+            ("BRPOP k 0", "*2\r\n$1\r\nk\r\n$3\r\na\r\n\r\n", Some("RPUSH k a\r\n")),
+            ("BLMPOP 0 1 k left COUNT 2", "*2\r\n$1\r\nk\r\n*2\r\n$1\r\na\r\n$1\r\nb\r\n", Some("LPUSH k b a")),
+            ("BZPOPMIN k 0", "*3\r\n$1\r\nk\r\n$1\r\na\r\n,1.5\r\n", Some("ZADD k NX 1.5 a")),
+            ("BRPOPLPUSH k other 0", "$1\r\na\r\n", None),
+            ("BLPOP k 0", "-NOQUORUM\r\n", None),
+        ] {
+            let words = parse(request).unwrap().put_back(&"k".into(), &reply.into());
+            assert_eq!(words.as_deref().map(line).as_deref(), undone);
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! A blocking command at its client's node: tries it, waits to be woken, and tries again.
+
+use std::future::{pending, ready};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::command::{BlockingCommand, is_nil, strings_of};
+use super::messages::{Message, send};
+use super::queues::WaiterId;
+use crate::codec::reply;
+use crate::command::client_registry::Client;
+use crate::command::server::Server;
+use crate::command::spec::{CommandId, Group};
+use crate::command::{parse_update, updates};
+use crate::coordinator::Outcome;
+use crate::ring::{NodeNumber, Slot};
+use crate::topology::Quorum;
+
+/// The pause after a client was woken in vain, so that a replica that is behind does not keep it busy.
+const PAUSE: Duration = Duration::from_millis(1);
+
+/// How CLIENT UNBLOCK ends a wait.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::command) enum Unblock {
+    Timeout,
+    Error,
+}
+
+/// What others tell a blocked client.
+#[derive(Debug, Default)]
+pub(super) struct Mailbox {
+    began: u64,
+    /// The keys for which it was woken, in order.
+    woken_for: Mutex<Vec<Bytes>>,
+    unblocked: Mutex<Option<Unblock>>,
+    arrived: Notify,
+}
+
+impl Mailbox {
+    /// Wakes the client, unless the wait that `began` then is over.
+    pub(super) fn wake(&self, began: u64, key: &Bytes) {
+        let mut keys = self.woken_for.lock();
+        if began == self.began && !keys.contains(key) {
+            keys.push(key.clone());
+            self.arrived.notify_one();
+        }
+    }
+
+    pub(super) fn unblock(&self, how: Unblock) {
+        *self.unblocked.lock() = Some(how);
+        self.arrived.notify_one();
+    }
+}
+
+/// A client's entries in wait queues, which are removed when this is dropped.
+struct Registration<'a> {
+    server: &'a Server,
+    client: &'a Client,
+    command: &'a BlockingCommand,
+    id: WaiterId,
+    mailbox: Arc<Mailbox>,
+    /// For each key, the node that has its entry.
+    nodes: Vec<Option<NodeNumber>>,
+}
+
+impl<'a> Registration<'a> {
+    fn new(server: &'a Server, client: &'a Client, command: &'a BlockingCommand) -> Self {
+        let (replica, blocked) = (&server.store.replica, &server.clients.blocked);
+        blocked.last_began.fetch_max(replica.wall.now_micros(), Ordering::Relaxed);
+        let began = blocked.last_began.fetch_add(1, Ordering::Relaxed);
+        let mailbox = Arc::new(Mailbox { began, ..Mailbox::default() });
+        blocked.clients.lock().insert(client.id, Arc::clone(&mailbox));
+        client.update_info(|info| info.is_blocked = true);
+        let id = WaiterId { began, node: replica.number, client: client.id };
+        Self { server, client, command, id, mailbox, nodes: vec![None; command.keys.len()] }
+    }
+
+    /// Adds or renews the entries, each at the first live replica of its key.
+    fn renew(&mut self) {
+        for (position, node) in self.command.keys.clone().zip(&mut self.nodes) {
+            let key = &self.command.words[position];
+            let first = self.server.store.first_eligible(Slot::of_key(key));
+            if let Some(former) = std::mem::replace(node, first).filter(|&former| Some(former) != first) {
+                send(self.server, former, self.id, key, Message::Done);
+            }
+            if let Some(first) = first {
+                send(self.server, first, self.id, key, Message::Wait(self.command.for_key(position)));
+            }
+        }
+    }
+
+    /// Waits for mail, and meanwhile keeps the entries alive.
+    async fn wait(&mut self) {
+        let replica = &self.server.store.replica;
+        loop {
+            let cluster_changed = replica.cluster_changed.notified();
+            self.renew();
+            tokio::select! {
+                () = self.mailbox.arrived.notified() => break,
+                () = cluster_changed => {}
+                () = sleep(replica.config.request_timeout()) => {}
+            }
+        }
+        if self.server.pause.scope().is_some() {
+            self.server.pause.wait_until_over().await;
+        }
+    }
+}
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        for (key, node) in self.command.words[self.command.keys.clone()].iter().zip(&self.nodes) {
+            if let Some(node) = *node {
+                send(self.server, node, self.id, key, Message::Done);
+            }
+        }
+        self.server.clients.blocked.clients.lock().remove(&self.client.id);
+        self.client.update_info(|info| info.is_blocked = false);
+    }
+}
+
+/// Serves a blocking command and returns its reply; `None` if the client has left, which a future of `left` tells by
+/// ending. `quorum` is that of the client's reads.
+pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
+    server: &Server,
+    client: &Client,
+    quorum: Quorum,
+    mut command: BlockingCommand,
+    left: impl Fn() -> F,
+) -> Option<Bytes> {
+    // A deadline beyond the range of the clock is none.
+    let deadline = command.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    if let Some(reply) = try_first(server, quorum, &mut command).await {
+        return Some(reply);
+    }
+    let mut registration = Registration::new(server, client, &command);
+    let unblocked = loop {
+        tokio::select! {
+            biased;
+            () = left() => return None,
+            () = until(deadline) => break Unblock::Timeout,
+            () = registration.wait() => {}
+        }
+        if let Some(how) = registration.mailbox.unblocked.lock().take() {
+            break how;
+        }
+        let woken_for = std::mem::take(&mut *registration.mailbox.woken_for.lock());
+        for key in woken_for {
+            let Some(position) = command.keys.clone().find(|&position| command.words[position] == key) else { continue };
+            if is_ready(left()).await {
+                return None;
+            }
+            let reply = attempt(server, quorum, &command, command.for_key(position)).await;
+            if is_nil(&reply) {
+                continue;
+            }
+            if !is_ready(left()).await {
+                return Some(reply);
+            }
+            if let Some(words) = command.put_back(&key, &reply)
+                && let [b'-', error @ ..] = &attempt(server, quorum, &command, words).await[..]
+            {
+                tracing::warn!(error = %error.escape_ascii(), "could not put back what a client that has left had popped");
+            }
+            return None;
+        }
+        sleep(PAUSE).await;
+    };
+    let mut out = Vec::new();
+    match unblocked {
+        Unblock::Timeout => reply::null_array(&mut out, command.protocol),
+        Unblock::Error => reply::error(&mut out, "UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+    }
+    Some(out.into())
+}
+
+/// The reply of a command that need not wait. Pops try their keys one after the other, so these may be on any nodes.
+async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingCommand) -> Option<Bytes> {
+    for key in command.keys.clone() {
+        let id = key + command.keys.len();
+        if command.spec.group != Group::Stream {
+            let reply = attempt(server, quorum, command, command.for_key(key)).await;
+            if !is_nil(&reply) {
+                return Some(reply);
+            }
+        } else if command.spec.id == CommandId::XRead && command.words[id] == "$" {
+            // What is new is judged from now on, and not anew with each attempt.
+            let mut last = ["XREVRANGE", "", "+", "-", "COUNT", "1"].map(Bytes::from);
+            last[1] = command.words[key].clone();
+            let reply = attempt(server, quorum, command, last.into()).await;
+            if reply.starts_with(b"-") {
+                return Some(reply);
+            }
+            command.words[id] = strings_of(&reply).first().map_or("0-0".into(), |id| Bytes::copy_from_slice(id));
+        }
+    }
+    match command.spec.group {
+        Group::Stream => Some(attempt(server, quorum, command, command.words.clone()).await).filter(|reply| !is_nil(reply)),
+        _ => None,
+    }
+}
+
+/// Carries out `words` for a blocking command, without waiting.
+async fn attempt(server: &Server, quorum: Quorum, command: &BlockingCommand, words: Vec<Bytes>) -> Bytes {
+    let update = match parse_update(words, command.protocol) {
+        Ok(update) => update,
+        Err(error) => return error_reply(&error),
+    };
+    if command.spec.id != CommandId::XRead {
+        return updates::run(server, update).await;
+    }
+    match server.store.read_all(quorum, &update.keys).await {
+        Ok(records) => {
+            let outcomes: Vec<Outcome> = records.into_iter().map(Outcome::Read).collect();
+            server.store.answer_queries(quorum, vec![(update, &outcomes)]).await.remove(0)
+        }
+        Err(error) => error_reply(&error.to_string()),
+    }
+}
+
+fn error_reply(text: &str) -> Bytes {
+    let mut out = Vec::new();
+    reply::error(&mut out, text);
+    out.into()
+}
+
+async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => pending().await,
+    }
+}
+
+/// Whether a future ends without waiting.
+async fn is_ready(future: impl Future<Output = ()>) -> bool {
+    tokio::select! {
+        biased;
+        () = future => true,
+        () = ready(()) => false,
+    }
+}
