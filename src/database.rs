@@ -52,10 +52,13 @@ impl Database {
     /// The key that `name` has in this database.
     #[must_use]
     pub fn qualify(self, name: &[u8]) -> Bytes {
-        match self == Self::DEFAULT && !has_prefix(name) {
-            true => Bytes::copy_from_slice(name),
-            false => [&self.prefix(), name].concat().into(),
-        }
+        [self.prefix_for(name).as_slice().as_flattened(), name].concat().into()
+    }
+
+    /// What stands before `name` in its key, if anything.
+    #[must_use]
+    pub fn prefix_for(self, name: &[u8]) -> Option<[u8; PREFIX_BYTES]> {
+        (self != Self::DEFAULT || has_prefix(name)).then(|| self.prefix())
     }
 
     fn prefix(self) -> [u8; PREFIX_BYTES] {
@@ -79,6 +82,14 @@ pub fn name_of(key: &[u8]) -> &[u8] {
 #[inline]
 pub fn has_prefix(bytes: &[u8]) -> bool {
     split(bytes).is_some()
+}
+
+/// Whether a name with a prefix may be among these bytes. Long ones are not searched.
+#[must_use]
+#[inline]
+pub fn may_contain_prefix(bytes: &[u8]) -> bool {
+    const SEARCHED_BYTES_MAX: usize = 128 << 10;
+    bytes.len() > SEARCHED_BYTES_MAX || memchr::memchr(MAGIC[0], bytes).is_some()
 }
 
 #[inline]

@@ -33,15 +33,30 @@ impl Requests {
     /// If they have 4 GiB or more, and so come from no request.
     #[must_use]
     pub fn of_one(words: &[Bytes]) -> Self {
-        let mut requests = Self { buffer: words.concat().into(), ..Self::default() };
-        let mut end = 0;
-        for word in words {
-            let start = end;
-            end += word.len();
-            requests.spans.extend(ByteSpan::new(start, end));
+        Self::of_pieces(words.iter().map(|word| [&[][..], word]), words.iter().map(Bytes::len).sum())
+    }
+
+    /// As [`Self::of_one`], for words that are two pieces each, of `bytes` bytes in all or fewer.
+    ///
+    /// # Panics
+    /// As [`Self::of_one`].
+    #[must_use]
+    pub fn of_pieces<'w>(words: impl Iterator<Item = [&'w [u8]; 2]>, bytes: usize) -> Self {
+        let (mut requests, mut buffer) = (Self::default(), Vec::with_capacity(bytes));
+        for [head, tail] in words {
+            let start = buffer.len();
+            buffer.extend_from_slice(head);
+            buffer.extend_from_slice(tail);
+            requests.spans.extend(ByteSpan::new(start, buffer.len()));
         }
-        requests.end_request(end).expect("a request that has arrived has fewer than 4 GiB");
-        requests
+        requests.end_request(buffer.len()).expect("a request that has arrived has fewer than 4 GiB");
+        Self { buffer: buffer.into(), ..requests }
+    }
+
+    /// The bytes in which all their words lie.
+    #[must_use]
+    pub fn buffer(&self) -> &[u8] {
+        &self.buffer
     }
 
     /// How many there are.

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::codec::{Protocol, reply};
+use crate::codec::{Protocol, Requests, reply};
 use crate::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, Outcomes, PendingPublish, QuorumError,
     UpdateCommand, WrittenSlots,
@@ -113,6 +113,8 @@ pub struct RequestBatch {
     updates: Vec<UpdateCommand>,
     /// The slots of the keys that they update.
     updated_slots: SmallVec<[Slot; 4]>,
+    /// The request that the next batch continues, with keys in place of names.
+    pub(super) qualified: Option<Box<Requests>>,
     /// Queries whose keys are among the reads, and then their replies.
     queries: Vec<UpdateCommand>,
     query_replies: VecDeque<Bytes>,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::codec::Protocol;
+use crate::database::Database;
 use crate::ring::NodeNumber;
 use crate::time::{LastClockStep, UnixMs};
 
@@ -36,8 +37,10 @@ pub struct ClientInfo {
     pub no_touch: bool,
     /// Whether the client is in MONITOR mode.
     pub is_monitor: bool,
-/// Whether the client waits in a blocking command.
-pub is_blocked: bool,
+    /// Whether the client waits in a blocking command.
+    pub is_blocked: bool,
+    /// Set by SELECT.
+    pub database: Database,
     /// What the client is subscribed to.
     pub subscriptions: SubscriptionCounts,
     /// The node at the other end if this is the connection of a peer, known from its handshake.
@@ -129,17 +132,17 @@ impl Client {
         flags.push_str(if client_info.is_monitor { "O" } else { "" });
         flags.push_str(if client_info.peer.is_some() { "S" } else { "" });
         flags.push_str(if client_info.subscriptions.any() { "P" } else { "" });
-flags.push_str(if client_info.is_blocked { "b" } else { "" });
+        flags.push_str(if client_info.is_blocked { "b" } else { "" });
         flags.push_str(if client_info.no_evict { "e" } else { "" });
         flags.push_str(if client_info.no_touch { "T" } else { "" });
         if flags.is_empty() {
             flags.push('N');
         }
         let SubscriptionCounts { channels, patterns, shard_channels } = client_info.subscriptions;
-        let mut line = String::new();
+        let (database, mut line) = (client_info.database.number(), String::new());
         let _ = write!(
             line,
-            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db=0 sub={channels} psub={patterns} \
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={database} sub={channels} psub={patterns} \
              ssub={shard_channels} multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
              user=default redir=-1 resp={protocol} lib-name={} lib-ver={}",
             self.id,
@@ -159,8 +162,8 @@ flags.push_str(if client_info.is_blocked { "b" } else { "" });
 /// All connected clients, by id.
 #[derive(Debug, Default)]
 pub struct Clients {
-/// Those that wait in blocking commands.
-pub blocked: Blocked,
+    /// Those that wait in blocking commands.
+    pub blocked: Blocked,
     connected: Mutex<BTreeMap<u64, Arc<Client>>>,
     next_id: AtomicU64,
 }

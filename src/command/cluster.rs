@@ -20,6 +20,7 @@ use std::time::Duration;
 use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use crate::codec::reply;
+use crate::database::{Database, name_of};
 use crate::peer::{self, LinkStatus};
 use crate::ring::{NodeNumber, Slot, Token};
 use crate::time::UnixMs;
@@ -43,7 +44,7 @@ pub(super) fn key_slot(context: &mut Context<'_>) -> Result<Flow, CommandError> 
 pub(super) fn count_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let number = parse_i64(context.request.arg(2)).ok_or(CommandError::NotAnInteger)?;
     let slot = u16::try_from(number).ok().and_then(Slot::new).ok_or(CommandError::InvalidSlot)?;
-    let keys = context.server.store.replica.store.live_keys(slot);
+    let keys = context.server.store.replica.store.live_keys_in(slot, context.state.database);
     Ok(context.integer(i64::try_from(keys).unwrap_or(i64::MAX)))
 }
 
@@ -58,13 +59,18 @@ pub(super) fn get_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, Comman
     let (mut keys, mut next) = (Vec::new(), Some(0));
     while let Some(from) = next.filter(|_| keys.len() < count) {
         let page = store.page(slot, from, context.now);
-        keys.extend(page.records.into_iter().filter(|record| !record.is_gone).map(|record| record.key));
+        keys.extend(
+            page.records
+                .into_iter()
+                .filter(|record| !record.is_gone && Database::of(&record.key) == context.state.database)
+                .map(|record| record.key),
+        );
         next = page.next;
     }
     keys.truncate(count);
     reply::array(&mut context.batch.out, keys.len());
     for key in &keys {
-        reply::bulk(&mut context.batch.out, key);
+        reply::bulk(&mut context.batch.out, name_of(key));
     }
     Ok(Flow::Next)
 }

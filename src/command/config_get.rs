@@ -59,12 +59,12 @@ pub(super) fn write_time(now: UnixMs, out: &mut Vec<u8>) {
 pub(super) fn flush(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let options: Vec<&[u8]> = context.request.args().skip(1).take(2).collect();
     match options.as_slice() {
-        [] => Ok(Flow::defer(DeferredCommand::FlushAll)),
-        [mode] if mode.eq_ignore_ascii_case(b"async") || mode.eq_ignore_ascii_case(b"sync") => {
-            Ok(Flow::defer(DeferredCommand::FlushAll))
-        }
-        _ => Err(CommandError::Syntax),
+        [] => {}
+        [mode] if mode.eq_ignore_ascii_case(b"async") || mode.eq_ignore_ascii_case(b"sync") => {}
+        _ => return Err(CommandError::Syntax),
     }
+    let is_all = context.request.arg(0).eq_ignore_ascii_case(b"flushall");
+    Ok(if is_all { Flow::defer(DeferredCommand::FlushAll) } else { context.flush_database() })
 }
 
 /// The name under which a setting is shown if it matches one of `patterns`. A pattern that is the plain name, in any
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn flush_is_for_the_whole_cluster_in_either_mode() {
         let mut bench = TestBench::single_node();
-        for request in ["FLUSHALL", "FLUSHALL ASYNC", "flushall sync", "FLUSHDB", "FLUSHDB async"] {
+        for request in ["FLUSHALL", "FLUSHALL ASYNC", "flushall sync"] {
             assert_eq!(
                 bench.ask_with_flow(request),
                 (String::new(), Flow::defer(DeferredCommand::FlushAll)),

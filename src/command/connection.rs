@@ -1,4 +1,4 @@
-//! Commands about a client's own connection: PING, ECHO, HELLO, AUTH, SELECT, QUIT and RESET.
+//! Commands about a client's own connection: PING, ECHO, HELLO, AUTH, QUIT and RESET.
 //!
 //! There is one user, `default`, whose password is `requirepass`. While no password is set, HELLO and AUTH reply as
 //! Redis does: any password is right for `default`, any other user is wrong, and AUTH with only a password is refused,
@@ -13,6 +13,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
+use crate::database::Database;
 use crate::peer::ConnectionValues;
 use crate::ring::NodeNumber;
 use crate::topology::Quorum;
@@ -46,6 +47,10 @@ pub struct SessionState {
     pub peer: Option<NodeNumber>,
     /// Whether the client has authenticated, or connected while no password was set.
     pub authenticated: bool,
+    /// The database that SELECT has chosen.
+    pub database: Database,
+    /// False if the names in the current batch are known to be their own keys.
+    pub(super) may_qualify: bool,
     /// The commands since MULTI, until EXEC or DISCARD.
     pub(super) transaction: Option<Box<Transaction>>,
     /// The keys that EXEC compares. Meanwhile, [`Self::quorum`] is larger.
@@ -73,6 +78,8 @@ impl SessionState {
             last_command: None,
             peer: None,
             authenticated,
+            database: Database::DEFAULT,
+            may_qualify: true,
             transaction: None,
             watch: None,
             reply_mode: ReplyMode::On,
@@ -167,16 +174,6 @@ pub(super) fn auth(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     }
 }
 
-/// SELECT: accepts only database 0, because no other exists.
-pub(super) fn select(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    match parse_i64(context.request.arg(1)) {
-        Some(0) => Ok(context.ok()),
-        Some(number) if i32::try_from(number).is_err() => Err(CommandError::NotAnInt32),
-        Some(_) => Err(CommandError::DatabaseOutOfRange),
-        None => Err(CommandError::NotAnInteger),
-    }
-}
-
 /// QUIT: replies `OK` and closes the connection.
 pub(super) fn quit(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.ok();
@@ -202,6 +199,7 @@ pub(super) fn reset(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.state.peer = None;
     context.state.authenticated = !context.server.runtime_config.has_password();
     context.state.transaction = None;
+    context.set_database(Database::DEFAULT);
     monitor::stop(context.server, context.client, context.state);
     context.client.update_info(|client_info| {
         client_info.name.clear();

@@ -79,15 +79,15 @@ pub(super) fn unpause(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 /// CLIENT UNBLOCK: ends the wait of a client of this node in a blocking command other than WAIT.
 pub(super) fn unblock(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let request = context.request;
-let how = match request.len() {
-3 => Unblock::Timeout,
-4 if request.arg(3).eq_ignore_ascii_case(b"timeout") => Unblock::Timeout,
-4 if request.arg(3).eq_ignore_ascii_case(b"error") => Unblock::Error,
+    let how = match request.len() {
+        3 => Unblock::Timeout,
+        4 if request.arg(3).eq_ignore_ascii_case(b"timeout") => Unblock::Timeout,
+        4 if request.arg(3).eq_ignore_ascii_case(b"error") => Unblock::Error,
         4 => return Err(CommandError::UnblockReason),
         _ => return Err(CommandError::SubcommandArguments { name: "UNBLOCK", container: "CLIENT" }),
     };
-let client = parse_i64(request.arg(2)).ok_or(CommandError::NotAnInteger)?;
-Ok(context.integer(context.server.clients.blocked.unblock(client.cast_unsigned(), how).into()))
+    let client = parse_i64(request.arg(2)).ok_or(CommandError::NotAnInteger)?;
+    Ok(context.integer(context.server.clients.blocked.unblock(client.cast_unsigned(), how).into()))
 }
 
 /// CLIENT TRACKING: accepts only OFF, because tracking is not supported.

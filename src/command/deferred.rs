@@ -34,7 +34,7 @@ use super::updates;
 pub(crate) enum DeferredCommand {
     /// DBSIZE.
     CountKeys,
-    /// FLUSHALL, FLUSHDB.
+    /// FLUSHALL.
     FlushAll,
     /// LCS.
     Lcs {
@@ -131,9 +131,10 @@ pub(crate) async fn run_deferred(
 ) {
     let (store, out) = (&server.store, &mut batch.out);
     let result = match command {
-        DeferredCommand::CountKeys => {
-            store.count_keys().await.map(|keys| reply::integer(out, i64::try_from(keys).unwrap_or(i64::MAX)))
-        }
+        DeferredCommand::CountKeys => store
+            .count_keys(state.database)
+            .await
+            .map(|keys| reply::integer(out, i64::try_from(keys).unwrap_or(i64::MAX))),
         DeferredCommand::FlushAll => store.flush_all().await.map(|()| reply::ok(out)),
         DeferredCommand::ReadFields { key, fields } => {
             read_strings(store, quorum, [key]).await.map(|[value]| match value {
@@ -165,7 +166,7 @@ pub(crate) async fn run_deferred(
             scripting::change_caches(server, change, out).await;
             Ok(())
         }
-DeferredCommand::Block(_) => unreachable!("only a session waits, since it has to watch its connection"),
+        DeferredCommand::Block(_) => unreachable!("only a session waits, since it has to watch its connection"),
         DeferredCommand::Task(task) => {
             out.extend_from_slice(&task.into_future().await);
             Ok(())
@@ -173,7 +174,7 @@ DeferredCommand::Block(_) => unreachable!("only a session waits, since it has to
         DeferredCommand::Exec(execution) => {
             return transaction::run(server, client, state, *execution, batch).await;
         }
-        DeferredCommand::Scan(request) => scan::serve_scan(store, request, out).await,
+        DeferredCommand::Scan(request) => scan::serve_scan(store, quorum, state.database, request, out).await,
         DeferredCommand::Publish(request) => {
             pubsub::publish_after_updates(store, state, request, out).await;
             Ok(())
@@ -188,8 +189,8 @@ DeferredCommand::Block(_) => unreachable!("only a session waits, since it has to
             tokio::time::sleep_until(time).await;
             Ok(())
         }
-        DeferredCommand::Keys(pattern) => scan::serve_keys(store, &pattern, out).await,
-        DeferredCommand::RandomKey => scan::serve_random_key(store, state.protocol, out).await,
+        DeferredCommand::Keys(pattern) => scan::serve_keys(store, state.database, &pattern, out).await,
+        DeferredCommand::RandomKey => scan::serve_random_key(store, state.database, state.protocol, out).await,
     };
     if let Err(error) = result {
         reply::error(out, &error.to_string());

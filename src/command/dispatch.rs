@@ -91,7 +91,9 @@ pub(crate) fn dispatch(
     };
     let is_restricted = !state.authenticated | state.transaction.is_some() | state.subscriber.is_some();
     let mut context = Context { server, client, state, request, slot, resume_at: from, now, batch };
-    if is_restricted && let Some(flow) = dispatch_restricted(spec, &mut context) {
+    if is_restricted | context.state.may_qualify
+        && let Some(flow) = dispatch_restricted(spec, &mut context)
+    {
         return flow;
     }
     if !spec.batch_timed || from > 0 || server.metrics.monitors.any() {
@@ -109,6 +111,11 @@ pub(crate) fn dispatch(
 /// served.
 #[inline(never)]
 fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
+    if context.state.may_qualify
+        && let Some(flow) = dispatch_qualified(spec, context)
+    {
+        return Some(flow);
+    }
     match context.admit(spec) {
         Ok(Admission::Serve) => None,
         Ok(Admission::Queued) => Some(Flow::Next),
@@ -117,6 +124,21 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
             Some(reject(&refusal, Some(spec), server, context.state, request, context.batch))
         }
     }
+}
+
+/// As [`dispatch`], with keys in place of the names in the request; `None` if these are the same.
+fn dispatch_qualified(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
+    let Context { server, client, slot, resume_at, now, .. } = *context;
+    let begun = context.batch.qualified.take().map(|requests| *requests);
+    let qualified = begun.or_else(|| context.state.qualify(spec, context.request))?;
+    context.state.may_qualify = false;
+    let invocation = Invocation { request: &qualified.first(), slot, resume_at };
+    let flow = dispatch(server, client, context.state, invocation, now, context.batch);
+    context.state.may_qualify = true;
+    if matches!(flow, Flow::Resume(_)) {
+        context.batch.qualified = Some(Box::new(qualified));
+    }
+    Some(flow)
 }
 
 /// As [`dispatch`], for a request that matches no command in the table.
@@ -298,7 +320,7 @@ impl Context<'_> {
             Id::Echo => connection::echo(self),
             Id::Hello => connection::hello(self),
             Id::Auth => connection::auth(self),
-            Id::Select => connection::select(self),
+            Id::Select => self.select(),
             Id::Quit => connection::quit(self),
             Id::Reset => connection::reset(self),
             Id::Multi => self.multi(),
@@ -363,7 +385,7 @@ impl Context<'_> {
             Id::CommandInfo => Ok(self.command_info()),
             Id::GetDel | Id::GetSet => self.read_and_write(spec),
             _ if let Some(serve) = spec.serve => serve(self),
-_ if spec.flags.contains(Flags::BLOCKING) => self.block(spec),
+            _ if spec.flags.contains(Flags::BLOCKING) => self.block(spec),
             _ if spec.flags.contains(Flags::PUBSUB) => pubsub::dispatch(self, spec),
             // Updates, and what reads one key; otherwise COMMAND and HELP, which need only the command table.
             _ => match self.update(spec).or_else(|| self.read_one(spec)) {

@@ -206,9 +206,6 @@ pub enum CommandError {
     /// gone. The text is our own, because Redis needs only one step.
     #[error("TRYAGAIN the key kept changing while it was moved; it keeps its name, and the new one holds nothing")]
     SourceKeptChanging,
-    /// A number outside the range of 32-bit integers.
-    #[error("ERR value is out of range, value must between -2147483648 and 2147483647")]
-    NoShortInteger,
     /// RESTORE of a key that exists.
     #[error("BUSYKEY Target key name already exists.")]
     BusyKey,

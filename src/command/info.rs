@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use crate::codec::reply;
+use crate::database::Database;
 use crate::peer::{Health, LinkState, LinkStatus};
 use crate::pubsub::SubscriptionKind;
 use crate::replica::Replica;
@@ -211,10 +212,14 @@ impl<'a> Report<'a> {
     /// The keys that this node holds, including those that other nodes hold as well. DBSIZE counts the keys of the
     /// cluster.
     fn add_keyspace(&mut self) {
-        let keys = self.counts().live_keys;
-        if keys > 0 {
-            let ExpiryStats { keys: expires, average_ttl_ms } = self.server.store.replica.store.expiry_stats(self.now);
-            self.field("db0", format_args!("keys={keys},expires={expires},avg_ttl={average_ttl_ms}"));
+        let counts = self.counts().live_keys_by_database;
+        for (database, keys) in Database::all().zip(counts).filter(|&(_, keys)| keys > 0) {
+            let ExpiryStats { keys: expires, average_ttl_ms } =
+                self.server.store.replica.store.expiry_stats(database, self.now);
+            self.field(
+                format_args!("db{}", database.number()),
+                format_args!("keys={keys},expires={expires},avg_ttl={average_ttl_ms}"),
+            );
         }
     }
 

@@ -23,6 +23,7 @@ mod config_set;
 mod connection;
 mod control;
 mod cursor;
+mod databases;
 mod deferred;
 mod dispatch;
 pub mod errors;

@@ -51,14 +51,16 @@ pub(super) fn check_allowed(state: &SessionState, spec: &CommandSpec) -> Result<
 pub(super) fn broadcast(server: &Server, client: &Client, spec: &CommandSpec, request: &Request<'_>) {
     if !(spec.flags.contains(Flags::ADMIN) || spec.is_internal()) {
         let now_micros = server.store.replica.wall.now_micros();
-        server.metrics.monitors.publish(&line(now_micros, &client.address, spec, request));
+        let origin = format!("{} {}", client.info().database.number(), client.address);
+        let sent = super::databases::unqualified(spec, request);
+        server.metrics.monitors.publish(&line(now_micros, &origin, spec, &sent.first()));
     }
 }
 
-fn line(now_micros: u64, address: &str, spec: &CommandSpec, request: &Request<'_>) -> Vec<u8> {
+fn line(now_micros: u64, origin: &str, spec: &CommandSpec, request: &Request<'_>) -> Vec<u8> {
     let mut line = Vec::with_capacity(64 + request.frame_len().min(LINE_BYTES_MAX));
     let (seconds, micros) = (now_micros / 1_000_000, now_micros % 1_000_000);
-    let _ = write!(line, "+{seconds}.{micros:06} [0 {address}]");
+    let _ = write!(line, "+{seconds}.{micros:06} [{origin}]");
     for index in 0..request.len() {
         if line.len() > LINE_BYTES_MAX {
             let _ = write!(line, " ... ({} more arguments)", request.len() - index);
@@ -104,7 +106,7 @@ mod tests {
         let requests = request(text);
         let request = requests.first();
         let spec = table::resolve(request.args()).unwrap();
-        String::from_utf8(line(1_700_000_000_012_345, "127.0.0.1:5000", spec, &request)).unwrap()
+        String::from_utf8(line(1_700_000_000_012_345, "0 127.0.0.1:5000", spec, &request)).unwrap()
     }
 
     #[test]

@@ -9,7 +9,9 @@ use bytes::Bytes;
 
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange, ScannedKeys};
+use crate::database::{Database, name_of};
 use crate::ring::Slot;
+use crate::topology::Quorum;
 
 use super::cursor::CursorFormat;
 use super::dispatch::{Context, DeferredCommand, Flow};
@@ -19,8 +21,8 @@ use super::integer::parse_i64;
 
 /// The COUNT of a SCAN that does not give one, as in Redis.
 pub(super) const COUNT_DEFAULT: usize = 10;
-/// The type that all values have.
-const TYPE: &[u8] = b"string";
+/// How many keys are read at once to learn their types; their values are in memory meanwhile.
+const TYPES_AT_ONCE: usize = 32;
 /// Maximum size of the reply to KEYS, which is in memory as a whole.
 pub(super) const KEYS_BYTES_MAX: usize = 256 << 20;
 
@@ -31,6 +33,8 @@ pub(crate) struct ScanRequest {
     range: Option<ScanRange>,
     count: usize,
     pattern: Pattern,
+    /// The name of the type of the keys to return, if not any.
+    kind: Option<Bytes>,
 }
 
 /// Which keys are returned.
@@ -56,7 +60,7 @@ pub(super) fn keys(context: &mut Context<'_>) -> Flow {
 /// Parses the arguments after the command's name; `owned` copies one of them.
 fn parse(args: &[&[u8]], cursors: CursorFormat, owned: impl Fn(usize) -> Bytes) -> Result<ScanRequest, CommandError> {
     let cursor = parse_cursor(args[0]).ok_or(CommandError::InvalidCursor)?;
-    let (mut count, mut pattern, mut is_any_type) = (COUNT_DEFAULT, Pattern::Any, true);
+    let (mut count, mut pattern, mut kind) = (COUNT_DEFAULT, Pattern::Any, None);
     for index in (1..args.len()).step_by(2) {
         let value = args.get(index + 1).ok_or(CommandError::Syntax)?;
         match args[index].to_ascii_lowercase().as_slice() {
@@ -65,12 +69,12 @@ fn parse(args: &[&[u8]], cursors: CursorFormat, owned: impl Fn(usize) -> Bytes) 
                 count = usize::try_from(number).ok().filter(|&count| count > 0).ok_or(CommandError::Syntax)?;
             }
             b"match" => pattern = Pattern::new(owned(index + 1)),
-            b"type" => is_any_type = value.eq_ignore_ascii_case(TYPE),
+            b"type" => kind = Some(owned(index + 1)),
             _ => return Err(CommandError::Syntax),
         }
     }
-    let range = cursors.decode(cursor).filter(|_| is_any_type).map(|place| pattern.range().from(place));
-    Ok(ScanRequest { range, count, pattern })
+    let range = cursors.decode(cursor).map(|place| pattern.range().from(place));
+    Ok(ScanRequest { range, count, pattern, kind })
 }
 
 /// Parses a cursor with C's `strtoul` rules, as Redis does: an empty cursor is 0, and a negative one is far behind the
@@ -120,6 +124,8 @@ fn slot_of(glob: &[u8]) -> Option<Slot> {
 /// Serves SCAN.
 pub(super) async fn serve_scan(
     store: &ConsistentHashingKvStore,
+    quorum: Quorum,
+    database: Database,
     request: ScanRequest,
     out: &mut Vec<u8>,
 ) -> Result<(), QuorumError> {
@@ -127,13 +133,23 @@ pub(super) async fn serve_scan(
         Some(range) => store.scan(range, request.count).await?,
         None => ScannedKeys::default(),
     };
-    let found: Vec<&Bytes> = scanned.keys.iter().filter(|key| request.pattern.matches(key)).collect();
+    let mut found = scanned.keys;
+    found.retain(|key| Database::of(key) == database && request.pattern.matches(name_of(key)));
+    if let Some(wanted) = &request.kind {
+        let mut kinds = Vec::with_capacity(found.len());
+        for keys in found.chunks(TYPES_AT_ONCE) {
+            kinds.extend(store.read_all(quorum, keys).await?.into_iter().map(|record| Some(record?.value?.kind())));
+        }
+        let mut kinds = kinds.into_iter();
+        found
+            .retain(|_| kinds.next().flatten().is_some_and(|kind| wanted.eq_ignore_ascii_case(kind.name().as_bytes())));
+    }
     let cursors = CursorFormat::negotiated(store);
     reply::array(out, 2);
     reply::bulk(out, scanned.next.map_or(0, |place| cursors.encode(place)).to_string().as_bytes());
     reply::array(out, found.len());
     for key in found {
-        reply::bulk(out, key);
+        reply::bulk(out, name_of(&key));
     }
     Ok(())
 }
@@ -141,14 +157,15 @@ pub(super) async fn serve_scan(
 /// Serves KEYS. Matching keys are collected in encoded form, up to [`KEYS_BYTES_MAX`].
 pub(super) async fn serve_keys(
     store: &ConsistentHashingKvStore,
+    database: Database,
     pattern: &Pattern,
     out: &mut Vec<u8>,
 ) -> Result<(), QuorumError> {
     let (mut count, mut found) = (0, Vec::new());
     let collect = |key: &[u8]| {
-        if pattern.matches(key) {
+        if Database::of(key) == database && pattern.matches(name_of(key)) {
             count += 1;
-            reply::bulk(&mut found, key);
+            reply::bulk(&mut found, name_of(key));
         }
         found.len() <= KEYS_BYTES_MAX
     };
@@ -165,6 +182,7 @@ pub(super) async fn serve_keys(
 /// Serves RANDOMKEY.
 pub(super) async fn serve_random_key(
     store: &ConsistentHashingKvStore,
+    database: Database,
     protocol: Protocol,
     out: &mut Vec<u8>,
 ) -> Result<(), QuorumError> {
@@ -174,8 +192,8 @@ pub(super) async fn serve_random_key(
         draws += 1;
         random_state.hash_one(draws)
     };
-    match store.random_key(draw).await? {
-        Some(key) => reply::bulk(out, &key),
+    match store.random_key(database, draw).await? {
+        Some(key) => reply::bulk(out, name_of(&key)),
         None => reply::null(out, protocol),
     }
     Ok(())
@@ -235,13 +253,13 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_repeated_options_counts_and_other_types_match_nothing() {
-        let all = ScanRequest { range: Some(ScanRange::ALL), count: 10, pattern: Pattern::Any };
-        for line in ["0", "0 MATCH *", "0 TYPE STRING", "0 type list Type string", "0 COUNT 7 count 10"] {
+    fn the_last_of_repeated_options_counts() {
+        let all = ScanRequest { range: Some(ScanRange::ALL), count: 10, pattern: Pattern::Any, kind: None };
+        for line in ["0", "0 MATCH *", "0 COUNT 7 count 10"] {
             assert_eq!(parse_line(line).as_ref(), Ok(&all), "{line}");
         }
-        for line in ["0 TYPE list", "0 TYPE nosuch", "0 TYPE none", "0 TYPE string TYPE list"] {
-            assert_eq!(parse_line(line), Ok(ScanRequest { range: None, ..all.clone() }), "{line}");
+        for line in ["0 TYPE list", "0 TYPE string TYPE list"] {
+            assert_eq!(parse_line(line), Ok(ScanRequest { kind: Some("list".into()), ..all.clone() }), "{line}");
         }
         let matching = parse_line("0 MATCH a* MATCH b*").unwrap().pattern;
         assert!(matching.matches(b"b1") && !matching.matches(b"a1"));
@@ -275,16 +293,30 @@ mod tests {
     async fn replies_have_the_format_of_redis() {
         let mut bench = TestBench::single_node();
         let mut out = Vec::new();
-        serve_random_key(&bench.server.store, Protocol::Resp2, &mut out).await.unwrap();
-        serve_random_key(&bench.server.store, Protocol::Resp3, &mut out).await.unwrap();
-        serve_keys(&bench.server.store, &Pattern::Any, &mut out).await.unwrap();
-        serve_scan(&bench.server.store, parse_line("0").unwrap(), &mut out).await.unwrap();
-        serve_scan(&bench.server.store, parse_line("-1").unwrap(), &mut out).await.unwrap();
+        serve_random_key(&bench.server.store, Database::DEFAULT, Protocol::Resp2, &mut out).await.unwrap();
+        serve_random_key(&bench.server.store, Database::DEFAULT, Protocol::Resp3, &mut out).await.unwrap();
+        serve_keys(&bench.server.store, Database::DEFAULT, &Pattern::Any, &mut out).await.unwrap();
+        serve_scan(&bench.server.store, bench.state.quorum, Database::DEFAULT, parse_line("0").unwrap(), &mut out)
+            .await
+            .unwrap();
+        serve_scan(&bench.server.store, bench.state.quorum, Database::DEFAULT, parse_line("-1").unwrap(), &mut out)
+            .await
+            .unwrap();
         assert_eq!(String::from_utf8_lossy(&out), "$-1\r\n_\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n");
         bench.ask_pipelined(&["MSET a 1 b 2 c 3", "SET d 4 PXAT 1"]);
         out.clear();
-        serve_keys(&bench.server.store, &Pattern::new(Bytes::from_static(b"[bd]")), &mut out).await.unwrap();
-        serve_scan(&bench.server.store, parse_line("0 MATCH c").unwrap(), &mut out).await.unwrap();
+        serve_keys(&bench.server.store, Database::DEFAULT, &Pattern::new(Bytes::from_static(b"[bd]")), &mut out)
+            .await
+            .unwrap();
+        serve_scan(
+            &bench.server.store,
+            bench.state.quorum,
+            Database::DEFAULT,
+            parse_line("0 MATCH c").unwrap(),
+            &mut out,
+        )
+        .await
+        .unwrap();
         assert_eq!(String::from_utf8_lossy(&out), "*1\r\n$1\r\nb\r\n*2\r\n$1\r\n0\r\n*1\r\n$1\r\nc\r\n");
     }
 }

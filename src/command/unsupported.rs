@@ -60,8 +60,8 @@ const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        reason: "has one database; begin keys with a prefix to keep them apart",
-        commands: &["move", "swapdb"],
+        reason: "cannot swap databases at one moment on all nodes; let clients SELECT the other one",
+        commands: &["swapdb"],
     },
     Family {
         reason: "moves no keys to other servers by itself; use DUMP here and RESTORE there",

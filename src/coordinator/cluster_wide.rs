@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{ConsistentHashingKvStore, QuorumError};
+use crate::database::Database;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Exchange, LinkState, PeerMessage, PeerReply, PeerRequest};
+use crate::peer::{Exchange, Feature, LinkState, PeerMessage, PeerReply, PeerRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::version::{Hlc, Version};
 
@@ -31,22 +32,25 @@ impl FlushReplies {
 }
 
 impl ConsistentHashingKvStore {
-    /// Counts the live keys in the whole cluster, each once: every slot is counted by its first replica that is
+    /// Counts the live keys of a database in the whole cluster, each once: every slot is counted by its first replica that is
     /// reachable and in sync. Writes in flight may or may not be counted.
     ///
     /// # Errors
     /// [`QuorumError::TooFewForRead`] if some slot has no such replica.
-    pub async fn count_keys(&self) -> Result<u64, QuorumError> {
+    pub async fn count_keys(&self, database: Database) -> Result<u64, QuorumError> {
         let mut failed = Vec::new();
         for _ in 0..COUNT_ATTEMPTS_MAX {
             let alive = self.in_sync_nodes(&failed);
             if let Some(reason) = self.uncovered_reason(&alive) {
                 return Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some(reason) });
             }
-            let request = PeerRequest::Count { alive: alive.clone() };
+            let request = match self.replica.all_support(Feature::Databases) {
+                true => PeerRequest::CountIn { alive: alive.clone(), database },
+                false => PeerRequest::Count { alive: alive.clone() },
+            };
             let replies = self.request_all(&request, &alive).await;
             let mut keys = match alive.contains(&self.replica.number) {
-                true => self.replica.count_keys(&alive),
+                true => self.replica.count_keys_in(&alive, database),
                 false => 0,
             };
             failed.clear();
@@ -72,6 +76,27 @@ impl ConsistentHashingKvStore {
     /// [`QuorumError::TooFewForWrite`] if too few nodes can be reached (nothing was dropped),
     /// [`QuorumError::Indeterminate`] if too few confirmed.
     pub async fn flush_all(&self) -> Result<(), QuorumError> {
+        self.flush(false).await.map(drop)
+    }
+
+    /// As [`Self::flush_all`], unless a node uses other databases than 0. Returns whether it has flushed.
+    ///
+    /// # Errors
+    /// Those of [`Self::flush_all`].
+    pub async fn flush_only_database(&self) -> Result<bool, QuorumError> {
+        self.flush(true).await
+    }
+
+    /// Whether a flush `marker` might drop keys of other databases than 0.
+    async fn uses_databases(&self, marker: Version, others: &[NodeNumber]) -> bool {
+        let asked: Vec<_> =
+            others.iter().copied().filter(|&node| self.replica.peer_supports(node, Feature::Databases)).collect();
+        let replies = self.request_all(&PeerRequest::UsesDatabases(marker), &asked).await;
+        replies.values().any(|reply| *reply != Some(PeerReply::Integer(0)))
+            || self.replica.uses_databases(marker, self.replica.wall.now())
+    }
+
+    async fn flush(&self, spares_databases: bool) -> Result<bool, QuorumError> {
         let nodes = self.all_nodes();
         let total = u16::try_from(nodes.len()).unwrap_or(u16::MAX);
         let needed = total - (self.quorum().replicas - self.quorum().write);
@@ -84,12 +109,16 @@ impl ConsistentHashingKvStore {
             return Err(QuorumError::TooFewForWrite { reachable, needed });
         }
         let version = self.stamp_flush();
+        if spares_databases && self.uses_databases(version, &others).await {
+            self.broadcast_flush(Version::default(), &others, &[]).await;
+            return Ok(false);
+        }
         let FlushReplies { acks, reason } = self.broadcast_flush(version, &others, &below).await;
         if acks < needed {
             return Err(QuorumError::Indeterminate { acks, needed, reason });
         }
         self.commit_flush(version, &others);
-        Ok(())
+        Ok(true)
     }
 
     /// Sends the flush marker `version` to all nodes; acks of those in `below` count, even after a restart since their

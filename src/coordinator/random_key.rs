@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::scan_pages::ScanRange;
 use super::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
+use crate::database::Database;
 use crate::peer::{PeerReply, PeerRequest, PeerScanReply, ReadRecord};
 use crate::ring::{NodeNumber, ScanPosition, Slot};
 
@@ -17,11 +18,15 @@ use crate::ring::{NodeNumber, ScanPosition, Slot};
 const ATTEMPTS_MAX: usize = 8;
 
 impl ConsistentHashingKvStore {
-    /// A key of the cluster, chosen by random numbers from `draw`; `None` if there is none.
+    /// A key of a database, chosen by random numbers from `draw`; `None` if there is none.
     ///
     /// # Errors
     /// [`QuorumError::TooFewForRead`] if too few replicas can be reached.
-    pub async fn random_key(&self, mut draw: impl FnMut() -> u64 + Send) -> Result<Option<Bytes>, QuorumError> {
+    pub async fn random_key(
+        &self,
+        database: Database,
+        mut draw: impl FnMut() -> u64 + Send,
+    ) -> Result<Option<Bytes>, QuorumError> {
         let mut failed = Vec::new();
         for _ in 0..ATTEMPTS_MAX {
             let nodes = self.in_sync_nodes(&failed);
@@ -33,15 +38,16 @@ impl ConsistentHashingKvStore {
             let counts: Vec<_> = counts.into_iter().filter_map(|(node, count)| Some((node, count?))).collect();
             let Some(node) = weighted(&counts, draw()) else { break };
             if let Some(key) = self.pick_at(node, [draw(), draw()], nodes).await
+                && Database::of(&key) == database
                 && self.exists(&key).await?
             {
                 return Ok(Some(key));
             }
         }
         let start = ScanPosition::from_cursor(draw() >> 1).unwrap_or(ScanPosition::FIRST);
-        match self.first_key(ScanRange::ALL.from(start)).await? {
+        match self.first_key(database, ScanRange::ALL.from(start)).await? {
             Some(key) => Ok(Some(key)),
-            None => self.first_key(ScanRange::ALL).await,
+            None => self.first_key(database, ScanRange::ALL).await,
         }
     }
 
@@ -85,11 +91,11 @@ impl ConsistentHashingKvStore {
         }
     }
 
-    async fn first_key(&self, range: ScanRange) -> Result<Option<Bytes>, QuorumError> {
+    async fn first_key(&self, database: Database, range: ScanRange) -> Result<Option<Bytes>, QuorumError> {
         let mut first = None;
         let take = |key: &[u8]| {
-            first = Some(Bytes::copy_from_slice(key));
-            false
+            first = (Database::of(key) == database).then(|| Bytes::copy_from_slice(key));
+            first.is_none()
         };
         self.walk(range, take).await?;
         Ok(first)

@@ -37,6 +37,14 @@ pub enum HandshakeError {
         /// The other node's.
         theirs: String,
     },
+    /// The other node runs a release that cannot store what this one holds.
+    #[error("node '{node}' runs a release without {feature}, which this cluster holds: upgrade it")]
+    LacksFeature {
+        /// The other node.
+        node: NodeId,
+        /// The name of what it lacks.
+        feature: &'static str,
+    },
     /// The secrets differ, or one side has none.
     #[error("the cluster secret differs")]
     Secret,

@@ -16,6 +16,7 @@ use super::{
     TransactionRequest, UpdateRequest, Watermark, batched_writes, publish, scan,
 };
 use crate::codec::{Request, reply};
+use crate::database::Database;
 use crate::pubsub::{Message, SubscriptionQuery};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
@@ -102,6 +103,16 @@ pub enum PeerRequest<'a> {
         /// The nodes that the sender can reach, itself included. Empty: the receiver counts nothing.
         alive: Vec<NodeNumber>,
     },
+    /// As [`Count`](Self::Count), for the keys of one database: `RCOUNT node[,node..] database`.
+    CountIn {
+        /// The nodes that the sender can reach, itself included.
+        alive: Vec<NodeNumber>,
+        /// The database.
+        database: Database,
+    },
+    /// FLUSHDB asks whether a flush marker would drop keys of other databases than 0: `RCLOCK DATABASES marker`. The reply
+    /// is 0 if not, and whatever the receiver writes from then on is above the marker.
+    UsesDatabases(Version),
     /// SCAN and KEYS ask for keys: `RSCAN cursor end-slot count node[,node..] [position end]`.
     Scan(PeerScanRequest),
     /// RANDOMKEY asks for a random key among those that the receiver counts for [`Count`](Self::Count):
@@ -217,6 +228,12 @@ impl<'a> PeerRequest<'a> {
                 out.extend_from_slice(b"*2\r\n$6\r\nRCOUNT\r\n");
                 reply::bulk(out, scan::format_nodes(alive).as_bytes());
             }
+            Self::CountIn { alive, database } => {
+                out.extend_from_slice(b"*3\r\n$6\r\nRCOUNT\r\n");
+                reply::bulk(out, scan::format_nodes(alive).as_bytes());
+                bulk_number(database.number().into(), out);
+            }
+            Self::UsesDatabases(marker) => encode_versioned(b"*3\r\n$6\r\nRCLOCK\r\n", b"DATABASES", *marker, out),
             Self::Scan(request) => request.encode(out),
             Self::RandomKey { random, nodes } => scan::encode_random_key(*random, nodes, out),
             Self::SlotDigests { slots } => scan::encode_slot_digests(slots, out),
@@ -282,6 +299,12 @@ impl<'a> PeerRequest<'a> {
             (b"RKEYS", [slot, from]) => Ok(Self::Keys { slot: parse_slot(slot)?, from: parse_position(from)? }),
             (b"RDIGEST", args) => DigestScope::parse(args).map(Self::Digest),
             (b"RCOUNT", [alive]) => Ok(Self::Count { alive: scan::parse_nodes(alive)? }),
+            (b"RCOUNT", [alive, number]) => {
+                let database = parse_number(number).and_then(|number| Database::new(number.try_into().ok()?));
+                let database = database.ok_or_else(|| wrong_argument("database", number))?;
+                Ok(Self::CountIn { alive: scan::parse_nodes(alive)?, database })
+            }
+            (b"RCLOCK", [b"DATABASES", marker]) => parse_version(marker).map(Self::UsesDatabases),
             (b"RCLOCK", []) => Ok(Self::Clock),
             (b"RCLOCK", [b"HOLD"]) => Ok(Self::PausePromises),
             (b"RCLOCK", [b"PROMISES"]) => Ok(Self::MaxPromise),

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::Replica;
-use crate::peer::{Capabilities, Feature, Features};
+use crate::peer::{Capabilities, Feature, Features, HandshakeError};
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
 
@@ -119,6 +119,19 @@ impl Replica {
     /// The newest protocol that `peer` supports, by the last handshake; `None` before the first one.
     pub fn peer_newest_protocol(&self, peer: NodeNumber) -> Option<u32> {
         self.peers[peer.as_usize()].capabilities.newest_protocol()
+    }
+
+    /// Refuses a node that could not store what this one holds: it would serve its slots without those keys.
+    pub(super) fn check_features(&self, peer: NodeNumber, theirs: Capabilities) -> Result<(), HandshakeError> {
+        if theirs.features == self.capabilities.features {
+            return Ok(());
+        }
+        match self.features_in_use().find(|&feature| !theirs.features.contains(feature)) {
+            Some(feature) => {
+                Err(HandshakeError::LacksFeature { node: self.topology.name(peer).into(), feature: feature.name() })
+            }
+            None => Ok(()),
+        }
     }
 
     /// Records what `peer` has just reported. Logs when it changes between this release and another one.

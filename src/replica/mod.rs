@@ -11,6 +11,7 @@ mod clock_drift_warning;
 mod clocks;
 mod compare;
 pub mod convergence;
+mod databases;
 mod fetch;
 mod flush;
 mod forwarded;
@@ -133,6 +134,8 @@ pub struct Replica {
     /// The slots shared with each peer.
     shared: SharedSlots,
     sync_metrics: SyncMetrics,
+    /// Whether a client of this node has ever named another database than 0.
+    has_selected_database: AtomicBool,
 }
 
 impl Replica {
@@ -171,6 +174,7 @@ impl Replica {
             capabilities: Capabilities::of_this_release(),
             shared: SharedSlots::new(&topology.ring, index),
             sync_metrics: SyncMetrics::new(wall.now()),
+            has_selected_database: AtomicBool::new(false),
             topology,
             wall,
             clocks,
@@ -278,6 +282,12 @@ impl Replica {
                 PeerReply::Digests { flush_markers, digests }.encode(out);
             }
             PeerRequest::Count { alive } => PeerReply::Integer(self.count_keys(&alive)).encode(out),
+            PeerRequest::CountIn { alive, database } => {
+                PeerReply::Integer(self.count_keys_in(&alive, database)).encode(out);
+            }
+            PeerRequest::UsesDatabases(marker) => {
+                PeerReply::Integer(self.uses_databases(marker, now).into()).encode(out);
+            }
             PeerRequest::Scan(scan) => self.scan(&scan, now).encode(out),
             PeerRequest::RandomKey { random, nodes } => self.random_key_for_peer(random, &nodes, now).encode(out),
             PeerRequest::Publish(message) => self.deliver(message).encode(out),

@@ -39,6 +39,7 @@ impl LocalNode for Replica {
         if UnixMs(theirs.incarnation.get()) > latest_possible(now) {
             return Err(HandshakeError::FutureIncarnation(theirs.node.clone()));
         }
+        self.check_features(peer, theirs.capabilities)?;
         let remembered =
             self.peers[peer.as_usize()].latest_incarnation.fetch_max(theirs.incarnation.get(), Ordering::AcqRel);
         self.record_capabilities(peer, HandshakeMessage::Hello, theirs.incarnation, theirs.capabilities);
@@ -67,6 +68,7 @@ impl LocalNode for Replica {
         if hello_reply.node.as_str() != expected {
             return Err(HandshakeError::WrongNode { expected: expected.into(), found: hello_reply.node.clone() });
         }
+        self.check_features(peer, hello_reply.capabilities)?;
         let (ours, now) = (self.incarnation(), self.wall.now());
         // Both stay in effect for good: one is remembered, the other exceeded.
         if UnixMs(hello_reply.incarnation.max(hello_reply.known_incarnation).get()) > latest_possible(now) {

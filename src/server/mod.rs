@@ -177,7 +177,7 @@ impl Node {
         self.spawn_background(catch_up::run(Arc::clone(&store.replica), Arc::clone(&store.peers)));
         self.spawn_background(hints::run(Arc::clone(&store.replica), Arc::clone(&store.peers)));
         self.spawn_background(janitor::run(Arc::clone(&store.replica)));
-self.spawn_background(wake_clients(Arc::clone(&self.server)));
+        self.spawn_background(wake_clients(Arc::clone(&self.server)));
         self.spawn_background(run_updates(Arc::clone(store), parse_update));
         let server = Arc::clone(&self.server);
         self.spawn_background(async move { server.store.run_read_repair().await });

@@ -4,6 +4,7 @@ use bytes::BytesMut;
 
 use super::buffers;
 use crate::codec::{DecodeLimits, ProtocolError, Request, RequestDecoder, Requests};
+use crate::database;
 use crate::ring::Slot;
 use crate::store::{LocalKvStore, PREFETCH_KEYS_MAX};
 
@@ -89,6 +90,12 @@ impl Lookahead {
         if self.next.is_multiple_of(PREFETCH_KEYS_MAX) {
             self.prefetch(store);
         }
+    }
+
+    /// Whether a word of the decoded requests may look like a key of a database.
+    #[inline]
+    pub(super) fn may_contain_prefix(&self) -> bool {
+        database::may_contain_prefix(self.batch.buffer())
     }
 
     pub(super) fn may_have_more(&self) -> bool {

@@ -316,6 +316,7 @@ impl Session {
     #[inline(never)]
     fn dispatch_batch(&mut self, now: UnixMs) -> BatchEnd {
         let store = &self.server.store.replica.store;
+        self.state.begin_batch(|| self.requests.may_contain_prefix());
         let (mut served, pause) = (0, self.server.pause.scope());
         let end = loop {
             let Some((request, slot)) = self.requests.current() else { break self.end_of_batch() };

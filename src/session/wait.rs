@@ -60,9 +60,9 @@ impl Session {
             true => state.quorum.after_updates(store.quorum()),
             false => state.quorum,
         };
-if let DeferredCommand::Block(command) = request {
-return self.block(*command, quorum, killed).await;
-}
+        if let DeferredCommand::Block(command) = request {
+            return self.block(*command, quorum, killed).await;
+        }
         command::run_deferred(server, client, state, quorum, request, batch).await;
         if !updated_slots.is_empty() {
             updated_slots.iter().for_each(|&slot| batch.written_slots.insert(slot));

@@ -211,7 +211,7 @@ impl LocalKvStore {
         };
         if is_applied(accepted) {
             table.pending.mark_update(key.hash, ballot);
-self.awaited_keys.note_change(key.bytes);
+            self.awaited_keys.note_change(key.bytes);
         } else if self.promises.active_ballot(key.hash, context.now) == Some(ballot) {
             self.promises.raise_min_ballot(write.slot, ballot);
         }

@@ -68,7 +68,7 @@ impl SlotTable {
     fn restore_expired(&mut self, key: HashedKey<'_>, record: Record) {
         let Some(current) = self.records.find_mut(key.hash, |record| record.key() == key.bytes) else { return };
         record.inherit_history(current);
-        self.stats.add(&record, record.version());
+        self.stats.add(&record, record.version(), &mut self.extras);
         *current = record;
     }
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::LocalKvStore;
+use crate::database::Database;
 use crate::ring::Slot;
 
 /// What a store holds, summed over its slots; slots change while others are counted.
@@ -12,6 +13,10 @@ pub struct StoreCounts {
     pub keys: usize,
     /// Keys with a value; an expired one counts until the sweep finds it.
     pub live_keys: usize,
+    /// The same for each database, by its number.
+    pub live_keys_by_database: [usize; Database::COUNT as usize],
+    /// Those among them that hold collections.
+    pub collections: usize,
     /// Keys whose newest record is a tombstone.
     pub tombstones: usize,
     /// Records, including those below uncommitted newer ones.
@@ -34,6 +39,12 @@ impl LocalKvStore {
         self.slots[slot.as_usize()].lock().stats.live as usize
     }
 
+    /// As [`Self::live_keys`], for one database.
+    #[must_use]
+    pub fn live_keys_in(&self, slot: Slot, database: Database) -> usize {
+        self.slots[slot.as_usize()].lock().live_keys_in(database) as usize
+    }
+
     /// Memory of all undo logs and abort markers, in bytes.
     #[must_use]
     pub fn uncommitted_bytes(&self) -> usize {
@@ -53,10 +64,14 @@ impl LocalKvStore {
             counts.keys += table.records.len();
             counts.tombstones += table.records.len() - table.stats.live as usize;
             counts.live_keys += table.stats.live as usize;
+            let extras = table.extras.counts();
+            counts.collections += extras.collections as usize;
+            counts.live_keys_by_database.iter_mut().zip(extras.keys).for_each(|(sum, keys)| *sum += keys as usize);
             counts.records += table.records.len() + table.pending.undo_records();
             counts.uncommitted_records += table.pending.uncommitted_records();
             counts.abort_markers += table.pending.abort_markers();
         }
+        counts.live_keys_by_database[0] = counts.live_keys - counts.live_keys_by_database.iter().sum::<usize>();
         counts
     }
 }

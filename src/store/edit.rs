@@ -102,7 +102,7 @@ impl KeyEditor for SlotEditor<'_> {
     ) {
         let record =
             build_record(key, value, expires_at, self.context.now, |content| Record::unstamped(content, false));
-self.store.awaited_keys.note_change(key);
+        self.store.awaited_keys.note_change(key);
         self.table.stamp_and_write(self.store.hashed(key), record, self.context, clock);
     }
 }

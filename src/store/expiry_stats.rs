@@ -7,6 +7,7 @@
 use super::LocalKvStore;
 use super::slot_table::SlotTable;
 use super::table::POSITIONS;
+use crate::database::Database;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 
@@ -36,16 +37,16 @@ struct Sample {
 }
 
 impl LocalKvStore {
-    /// How many live keys expire. Locks each slot for a moment: for INFO, not for each request.
+    /// How many live keys of a database expire. Locks each slot for a moment: for INFO, not for each request.
     #[must_use]
-    pub fn expiry_stats(&self, now: UnixMs) -> ExpiryStats {
+    pub fn expiry_stats(&self, database: Database, now: UnixMs) -> ExpiryStats {
         let (mut slots, mut records, mut live) = (Vec::new(), 0, 0);
         for slot in Slot::all() {
             let table = self.slots[slot.as_usize()].lock();
-            if table.stats.has_expiries() {
+            if table.stats.has_expiries() && table.live_keys_in(database) > 0 {
                 slots.push(slot);
                 records += table.records.len();
-                live += u64::from(table.stats.live);
+                live += u64::from(table.live_keys_in(database));
             }
         }
         let is_sample = records > RECORDS_MAX;
@@ -53,7 +54,7 @@ impl LocalKvStore {
         let share = if is_sample { RECORDS_MAX / slots.len().div_ceil(step) } else { usize::MAX };
         let mut sample = Sample::default();
         for slot in slots.into_iter().step_by(step) {
-            sample.add_slot(&self.slots[slot.as_usize()].lock(), share, now);
+            sample.add_slot(&self.slots[slot.as_usize()].lock(), database, share, now);
         }
         sample.estimate(live)
     }
@@ -61,10 +62,14 @@ impl LocalKvStore {
 
 impl Sample {
     /// Looks at about `share` records of a slot.
-    fn add_slot(&mut self, table: &SlotTable, share: usize, now: UnixMs) {
+    fn add_slot(&mut self, table: &SlotTable, database: Database, share: usize, now: UnixMs) {
         let records = table.records.len();
         let end = if records > share { POSITIONS * share as u64 / records as u64 } else { POSITIONS };
-        for record in table.records.approx_range(0, end).filter(|record| record.is_live(now)) {
+        for record in table
+            .records
+            .approx_range(0, end)
+            .filter(|record| record.is_live(now) && Database::of(record.key()) == database)
+        {
             self.live += 1;
             if let Some(at) = record.expires_at() {
                 self.expiring += 1;
@@ -98,17 +103,17 @@ mod tests {
     #[test]
     fn few_keys_are_counted_exactly() {
         let store = single_node_store(false);
-        assert_eq!(store.expiry_stats(NOW), ExpiryStats::default());
+        assert_eq!(store.expiry_stats(Database::DEFAULT, NOW), ExpiryStats::default());
         for number in 0..3_000 {
             write(&store, &format!("k{number}"), None);
         }
-        assert_eq!(store.expiry_stats(NOW), ExpiryStats::default());
+        assert_eq!(store.expiry_stats(Database::DEFAULT, NOW), ExpiryStats::default());
         for number in 0..1_000 {
             write(&store, &format!("x{number}"), Some(1 + number));
         }
-        assert_eq!(store.expiry_stats(NOW), ExpiryStats { keys: 1_000, average_ttl_ms: 500 });
+        assert_eq!(store.expiry_stats(Database::DEFAULT, NOW), ExpiryStats { keys: 1_000, average_ttl_ms: 500 });
         let later = UnixMs(NOW.0 + 500);
-        let left = store.expiry_stats(later);
+        let left = store.expiry_stats(Database::DEFAULT, later);
         assert!(left.keys >= 500 && left.average_ttl_ms == 250, "{left:?}");
     }
 
@@ -120,7 +125,7 @@ mod tests {
             for number in 0..200_000 {
                 write(&store, &key(number), (number % 4 == 0).then_some(1_000));
             }
-            let ExpiryStats { keys, average_ttl_ms } = store.expiry_stats(NOW);
+            let ExpiryStats { keys, average_ttl_ms } = store.expiry_stats(Database::DEFAULT, NOW);
             assert!((45_000..=55_000).contains(&keys), "{keys}");
             assert_eq!(average_ttl_ms, 1_000);
         }

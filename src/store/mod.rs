@@ -24,6 +24,7 @@ mod edit;
 mod expiry_index;
 mod expiry_stats;
 mod external;
+mod extras;
 mod flush;
 mod header;
 mod intents;
@@ -163,7 +164,7 @@ impl LocalKvStore {
             uncommitted: UncommittedIndex::new(options.nodes),
             promises: Promises::new(),
             intents: Intents::default(),
-awaited_keys: AwaitedKeys::default(),
+            awaited_keys: AwaitedKeys::default(),
             commit_rules: CommitRules::new(&options),
             hash_state: RandomState::default(),
             flushes: FlushTracker::default(),
@@ -305,9 +306,9 @@ awaited_keys: AwaitedKeys::default(),
         self.change(slot, now, |table, context| match self.copy_conflict((slot, key.hash), version, origin, context) {
             Some(refusal) if !table.has_at_least(key, version) => refusal,
             _ => {
-self.awaited_keys.note_change(key.bytes);
-table.copy(key, record, origin, context)
-}
+                self.awaited_keys.note_change(key.bytes);
+                table.copy(key, record, origin, context)
+            }
         })
     }
 

@@ -24,6 +24,7 @@ use super::header::{
 };
 use super::table::ITEM_BYTES;
 use super::writer_ids::WRITER_IDS;
+use crate::database::has_prefix;
 use crate::time::UnixMs;
 use crate::value::{Value, ValueRef};
 use crate::version::Version;
@@ -38,8 +39,10 @@ const ARRIVED_UNCOMMITTED: u8 = 1 << 2;
 const NEVER_NEWEST: u8 = 1 << 3;
 /// A time stands before the key: the expiry, or when a tombstone arrived.
 const TIMED: u8 = 1 << 4;
-/// The value in the block is a flat collection, not a string.
-const FLAT: u8 = 1 << 5;
+/// The value is a collection, not a string.
+const COLLECTION: u8 = 1 << 5;
+/// The key has the prefix of a database.
+const PREFIXED: u8 = 1 << 6;
 /// The flags that tell of a record's history, not of its content.
 const HISTORY: u8 = OBSERVED | ARRIVED_UNCOMMITTED | NEVER_NEWEST;
 
@@ -121,6 +124,9 @@ impl Record {
             let header = unshared(block).header_mut();
             let mut record_header = std::mem::take(header.record_header_mut());
             *record_header.flags.get_mut() &= !TOMBSTONE;
+            if !matches!(value, Value::String(_)) {
+                *record_header.flags.get_mut() |= COLLECTION;
+            }
             *header = BlockHeader::External(Box::new(ExternalValue { header: record_header, value }));
         });
         self
@@ -128,7 +134,7 @@ impl Record {
 
     /// Marks the bytes in the block as a flat collection.
     pub(super) fn into_flat(self) -> Self {
-        self.set_flag(FLAT);
+        self.set_flag(COLLECTION);
         self
     }
 
@@ -142,12 +148,13 @@ impl Record {
             let block = unshared(block);
             let kind = if value.is_some() { 0 } else { TOMBSTONE };
             let timed = if expires_at.is_some() { TIMED } else { 0 };
+            let prefixed = if has_prefix(key) { PREFIXED } else { 0 };
             *block.header_mut().record_header_mut() = RecordHeader {
                 hlc: version.hlc(),
                 key_bytes: u32::try_from(key.len()).expect("the request decoder bounds a key far below 4 GiB"),
                 writer: writer.unwrap_or(WRITER_IN_BLOCK),
                 prefix,
-                flags: AtomicU8::new(history & HISTORY | kind | timed),
+                flags: AtomicU8::new(history & HISTORY | kind | timed | prefixed),
             };
             let (prefix, rest) = block.slice_mut().split_at_mut(prefix_bytes);
             if prefix_bytes > 0 {
@@ -188,7 +195,7 @@ impl Record {
         let inline = (!self.is_tombstone()).then(|| &self.0.slice[self.header().key_end()..]);
         let content = RecordContent { key: self.key(), value: inline, expires_at: self.time() };
         match self.external_value() {
-            None if self.has_flag(FLAT) => Self::with_flags(content, version, self.flags()).into_flat(),
+            None if self.has_flag(COLLECTION) => Self::with_flags(content, version, self.flags()).into_flat(),
             None => Self::with_flags(content, version, self.flags()),
             Some(value) => Self::with_flags(RecordContent { value: None, ..content }, version, self.flags())
                 .with_external_value(value.clone()),
@@ -204,7 +211,7 @@ impl Record {
         let (key_start, value_start, flags) =
             (header.prefix.bytes(), header.key_end(), header.flags.load(Ordering::Relaxed));
         let timed = if content.expires_at.is_some() { TIMED } else { 0 };
-        if flags & (TIMED | TOMBSTONE | FLAT) != timed || self.0.slice.len() != value_start + value.len() {
+        if flags & (TIMED | TOMBSTONE | COLLECTION) != timed || self.0.slice.len() != value_start + value.len() {
             return false;
         }
         self.0.with_arc_mut(|block| {
@@ -241,9 +248,9 @@ impl Record {
     #[inline]
     pub fn value(&self) -> Option<ValueRef<'_>> {
         match &self.0.header.header {
-            BlockHeader::Inline(header) => match header.flags.load(Ordering::Relaxed) & (TOMBSTONE | FLAT) {
+            BlockHeader::Inline(header) => match header.flags.load(Ordering::Relaxed) & (TOMBSTONE | COLLECTION) {
                 0 => Some(ValueRef::String(&self.0.slice[header.key_end()..])),
-                FLAT => Some(ValueRef::Flat(&self.0.slice[header.key_end()..])),
+                COLLECTION => Some(ValueRef::Flat(&self.0.slice[header.key_end()..])),
                 _ => None,
             },
             BlockHeader::External(external) => Some(external.value.as_ref()),
@@ -316,6 +323,16 @@ impl Record {
 
     pub(super) fn is_expired(&self, now: UnixMs) -> bool {
         self.expires_at().is_some_and(|at| at <= now)
+    }
+
+    /// Whether it is a string in the default database.
+    #[inline]
+    pub(super) fn is_plain(&self) -> bool {
+        !self.has_flag(TOMBSTONE | COLLECTION | PREFIXED)
+    }
+
+    pub(super) fn is_collection(&self) -> bool {
+        self.has_flag(COLLECTION)
     }
 
     pub(super) fn is_tombstone(&self) -> bool {

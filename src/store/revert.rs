@@ -47,7 +47,7 @@ impl SlotTable {
     fn restore(&mut self, key: HashedKey<'_>, below: Option<Record>, max_hlc: &MaxHlc) {
         let is_key = |record: &Record| record.key() == key.bytes;
         let Some(current) = self.records.find_mut(key.hash, is_key) else { return };
-        self.stats.remove(current, current.version());
+        self.stats.remove(current, current.version(), &mut self.extras);
         let Some(below) = below else {
             self.records.remove(key.hash, is_key);
             return;
@@ -56,7 +56,7 @@ impl SlotTable {
         if let Some(entry) = self.pending.entry_mut(key.hash, below.version()) {
             entry.was_newest = true;
         }
-        self.stats.add(&below, below.version());
+        self.stats.add(&below, below.version(), &mut self.extras);
         max_hlc.raise(below.version());
         *current = below;
     }

@@ -6,12 +6,14 @@
 use foldhash::fast::RandomState;
 
 use super::commit::{SlotContext, hash};
+use super::extras::{Extras, MinVersions};
 use super::max_hlc::MaxHlc;
 use super::outcome::{Lookup, Prior};
 use super::pending::{NewEntry, PendingWrites};
 use super::record::Record;
 use super::stats::SlotStats;
 use super::table::HashTable;
+use crate::database::Database;
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -22,17 +24,7 @@ pub(super) struct SlotTable {
     pub(super) records: HashTable<Record>,
     pub(super) pending: PendingWrites,
     pub(super) stats: SlotStats,
-    /// Boxed because few slots are ever flushed or lose tombstones, and a slot has to fit into a cache line.
-    min_versions: Option<Box<MinVersions>>,
-}
-
-/// Versions up to which a slot refuses records.
-#[derive(Clone, Copy, Default)]
-struct MinVersions {
-    /// Everything up to this version is deleted and refused.
-    flush_marker: Version,
-    /// The newest tombstone that was deleted as obsolete.
-    gc_version: Version,
+    pub(super) extras: Extras,
 }
 
 /// A key and its hash.
@@ -49,6 +41,15 @@ impl SlotTable {
         let Some(record) = self.newest(key) else { return self.missing() };
         record.mark_observed();
         if record.is_live(now) { Lookup::Live(record) } else { Lookup::Tombstone { version: record.version() } }
+    }
+
+    /// How many keys of a database have a value, expired or not.
+    pub(super) fn live_keys_in(&self, database: Database) -> u32 {
+        let keys = self.extras.counts().keys;
+        match database {
+            Database::DEFAULT => self.stats.live - keys.iter().sum::<u32>(),
+            _ => keys[usize::from(database.number())],
+        }
     }
 
     /// The newest record of a key.
@@ -81,12 +82,12 @@ impl SlotTable {
     /// Notes that tombstones up to `version` were deleted.
     pub(super) fn raise_gc_version(&mut self, version: Version) {
         if version > self.gc_version() {
-            self.min_versions.get_or_insert_default().gc_version = version;
+            self.extras.min_versions_mut().gc_version = version;
         }
     }
 
     fn min_versions(&self) -> MinVersions {
-        self.min_versions.as_deref().copied().unwrap_or_default()
+        self.extras.min_versions()
     }
 
     fn missing(&self) -> Lookup<'_> {
@@ -111,10 +112,10 @@ impl SlotTable {
                 let version = newest.version();
                 let record = make(version, Some(newest))?;
                 let prior = Prior { version, live: newest.is_live(context.now) };
-                self.stats.remove(newest, version);
+                self.stats.remove(newest, version, &mut self.extras);
                 if context.keeps(&record) {
                     let entry = NewEntry::of_newest(&record);
-                    self.stats.add(&record, entry.version);
+                    self.stats.add(&record, entry.version, &mut self.extras);
                     context.max_hlc.raise(entry.version);
                     let replaced = std::mem::replace(newest, record);
                     self.pending.log(key.hash, entry, Some(replaced), context);
@@ -128,7 +129,7 @@ impl SlotTable {
                 let record = make(flush_marker.max(gc_version), None)?;
                 if context.keeps(&record) {
                     let entry = NewEntry::of_newest(&record);
-                    self.stats.add(&record, entry.version);
+                    self.stats.add(&record, entry.version, &mut self.extras);
                     context.max_hlc.raise(entry.version);
                     self.pending.log(key.hash, entry, None, context);
                     self.records.insert(key.hash, record, |record| context.hash(record.key()));
@@ -160,13 +161,14 @@ impl SlotTable {
         if flush_marker <= self.flush_marker() {
             return;
         }
-        self.min_versions.get_or_insert_default().flush_marker = flush_marker;
+        self.extras.min_versions_mut().flush_marker = flush_marker;
         self.pending.flush(flush_marker, &mut dropped.records);
         let are_all_older = || self.records.iter().all(|record| record.version() <= flush_marker);
         debug_assert!(!max_hlc.is_before(flush_marker) || are_all_older(), "a newer record was not noted");
         if max_hlc.is_before(flush_marker) || are_all_older() {
             dropped.tables.push(std::mem::take(&mut self.records));
             self.stats = SlotStats::default();
+            self.extras.reset_counts();
             max_hlc.reset();
             return;
         }
@@ -175,7 +177,7 @@ impl SlotTable {
             |record| hash(hash_state, record.key()),
             |record| record.version() <= flush_marker,
             |record| {
-                stats.remove(&record, record.version());
+                stats.remove(&record, record.version(), &mut self.extras);
                 dropped.records.push(record);
             },
         );
@@ -183,19 +185,19 @@ impl SlotTable {
 
     /// Turns expired records into tombstones, or removes them where tombstones are not kept.
     pub(super) fn expire(&mut self, context: &SlotContext<'_>) {
-        let mut stats = self.stats;
+        let (mut stats, mut extras) = (self.stats, std::mem::take(&mut self.extras));
         self.retain(context, |record| {
             if record.is_tombstone() || !record.is_expired(context.now) {
                 return true;
             }
-            stats.remove(record, record.version());
+            stats.remove(record, record.version(), &mut extras);
             if context.commit_rules.replicated {
                 *record = record.to_tombstone(context.now);
             }
             context.commit_rules.replicated
         });
         stats.set_earliest_expiry(self.records.iter().filter_map(Record::expires_at));
-        self.stats = stats;
+        (self.stats, self.extras) = (stats, extras);
     }
 
     /// Removes the records for which `keep` is false, and returns unused memory.

@@ -3,6 +3,7 @@
 //! They tell two replicas quickly whether they hold the same. A hash tree would have to be built and rebuilt; a sum
 //! follows each change: the new record is added, the replaced one subtracted.
 
+use super::extras::Extras;
 use super::record::Record;
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -32,8 +33,8 @@ impl Default for SlotStats {
 impl SlotStats {
     /// Adds a record. `version` is its version, which the caller already has.
     #[inline]
-    pub(super) fn add(&mut self, record: &Record, version: Version) {
-        if record.is_tombstone() {
+    pub(super) fn add(&mut self, record: &Record, version: Version, extras: &mut Extras) {
+        if !record.is_plain() && !extras.count(record, 1) {
             return;
         }
         self.live += 1;
@@ -43,8 +44,8 @@ impl SlotStats {
 
     /// Subtracts a record. `version` is its version.
     #[inline]
-    pub(super) fn remove(&mut self, record: &Record, version: Version) {
-        if !record.is_tombstone() {
+    pub(super) fn remove(&mut self, record: &Record, version: Version, extras: &mut Extras) {
+        if record.is_plain() || extras.count(record, -1) {
             self.live -= 1;
             self.digest = self.digest.wrapping_sub(version.hash64());
         }
@@ -110,13 +111,13 @@ mod tests {
         let (one, other, gone) = (record(1, Some(b"a"), None), record(2, Some(b"b"), None), record(3, None, Some(1)));
         let (mut forth, mut back) = (SlotStats::default(), SlotStats::default());
         for (first, last) in [(&one, &gone), (&other, &other), (&gone, &one)] {
-            forth.add(first, first.version());
-            back.add(last, last.version());
+            forth.add(first, first.version(), &mut Extras::default());
+            back.add(last, last.version(), &mut Extras::default());
         }
         assert_eq!(forth, back);
         assert_ne!(forth.digest, 0);
         for record in [&one, &gone, &other] {
-            forth.remove(record, record.version());
+            forth.remove(record, record.version(), &mut Extras::default());
         }
         assert_eq!(forth, SlotStats::default());
     }
@@ -125,9 +126,9 @@ mod tests {
     fn a_record_that_is_overwritten_counts_as_what_it_became() {
         let (one, other) = (record(1, Some(b"a"), Some(9_500)), record(2, Some(b"b"), Some(7_900)));
         let (mut overwritten, mut replaced) = (SlotStats::default(), SlotStats::default());
-        overwritten.add(&one, one.version());
+        overwritten.add(&one, one.version(), &mut Extras::default());
         overwritten.overwrite(one.version(), other.version(), other.expires_at());
-        replaced.add(&other, other.version());
+        replaced.add(&other, other.version(), &mut Extras::default());
         assert_eq!(overwritten, replaced);
     }
 
@@ -135,7 +136,7 @@ mod tests {
     fn a_slot_is_swept_from_the_second_of_its_first_expiry_on() {
         let mut stats = SlotStats::default();
         assert!(!stats.may_have_expired(UnixMs(u64::MAX)));
-        let add = |stats: &mut SlotStats, record: Record| stats.add(&record, record.version());
+        let add = |stats: &mut SlotStats, record: Record| stats.add(&record, record.version(), &mut Extras::default());
         add(&mut stats, record(1, Some(b"a"), Some(9_500)));
         add(&mut stats, record(2, Some(b"b"), Some(7_900)));
         assert!(!stats.may_have_expired(UnixMs(6_999)) && stats.may_have_expired(UnixMs(7_000)));

@@ -101,7 +101,7 @@ async fn empty_and_small_clusters_are_walked_through_in_one_call() {
     for (nodes, quorum) in [(1, (1, 1, 1)), (3, (3, 2, 1)), (5, (3, 2, 1))] {
         let cluster = Setup::new(nodes, quorum).start().await;
         assert_eq!(scan(&cluster, 0, ScanPosition::FIRST, 10).await, ScannedKeys::default());
-        assert_eq!(cluster.node(0).store.random_key(|| 7).await, Ok(None));
+        assert_eq!(cluster.node(0).store.random_key(ringkv::database::Database::DEFAULT, || 7).await, Ok(None));
         set_each(&cluster, 0, &names("k", 5)).await;
         let scanned = scan(&cluster, 0, ScanPosition::FIRST, 10).await;
         assert_eq!((scanned.keys.len(), scanned.next), (5, None));
@@ -218,7 +218,11 @@ async fn a_scan_fails_with_too_few_replicas() {
     let store = cluster.node(0).store;
     let error = store.scan(ScanRange::ALL, 10).await.expect_err("one replica is not enough").to_string();
     assert_eq!(error, "NOQUORUM 1 of 2 replicas answered (too few replicas of slot 0 can be reached)");
-    assert_eq!(store.random_key(|| 7).await.map(|key| key.is_some()), Ok(true), "a read asks R replicas");
+    assert_eq!(
+        store.random_key(ringkv::database::Database::DEFAULT, || 7).await.map(|key| key.is_some()),
+        Ok(true),
+        "a read asks R replicas"
+    );
     assert!(store.walk(ScanRange::ALL, |_| true).await.is_err());
 }
 
@@ -298,7 +302,12 @@ async fn random_keys_are_chosen_evenly() {
         let mut times = BTreeMap::<Bytes, usize>::new();
         for draw in 0..5_000 {
             let node = cluster.node(draw % usize::from(nodes));
-            let key = node.store.random_key(|| rng.next()).await.expect("a quorum").expect("a key");
+            let key = node
+                .store
+                .random_key(ringkv::database::Database::DEFAULT, || rng.next())
+                .await
+                .expect("a quorum")
+                .expect("a key");
             *times.entry(key).or_default() += 1;
         }
         assert_eq!(times.len(), keys.len());
@@ -323,7 +332,12 @@ async fn a_random_key_is_found_among_tombstones_and_never_a_deleted_one() {
         }
         let mut rng = SeededRng::new(5);
         for node in cluster.indices() {
-            let found = cluster.node(node).store.random_key(|| rng.next()).await.expect("a quorum");
+            let found = cluster
+                .node(node)
+                .store
+                .random_key(ringkv::database::Database::DEFAULT, || rng.next())
+                .await
+                .expect("a quorum");
             assert_eq!(found.is_some(), left == 1);
             assert!(found.is_none_or(|key| key == keys[0].as_bytes()));
         }

@@ -83,7 +83,13 @@ impl WaitQueues {
 
     /// The clients to wake if the key holds `current`: all that only read, and of those that take something one at a
     /// time. `None` if no client waits for the key any more.
-    pub(super) fn wake(&mut self, key: &[u8], current: Option<CurrentValue<'_>>, now: UnixMs, at: Instant) -> Option<Vec<WaiterId>> {
+    pub(super) fn wake(
+        &mut self,
+        key: &[u8],
+        current: Option<CurrentValue<'_>>,
+        now: UnixMs,
+        at: Instant,
+    ) -> Option<Vec<WaiterId>> {
         let Some(queue) = self.0.get_mut(key).filter(|queue| !queue.is_empty()) else {
             self.0.remove(key);
             return None;
@@ -120,7 +126,11 @@ mod tests {
         for (began, name) in [(3, "BLPOP"), (0, "BZPOPMIN"), (1, "BLPOP"), (2, "BRPOP")] {
             let command = parse_update([name, "k", "0"].map(Bytes::from).into(), Protocol::Resp2).unwrap();
             let spec = table::lookup(name.as_bytes()).unwrap();
-            queues.insert("k".into(), id(began), Waiter { spec, command, expires_at: start + 4 * TURN, woken_at: None });
+            queues.insert(
+                "k".into(),
+                id(began),
+                Waiter { spec, command, expires_at: start + 4 * TURN, woken_at: None },
+            );
         }
         assert_eq!(queues.wake(b"k", None, NOW, start), Some(vec![]));
         assert_eq!(queues.wake(b"k", list, NOW, start), Some(vec![id(1)]));

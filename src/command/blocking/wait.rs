@@ -152,7 +152,9 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
         }
         let woken_for = std::mem::take(&mut *registration.mailbox.woken_for.lock());
         for key in woken_for {
-            let Some(position) = command.keys.clone().find(|&position| command.words[position] == key) else { continue };
+            let Some(position) = command.keys.clone().find(|&position| command.words[position] == key) else {
+                continue;
+            };
             if is_ready(left()).await {
                 return None;
             }
@@ -201,7 +203,9 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
         }
     }
     match command.spec.group {
-        Group::Stream => Some(attempt(server, quorum, command, command.words.clone()).await).filter(|reply| !is_nil(reply)),
+        Group::Stream => {
+            Some(attempt(server, quorum, command, command.words.clone()).await).filter(|reply| !is_nil(reply))
+        }
         _ => None,
     }
 }

@@ -66,7 +66,11 @@ impl Context<'_> {
         let kind = match spec.id {
             CommandId::Rename => MoveKind::Rename,
             CommandId::RenameNx => MoveKind::RenameNx,
-            _ => MoveKind::Copy { replace: parse_copy_options(request.args().skip(3))? },
+            _ => {
+                let (replace, database) = parse_copy_options(request.args().skip(3))?;
+                super::databases::admit(self.server, database.unwrap_or(self.state.database))?;
+                MoveKind::Copy { replace }
+            }
         };
         let (source, destination) = (request.arg(1), request.arg(2));
         let (store, slots) = (&self.server.store, [self.slot, Slot::of_key(destination)]);

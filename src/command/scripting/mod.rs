@@ -59,8 +59,14 @@ impl Context<'_> {
         };
         let is_read_only = matches!(spec.id, CommandId::EvalRo | CommandId::EvalShaRo);
         let words = (3..request.len()).map(|argument| request.bytes(argument));
-        let mut update =
-            run::build_update(source, is_read_only, self.new_seed(), key_count, words, self.state.protocol);
+        let mut update = run::build_update(
+            source,
+            is_read_only,
+            self.new_seed(),
+            (self.state.database, key_count),
+            words,
+            self.state.protocol,
+        );
         if update.keys.is_empty() && run::run_without_keys(&mut update, self.now, &mut self.batch.out) {
             return Ok(Flow::Next);
         }

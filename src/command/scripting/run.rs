@@ -12,10 +12,11 @@ use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
 use crate::command::errors::CommandError;
-use crate::command::spec::{CommandSpec, Flags};
+use crate::command::spec::{CommandId, CommandSpec, Flags};
 use crate::command::transaction::context::{MissingKeys, TransactionContext, is_executable};
-use crate::command::{table, updates};
+use crate::command::{databases, table, updates};
 use crate::coordinator::{UpdateCommand, UpdateContext};
+use crate::database::{Database, name_of};
 use crate::ring::Slot;
 use crate::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
 use crate::time::UnixMs;
@@ -34,12 +35,12 @@ pub(super) fn build_update(
     source: Bytes,
     is_read_only: bool,
     seed: u32,
-    key_count: usize,
+    (database, key_count): (Database, usize),
     words: impl Iterator<Item = Bytes>,
     protocol: Protocol,
 ) -> UpdateCommand {
     let options = if is_read_only { READ_ONLY } else { READ_WRITE };
-    let counts = Counts { keys: key_count, further: 0 };
+    let counts = Counts { keys: key_count, further: 0, database };
     let header = [NAME, options, seed.to_string().into(), source, counts.to_word()];
     update_of(header.into_iter().chain(words).collect(), counts, protocol)
 }
@@ -78,7 +79,8 @@ pub(super) fn run_without_keys(update: &mut UpdateCommand, now: UnixMs, out: &mu
         return true;
     }
     out.truncate(reply_at);
-    let (mut args, counts) = (std::mem::take(&mut update.args), Counts { keys: 0, further: more_keys.len() });
+    let counts = Counts::parse(&update.args).expect("it has run");
+    let (mut args, counts) = (std::mem::take(&mut update.args), Counts { further: more_keys.len(), ..counts });
     args[HEADER_WORDS - 1] = counts.to_word();
     args.extend(more_keys);
     *update = update_of(args, counts, update.protocol);
@@ -90,17 +92,27 @@ pub(super) fn run_without_keys(update: &mut UpdateCommand, now: UnixMs, out: &mu
 struct Counts {
     keys: usize,
     further: usize,
+    /// The database of its client.
+    database: Database,
 }
 
 impl Counts {
     fn to_word(self) -> Bytes {
-        format!("{} {}", self.keys, self.further).into()
+        match self.database {
+            Database::DEFAULT => format!("{} {}", self.keys, self.further).into(),
+            database => format!("{} {} {}", self.keys, self.further, database.number()).into(),
+        }
     }
 
     /// Those of these words; `None` if they do not fit together.
     fn parse(args: &[impl AsRef<[u8]>]) -> Option<Self> {
         let (keys, further) = std::str::from_utf8(args.get(HEADER_WORDS - 1)?.as_ref()).ok()?.split_once(' ')?;
-        let counts = Self { keys: keys.parse().ok()?, further: further.parse().ok()? };
+        let (further, database) = further.split_once(' ').unwrap_or((further, "0"));
+        let counts = Self {
+            keys: keys.parse().ok()?,
+            further: further.parse().ok()?,
+            database: Database::new(database.parse().ok()?)?,
+        };
         (counts.keys.checked_add(counts.further)? <= args.len() - HEADER_WORDS).then_some(counts)
     }
 }
@@ -110,10 +122,11 @@ pub(in crate::command) fn apply(update: &mut UpdateContext<'_>) -> Result<(), Co
     let counts = Counts::parse(update.args).ok_or(CommandError::Syntax)?;
     let seed = std::str::from_utf8(update.args[2]).ok().and_then(|seed| seed.parse().ok());
     let (keys, args) = update.args[HEADER_WORDS..update.args.len() - counts.further].split_at(counts.keys);
-    let script = Script { source: update.args[3], keys, args, random_seed: seed.ok_or(CommandError::Syntax)? };
+    let names: SmallVec<[&[u8]; 4]> = keys.iter().map(|key| name_of(key)).collect();
+    let script = Script { source: update.args[3], keys: &names, args, random_seed: seed.ok_or(CommandError::Syntax)? };
     let flags = script::check(script.source).map_err(CommandError::Script)?;
     let is_read_only = *update.args[1] == *READ_ONLY || flags.no_writes;
-    let mut host = ScriptHost { context: TransactionContext::new(update), is_read_only };
+    let mut host = ScriptHost { context: TransactionContext::new(update), database: counts.database, is_read_only };
     let reply_at = update.out.len();
     match script::run(&script, update.protocol, TimeLimit(RUN_MAX), &mut host, update.out) {
         ScriptOutcome::Replied => {}
@@ -128,6 +141,7 @@ pub(in crate::command) fn apply(update: &mut UpdateContext<'_>) -> Result<(), Co
 /// Carries out the commands of a script.
 struct ScriptHost<'a> {
     context: TransactionContext<'a>,
+    database: Database,
     is_read_only: bool,
 }
 
@@ -145,7 +159,7 @@ impl ScriptHost<'_> {
         if self.is_read_only && spec.flags.contains(Flags::WRITE) {
             return Err("ERR Write commands are not allowed from read-only scripts.".to_owned());
         }
-        match is_executable(spec) {
+        match is_executable(spec) || spec.id == CommandId::Select {
             true => Ok(spec),
             false => Err(CommandError::NotInUpdate(spec.name).to_string()),
         }
@@ -154,8 +168,22 @@ impl ScriptHost<'_> {
 
 impl CommandHost for ScriptHost<'_> {
     fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) -> Result<(), Stop> {
+        let spec = table::resolve(args.iter().copied()).ok();
+        let qualified = spec.and_then(|spec| databases::qualify(self.database, spec, args));
+        let qualified: Option<Vec<&[u8]>> = qualified.as_ref().map(|requests| requests.first().args().collect());
+        let args = qualified.as_deref().unwrap_or(args);
         if let Err(refusal) = self.refusal(args) {
             reply::error(out, &refusal);
+            return Ok(());
+        }
+        if spec.is_some_and(|spec| spec.id == CommandId::Select) {
+            match databases::parse_database(args[1]) {
+                Ok(database) => {
+                    self.database = database;
+                    reply::ok(out);
+                }
+                Err(error) => reply::error(out, &error.to_string()),
+            }
             return Ok(());
         }
         self.context.execute(args, protocol, out).map_err(|MissingKeys| Stop)

@@ -97,7 +97,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             Argument::new("scope", ArgumentKind::String).optional(),
             Argument::new("number", ArgumentKind::Integer).optional(),
         ]),
-    command(CommandId::RCount, "rcount", 2, "Counts the live keys that this node answers for among the given nodes.")
+    command(CommandId::RCount, "rcount", -2, "Counts the live keys that this node answers for among the given nodes.")
         .flags(READ)
         .arguments(&[Argument::new("nodes", ArgumentKind::String)]),
     command(CommandId::RScan, "rscan", -5, "Returns the keys that this node answers for, from a place on.")

@@ -23,7 +23,7 @@ mod strings;
 mod transactions;
 
 use crate::command::spec::CommandSpec;
-use crate::command::{blocking, collections, persistence};
+use crate::command::{blocking, collections, databases, persistence};
 
 /// Every command, internal ones and those with subcommands included.
 pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
@@ -51,7 +51,8 @@ pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
         collections::sorted_set::COMMANDS,
         collections::stream::COMMANDS,
         persistence::COMMANDS,
-blocking::COMMANDS,
+        blocking::COMMANDS,
+        databases::COMMANDS,
         internal::COMMANDS,
     ];
     subjects.into_iter().flatten()

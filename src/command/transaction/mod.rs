@@ -16,6 +16,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::reply;
+use crate::database::Database;
 use crate::peer::Feature;
 use crate::ring::Slot;
 
@@ -24,7 +25,7 @@ use super::dispatch::{Context, DeferredCommand, Flow};
 use super::errors::CommandError;
 use super::server::Server;
 use super::spec::{CommandId, CommandSpec, Flags};
-use super::{monitor, pubsub, updates};
+use super::{databases, monitor, pubsub, updates};
 use queue::QueuedCommands;
 
 pub(super) use queue::{COMMANDS_MAX, QUEUE_BYTES_MAX};
@@ -40,6 +41,8 @@ const COMMANDS_PER_BATCH_MAX: usize = 1024;
 pub(super) struct Transaction {
     queue: QueuedCommands,
     slots: KeySlots,
+    /// The database that the commands so far leave selected.
+    database: Database,
     /// Whether a command was refused, so that EXEC does nothing.
     has_failed: bool,
 }
@@ -64,6 +67,11 @@ impl KeySlots {
 }
 
 impl Transaction {
+    /// The database of the next command, if its names become keys now. The others are dispatched again by EXEC.
+    pub(super) fn database_of(&self, spec: &CommandSpec) -> Option<Database> {
+        queue::is_in_update(spec).then_some(self.database)
+    }
+
     /// Notes that a command was refused. The others are not needed any more.
     #[cold]
     pub(super) fn fail(&mut self) {
@@ -129,6 +137,13 @@ impl Context<'_> {
         }
         if !transaction.has_failed {
             transaction.queue.push(spec, self.request)?;
+            // If SELECT is going to fail, the database stays.
+            if spec.id == Id::Select
+                && let Ok(database) = databases::parse_database(self.request.arg(1))
+                    .and_then(|database| databases::admit(self.server, database))
+            {
+                transaction.database = database;
+            }
             let args: SmallVec<[&[u8]; 8]> = self.request.args().collect();
             for argument in spec.key_positions(&args).into_iter().filter(|_| queue::is_in_update(spec)) {
                 transaction.slots = transaction.slots.with(Slot::of_key(self.request.arg(argument)));
@@ -152,7 +167,8 @@ impl Context<'_> {
         if self.state.transaction.is_some() {
             return Err(CommandError::NestedMulti);
         }
-        self.state.transaction = Some(Box::default());
+        self.state.transaction =
+            Some(Box::new(Transaction { database: self.state.database, ..Transaction::default() }));
         Ok(self.ok())
     }
 

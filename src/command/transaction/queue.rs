@@ -35,7 +35,7 @@ impl Placement {
     fn of(spec: &CommandSpec) -> Self {
         use CommandId as Id;
         match spec.id {
-            Id::DbSize | Id::Keys | Id::Scan | Id::RandomKey | Id::FlushAll | Id::FlushDb | Id::Hello | Id::Select => {
+            Id::DbSize | Id::Keys | Id::Scan | Id::RandomKey | Id::FlushAll | Id::FlushDb | Id::Hello => {
                 Self::BetweenUpdates
             }
             // A script is an update of its own.

@@ -135,6 +135,7 @@ async fn serve_alone(
     let (mut batch, mut resume_at) = (RequestBatch::default(), 0);
     let deferred = loop {
         let (now, slot) = (server.store.replica.wall.now(), Slot::FIRST);
+        state.begin_batch(|| true);
         match dispatch(server, client, state, Invocation { request: &request, slot, resume_at }, now, &mut batch) {
             Flow::Next | Flow::Yield => break None,
             Flow::Resume(argument) => resume_at = argument,

@@ -17,9 +17,9 @@ mod strings;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::peer::Feature;
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{Change, CurrentValue, UpdateCommand, UpdateContext, UpdateRef};
+use crate::peer::Feature;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
@@ -187,11 +187,13 @@ impl Context<'_> {
         if spec.flags.contains(Flags::READONLY) {
             return Some(Ok(self.query(spec, slot, &args, &positions)));
         }
-if spec.handler.is_some() && let Err(refusal) = self.require_collections() {
-return Some(Err(refusal));
-}
-// These find out about further keys only when they run.
-let runs_alone = matches!(spec.id, CommandId::Sort | CommandId::Move);
+        if spec.handler.is_some()
+            && let Err(refusal) = self.require_collections()
+        {
+            return Some(Err(refusal));
+        }
+        // These find out about further keys only when they run.
+        let runs_alone = matches!(spec.id, CommandId::Sort | CommandId::Move);
         let others = positions[1..].iter().map(|&position| Slot::of_key(request.arg(position)));
         let slots = ascending_slots(std::iter::once(slot).chain(others));
         if slots.len() > 1

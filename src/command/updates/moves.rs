@@ -9,9 +9,11 @@ use bytes::{Buf, Bytes};
 use smallvec::smallvec;
 
 use crate::codec::Protocol;
+use crate::command::databases::parse_database;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::coordinator::{CurrentValue, UpdateCommand, UpdateContext};
+use crate::database::Database;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::Value;
@@ -56,7 +58,7 @@ fn move_unless_same(context: &mut UpdateContext<'_>, current: CurrentValue<'_>) 
 
 /// COPY source destination [DB destination-db] [REPLACE].
 pub(super) fn copy(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let replace = parse_copy_options(context.args[3..].iter().copied())?;
+    let (replace, _) = parse_copy_options(context.args[3..].iter().copied())?;
     if context.args[1] == context.args[2] {
         return Err(CommandError::SameObject);
     }
@@ -68,23 +70,20 @@ pub(super) fn copy(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// Whether COPY with these options replaces a key that exists.
+/// Whether COPY with these options replaces a key that exists, and the database of its destination.
 pub(in crate::command) fn parse_copy_options<'a>(
     mut options: impl Iterator<Item = &'a [u8]>,
-) -> Result<bool, CommandError> {
-    let mut replace = false;
+) -> Result<(bool, Option<Database>), CommandError> {
+    let (mut replace, mut destination) = (false, None);
     while let Some(option) = options.next() {
         if option.eq_ignore_ascii_case(b"REPLACE") {
             replace = true;
             continue;
         }
         let database = options.next().filter(|_| option.eq_ignore_ascii_case(b"DB")).ok_or(CommandError::Syntax)?;
-        let database = parse_i64(database).ok_or(CommandError::NotAnInteger)?;
-        if i32::try_from(database).map_err(|_| CommandError::NoShortInteger)? != 0 {
-            return Err(CommandError::DatabaseOutOfRange);
-        }
+        destination = Some(parse_database(database)?);
     }
-    Ok(replace)
+    Ok((replace, destination))
 }
 
 /// A value to move or copy.

@@ -4,6 +4,9 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::Protocol;
+use crate::database::Database;
+use crate::peer::Feature;
+use crate::replica::Replica;
 use crate::ring::Slot;
 use crate::store::{Record, ascending_slots};
 use crate::time::UnixMs;
@@ -47,6 +50,17 @@ pub enum Change {
 
 /// The keys of an update that change, by their positions, and how. All others stay as they are.
 pub type Changes = SmallVec<[(usize, Change); 1]>;
+
+/// Checks that all nodes of the cluster can store these changes of `keys`; otherwise returns the client's error.
+pub(super) fn check_storable(replica: &Replica, keys: &[&[u8]], changes: &Changes) -> Result<(), String> {
+    for (position, change) in changes {
+        if let Change::Put { value: Value::Flat(_) | Value::Tree(_), .. } = change {
+            replica.require(Feature::Collections)?;
+        }
+        replica.use_database(Database::of(keys[*position]))?;
+    }
+    Ok(())
+}
 
 /// The function of an update: reads [`UpdateContext::args`] and [`UpdateContext::current`], fills
 /// [`UpdateContext::changes`] and appends one reply to [`UpdateContext::out`]. It may be called several times, each

@@ -71,6 +71,11 @@ impl ConsistentHashingKvStore {
             out.truncate(reply_at);
             return more_keys;
         }
+        if let Err(refusal) = super::command::check_storable(replica, keys, &changes) {
+            out.truncate(reply_at);
+            reply::error(out, &refusal);
+            return more_keys;
+        }
         for (key, change) in changes {
             let (value, expires_at) = match change {
                 Change::Put { value, expires_at } => (Some(value), expires_at),

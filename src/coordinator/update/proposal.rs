@@ -10,12 +10,14 @@ use tokio::time::Instant;
 use super::forward::{CONTENDED, error_reply};
 use super::queue::{QueuedUpdate, ReplyTo, UpdateGroup};
 use super::{Change, CurrentValue, UpdateContext};
+use crate::codec::reply;
 use crate::coordinator::key_write::{KeyContent, KeyWrite};
 use crate::coordinator::operation_state::{Completion, OperationState};
 use crate::coordinator::prepare::{PrepareOptions, PreparedKey};
 use crate::coordinator::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::peer::{Feature, ReadValue};
+use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -236,7 +238,7 @@ impl Proposal {
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
             return Vec::new();
         }
-        let incomplete = self.apply_updates(store.replica.wall.now());
+        let incomplete = self.apply_updates(&store.replica);
         store.enqueue_incomplete(incomplete);
         if self.updates.is_empty() {
             self.keys.iter_mut().for_each(|key| key.state = KeyState::Done);
@@ -296,8 +298,8 @@ impl Proposal {
 
     /// Calls the updates' functions on the current values, one after the other. Removes and returns those that need
     /// more keys, which they have by then.
-    fn apply_updates(&mut self, now: UnixMs) -> Vec<QueuedUpdate> {
-        let mut incomplete = Vec::new();
+    fn apply_updates(&mut self, replica: &Replica) -> Vec<QueuedUpdate> {
+        let (now, mut incomplete) = (replica.wall.now(), Vec::new());
         for mut update in std::mem::take(&mut self.updates) {
             let command = &update.command;
             let positions: SmallVec<[usize; 2]> = match self.keys.len() {
@@ -311,7 +313,12 @@ impl Proposal {
             let (mut out, protocol) = (Vec::new(), command.protocol);
             let mut context = UpdateContext::new(&args, &keys, &current, now, protocol, &mut out);
             (command.update_fn)(&mut context);
-            let UpdateContext { changes, more_keys, .. } = context;
+            let UpdateContext { mut changes, more_keys, .. } = context;
+            if let Err(refusal) = super::command::check_storable(replica, &keys, &changes) {
+                changes.clear();
+                out.clear();
+                reply::error(&mut out, &refusal);
+            }
             drop((current, keys, args));
             if !more_keys.is_empty() {
                 update.command.keys.extend(more_keys);

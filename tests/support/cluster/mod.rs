@@ -237,7 +237,7 @@ impl TestCluster {
 
     /// DBSIZE.
     pub(crate) async fn count(&self, node: usize) -> Result<u64, QuorumError> {
-        self.node(node).store.count_keys().await
+        self.node(node).store.count_keys(ringkv::database::Database::DEFAULT).await
     }
 
     /// The version that `node` holds of a key. Does not count as a read.

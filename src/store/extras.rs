@@ -1,0 +1,61 @@
+//! What only some slots need. It is behind a pointer, since a slot has to fit into a cache line.
+
+use super::record::Record;
+use crate::database::Database;
+use crate::version::Version;
+
+/// Versions up to which a slot refuses records.
+#[derive(Clone, Copy, Default)]
+pub(super) struct MinVersions {
+    /// Everything up to this version is deleted and refused.
+    pub(super) flush_marker: Version,
+    /// The newest tombstone that was deleted as obsolete.
+    pub(super) gc_version: Version,
+}
+
+/// The live records of a slot that are no strings of the default database.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ExtraCounts {
+    pub(super) collections: u32,
+    /// By the number of the database; 0 for the default one, which has all other keys.
+    pub(super) keys: [u32; Database::COUNT as usize],
+}
+
+/// Nothing, until a slot is flushed, loses a tombstone, or gets a collection or a key of another database.
+#[derive(Default)]
+pub(super) struct Extras(Option<Box<(MinVersions, ExtraCounts)>>);
+
+impl Extras {
+    pub(super) fn min_versions(&self) -> MinVersions {
+        self.0.as_ref().map(|extras| extras.0).unwrap_or_default()
+    }
+
+    pub(super) fn min_versions_mut(&mut self) -> &mut MinVersions {
+        &mut self.0.get_or_insert_default().0
+    }
+
+    pub(super) fn counts(&self) -> ExtraCounts {
+        self.0.as_ref().map(|extras| extras.1).unwrap_or_default()
+    }
+
+    pub(super) fn reset_counts(&mut self) {
+        self.0.get_or_insert_default().1 = ExtraCounts::default();
+    }
+
+    /// Counts a record that comes (1) or goes (-1), if it has a value. Returns whether it has.
+    #[inline(never)]
+    pub(super) fn count(&mut self, record: &Record, change: i32) -> bool {
+        if record.is_tombstone() {
+            return false;
+        }
+        let (counts, database) = (&mut self.0.get_or_insert_default().1, Database::of(record.key()));
+        if record.is_collection() {
+            counts.collections = counts.collections.strict_add_signed(change);
+        }
+        if database != Database::DEFAULT {
+            let keys = &mut counts.keys[usize::from(database.number())];
+            *keys = keys.strict_add_signed(change);
+        }
+        true
+    }
+}
