@@ -1,7 +1,7 @@
 //! How many entries a group has read, and how many it has yet to read.
 //!
-//! Both follow from counters, as in Redis, where clients can set them. They are unknown where a deletion or an arbitrary
-//! starting point keeps the counters from telling.
+//! Both follow from counters, as in Redis, where clients can set them. They are unknown where a deletion or an
+//! arbitrary starting point keeps the counters from telling.
 
 use super::{Metadata, Progress, Stream, StreamId};
 

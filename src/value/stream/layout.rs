@@ -1,5 +1,5 @@
-//! How a stream is laid out in four trees. The layout is sent to other nodes and written to disk, so every later release
-//! must be able to read it.
+//! How a stream is laid out in four trees. The layout is sent to other nodes and written to disk, so every later
+//! release must be able to read it.
 //!
 //! A number has 64 bits and is big-endian, so that keys sort by their numbers. An ID is two numbers, a time is
 //! milliseconds since 1970, and a name is the rest of its key or value. Groups and consumers get numbers from one
