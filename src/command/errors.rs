@@ -224,9 +224,6 @@ pub enum CommandError {
     /// RESTORE of a malformed payload.
     #[error("ERR Bad data format")]
     BadPayload,
-    /// RESTORE of a value that is not a string. The text is our own, because Redis accepts it.
-    #[error("ERR the payload holds a {0}, and only strings can be kept here")]
-    PayloadIsNoString(&'static str),
     /// OBJECT FREQ: accesses are not counted.
     #[error(
         "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching \
