@@ -57,11 +57,23 @@ pub enum Mutation {
     UndecidedIsCopied,
     /// A replica accepts those writes of a transaction that it may accept, without the others.
     PartOfTransactionIsAccepted,
+    /// A node that has loaded its directory counts without catching up.
+    DiskCountsAtOnce,
+    /// A node that is syncing does not show what it has loaded.
+    SyncingHoldNothing,
+    /// With `appendfsync always`, replies do not wait for the disk.
+    ReplyBeforeSync,
+    /// A revert is confirmed before it is on disk.
+    RevertNotSynced,
+    /// A directory is used although a peer remembers a later one.
+    OldDirectoryIsBelieved,
+    /// Older files are removed when a snapshot begins.
+    LogRemovedTooEarly,
 }
 
 impl Mutation {
     /// All of them.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 30] = [
         Self::NoStaleRule,
         Self::RetryAtFirstStale,
         Self::StaleIsAck,
@@ -86,6 +98,12 @@ impl Mutation {
         Self::DeltaOnAnyBase,
         Self::UndecidedIsCopied,
         Self::PartOfTransactionIsAccepted,
+        Self::DiskCountsAtOnce,
+        Self::SyncingHoldNothing,
+        Self::ReplyBeforeSync,
+        Self::RevertNotSynced,
+        Self::OldDirectoryIsBelieved,
+        Self::LogRemovedTooEarly,
     ];
 }
 

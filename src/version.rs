@@ -69,6 +69,15 @@ impl Incarnation {
     }
 }
 
+/// How far a node has come in its life: a process, and the number of a change of its store.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct LogPosition {
+    /// The process.
+    pub incarnation: Incarnation,
+    /// The sequence number of the change.
+    pub sequence: u64,
+}
+
 /// The stamp of one write: totally ordered, equal only for the same write.
 ///
 /// ```

@@ -115,8 +115,8 @@ pub(super) fn redirection(context: &mut Context<'_>) -> Result<Flow, CommandErro
     Ok(context.integer(-1))
 }
 
-/// SHUTDOWN: stops the node as SIGTERM does, without a reply. NOSAVE, SAVE, NOW and FORCE make no difference: nothing
-/// is kept on disk, and there are no replicas to wait for beyond those for which an orderly stop waits anyway.
+/// SHUTDOWN: stops the node as SIGTERM does, without a reply. SAVE and NOSAVE say whether it writes a snapshot; a log is
+/// synced in any case. Without FORCE or NOSAVE, a node stays if its data would need a snapshot and the last one failed.
 pub(super) fn shutdown(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let words: Vec<Vec<u8>> = context.request.args().skip(1).map(<[u8]>::to_ascii_lowercase).collect();
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
@@ -127,6 +127,19 @@ pub(super) fn shutdown(context: &mut Context<'_>) -> Result<Flow, CommandError> 
     }
     if has_option(b"abort") {
         return Err(CommandError::NoShutdown);
+    }
+    if let Some(disk) = &context.server.store.replica.disk {
+        let status = disk.status();
+        if !status.is_logging
+            && !has_option(b"force")
+            && !has_option(b"nosave")
+            && let Some(error) = status.snapshot_error
+        {
+            return Err(CommandError::text(format!("ERR cannot save ({error}); SAVE first, or use SHUTDOWN FORCE")));
+        }
+        if has_option(b"save") || has_option(b"nosave") {
+            disk.save_at_stop(has_option(b"save"));
+        }
     }
     tracing::info!(client = context.client.id, address = %context.client.address, "SHUTDOWN");
     context.server.shutdown.cancel();

@@ -77,7 +77,7 @@ pub(super) fn write_back_reply(reply: Result<PeerReply, LinkFault>) -> WriteBack
 /// Why a reply does not count.
 pub(super) fn refusal_reason(reply: &PeerReply) -> String {
     match reply {
-        PeerReply::Syncing => "a replica is syncing".to_owned(),
+        PeerReply::Syncing => "a replica is syncing or cannot write to its disk".to_owned(),
         PeerReply::NotReverted => "a replica could not take the write back any more".to_owned(),
         PeerReply::Promised(_) => "an update is under way".to_owned(),
         PeerReply::Aborted => "a replica had taken the write back before".to_owned(),
@@ -92,6 +92,8 @@ pub(super) fn refusal_reason(reply: &PeerReply) -> String {
         | PeerReply::Record(_)
         | PeerReply::ReadResults(_)
         | PeerReply::Keys { .. }
+        | PeerReply::Held { .. }
+        | PeerReply::Disk(_)
         | PeerReply::Digests { .. }
         | PeerReply::Subscribers(_)
         | PeerReply::Scan(_)

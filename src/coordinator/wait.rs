@@ -15,7 +15,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::ConsistentHashingKvStore;
 use super::written_slots::WrittenSlots;
@@ -62,6 +62,58 @@ impl ConsistentHashingKvStore {
             }
             pause = (2 * pause).min(PAUSE_MAX);
         }
+    }
+
+    /// WAITAOF: waits until this node, if `wanted.0`, and `wanted.1` other replicas have synced what was written to
+    /// `written`, or until `deadline`, and returns how many have. If none is wanted: what one attempt finds.
+    pub async fn wait_until_durable(
+        &self,
+        written: &WrittenSlots,
+        wanted: (bool, u64),
+        deadline: Option<Instant>,
+    ) -> (bool, u16) {
+        let (slots, mut found): (Vec<Slot>, _) = (written.iter().collect(), (false, 0));
+        loop {
+            let limit = Instant::now() + self.replica.config.request_timeout();
+            let attempt = self.make_durable(&slots, deadline.map_or(limit, |deadline| deadline.min(limit)));
+            let Some((is_local, others)) = with_deadline(attempt, deadline).await else { return found };
+            found = (found.0 | is_local, found.1.max(others));
+            let is_enough = (found.0 || !wanted.0) && u64::from(found.1) >= wanted.1;
+            if is_enough || with_deadline(sleep(PAUSE_MAX), deadline).await.is_none() {
+                return found;
+            }
+        }
+    }
+
+    /// Waits until all reachable replicas of `slots` have been equal, and then has them sync. Returns whether this node
+    /// has, and the fewest other replicas of any slot.
+    async fn make_durable(&self, slots: &[Slot], deadline: Instant) -> (bool, u16) {
+        let (nodes, here) = (self.in_sync_nodes(&[]), self.replica.number);
+        let (mut differing, mut pause) = (slots.to_vec(), PAUSE_FIRST);
+        loop {
+            let digests = self.fetch_digests(&differing, &nodes, Some(deadline), |_| false).await;
+            let mut equal = digests.iter().map(|shown| usize::from(holders(shown, self.quorum())));
+            differing.retain(|&slot| equal.next() != Some(self.replicas_among(slot, &nodes).count()));
+            if differing.is_empty() {
+                break;
+            }
+            if timeout_at(deadline, sleep(pause)).await.is_err() {
+                return (false, 0);
+            }
+            pause = (2 * pause).min(PAUSE_MAX);
+        }
+        let synced = self.replica.sync_logs(&*self.peers, &nodes, deadline).await;
+        let synced: Vec<NodeNumber> = synced.into_iter().map(|(node, _)| node).collect();
+        // Of a key that this node does not keep, one of the replicas stands for the local copy.
+        let count = |slot: Slot| {
+            let all: u16 = self.replicas_among(slot, &synced).map(|_| 1).sum();
+            let is_local = if self.is_replica(slot) { synced.contains(&here) } else { all > 0 };
+            (is_local, all - u16::from(is_local))
+        };
+        let fewest = |one: (bool, u16), other: (bool, u16)| (one.0 & other.0, one.1.min(other.1));
+        // WAIT forgets the slots that all replicas have in memory, so every slot may have been written.
+        let distinct = if self.replica.topology.is_fully_replicated() { 1 } else { usize::MAX };
+        Slot::all().take(distinct).map(count).reduce(fewest).unwrap_or_default()
     }
 
     /// The fewest replicas of any slot that are among `nodes`.

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use super::request::{ListedRecord, ReadRecord};
 use super::wire::{NO_EXPIRY, bulk_number, bulk_version, excerpt, parse_number};
 use super::{
-    Digest, Format, Intent, Payload, PayloadRef, PeerScanReply, ReadResults, ReadValue, publish, scan,
-    transaction_request,
+    Digest, DiskReport, Format, Intent, Payload, PayloadRef, PeerScanReply, ReadResults, ReadValue, disk_request,
+    publish, scan, transaction_request,
 };
 use crate::codec::{CompleteArray, Protocol, ReplyFrame, reply};
 use crate::flush::FlushMarkers;
 use crate::pubsub::SubscriberCount;
 use crate::time::UnixMs;
-use crate::version::{VERSION_TEXT_BYTES, Version};
+use crate::version::{VERSION_TEXT_BYTES, Version, parse_hex, to_hex};
 
 /// The reply to one [`PeerRequest`](super::PeerRequest).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,6 +69,19 @@ pub enum PeerReply {
         /// Where the next page begins; `None` if this is the last one.
         next: Option<u32>,
     },
+    /// As [`Keys`](Self::Keys), with `HELD`, `1` or `0`, and the sum in place of `KEYS`. To RDISK KEYS.
+    Held {
+        /// Whether the receiver is still syncing the slot.
+        is_syncing: bool,
+        /// The sum of the records of this page that are too old to be listed.
+        older_sum: u64,
+        /// The other records of this page.
+        records: Vec<ListedRecord>,
+        /// Where the next page begins; `None` if this is the last one.
+        next: Option<u32>,
+    },
+    /// The state of the receiver's disk. To RDISK REPORT and RDISK SYNC.
+    Disk(Box<DiskReport>),
     /// Digests in the order of the slots or groups: an array of `DIGESTS`, the flush markers, and the digests. To
     /// RDIGEST and RSUMS.
     Digests {
@@ -100,6 +113,8 @@ pub struct ReplyError(String);
 
 /// The first element of the array of a slot's keys. No version begins like this, so it cannot be mistaken for a record.
 const KEYS: &[u8] = b"KEYS";
+/// The same for the keys that a node holds, whether it is syncing or not.
+const HELD: &[u8] = b"HELD";
 /// In place of a position if there is no next page.
 const NO_NEXT: &[u8] = b"-";
 /// Follows the version of a tombstone, where other records have the size of their values.
@@ -154,7 +169,11 @@ impl PeerReply {
                 Self::encode_record(record.version, record.expires_at, value.as_ref().map(Payload::as_ref), out);
             }
             Self::ReadResults(records) => records.encode(out),
-            Self::Keys { records, next } => encode_keys(records, *next, out),
+            Self::Keys { records, next } => encode_keys(&[KEYS], records, *next, out),
+            Self::Held { is_syncing, older_sum, records, next } => {
+                encode_keys(&[HELD, if *is_syncing { b"1" } else { b"0" }, &to_hex(*older_sum)], records, *next, out);
+            }
+            Self::Disk(report) => report.encode(out),
             Self::Digests { flush_markers, digests } => {
                 reply::array(out, digests.len() + 3);
                 reply::bulk(out, DIGESTS);
@@ -227,9 +246,11 @@ fn error_line(head: &[u8], text: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn encode_keys(records: &[ListedRecord], next: Option<u32>, out: &mut Vec<u8>) {
-    reply::array(out, 2 * records.len() + 2);
-    reply::bulk(out, KEYS);
+fn encode_keys(head: &[&[u8]], records: &[ListedRecord], next: Option<u32>, out: &mut Vec<u8>) {
+    reply::array(out, head.len() + 1 + 2 * records.len());
+    for word in head {
+        reply::bulk(out, word);
+    }
     match next {
         Some(position) => bulk_number(position.into(), out),
         None => reply::bulk(out, NO_NEXT),
@@ -301,6 +322,8 @@ fn from_error(text: &[u8]) -> Result<PeerReply, ReplyError> {
 fn from_array(parts: &[Bytes]) -> Result<PeerReply, ReplyError> {
     let reply = match parts {
         [head, next, rest @ ..] if head == KEYS => parse_keys(next, rest),
+        [head, is_syncing, sum, next, rest @ ..] if head == HELD => parse_held(is_syncing, sum, parse_keys(next, rest)),
+        [head, rest @ ..] if head == disk_request::DISK => DiskReport::parse(rest).map(Box::new).map(PeerReply::Disk),
         [head, lines @ ..] if head == EACH => parse_write_replies(lines),
         [head, rest @ ..] if head == ReadResults::HEAD => ReadResults::parse(rest).map(PeerReply::ReadResults),
         [head, rest @ ..] if head == transaction_request::INTENTS => {
@@ -348,6 +371,10 @@ fn unexpected(what: &str, text: &[u8]) -> ReplyError {
     ReplyError(format!("{what} '{}'", excerpt(text)))
 }
 
+fn parse_held(is_syncing: &[u8], sum: &[u8], keys: Option<PeerReply>) -> Option<PeerReply> {
+    let PeerReply::Keys { records, next } = keys? else { return None };
+    Some(PeerReply::Held { is_syncing: is_syncing != b"0", older_sum: parse_hex(sum.try_into().ok()?)?, records, next })
+}
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

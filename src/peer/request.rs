@@ -12,7 +12,7 @@ use super::wire::{
     parse_number, parse_position, parse_slot, parse_version, wrong_argument, wrong_arguments,
 };
 use super::{
-    BatchedWrite, DigestScope, Payload, PayloadRef, PeerScanRequest, ReadResults, ReadValue, SyncState,
+    BatchedWrite, DigestScope, DiskRequest, Payload, PayloadRef, PeerScanRequest, ReadResults, ReadValue, SyncState,
     TransactionRequest, UpdateRequest, Watermark, batched_writes, publish, scan,
 };
 use crate::codec::{Request, reply};
@@ -81,6 +81,13 @@ pub enum PeerRequest<'a> {
         /// The key, of any bytes.
         key: &'a [u8],
     },
+    /// A replica that catches up asks for a record that a syncing node has listed: `RGET key HELD`.
+    ReadHeld {
+        /// The key, of any bytes.
+        key: &'a [u8],
+    },
+    /// A request about what the receiver holds: see [`DiskRequest`].
+    Disk(DiskRequest),
     /// A coordinator asks for the newest records of several keys: `RGETS`, see [`ReadResults`](super::ReadResults).
     ReadMany(Vec<&'a [u8]>),
     /// The sender's watermark, sent before its requests and whenever a link is idle:
@@ -158,10 +165,10 @@ pub enum PeerRequest<'a> {
 }
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 27] = [
+pub(super) const NAMES: [&str; 28] = [
     "RSET", "RSETS", "RAGAIN", "RDEL", "RCOPY", "RREVERT", "RGET", "RMARK", "RKEYS", "RDIGEST", "RCOUNT", "RCLOCK",
     "RBEAT", "RFLUSH", "RHELLO", "RSCAN", "RSUMS", "RPICK", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE", "RGETS",
-    "RPUBLISH", "RSUBS", "RTXN",
+    "RPUBLISH", "RSUBS", "RTXN", "RDISK",
 ];
 /// The commands of [`UpdateRequest`].
 const UPDATE_NAMES: [&str; 5] = ["RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE"];
@@ -215,6 +222,12 @@ impl<'a> PeerRequest<'a> {
                 reply::bulk(out, key);
                 reply::bulk(out, WHOLE);
             }
+            Self::ReadHeld { key } => {
+                out.extend_from_slice(b"*3\r\n$4\r\nRGET\r\n");
+                reply::bulk(out, key);
+                reply::bulk(out, b"HELD");
+            }
+            Self::Disk(request) => request.encode(out),
             Self::ReadMany(keys) => encode_reads(keys, out),
             Self::Watermark(Watermark { incarnation, lowest_uncommitted, sync_state }) => {
                 out.extend_from_slice(b"*4\r\n$5\r\nRMARK\r\n");
@@ -317,6 +330,8 @@ impl<'a> PeerRequest<'a> {
                 PeerScanRequest::parse(args).unwrap_or_else(|| Err(wrong_arguments(name))).map(Self::Scan)
             }
             (b"RPICK", [slot, key, nodes]) => scan::parse_random_key([slot, key], nodes),
+            (b"RGET", [key, b"HELD"]) => Ok(Self::ReadHeld { key }),
+            (b"RDISK", args) => DiskRequest::parse(args).map(Self::Disk),
             (b"RTXN", args) => TransactionRequest::parse(args).map(Self::Transaction),
             (b"RPUBLISH", [kind, channel, payload]) => publish::parse_message(kind, channel, payload),
             (b"RSUBS", args) => publish::parse_query(args),

@@ -21,11 +21,12 @@ use super::compare::{CompareResult, MismatchHistory, PeerAgreement, compare};
 use super::fetch::{FetchResult, Fetcher, Purpose};
 use super::tombstone_gc::{TombstoneGc, in_flight_ms};
 use crate::peer::{
-    Digest, DigestScope, LinkState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse,
+    Digest, DigestScope, DiskReport, DiskRequest, Feature, LinkState, LogState, NodeCommunicator, PeerMessage,
+    PeerReply, PeerRequest, PeerResponse,
 };
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
-use crate::version::Incarnation;
+use crate::version::{Incarnation, LogPosition};
 
 /// How often to check whether this node is in sync, unless it is notified.
 const SYNC_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -70,6 +71,8 @@ struct PeerComparison {
     incarnation: Incarnation,
     /// Whether all slots were equal in the last comparison. If not, the sum over all is not requested.
     was_equal: bool,
+    /// Whether the peer had a log in the last round.
+    has_log: bool,
     /// The slots that were found to differ.
     mismatches: BTreeMap<Slot, MismatchHistory>,
     /// Where the exchange of records continues.
@@ -93,6 +96,7 @@ impl AntiEntropy {
                 node,
                 incarnation: Incarnation::default(),
                 was_equal: true,
+                has_log: false,
                 mismatches: BTreeMap::new(),
                 resume: Slot::FIRST,
             })
@@ -150,7 +154,7 @@ impl AntiEntropy {
     }
 
     /// Whether the sums over all shared slots agree.
-    async fn agrees_on_all(&self, other: usize) -> Option<bool> {
+    async fn agrees_on_all(&mut self, other: usize) -> Option<bool> {
         let theirs = self.fetch_digests(other, &[DigestScope::All]).await?;
         let ours = self.replica.digests(self.comparisons[other].node, DigestScope::All, self.replica.wall.now());
         Some(ours[0].agrees_with(theirs[0][0]))
@@ -209,7 +213,7 @@ impl AntiEntropy {
     }
 
     /// The peer's digests, by scope; `None` if the process that was checked does not return them.
-    async fn fetch_digests(&self, other: usize, scopes: &[DigestScope]) -> Option<Vec<Vec<Digest>>> {
+    async fn fetch_digests(&mut self, other: usize, scopes: &[DigestScope]) -> Option<Vec<Vec<Digest>>> {
         let PeerComparison { node, incarnation, .. } = self.comparisons[other];
         if scopes.is_empty() || self.peers.link_state(node) == LinkState::Down {
             return scopes.is_empty().then(Vec::new);
@@ -218,7 +222,23 @@ impl AntiEntropy {
         for &scope in scopes {
             batch.push(&PeerRequest::Digest(scope));
         }
-        let response: PeerResponse = self.peers.exchange(node, batch).await;
+        let has_report = self.replica.peer_supports(node, Feature::Disk);
+        if has_report {
+            batch.push(&PeerRequest::Disk(DiskRequest::Report));
+        }
+        let mut response: PeerResponse = self.peers.exchange(node, batch).await;
+        let report = match response.replies.pop_if(|_| has_report) {
+            Some(PeerReply::Disk(report)) => *report,
+            None if !has_report && self.replica.is_peer_syncing(node) => DiskReport::default(),
+            // A run of an earlier release outdates the peer's directory like any run without it.
+            None if !has_report => DiskReport {
+                durable: LogPosition { incarnation: response.incarnation, sequence: 0 },
+                ..DiskReport::default()
+            },
+            _ => return None,
+        };
+        self.replica.note_log_position(node, report.durable);
+        self.comparisons[other].has_log = report.log != LogState::Off;
         if response.incarnation != incarnation || response.replies.len() != scopes.len() {
             return None;
         }
@@ -261,7 +281,8 @@ impl AntiEntropy {
         let mut rest = slots.as_slice();
         while !rest.is_empty() && Instant::now() < deadline && self.peers.link_state(node) == LinkState::Up {
             let (part, left) = rest.split_at(self.fetcher.slots_at_once().min(rest.len()));
-            let results = self.fetcher.fetch_slots(node, part).await;
+            let wanted: Vec<_> = part.iter().map(|&slot| (slot, Incarnation::default())).collect();
+            let results = self.fetcher.fetch_slots(node, &wanted).await;
             let PeerComparison { mismatches, resume, .. } = &mut self.comparisons[other];
             for (slot, result) in part.iter().zip(results) {
                 let records = if let FetchResult::Merged(records) = result { records } else { 0 };
@@ -275,7 +296,13 @@ impl AntiEntropy {
     /// Drops the tombstones that are proven useless by now, slot by slot.
     async fn gc_tombstones(&mut self) {
         let now = self.now();
-        let proven = self.tombstone_gc.advance(now);
+        let mut proven = self.tombstone_gc.advance(now);
+        let has_tombstones = |&slot: &Slot| self.replica.store.record_count(slot) > self.replica.store.live_keys(slot);
+        if self.comparisons.iter().any(|other| other.has_log) && proven.iter().any(has_tombstones) {
+            let unsynced = self.unsynced_peers().await;
+            proven.retain(|&slot| !self.replica.topology.replicas(slot).iter().any(|node| unsynced.contains(node)));
+        }
+        let mut has_dropped = false;
         let (earlier, later) = proven.split_at(proven.partition_point(|&slot| slot < self.resume_gc));
         let (mut scanned, mut since_yield) = (0, 0);
         for &slot in later.iter().chain(earlier) {
@@ -286,12 +313,24 @@ impl AntiEntropy {
             let gc_policy = self.tombstone_gc.gc_policy(slot);
             let dropped = self.replica.store.gc_tombstones(slot, gc_policy, self.replica.wall.now());
             self.tombstone_gc.record_dropped(slot, dropped, now);
+            if dropped.tombstones > 0 && !std::mem::replace(&mut has_dropped, true) {
+                self.replica.log_peer_positions();
+            }
             (scanned, since_yield) = (scanned + dropped.scanned, since_yield + dropped.scanned);
             if since_yield >= GC_STEP_RECORDS {
                 since_yield = 0;
                 tokio::task::yield_now().await;
             }
         }
+    }
+
+    /// Has the peers sync their logs, and returns those that have not: a power cut could undo their agreement.
+    async fn unsynced_peers(&self) -> Vec<NodeNumber> {
+        let with_log = || self.comparisons.iter().filter(|other| other.has_log);
+        let nodes: Vec<NodeNumber> = with_log().map(|other| other.node).collect();
+        let deadline = Instant::now() + self.replica.config.request_timeout();
+        let synced = self.replica.sync_logs(&*self.peers, &nodes, deadline).await;
+        with_log().filter(|other| !synced.contains(&(other.node, other.incarnation))).map(|other| other.node).collect()
     }
 
     /// Milliseconds since the start, from 1 on: for [`TombstoneGc`] 0 is before all moments.

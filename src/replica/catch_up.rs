@@ -1,4 +1,4 @@
-//! Catch-up after a start with an empty store: fetches what the other replicas hold until every slot is in sync.
+//! Catch-up after a start: fetches what the other replicas hold until every slot is in sync.
 //!
 //! A plain rule (`is_in_sync`) decides which slots are in sync; this task gathers what the rule needs. It compares
 //! lists of versions slot by slot, a few slots at a time, and fetches only what is missing or older here (`fetch.rs`).
@@ -122,9 +122,17 @@ impl CatchUpState {
     /// Asks every reachable node once for what is still needed from it. Returns whether anything new was learned.
     async fn round(&mut self) -> bool {
         self.round += 1;
+        if self.replica.check_directory(&*self.peers).await {
+            // What was merged so far may have been dropped as well.
+            self.sources.fill(SourceState::Unfetched);
+            self.fetcher.list_everything();
+        }
         let (mut changed, topology) = (false, Arc::clone(&self.replica.topology));
         for node in topology.numbers() {
-            if node == self.replica.number || self.peers.link_state(node) == LinkState::Down {
+            if node == self.replica.number
+                || self.peers.link_state(node) == LinkState::Down
+                || !self.replica.is_directory_checked_with(node)
+            {
                 continue;
             }
             let wanted: Vec<Slot> = self
@@ -159,7 +167,12 @@ impl CatchUpState {
     /// Merges what `node` holds of `slots`. Returns whether anything new was learned.
     async fn fetch_slots(&mut self, node: NodeNumber, slots: &[Slot]) -> bool {
         let mut changed = false;
-        for (&slot, result) in slots.iter().zip(self.fetcher.fetch_slots(node, slots).await) {
+        let merged = |&slot: &Slot| match self.sources[self.position(slot, node)] {
+            SourceState::Syncing(span) => (slot, span.incarnation),
+            SourceState::Merged | SourceState::Unfetched => (slot, Incarnation::default()),
+        };
+        let wanted: Vec<_> = slots.iter().map(merged).collect();
+        for (&slot, result) in slots.iter().zip(self.fetcher.fetch_slots(node, &wanted).await) {
             let source = match result {
                 FetchResult::Merged(_) => SourceState::Merged,
                 FetchResult::Syncing(incarnation) => self.still_syncing(slot, node, incarnation),

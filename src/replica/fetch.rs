@@ -3,6 +3,9 @@
 //! The peer lists the versions of some slots, and this node fetches and merges the records that it lacks. Nothing is
 //! pushed, so each node needs to know only what it holds itself. The size of the last replies decides how much is
 //! requested at once, and a rate limit how fast.
+//!
+//! A node that has loaded its disk has only the records listed that are about as new as its own newest one, or newer. Of
+//! the older ones it gets a sum. If its own sum differs, the whole slot is listed, so the guess need not be right.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,8 +16,8 @@ use tokio::time::{Instant, sleep_until};
 use super::Replica;
 use super::rate_limiter::RateLimiter;
 use crate::peer::{
-    Feature, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse, ReadRecord,
-    ReadValue, TransactionRequest,
+    DiskRequest, Feature, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse,
+    ReadRecord, ReadValue, TransactionRequest,
 };
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{CopyResult, NewValue};
@@ -50,10 +53,18 @@ pub(super) enum Purpose {
 pub(super) enum FetchResult {
     /// Everything that the peer shows is merged here; so many records were missing.
     Merged(usize),
-    /// The peer is still syncing the slot, in this incarnation.
+    /// The peer is still syncing the slot, in this incarnation. What it has loaded from its disk is merged here.
     Syncing(Incarnation),
     /// The peer did not reply, or this node cannot accept what it has.
     Failed,
+}
+
+/// The process that has listed records.
+#[derive(Clone, Copy)]
+struct Source {
+    node: NodeNumber,
+    incarnation: Incarnation,
+    is_syncing: bool,
 }
 
 /// The result of merging one page of a list.
@@ -69,6 +80,8 @@ pub(super) struct Fetcher {
     replica: Arc<Replica>,
     peers: Arc<dyn NodeCommunicator>,
     purpose: Purpose,
+    /// Records before this time are probably here already.
+    since: Hlc,
     slots: AdaptiveBatchSize,
     records: AdaptiveBatchSize,
     limiter: RateLimiter,
@@ -79,7 +92,9 @@ impl Fetcher {
     pub(super) fn new(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>, purpose: Purpose) -> Self {
         let (slots, records) =
             (AdaptiveBatchSize::new(SLOTS_PER_REQUEST_MAX), AdaptiveBatchSize::new(RECORDS_PER_REQUEST_MAX));
-        Self { replica, peers, purpose, slots, records, limiter: RateLimiter::default(), began: Instant::now() }
+        let loaded_at = replica.loaded_up_to().unwrap_or_default().hlc().wall();
+        let since = Hlc::first_of(UnixMs(loaded_at.0.saturating_sub(replica.config.request_timeout_ms)));
+        Self { replica, peers, purpose, since, slots, records, limiter: RateLimiter::default(), began: Instant::now() }
     }
 
     /// How many slots to pass to [`Self::fetch_slots`] at once.
@@ -87,14 +102,32 @@ impl Fetcher {
         self.slots.count
     }
 
-    /// Merges what `node` holds of `slots`.
-    pub(super) async fn fetch_slots(&mut self, node: NodeNumber, slots: &[Slot]) -> Vec<FetchResult> {
+    /// Expects no more that older records are here.
+    pub(super) fn list_everything(&mut self) {
+        self.since = Hlc::default();
+    }
+
+    fn list_request(
+        &self,
+        node: NodeNumber,
+        (slot, from): (Slot, u32),
+        since: Hlc,
+        merged: Incarnation,
+    ) -> PeerRequest<'static> {
+        match self.purpose == Purpose::CatchUp && self.replica.peer_supports(node, Feature::Disk) {
+            true => PeerRequest::Disk(DiskRequest::Keys { slot, from, since, merged }),
+            false => PeerRequest::Keys { slot, from },
+        }
+    }
+
+    /// Merges what `node` holds of `slots`. With each comes the incarnation of an earlier [`FetchResult::Syncing`], or 0.
+    pub(super) async fn fetch_slots(&mut self, node: NodeNumber, slots: &[(Slot, Incarnation)]) -> Vec<FetchResult> {
         let mut batch = PeerMessage::new();
         if self.purpose == Purpose::CatchUp {
             batch.push(&PeerRequest::MaxPromise);
         }
-        for &slot in slots {
-            batch.push(&PeerRequest::Keys { slot, from: 0 });
+        for &(slot, merged) in slots {
+            batch.push(&self.list_request(node, (slot, 0), self.since, merged));
         }
         let PeerResponse { incarnation, mut replies, .. } = self.peers.exchange(node, batch).await;
         if self.purpose == Purpose::CatchUp {
@@ -107,7 +140,7 @@ impl Fetcher {
         self.slots.adjust(slots.len(), listed_bytes(&replies), replies.len() == slots.len());
         self.throttle(&replies).await;
         let mut results = Vec::with_capacity(slots.len());
-        for (&slot, reply) in slots.iter().zip(replies) {
+        for (&(slot, _), reply) in slots.iter().zip(replies) {
             results.push(self.merge_slot((node, incarnation), slot, reply).await);
         }
         if self.purpose == Purpose::CatchUp && !self.fetch_intents(node).await {
@@ -144,24 +177,36 @@ impl Fetcher {
         first: PeerReply,
     ) -> FetchResult {
         let (mut reply, mut merged, mut is_complete) = (first, 0, true);
+        let (mut source, mut since, mut sum) = (Source { node, incarnation, is_syncing: false }, self.since, 0_u64);
         loop {
-            let next = match reply {
-                PeerReply::Keys { records, next } => match self.merge(node, slot, records).await {
-                    Some(page) => {
-                        merged += page.lacking;
-                        is_complete &= page.is_complete;
-                        next
-                    }
-                    None => return FetchResult::Failed,
-                },
+            let (records, next) = match reply {
+                PeerReply::Keys { records, next } => {
+                    since = Hlc::default();
+                    (records, next)
+                }
+                PeerReply::Held { is_syncing, older_sum, records, next } => {
+                    source.is_syncing |= is_syncing;
+                    sum = sum.wrapping_add(older_sum);
+                    (records, next)
+                }
                 PeerReply::Syncing => return FetchResult::Syncing(incarnation),
                 _ => return FetchResult::Failed,
             };
-            let Some(from) = next else {
-                return if is_complete { FetchResult::Merged(merged) } else { FetchResult::Failed };
+            let Some(page) = self.merge(source, slot, records).await else { return FetchResult::Failed };
+            merged += page.lacking;
+            is_complete &= page.is_complete;
+            let from = match next {
+                Some(from) => from,
+                None if since > Hlc::default() && sum != 0 && sum != self.replica.store.sum_before(slot, since) => {
+                    since = Hlc::default();
+                    0
+                }
+                None if !is_complete => return FetchResult::Failed,
+                None if source.is_syncing => return FetchResult::Syncing(incarnation),
+                None => return FetchResult::Merged(merged),
             };
             let mut batch = PeerMessage::new();
-            batch.push(&PeerRequest::Keys { slot, from });
+            batch.push(&self.list_request(node, (slot, from), since, Incarnation::default()));
             let mut response = self.peers.exchange(node, batch).await;
             self.throttle(&response.replies).await;
             // A position is valid only within one process.
@@ -174,7 +219,7 @@ impl Fetcher {
     ///
     /// An uncommitted record here counts as missing. It may be reverted here, and at the peer too unless it is read
     /// there.
-    async fn merge(&mut self, node: NodeNumber, slot: Slot, listed: Vec<ListedRecord>) -> Option<MergedPage> {
+    async fn merge(&mut self, source: Source, slot: Slot, listed: Vec<ListedRecord>) -> Option<MergedPage> {
         let (now, store) = (self.replica.wall.now(), &self.replica.store);
         let (stepped_at, drift_ms) = (self.replica.last_clock_step().time(), self.replica.config.max_clock_drift_ms);
         // While the clocks are disputed, the record would expire again at once.
@@ -193,7 +238,7 @@ impl Fetcher {
         let mut rest = wanted.as_slice();
         while !rest.is_empty() {
             let (part, later) = rest.split_at(fitting(rest).min(self.records.count));
-            merged.is_complete &= self.fetch(node, part).await?;
+            merged.is_complete &= self.fetch(source, part).await?;
             rest = later;
         }
         Some(merged)
@@ -211,13 +256,21 @@ impl Fetcher {
     /// Fetches records at once. Returns whether all could be stored; `None` if not all were answered. What arrived is
     /// stored in any case, and before the rate limit applies: the tombstone GC relies on a limit for how long a record
     /// is in flight.
-    async fn fetch(&mut self, node: NodeNumber, wanted: &[ListedRecord]) -> Option<bool> {
+    async fn fetch(&mut self, source: Source, wanted: &[ListedRecord]) -> Option<bool> {
         let mut batch = PeerMessage::new();
-        let has_collections = self.replica.peer_supports(node, Feature::Collections);
+        let has_collections = self.replica.peer_supports(source.node, Feature::Collections);
         for ListedRecord { key, .. } in wanted {
-            batch.push(&if has_collections { PeerRequest::ReadWhole { key } } else { PeerRequest::Read { key } });
+            batch.push(&match source.is_syncing {
+                true => PeerRequest::ReadHeld { key },
+                false if has_collections => PeerRequest::ReadWhole { key },
+                false => PeerRequest::Read { key },
+            });
         }
-        let replies = self.peers.exchange(node, batch).await.replies;
+        let PeerResponse { incarnation, replies, .. } = self.peers.exchange(source.node, batch).await;
+        // A later process may have lost what was listed, or have loaded an outdated directory.
+        if source.is_syncing && incarnation != source.incarnation {
+            return None;
+        }
         let is_answered = replies.len() == wanted.len();
         self.records.adjust(wanted.len(), value_bytes(&replies), is_answered);
         let now = self.replica.wall.now();
@@ -329,7 +382,7 @@ fn fitting(wanted: &[ListedRecord]) -> usize {
 
 fn listed(reply: &PeerReply) -> &[ListedRecord] {
     match reply {
-        PeerReply::Keys { records, .. } => records,
+        PeerReply::Keys { records, .. } | PeerReply::Held { records, .. } => records,
         _ => &[],
     }
 }

@@ -127,6 +127,7 @@ impl Replica {
         let applied = self.apply_started_flush(marker, now);
         self.promise_pauses.end(from);
         match applied {
+            Ok(None) if !self.is_disk_well() => PeerReply::Syncing,
             Ok(None) => PeerReply::Ok,
             Ok(Some(ballot)) => PeerReply::Promised(version_at(ballot)),
             Err(drift) => PeerReply::Drift(drift.to_string()),

@@ -23,6 +23,7 @@ pub async fn run(replica: Arc<Replica>) {
     loop {
         rounds.tick().await;
         replica.compare_clocks();
+        replica.watch_disk(ROUND);
         replica.store.sweep(replica.wall.now());
         replica.expire_promise_pauses(replica.wall.now());
         replica.refresh_skipped_keys();

@@ -12,6 +12,7 @@ mod clocks;
 mod compare;
 pub mod convergence;
 mod databases;
+mod disk_thread;
 mod fetch;
 mod flush;
 mod forwarded;
@@ -19,6 +20,7 @@ pub mod hints;
 pub mod janitor;
 mod node;
 mod payloads;
+mod persistence;
 mod progress;
 mod publish;
 mod rate_limiter;
@@ -39,6 +41,7 @@ use tokio::sync::Notify;
 
 use crate::clock::HybridClock;
 use crate::config::ClusterConfig;
+use crate::disk::Disk;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{
     BatchedWrite, Capabilities, Format, ListedRecord, PayloadRef, PeerReply, PeerRequest, SyncState, Watermark,
@@ -50,16 +53,18 @@ use crate::store::{
 };
 use crate::time::{UnixMs, WallClock};
 use crate::topology::Topology;
-use crate::version::{Hlc, Incarnation, Version};
+use crate::version::{Hlc, Incarnation, LogPosition, Version};
 
 pub use clocks::{ClockState, ClockStatus};
 pub use compare::PeerAgreement;
 pub use convergence::Convergence;
+pub use disk_thread::DiskThread;
 pub(crate) use forwarded::PendingForward;
 pub use forwarded::{ForwardedUpdate, ForwardedUpdates};
 pub(crate) use hints::MissedWrites;
 pub use hints::{HintStatus, Hints};
 pub use payloads::{LargeRecord, Trees};
+pub(crate) use persistence::DISK_UNWELL;
 pub use progress::SyncProgress;
 pub use syncing_slots::SyncingSlots;
 
@@ -94,6 +99,10 @@ struct PeerInfo {
     agreement: Mutex<PeerAgreement>,
     /// What the peer supports.
     capabilities: PeerCapabilities,
+    /// How far the peer's log has come, by its own reports.
+    log_position: Mutex<LogPosition>,
+    /// Whether the peer has said how far it remembers this node's log to have come.
+    has_checked_directory: AtomicBool,
 }
 
 /// This node as a replica: its store, clocks and ring, and what it knows about its peers.
@@ -106,6 +115,8 @@ pub struct Replica {
     pub topology: Arc<Topology>,
     /// The records of this node.
     pub store: LocalKvStore,
+    /// This node's files, if it has a directory.
+    pub disk: Option<Arc<Disk>>,
     /// The clock that stamps this node's writes.
     pub clock: HybridClock,
     /// The source of `now`: the machine's clock, or the time that most nodes agree on if that clock is wrong.
@@ -160,6 +171,7 @@ impl Replica {
         Self {
             number: index,
             store,
+            disk: None,
             syncing,
             clock: HybridClock::default(),
             convergence: Convergence::default(),
@@ -208,9 +220,10 @@ impl Replica {
         !self.syncing.contains(slot) || is_on(Mutation::SyncingServesReads)
     }
 
-    /// Whether this node's acks of writes to `slot` count toward a quorum: not while the slot is syncing.
+    /// Whether this node's acks of writes to `slot` count toward a quorum: not while the slot is syncing or the disk is
+    /// unwell.
     pub(crate) fn may_ack(&self, slot: Slot) -> bool {
-        !self.syncing.contains(slot) || is_on(Mutation::SyncingAcks)
+        (!self.syncing.contains(slot) || is_on(Mutation::SyncingAcks)) && self.is_disk_well()
     }
 
     /// `peer`'s wall clock minus this machine's by the latest measurements, in milliseconds.
@@ -267,6 +280,12 @@ impl Replica {
                     large.encode(out);
                 }
             }
+            PeerRequest::ReadHeld { key } => {
+                if let Some(large) = self.read_held(slot_of(key), key, now, out) {
+                    large.encode(out);
+                }
+            }
+            PeerRequest::Disk(request) => self.serve_disk(from, request, now).encode(out),
             PeerRequest::ReadMany(keys) => self.read_many(&keys, now, out),
             PeerRequest::Watermark(Watermark { incarnation, lowest_uncommitted, sync_state }) => {
                 self.store.advance_watermark(from, incarnation, lowest_uncommitted, now);
@@ -449,19 +468,24 @@ impl Replica {
         match self.store.revert(slot, key, version, now) {
             // A restart may have made this node forget that the write was read.
             _ if self.syncing.contains(slot) && !is_on(Mutation::SyncingConfirmsRevert) => PeerReply::Syncing,
-            RevertResult::Confirmed => PeerReply::Ok,
-            RevertResult::Refused => PeerReply::NotReverted,
+            // The write may be on a disk that does not get its revert.
+            RevertResult::Confirmed if self.is_disk_well() => PeerReply::Ok,
+            RevertResult::Confirmed | RevertResult::Refused => PeerReply::NotReverted,
         }
     }
 
     fn keys(&self, slot: Slot, from: u32, now: UnixMs) -> PeerReply {
-        if self.syncing.contains(slot) {
-            return PeerReply::Syncing;
+        match self.syncing.contains(slot) {
+            // A node of an earlier release would take `SYNCING` for the word that there is nothing to fetch.
+            true if self.syncing.is_loaded() => {
+                PeerReply::Refused("LOADING this node has not caught up yet".to_owned())
+            }
+            true => PeerReply::Syncing,
+            false => {
+                let RecordPage { records, next } = self.store.page(slot, from, now);
+                PeerReply::Keys { records: listed(records), next }
+            }
         }
-        let RecordPage { records, next } = self.store.page(slot, from, now);
-        let listed =
-            |RecordMeta { key, version, is_gone, value_bytes }| ListedRecord { key, version, is_gone, value_bytes };
-        PeerReply::Keys { records: records.into_iter().map(listed).collect(), next }
     }
 
     fn set_peer_sync_state(&self, peer: NodeNumber, state: SyncState) {
@@ -488,4 +512,10 @@ fn write_reply(written: WriteResult, may_ack: bool, is_delete: bool) -> PeerRepl
         WriteResult::Aborted => PeerReply::Aborted,
         WriteResult::Conflict(ballot) => PeerReply::Promised(ballot),
     }
+}
+
+fn listed(records: Vec<RecordMeta>) -> Vec<ListedRecord> {
+    let listed =
+        |RecordMeta { key, version, is_gone, value_bytes }| ListedRecord { key, version, is_gone, value_bytes };
+    records.into_iter().map(listed).collect()
 }

@@ -2,11 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
+use tokio::time::Instant;
+
 use super::capabilities::HandshakeMessage;
 use super::{MissedWrites, Replica};
 use crate::clock::latest_possible;
 use crate::peer::{
-    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerRequest, PeerResponse, Watermark,
+    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerRequest, PeerResponse, ReplyHold,
+    Watermark,
 };
 use crate::ring::{NodeId, NodeNumber};
 use crate::time::UnixMs;
@@ -105,6 +108,10 @@ impl LocalNode for Replica {
             lowest_uncommitted: Hlc(self.lowest_uncommitted.load(Ordering::Acquire)),
             sync_state: self.syncing.state(),
         }
+    }
+
+    fn reply_hold(&self) -> Option<ReplyHold> {
+        self.hold_replies(Instant::now())
     }
 
     fn handle(&self, from: NodeNumber, request: PeerRequest<'_>, out: &mut Vec<u8>) {

@@ -38,6 +38,12 @@ impl Replica {
         })
     }
 
+    /// As [`Self::read`], for a peer that catches up, whether this node is in sync or not.
+    #[must_use = "the answer lacks it"]
+    pub fn read_held(&self, slot: Slot, key: &[u8], now: UnixMs, out: &mut Vec<u8>) -> Option<LargeRecord> {
+        self.store.read(slot, key, now, |lookup| encode_lookup(lookup, Trees::Whole, out))
+    }
+
     /// Appends the one reply to a read of several keys.
     pub(super) fn read_many(&self, keys: &[&[u8]], now: UnixMs, out: &mut Vec<u8>) {
         let mut results = ReadResultsWriter::new(keys.len(), out);

@@ -1,4 +1,4 @@
-//! Which slots are in sync since this node started with an empty store.
+//! Which slots are in sync since this node started.
 //!
 //! A restarted node may have acknowledged writes that it no longer holds. If it counted at once, a quorum could miss
 //! them. So each slot counts for nothing (not toward W or R, not as a reply, not for reverts) until this node has
@@ -18,7 +18,8 @@ const WORDS: usize = SLOT_COUNT as usize / WORD_BITS;
 pub(crate) enum SourceState {
     /// Everything that it holds of the slot is merged here.
     Merged,
-    /// It was still syncing the slot itself during this span, and so held nothing that counts.
+    /// It was still syncing the slot itself during this span, so it has acknowledged nothing since it started. What it
+    /// has loaded from its disk is merged here.
     Syncing(SyncingSpan),
     /// Nothing was fetched yet.
     Unfetched,
@@ -33,7 +34,7 @@ pub(crate) struct SyncingSpan {
 }
 
 /// Whether a slot is in sync: merged from `needed` other replicas (N-W+1: every write quorum includes one of them), or
-/// from all that hold anything that counts.
+/// from all others, those included that are syncing. This node's own disk counts for nothing: it may lack its end.
 ///
 /// The latter needs a moment at which all the others were syncing. That each was syncing at some time proves nothing:
 /// before one restarted, another may have caught up from it. `needed` may exceed the number of others (W = 1); then all
@@ -64,6 +65,8 @@ pub struct SyncingSlots {
     count: AtomicUsize,
     /// How many slots were syncing at the start.
     count_at_start: usize,
+    /// Whether the node started with data from its disk.
+    is_loaded: bool,
 }
 
 impl SyncingSlots {
@@ -76,6 +79,7 @@ impl SyncingSlots {
             words: words.into_iter().map(AtomicU64::new).collect(),
             count: AtomicUsize::new(count),
             count_at_start: count,
+            is_loaded: false,
         }
     }
 
@@ -94,11 +98,20 @@ impl SyncingSlots {
         self.count_at_start
     }
 
+    /// Notes that the node starts with data, so it is never [`SyncState::Empty`].
+    pub(super) fn set_loaded(&mut self) {
+        self.is_loaded = true;
+    }
+
+    pub(super) fn is_loaded(&self) -> bool {
+        self.is_loaded
+    }
+
     /// The sync state of this node. While it is [`SyncState::Empty`] no slot has ever counted.
     pub fn state(&self) -> SyncState {
         match self.count() {
             0 => SyncState::InSync,
-            count if count == self.count_at_start => SyncState::Empty,
+            count if count == self.count_at_start && !self.is_loaded => SyncState::Empty,
             _ => SyncState::Syncing,
         }
     }

@@ -24,6 +24,8 @@
 //!    is left, if each round begins when everything that was in flight in the one before has arrived. A peer that
 //!    restarts loses `x` without anything newer; so a restart of a peer, and every break of a link, starts the count
 //!    again.
+//! 4. *No disk brings `x`.* Digests show memory. So each peer that has a log has to sync it after it has agreed, and this
+//!    node remembers how far that was: a peer that starts with less drops what it has loaded (`persistence.rs`).
 //!
 //! What is dropped stays dropped. A replica that still has `d`, or an older tombstone, when others have dropped theirs
 //! does no harm, and drops it in its own time. Tombstones do not spread again: anti-entropy fetches one only if it

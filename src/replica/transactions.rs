@@ -88,8 +88,9 @@ impl Replica {
         match self.store.revert_all(&keys, ballot, now) {
             // A restart may have made this node forget that a write was read.
             _ if is_syncing && !is_on(Mutation::SyncingConfirmsRevert) => PeerReply::Syncing,
-            RevertResult::Confirmed => PeerReply::Ok,
-            RevertResult::Refused => PeerReply::NotReverted,
+            // The write may be on a disk that does not get its revert.
+            RevertResult::Confirmed if self.is_disk_well() => PeerReply::Ok,
+            RevertResult::Confirmed | RevertResult::Refused => PeerReply::NotReverted,
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! SIGHUP comes when a terminal closes, and from tools that want a daemon to read its configuration again. A node keeps
 //! its data in memory, so it must not end by mistake. Every Rust program ignores SIGPIPE, and Redis ignores SIGALRM.
+//! SIGXFSZ comes with a write beyond the limit of a file's size, which is an error of the disk like any other.
 
 use std::io;
 
@@ -28,16 +29,21 @@ impl StopSignals {
     }
 }
 
-/// SIGHUP and SIGALRM, which would end a process without handlers for them.
+/// SIGHUP, SIGALRM and SIGXFSZ, which would end a process without handlers for them.
 pub(super) struct IgnoredSignals {
     hangup: Signal,
     alarm: Signal,
+    _file_size: Signal,
 }
 
 impl IgnoredSignals {
     /// Installs the handlers.
     pub(super) fn new() -> io::Result<Self> {
-        Ok(Self { hangup: signal(SignalKind::hangup())?, alarm: signal(SignalKind::alarm())? })
+        Ok(Self {
+            hangup: signal(SignalKind::hangup())?,
+            alarm: signal(SignalKind::alarm())?,
+            _file_size: signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?,
+        })
     }
 
     /// Logs each signal, until it is dropped.

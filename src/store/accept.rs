@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use super::commit::SlotContext;
 use super::edit::{LockedSlot, find_slot};
 use super::external::{NewValue, build_record};
+use super::journal::Journal;
 use super::outcome::{AcceptResult, Prior, RevertResult, WriteResult};
 use super::record::Record;
 use super::slot_table::{HashedKey, SlotTable};
@@ -82,6 +83,7 @@ impl LocalKvStore {
         {
             acceptances.fill(refusal);
         }
+        let _group = self.journal().map(Journal::group);
         let mut result = applied();
         for ((write, record), acceptance) in writes.iter().zip(records).zip(acceptances) {
             let at = find_slot(&locked, write.slot);
@@ -125,6 +127,7 @@ impl LocalKvStore {
         };
         let result = if keys.iter().all(may_revert) { RevertResult::Confirmed } else { RevertResult::Refused };
         if result == RevertResult::Confirmed {
+            let _group = self.journal().map(Journal::group);
             for &(slot, key) in keys {
                 let at = find_slot(&locked, slot);
                 let LockedSlot { table, context, .. } = &mut locked[at];

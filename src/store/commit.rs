@@ -5,11 +5,13 @@
 //! that it no longer knows which versions were here, and confirms no revert of a version that it cannot find.
 
 use std::hash::{BuildHasher, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use foldhash::fast::RandomState;
 
 use super::StoreOptions;
+use super::journal::Journal;
 use super::max_hlc::MaxHlc;
 use super::record::Record;
 use super::watermark::Watermarks;
@@ -24,6 +26,8 @@ pub(super) struct CommitRules {
     /// When the node's clock was last set.
     pub(super) monotonic_since: LastClockStep,
     pub(super) watermarks: Watermarks,
+    /// Where changes are noted if the node has a disk.
+    pub(super) journal: Option<Arc<Journal>>,
     /// The latest time of a version that was committed here without its coordinator's watermark.
     ///
     /// It is raised and read under the lock of the slot whose key it concerns; other slots may see it late.
@@ -49,6 +53,7 @@ impl CommitRules {
             replicated: options.replicated,
             commit_timeout_ms: options.commit_timeout_ms,
             watermarks: Watermarks::new(options.nodes),
+            journal: None,
             locally_committed: AtomicU64::new(0),
         }
     }
@@ -65,6 +70,14 @@ impl CommitRules {
 }
 
 impl SlotContext<'_> {
+    /// Notes for the disk, if there is one, that `record` becomes the newest of its key in place of `before`.
+    #[inline]
+    pub(super) fn note_change(&self, before: Option<&Record>, record: &Record) {
+        if let Some(journal) = &self.commit_rules.journal {
+            journal.record(before, record);
+        }
+    }
+
     /// The table hash of a key.
     pub(super) fn hash(&self, key: &[u8]) -> u64 {
         hash(self.hash_state, key)

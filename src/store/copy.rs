@@ -96,6 +96,7 @@ impl SlotTable {
         let was_newest = self.was_newest(key, version, newer);
         let is_held = self.commit_existing(key, &record);
         if record.is_live(context.now) && self.expiry_tombstone(key, version).is_some() {
+            context.note_change(None, &record);
             self.restore_expired(key, record);
         } else if !is_held && !was_newest {
             self.insert_below(key, record, context);

@@ -14,7 +14,7 @@ use super::table::POSITIONS;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
-use crate::version::Version;
+use crate::version::{Hlc, Version};
 
 /// Average number of records per page.
 const PAGE_RECORDS: u64 = 1024;
@@ -74,9 +74,23 @@ impl LocalKvStore {
     /// count as a read.
     #[must_use]
     pub fn page(&self, slot: Slot, from: u32, now: UnixMs) -> RecordPage {
+        self.page_since((slot, from), Hlc::default(), now).0
+    }
+
+    /// The sum of a slot's records before `since` that cannot be reverted, as [`Self::page_since`] makes it.
+    #[must_use]
+    pub fn sum_before(&self, slot: Slot, since: Hlc) -> u64 {
+        let table = self.slots[slot.as_usize()].lock();
+        sum(table.records.iter().filter(|record| record.version().hlc() < since && record.is_observed()))
+    }
+
+    /// As [`Self::page`], but records before `since` are only summed up. Unlike a digest, the sum counts tombstones.
+    #[must_use]
+    pub fn page_since(&self, (slot, from): (Slot, u32), since: Hlc, now: UnixMs) -> (RecordPage, u64) {
         let context = self.context(slot, now);
         let table = self.slots[slot.as_usize()].lock();
-        let (chosen, next) = select_page(&table, from, &context);
+        let (mut chosen, next) = select_page(&table, from, &context);
+        let older_sum = sum(chosen.extract_if(.., |record| record.version().hlc() < since));
         let mut keys = Vec::with_capacity(chosen.iter().map(|record| record.key().len()).sum());
         for record in &chosen {
             keys.extend_from_slice(record.key());
@@ -87,7 +101,7 @@ impl LocalKvStore {
             let (is_gone, value_bytes) = (value.is_none(), value.map_or(0, ValueRef::byte_len));
             RecordMeta { key: keys.split_to(record.key().len()), version: record.version(), is_gone, value_bytes }
         };
-        RecordPage { records: chosen.into_iter().map(listed).collect(), next }
+        (RecordPage { records: chosen.into_iter().map(listed).collect(), next }, older_sum)
     }
 
     /// Whether the key's newest record is older than `version`.
@@ -98,7 +112,11 @@ impl LocalKvStore {
 }
 
 /// The records of the page that begins at `from`, and where the next page begins.
-fn select_page<'a>(table: &'a SlotTable, from: u32, context: &SlotContext<'_>) -> (Vec<&'a Record>, Option<u32>) {
+pub(super) fn select_page<'a>(
+    table: &'a SlotTable,
+    from: u32,
+    context: &SlotContext<'_>,
+) -> (Vec<&'a Record>, Option<u32>) {
     let records = table.records.len() as u64;
     let width = POSITIONS * PAGE_RECORDS / records.max(PAGE_RECORDS);
     let end = u64::from(from) + width;
@@ -138,4 +156,11 @@ impl SlotTable {
 /// The position of a record with this hash in the order of pages.
 pub(super) fn position(hash: u64) -> u32 {
     u32::try_from(hash >> 32).unwrap_or_default()
+}
+
+/// A sum that tells sets of records apart. The keys count, because all records of a transaction have one version.
+fn sum<'a>(records: impl Iterator<Item = &'a Record>) -> u64 {
+    let hash =
+        |record: &Record| record.version().hash64().wrapping_mul(2 * u64::from(crc32c::crc32c(record.key())) + 1);
+    records.map(hash).fold(0, u64::wrapping_add)
 }

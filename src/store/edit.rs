@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 
 use super::commit::SlotContext;
 use super::external::{NewValue, build_record};
+use super::journal::Journal;
 use super::record::Record;
 use super::slot_table::SlotTable;
 use super::{LocalKvStore, Lookup};
@@ -14,6 +15,9 @@ use crate::version::Version;
 
 /// Keys that are locked for reading and writing.
 pub trait KeyEditor {
+    /// Makes the writes in `act` reach the disk all or not at all.
+    fn atomically(&mut self, act: impl FnOnce(&mut Self));
+
     /// Looks up a key. Its record counts as read.
     #[must_use]
     fn look_up(&self, key: &[u8]) -> Lookup<'_>;
@@ -89,6 +93,11 @@ impl LocalKvStore {
 }
 
 impl KeyEditor for SlotEditor<'_> {
+    fn atomically(&mut self, act: impl FnOnce(&mut Self)) {
+        let _group = self.store.journal().map(Journal::group);
+        act(self);
+    }
+
     fn look_up(&self, key: &[u8]) -> Lookup<'_> {
         self.table.look_up(self.store.hashed(key), self.context.now)
     }
@@ -122,6 +131,11 @@ pub(super) fn find_slot(locked: &[LockedSlot<'_>], slot: Slot) -> usize {
 }
 
 impl KeyEditor for SlotsEditor<'_, '_> {
+    fn atomically(&mut self, act: impl FnOnce(&mut Self)) {
+        let _group = self.store.journal().map(Journal::group);
+        act(self);
+    }
+
     fn look_up(&self, key: &[u8]) -> Lookup<'_> {
         let LockedSlot { table, context, .. } = &self.slots[find_slot(self.slots, Slot::of_key(key))];
         table.look_up(self.store.hashed(key), context.now)

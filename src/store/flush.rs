@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::LocalKvStore;
+use super::entry::Entry;
 use super::slot_table::{DroppedRecords, SlotTable};
 use crate::flush::FlushMarkers;
 use crate::mutation::{Mutation, is_on};
@@ -91,7 +92,17 @@ impl LocalKvStore {
         let mut flushed = FlushResult { dropped: DroppedRecords::default(), conflicting_ballot: None };
         {
             let mut state = self.flushes.state.lock();
+            let before = state.markers;
             state.markers.advance(marker, is_committed);
+            if let Some(journal) = self.journal() {
+                if state.markers != before {
+                    journal.append(&Entry::Flushed(state.markers));
+                }
+                // No client's reply rests on the news that a flush is committed.
+                if !is_committed {
+                    journal.require_sync();
+                }
+            }
             if state.complete >= marker {
                 return flushed;
             }

@@ -30,6 +30,7 @@ use fnv::FnvHashMap;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
+use super::entry::Entry;
 use super::record::Record;
 use super::{LocalKvStore, Lookup};
 use crate::mutation::{Mutation, is_on};
@@ -137,6 +138,13 @@ impl LocalKvStore {
                     ballots.push(ballot);
                 }
             }
+            if let Some(journal) = self.journal() {
+                journal.append(&Entry::Intent {
+                    ballot,
+                    settles,
+                    keys: keys.iter().map(|(_, key)| &key[..]).collect(),
+                });
+            }
             lists.by_ballot.insert(ballot, Intent { keys, settles, begun_at: now });
         });
     }
@@ -149,6 +157,9 @@ impl LocalKvStore {
             return;
         }
         self.intents.change(|lists| {
+            if let Some(journal) = self.journal() {
+                journal.append(&Entry::Resolved { ballot, has_settled });
+            }
             let Some(intent) = lists.remove(ballot).filter(|_| has_settled) else { return };
             let others = lists.by_ballot.iter().filter(|(other, of_other)| **other < ballot && intent.covers(of_other));
             let settled: Vec<Version> = others.map(|(other, _)| *other).collect();

@@ -21,6 +21,7 @@ mod counts;
 mod digest;
 mod dirty;
 mod edit;
+mod entry;
 mod expiry_index;
 mod expiry_stats;
 mod external;
@@ -28,6 +29,7 @@ mod extras;
 mod flush;
 mod header;
 mod intents;
+mod journal;
 mod max_hlc;
 mod outcome;
 mod pending;
@@ -35,6 +37,7 @@ mod prefetch;
 mod promise;
 mod random_key;
 mod record;
+mod replay;
 mod revert;
 mod scan;
 mod slot_table;
@@ -65,12 +68,15 @@ pub use awaited_keys::AwaitedKeys;
 pub use counts::StoreCounts;
 pub use digest::{RecordMeta, RecordPage, SlotDigest};
 pub use edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
+pub(crate) use entry::Entry;
 pub use expiry_stats::ExpiryStats;
 pub use external::NewValue;
 pub use flush::FlushResult;
+pub(crate) use journal::{Changes, Journal};
 pub use outcome::{AcceptResult, CopyResult, Lookup, PrepareResult, Prior, RevertResult, WriteResult};
 pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchedKey};
 pub use record::{LARGE_BYTES, Record};
+pub(crate) use replay::{Replay, SnapshotCursor};
 pub use scan::{RECORDS_PER_CALL, ScanEntry, ScanPage, TableCursor};
 pub use slot_table::DroppedRecords;
 pub use tombstones::{GcPolicy, GcResult};
@@ -222,7 +228,9 @@ impl LocalKvStore {
         let content = RecordContent::new(key, value, expires_at, now);
         if !self.commit_rules.replicated {
             let mut table = self.slots[slot.as_usize()].lock();
-            if let Some(done) = table.overwrite(self.hashed(key), content, &clock, (now, self.max_hlcs.of(slot))) {
+            if let Some(done) =
+                table.overwrite(self.hashed(key), content, &clock, (now, self.max_hlcs.of(slot)), self.journal())
+            {
                 self.expiry_index.update(slot, &table.stats);
                 return done;
             }

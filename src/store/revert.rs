@@ -4,6 +4,7 @@
 //! refused, and the coordinator tells its client that the outcome is unknown.
 
 use super::commit::SlotContext;
+use super::entry::Entry;
 use super::max_hlc::MaxHlc;
 use super::pending::RevertEffect;
 use super::record::Record;
@@ -15,10 +16,20 @@ use crate::version::Version;
 impl SlotTable {
     /// Reverts `version`, or makes sure that it never takes effect, after [`Self::may_revert`].
     pub(super) fn revert(&mut self, key: HashedKey<'_>, version: Version, context: &SlotContext<'_>) {
-        if let Some(at) = self.pending.position(key.hash, version)
-            && let RevertEffect::Restored(below) = self.pending.revert(key.bytes, at)
-        {
-            self.restore(key, below, context.max_hlc);
+        if let Some(at) = self.pending.position(key.hash, version) {
+            let journal = context.commit_rules.journal.as_deref();
+            if let RevertEffect::Restored(below) = self.pending.revert(key.bytes, at) {
+                match (journal, &below) {
+                    (Some(journal), Some(below)) => journal.record(self.newest(key), below),
+                    (Some(journal), None) => journal.append(&Entry::Removed { key: key.bytes }),
+                    (None, _) => {}
+                }
+                self.restore(key, below, context.max_hlc);
+            }
+            // Even if a newer record covers the version, the log may be synced only up to between the two.
+            if let Some(journal) = journal.filter(|_| !is_on(Mutation::RevertNotSynced)) {
+                journal.require_sync();
+            }
         }
         self.pending.add_abort_marker(key.hash, version, context);
     }

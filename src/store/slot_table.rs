@@ -111,6 +111,7 @@ impl SlotTable {
             Some(newest) => {
                 let version = newest.version();
                 let record = make(version, Some(newest))?;
+                context.note_change(Some(newest), &record);
                 let prior = Prior { version, live: newest.is_live(context.now) };
                 self.stats.remove(newest, version, &mut self.extras);
                 if context.keeps(&record) {
@@ -128,6 +129,7 @@ impl SlotTable {
                 let MinVersions { flush_marker, gc_version } = self.min_versions();
                 let record = make(flush_marker.max(gc_version), None)?;
                 if context.keeps(&record) {
+                    context.note_change(None, &record);
                     let entry = NewEntry::of_newest(&record);
                     self.stats.add(&record, entry.version, &mut self.extras);
                     context.max_hlc.raise(entry.version);
@@ -162,10 +164,21 @@ impl SlotTable {
             return;
         }
         self.extras.min_versions_mut().flush_marker = flush_marker;
-        self.pending.flush(flush_marker, &mut dropped.records);
-        let are_all_older = || self.records.iter().all(|record| record.version() <= flush_marker);
-        debug_assert!(!max_hlc.is_before(flush_marker) || are_all_older(), "a newer record was not noted");
-        if max_hlc.is_before(flush_marker) || are_all_older() {
+        self.drop_up_to(flush_marker, max_hlc, hash_state, dropped);
+    }
+
+    /// Moves all records up to a version to `dropped`.
+    pub(super) fn drop_up_to(
+        &mut self,
+        up_to: Version,
+        max_hlc: &MaxHlc,
+        hash_state: &RandomState,
+        dropped: &mut DroppedRecords,
+    ) {
+        self.pending.flush(up_to, &mut dropped.records);
+        let are_all_older = || self.records.iter().all(|record| record.version() <= up_to);
+        debug_assert!(!max_hlc.is_before(up_to) || are_all_older(), "a newer record was not noted");
+        if max_hlc.is_before(up_to) || are_all_older() {
             dropped.tables.push(std::mem::take(&mut self.records));
             self.stats = SlotStats::default();
             self.extras.reset_counts();
@@ -175,7 +188,7 @@ impl SlotTable {
         let stats = &mut self.stats;
         self.records.extract(
             |record| hash(hash_state, record.key()),
-            |record| record.version() <= flush_marker,
+            |record| record.version() <= up_to,
             |record| {
                 stats.remove(&record, record.version(), &mut self.extras);
                 dropped.records.push(record);

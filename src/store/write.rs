@@ -9,6 +9,7 @@
 use super::LocalKvStore;
 use super::commit::SlotContext;
 use super::copy::CopyOrigin;
+use super::journal::Journal;
 use super::max_hlc::MaxHlc;
 use super::outcome::{Prior, WriteResult};
 use super::record::{Record, RecordContent};
@@ -128,6 +129,7 @@ impl SlotTable {
         content: RecordContent<'_>,
         clock: impl Fn(Version) -> Version,
         (now, max_hlc): (UnixMs, &MaxHlc),
+        journal: Option<&Journal>,
     ) -> Option<(Version, Prior)> {
         let current = self.records.find_mut(key.hash, |record| record.key() == key.bytes)?;
         let (before, live) = (current.version(), current.is_live(now));
@@ -135,6 +137,9 @@ impl SlotTable {
         assert!(version > before, "a clock that stands would make two writes one");
         if !current.overwrite(content, before, version) {
             return None;
+        }
+        if let Some(journal) = journal {
+            journal.record(None, current);
         }
         self.stats.overwrite(before, version, content.expires_at);
         max_hlc.raise(version);

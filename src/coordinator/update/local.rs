@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 use super::{Change, CurrentValue, UpdateContext, UpdateRef};
 use crate::codec::reply;
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::replica::DISK_UNWELL;
 use crate::ring::Slot;
 use crate::store::{KeyEditor, NewValue, Record, ascending_slots};
 use crate::time::UnixMs;
@@ -76,14 +77,23 @@ impl ConsistentHashingKvStore {
             reply::error(out, &refusal);
             return more_keys;
         }
-        for (key, change) in changes {
-            let (value, expires_at) = match change {
-                Change::Put { value, expires_at } => (Some(value), expires_at),
-                Change::Expire(expires_at) => (editor.look_up(keys[key]).live().and_then(Record::to_value), expires_at),
-                Change::Delete => (None, None),
-            };
-            editor.stamp_and_write(keys[key], value.as_ref().map(NewValue::from), expires_at, stamp);
+        if !replica.is_disk_well() && !changes.is_empty() {
+            out.truncate(reply_at);
+            reply::error(out, DISK_UNWELL);
+            return more_keys;
         }
+        editor.atomically(|editor| {
+            for (key, change) in changes {
+                let (value, expires_at) = match change {
+                    Change::Put { value, expires_at } => (Some(value), expires_at),
+                    Change::Expire(expires_at) => {
+                        (editor.look_up(keys[key]).live().and_then(Record::to_value), expires_at)
+                    }
+                    Change::Delete => (None, None),
+                };
+                editor.stamp_and_write(keys[key], value.as_ref().map(NewValue::from), expires_at, stamp);
+            }
+        });
         more_keys
     }
 }

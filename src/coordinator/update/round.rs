@@ -61,9 +61,11 @@ impl ConsistentHashingKvStore {
             replies: Vec::new(),
             guard: None,
         };
+        let began = Instant::now();
         round.prepare_all();
         loop {
             round.advance();
+            round.send_replies(began).await;
             if round.batches.is_empty() {
                 return;
             }
@@ -123,6 +125,17 @@ impl Round<'_> {
             if !keys.is_empty() {
                 self.send(keys, states);
             }
+        }
+    }
+
+    /// Sends the replies to forwarded updates, once this node's part in them is on disk as far as it has to be. If it
+    /// never is, their clients are told that the outcome is unknown.
+    async fn send_replies(&mut self, began: Instant) {
+        if !self.replies.is_empty()
+            && let Some(hold) = self.store.replica.hold_replies(began)
+            && !hold.await
+        {
+            self.replies.clear();
         }
         for (node, replies) in self.replies.drain(..) {
             self.store.send_replies(node, replies);

@@ -184,6 +184,9 @@ impl MemoryLink {
             let changed = self.network.changed();
             transit.release();
             self.notice_dead_peer();
+            transit
+                .unsent
+                .retain(|(_, reply)| Some(reply.process_id) == self.network.process_id(self.status_cell.peer()));
             self.send_outbound(&mut transit);
             self.deliver_due(&mut transit);
             let next = transit.in_transit.peek().map(|Reverse(message)| message.at);
@@ -192,6 +195,10 @@ impl MemoryLink {
                 _ = ticks.tick() => self.tick(),
                 () = changed => {}
                 () = self.sender_wakeup.notified() => {}
+                reply = transit.next_unsent() => match reply {
+                    Some(reply) => self.send(&mut transit, reply.id, reply.process_id, &reply.payload),
+                    None => self.close(&LinkFault::Lost("closed by the peer".to_owned())),
+                },
                 () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
             }
         }
@@ -275,7 +282,14 @@ impl MemoryLink {
             }
             (Delivery::Delivered(node, process_id), Payload::Requests(bytes)) => {
                 let replies = handle_all(&*node, self.local, bytes, self.options.limits);
-                self.send(transit, message.id, process_id, &Payload::Replies(replies));
+                match node.reply_hold() {
+                    None if transit.unsent.is_empty() => {
+                        self.send(transit, message.id, process_id, &Payload::Replies(replies))
+                    }
+                    hold => {
+                        transit.unsent.push_back((hold, SimMessage { payload: Payload::Replies(replies), ..message }))
+                    }
+                }
             }
             (Delivery::Delivered(..), Payload::Replies(bytes)) => self.handle_replies(message.id, bytes),
         }

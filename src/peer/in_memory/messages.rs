@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::connection::ExchangeId;
 use super::network::ProcessId;
+use crate::peer::ReplyHold;
 
 /// A message in transit.
 #[derive(Debug)]
@@ -35,6 +36,8 @@ pub(super) struct MessagesInTransit {
     pub(super) in_transit: BinaryHeap<Reverse<SimMessage>>,
     /// Messages that have arrived, but whose sender or receiver hangs.
     pub(super) held: VecDeque<SimMessage>,
+    /// Replies that the peer has not sent yet, because they or earlier ones wait for its disk.
+    pub(super) unsent: VecDeque<(Option<ReplyHold>, SimMessage)>,
     pub(super) sequence: u64,
     /// For requests and for replies: when the last message arrives that later ones must not overtake.
     latest: [Option<Instant>; 2],
@@ -50,6 +53,16 @@ impl MessagesInTransit {
         let at = latest.map_or(at, |latest| latest.max(at));
         *latest = Some(at);
         at
+    }
+
+    /// Waits for the first unsent reply, for ever if there is none. `None` if it must not be sent.
+    pub(super) async fn next_unsent(&mut self) -> Option<SimMessage> {
+        let may_send = match self.unsent.front_mut() {
+            Some((Some(hold), _)) => hold.await,
+            Some((None, _)) => true,
+            None => std::future::pending().await,
+        };
+        self.unsent.pop_front().map(|(_, message)| message).filter(|_| may_send)
     }
 
     /// Lets the held messages arrive once more, before everything else.

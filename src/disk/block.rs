@@ -1,0 +1,141 @@
+//! Blocks: the units in which files are written and checked. A block counts whole or not at all.
+//!
+//! | bytes | field, little endian |
+//! |---|---|
+//! | 4 | `RKVB` |
+//! | 8 | the length of the payload |
+//! | 8 | how many bytes of the file were synced when the block was written |
+//! | 4 | CRC-32C of the payload |
+//! | 4 | CRC-32C of the file's number, the block's offset, and the fields above |
+//!
+//! The last checksum keeps a block from being believed anywhere else, such as within a client's value. The synced length
+//! tells damage from a torn tail: a power cut can tear only what was not synced.
+
+use std::io;
+
+use crc32c::{crc32c, crc32c_append};
+
+use super::File;
+
+const MAGIC: &[u8; 4] = b"RKVB";
+const HEAD_BYTES: usize = 28;
+/// How much is read at a time in search of the next valid block.
+const SEARCH_BYTES: usize = 64 << 10;
+/// A payload up to this size is copied behind its head, which saves a system call.
+const JOINED_BYTES_MAX: usize = 16 << 10;
+
+fn head_checksum(number: u64, offset: u64, fields: &[u8]) -> [u8; 4] {
+    crc32c_append(crc32c([number.to_le_bytes(), offset.to_le_bytes()].as_flattened()), fields).to_le_bytes()
+}
+
+/// Appends blocks to a new file. It must not be used after an error.
+pub(super) struct BlockWriter {
+    file: Box<dyn File>,
+    pub(super) number: u64,
+    pub(super) bytes: u64,
+    pub(super) synced_bytes: u64,
+}
+
+impl BlockWriter {
+    pub(super) fn new(file: Box<dyn File>, number: u64) -> Self {
+        Self { file, number, bytes: 0, synced_bytes: 0 }
+    }
+
+    pub(super) fn append(&mut self, payload: &[u8]) -> io::Result<()> {
+        let (joined, rest) = payload.split_at(if payload.len() <= JOINED_BYTES_MAX { payload.len() } else { 0 });
+        let mut block = Vec::with_capacity(HEAD_BYTES + joined.len());
+        block.extend(MAGIC);
+        block.extend((payload.len() as u64).to_le_bytes());
+        block.extend(self.synced_bytes.to_le_bytes());
+        block.extend(crc32c(payload).to_le_bytes());
+        block.extend(head_checksum(self.number, self.bytes, &block));
+        block.extend(joined);
+        self.file.append(&block)?;
+        self.file.append(rest)?;
+        self.bytes += (HEAD_BYTES + payload.len()) as u64;
+        Ok(())
+    }
+
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        if self.synced_bytes < self.bytes {
+            self.file.sync()?;
+            self.synced_bytes = self.bytes;
+        }
+        Ok(())
+    }
+}
+
+/// A valid block.
+#[derive(Clone, Copy)]
+pub(super) struct Block {
+    pub(super) begin: u64,
+    pub(super) end: u64,
+    synced_bytes: u64,
+}
+
+/// Reads the blocks of a file. It allocates no more than the file has bytes.
+pub(super) struct BlockReader {
+    file: Box<dyn File>,
+    number: u64,
+    /// Nothing is read from here on.
+    pub(super) limit: u64,
+    /// The payload of the block that was returned last.
+    pub(super) payload: Vec<u8>,
+    /// The first error of the disk. What it cannot read counts as invalid.
+    pub(super) error: Option<io::Error>,
+}
+
+impl BlockReader {
+    pub(super) fn new(file: Box<dyn File>, number: u64) -> io::Result<Self> {
+        Ok(Self { limit: file.size()?, file, number, payload: Vec::new(), error: None })
+    }
+
+    /// The block at `begin`, if it is valid.
+    pub(super) fn block_at(&mut self, begin: u64) -> Option<Block> {
+        let payload_at = self.read(begin, HEAD_BYTES as u64)?;
+        let (fields, checksum) = self.payload.split_last_chunk()?;
+        if *checksum != head_checksum(self.number, begin, fields) {
+            return None;
+        }
+        let (&length, rest) = fields.strip_prefix(MAGIC)?.split_first_chunk()?;
+        let (&synced_bytes, rest) = rest.split_first_chunk()?;
+        let checksum = u32::from_le_bytes(*rest.first_chunk()?);
+        let end = self.read(payload_at, u64::from_le_bytes(length))?;
+        let block = Block { begin, end, synced_bytes: u64::from_le_bytes(synced_bytes) };
+        (crc32c(&self.payload) == checksum).then_some(block)
+    }
+
+    /// The first valid block that begins at `from` or later.
+    pub(super) fn find(&mut self, from: u64) -> Option<Block> {
+        self.block_at(from).or_else(|| {
+            (from..self.limit).step_by(SEARCH_BYTES - MAGIC.len()).find_map(|window| {
+                self.read(window, (self.limit - window).min(SEARCH_BYTES as u64))?;
+                let candidates: Vec<usize> = memchr::memmem::find_iter(&self.payload, MAGIC).collect();
+                candidates.into_iter().find_map(|at| self.block_at(window + at as u64))
+            })
+        })
+    }
+
+    /// Whether a later block says that the byte at `offset` had been synced.
+    pub(super) fn was_synced(&mut self, offset: u64) -> bool {
+        let mut from = offset;
+        while let Some(block) = self.find(from) {
+            if block.synced_bytes > offset {
+                return true;
+            }
+            from = block.end;
+        }
+        false
+    }
+
+    /// Reads a range into `payload` and returns its end.
+    fn read(&mut self, offset: u64, length: u64) -> Option<u64> {
+        let end = offset.checked_add(length).filter(|&end| end <= self.limit)?;
+        self.payload.resize(usize::try_from(length).ok()?, 0);
+        if let Err(error) = self.file.read(offset, &mut self.payload) {
+            self.error.get_or_insert(error);
+            return None;
+        }
+        Some(end)
+    }
+}

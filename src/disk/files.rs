@@ -1,0 +1,138 @@
+//! The files of a node's directory, behind traits, so that tests can cut the power.
+
+use std::fs::{self, OpenOptions, TryLockError};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use super::OpenError;
+
+/// The file that is locked while a node uses the directory.
+const LOCK: &str = "ringkv.lock";
+
+/// A directory. Changes of names survive a power cut only after [`Self::sync`].
+#[expect(clippy::missing_errors_doc, reason = "each method fails as the system call behind it does")]
+pub trait Directory: Send {
+    /// The names of all files.
+    fn list(&self) -> io::Result<Vec<String>>;
+    /// Opens a file for reading.
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>>;
+    /// Creates an empty file.
+    fn create(&self, name: &str) -> io::Result<Box<dyn File>>;
+    /// Gives a file another name.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+    /// Removes a file.
+    fn remove(&self, name: &str) -> io::Result<()>;
+    /// Keeps files in a subdirectory as well, durably.
+    fn set_aside(&self, names: &[String], subdirectory: &str) -> io::Result<()>;
+    /// Makes all changes of names durable.
+    fn sync(&self) -> io::Result<()>;
+}
+
+/// An open file. What is appended survives a power cut only after [`Self::sync`].
+#[expect(clippy::missing_errors_doc, reason = "each method fails as the system call behind it does")]
+pub trait File: Send {
+    /// The length in bytes.
+    fn size(&self) -> io::Result<u64>;
+    /// Fills `buffer` from `offset` on.
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+    /// Adds bytes at the end. After an error some of them may be there.
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
+    /// Makes the contents durable. After an error they may be lost, even if a later call succeeds.
+    fn sync(&self) -> io::Result<()>;
+}
+
+/// A directory of the file system, which no other node can use meanwhile. Only its owner can read what is created.
+pub struct LockedDirectory {
+    path: PathBuf,
+    /// The directory itself, so that a sync needs no free descriptor.
+    handle: fs::File,
+    _lock: fs::File,
+}
+
+impl LockedDirectory {
+    /// Creates the directory if it is missing, and locks it.
+    ///
+    /// # Errors
+    /// If that is not permitted, or another process has the lock.
+    pub fn open(path: &Path) -> Result<Self, OpenError> {
+        let path = std::path::absolute(path)?;
+        create_directories(&path)?;
+        let lock = create_file(&path.join(LOCK))?;
+        match lock.try_lock() {
+            Ok(()) => Ok(Self { handle: fs::File::open(&path)?, path, _lock: lock }),
+            Err(TryLockError::WouldBlock) => Err(OpenError::Locked),
+            Err(TryLockError::Error(error)) => Err(error.into()),
+        }
+    }
+}
+
+fn create_directories(path: &Path) -> io::Result<()> {
+    let missing = path.ancestors().take_while(|ancestor| !ancestor.exists()).count();
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    path.ancestors().skip(1).take(missing).try_for_each(|parent| fs::File::open(parent)?.sync_all())
+}
+
+fn create_file(path: &Path) -> io::Result<fs::File> {
+    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+impl Directory for LockedDirectory {
+    fn list(&self) -> io::Result<Vec<String>> {
+        fs::read_dir(&self.path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(fs::File::open(self.path.join(name))?))
+    }
+
+    fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
+        Ok(Box::new(create_file(&self.path.join(name))?))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        fs::rename(self.path.join(from), self.path.join(to))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        fs::remove_file(self.path.join(name))
+    }
+
+    fn set_aside(&self, names: &[String], subdirectory: &str) -> io::Result<()> {
+        let target = self.path.join(subdirectory);
+        create_directories(&target)?;
+        for name in names {
+            let (from, to) = (self.path.join(name), target.join(name));
+            // A link takes no room, but not every file system has links.
+            if !to.exists() && fs::hard_link(&from, &to).is_err() {
+                let partial = to.with_extension("tmp");
+                fs::copy(&from, &partial)?;
+                fs::File::open(&partial)?.sync_all()?;
+                fs::rename(partial, to)?;
+            }
+        }
+        fs::File::open(target)?.sync_all()
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.handle.sync_all()
+    }
+}
+
+impl File for fs::File {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.metadata()?.len())
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.read_exact_at(buffer, offset)
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.write_all(bytes)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.sync_data()
+    }
+}

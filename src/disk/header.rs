@@ -1,0 +1,124 @@
+//! The names of files, and their headers: which format, whose data, and what comes before.
+//!
+//! The header is the first block of a file in every format: lines of a name, a space and a value. Unknown names are
+//! ignored.
+
+use std::fmt::{self, Write as _};
+
+use super::OpenError;
+use crate::config::ClusterConfig;
+use crate::ring::NodeNumber;
+use crate::topology::Topology;
+use crate::version::Incarnation;
+
+/// The format that this release writes.
+const FORMAT: &str = "1";
+/// Ends the name of a file that is not complete yet.
+pub(super) const TEMPORARY: &str = ".tmp";
+
+/// The name of a file. A snapshot has the number of the log that began with it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum FileName {
+    Snapshot(u64),
+    Log(u64),
+}
+
+impl FileName {
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let number = name.split_once('-')?.1.parse().ok().filter(|&number| i64::try_from(number).is_ok())?;
+        [Self::Snapshot(number), Self::Log(number)].into_iter().find(|known| known.to_string() == name)
+    }
+
+    pub(super) fn number(self) -> u64 {
+        let (Self::Snapshot(number) | Self::Log(number)) = self;
+        number
+    }
+
+    pub(super) fn temporary(self) -> String {
+        format!("{self}{TEMPORARY}")
+    }
+}
+
+impl fmt::Display for FileName {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Snapshot(number) => write!(formatter, "snapshot-{number:08}"),
+            Self::Log(number) => write!(formatter, "log-{number:08}"),
+        }
+    }
+}
+
+/// Where a log ends. The default is the end of none, which the first log of a directory continues.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct LogEnd {
+    pub(super) number: u64,
+    pub(super) bytes: u64,
+}
+
+/// Whose data a directory holds: all that decides which keys a node keeps, and what the numbers in versions mean.
+#[derive(Clone, Debug)]
+pub(crate) struct Identity {
+    pub(super) node: NodeNumber,
+    /// Whether the cluster has no other node.
+    pub(super) is_alone: bool,
+    fields: [(&'static str, String); 6],
+}
+
+impl Identity {
+    pub(crate) fn new(config: &ClusterConfig, topology: &Topology, node: NodeNumber) -> Self {
+        let members: Vec<_> =
+            topology.numbers().map(|number| format!("{}={}", number.0, topology.name(number))).collect();
+        let fields = [
+            ("cluster", config.name.clone()),
+            ("node", topology.name(node).to_owned()),
+            ("epoch", topology.epoch.to_string()),
+            ("members", members.join(",")),
+            ("replication_factor", config.replication_factor.to_string()),
+            ("virtual_nodes", config.virtual_nodes.to_string()),
+        ];
+        let fields = fields.map(|(name, value)| (name, value.as_bytes().escape_ascii().to_string()));
+        Self { node, is_alone: members.len() == 1, fields }
+    }
+}
+
+/// What differs between the headers of one directory.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Header {
+    /// The process that wrote the file.
+    pub(super) incarnation: Incarnation,
+    /// The log that this one continues. `None` for a snapshot, and for a log that is of use only with its snapshot.
+    pub(super) previous: Option<LogEnd>,
+}
+
+impl Header {
+    pub(super) fn encode(self, identity: &Identity) -> Vec<u8> {
+        let (release, incarnation) = (env!("CARGO_PKG_VERSION"), self.incarnation.get());
+        let mut text = format!("\nformat {FORMAT}\nwriter ringkv {release}\nincarnation {incarnation}\n");
+        let previous = self.previous.map(|LogEnd { number, bytes }| ("previous", format!("{number} {bytes}")));
+        for (name, value) in identity.fields.iter().chain(&previous) {
+            writeln!(text, "{name} {value}").expect("a string takes any text");
+        }
+        text.into_bytes()
+    }
+
+    /// Reads a header whose checksum is right, unless this node must not use the file.
+    pub(super) fn parse(file: FileName, payload: &[u8], identity: &Identity) -> Result<Self, OpenError> {
+        let text = String::from_utf8_lossy(payload);
+        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        let shown = |name| field(name).unwrap_or("?").to_owned();
+        let unknown = || OpenError::Format { file: file.to_string(), format: shown("format"), writer: shown("writer") };
+        if field("format") != Some(FORMAT) {
+            return Err(unknown());
+        }
+        if let Some((name, ours)) = identity.fields.iter().find(|(name, ours)| field(name) != Some(ours)) {
+            return Err(OpenError::Foreign { file: file.to_string(), name, theirs: shown(name), ours: ours.clone() });
+        }
+        let incarnation = field("incarnation").and_then(|number| number.parse().ok()).ok_or_else(unknown)?;
+        let log_end = |text: &str| {
+            let (number, bytes) = text.split_once(' ')?;
+            Some(LogEnd { number: number.parse().ok()?, bytes: bytes.parse().ok()? })
+        };
+        let previous = field("previous").map(|text| log_end(text).ok_or_else(unknown)).transpose()?;
+        Ok(Self { incarnation: Incarnation::new(incarnation), previous })
+    }
+}

@@ -1,0 +1,174 @@
+//! Loads a directory: the newest snapshot, then the logs from its number on. No file is changed.
+//!
+//! Each log names the one before it and that one's length, and a snapshot ends with the length of its log. So a file
+//! that is missing or too short is noticed like one with a wrong checksum. Only the end of the last log may be torn.
+
+use std::collections::BTreeMap;
+
+use super::block::BlockReader;
+use super::header::{FileName, Header, Identity, LogEnd};
+use super::{Directory, OpenError};
+use crate::ring::NodeNumber;
+use crate::store::{Entry, LocalKvStore, Replay};
+use crate::time::UnixMs;
+use crate::version::{Incarnation, LogPosition, Version};
+
+/// What a directory held besides the contents of the store.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Loaded {
+    /// The largest version; the default if there was none.
+    pub(crate) newest: Version,
+    /// The last process that wrote to the directory.
+    pub(crate) incarnation: Incarnation,
+    /// How far each node had come. This node's own position is the last one before any damage to the log.
+    pub(super) positions: BTreeMap<NodeNumber, LogPosition>,
+    /// What is damaged or missing.
+    pub(crate) damage: Vec<String>,
+    /// The files that were loaded.
+    pub(super) files: Vec<FileName>,
+    pub(super) end: LogEnd,
+    /// The largest number of any file.
+    pub(super) last_number: u64,
+    pub(super) snapshot_bytes: u64,
+    pub(super) log_bytes: u64,
+}
+
+struct Loader<'a> {
+    directory: &'a dyn Directory,
+    identity: &'a Identity,
+    replay: Replay<'a>,
+    loaded: Loaded,
+    /// Whether changes are missing from the log so far, so that older values may be left.
+    has_gap: bool,
+    /// How long the snapshot says that its log is at least.
+    first_log_bytes: Option<u64>,
+}
+
+/// Fills an empty store from a directory.
+pub(super) fn load(
+    directory: &dyn Directory,
+    identity: &Identity,
+    store: &LocalKvStore,
+    now: UnixMs,
+) -> Result<Loaded, OpenError> {
+    let mut names: Vec<FileName> = directory.list()?.iter().filter_map(|name| FileName::parse(name)).collect();
+    names.sort_unstable();
+    let last_number = names.iter().map(|name| name.number()).max().unwrap_or_default();
+    let (replay, loaded) = (Replay::new(store, now), Loaded { last_number, ..Loaded::default() });
+    let mut loader = Loader { directory, identity, replay, loaded, has_gap: false, first_log_bytes: None };
+
+    let snapshot = names.iter().copied().rfind(|name| matches!(name, FileName::Snapshot(_)));
+    let first = snapshot.map_or(0, FileName::number);
+    let mut logs = Vec::new();
+    for name in names {
+        let header = loader.read_header(name)?;
+        // A log that continues none was begun for a snapshot, which was not finished if older logs are still in use.
+        let is_unfinished = !logs.is_empty() && header.is_some_and(|header| header.previous.is_none());
+        if name >= FileName::Log(first) && !is_unfinished {
+            logs.push((name, header.and_then(|header| header.previous)));
+        }
+    }
+    if let Some(snapshot) = snapshot {
+        loader.load_snapshot(snapshot)?;
+        if logs.first().is_none_or(|(name, _)| name.number() != first) {
+            loader.report(FileName::Log(first), "is missing");
+        }
+    }
+    for (index, &(name, previous)) in logs.iter().enumerate() {
+        if name.number() != first && previous.is_none_or(|previous| previous.number != loader.loaded.end.number) {
+            loader.report(name, "does not continue the files before it");
+        }
+        let end = logs.get(index + 1).and_then(|(_, previous)| *previous).filter(|end| end.number == name.number());
+        loader.load_log(name, end.map(|end| end.bytes))?;
+    }
+    Ok(Loaded { newest: loader.replay.finish(), ..loader.loaded })
+}
+
+impl Loader<'_> {
+    fn open(&self, name: FileName) -> Result<BlockReader, OpenError> {
+        let reader = self.directory.open(&name.to_string()).and_then(|file| BlockReader::new(file, name.number()));
+        reader.map_err(|source| OpenError::Unreadable { file: name.to_string(), source })
+    }
+
+    /// The header of a file; `None` if it is damaged.
+    fn read_header(&mut self, name: FileName) -> Result<Option<Header>, OpenError> {
+        let mut reader = self.open(name)?;
+        let Some(_) = reader.block_at(0) else { return Ok(None) };
+        let header = Header::parse(name, &reader.payload, self.identity)?;
+        self.loaded.incarnation = self.loaded.incarnation.max(header.incarnation);
+        Ok(Some(header))
+    }
+
+    fn load_snapshot(&mut self, name: FileName) -> Result<(), OpenError> {
+        let mut reader = self.open(name)?;
+        self.loaded.snapshot_bytes = reader.limit;
+        self.load_blocks(name, &mut reader, self.loaded.snapshot_bytes);
+        if self.first_log_bytes.is_none() {
+            self.report(name, "lacks its end");
+        }
+        Ok(())
+    }
+
+    /// Loads a log, up to the length that the next one names.
+    fn load_log(&mut self, name: FileName, length: Option<u64>) -> Result<(), OpenError> {
+        let mut reader = self.open(name)?;
+        reader.limit = reader.limit.min(length.unwrap_or(u64::MAX));
+        // A log gets its name only when its header is synced.
+        let synced_bytes = length.max(self.first_log_bytes.take()).unwrap_or(1);
+        let bytes = self.load_blocks(name, &mut reader, synced_bytes);
+        if (synced_bytes..reader.limit).contains(&bytes) {
+            tracing::info!(file = %name, bytes = reader.limit - bytes, "left out the torn end of the log");
+        }
+        self.loaded.end = LogEnd { number: name.number(), bytes };
+        self.loaded.log_bytes += bytes;
+        Ok(())
+    }
+
+    /// Applies the valid blocks of a file of which at least `synced_bytes` were synced. Returns where the last one ends.
+    fn load_blocks(&mut self, name: FileName, reader: &mut BlockReader, synced_bytes: u64) -> u64 {
+        self.loaded.files.push(name);
+        let mut offset = 0;
+        loop {
+            let mut block = reader.block_at(offset);
+            if block.is_none() && (offset < synced_bytes || reader.was_synced(offset) || reader.error.is_some()) {
+                let reason = reader.error.take().map(|error| format!(" ({error})")).unwrap_or_default();
+                self.report(name, &format!("is damaged at byte {offset}{reason}"));
+                block = reader.find(offset);
+            }
+            let Some(block) = block else { return offset };
+            if block.begin > 0 && !self.apply(&reader.payload) {
+                self.report(name, &format!("has an invalid entry in the block at byte {}", block.begin));
+            }
+            offset = block.end;
+        }
+    }
+
+    /// Applies the entries of a block. Returns whether all were valid.
+    fn apply(&mut self, mut payload: &[u8]) -> bool {
+        let mut is_valid = true;
+        while !payload.is_empty() {
+            match Entry::decode(&mut payload) {
+                None => return false,
+                Some(Entry::End { log_bytes }) => self.first_log_bytes = Some(log_bytes),
+                Some(Entry::Position { node, position }) => {
+                    let is_own = node == self.identity.node;
+                    if is_own {
+                        self.loaded.incarnation = self.loaded.incarnation.max(position.incarnation);
+                    }
+                    if !is_own || is_valid && !self.has_gap {
+                        let known = self.loaded.positions.entry(node).or_default();
+                        *known = position.max(*known);
+                    }
+                }
+                Some(entry) => is_valid &= self.replay.apply(entry).is_ok(),
+            }
+        }
+        is_valid
+    }
+
+    fn report(&mut self, name: FileName, what: &str) {
+        // What a snapshot lacks is merely missing, and no older value shows in its place.
+        self.has_gap |= matches!(name, FileName::Log(_));
+        self.loaded.damage.push(format!("{name} {what}"));
+    }
+}

@@ -1,0 +1,44 @@
+//! When the log is synced, and when a snapshot begins.
+
+use std::time::Duration;
+
+use super::DiskStatus;
+use crate::config::{AppendFsync, DiskConfig};
+
+/// Logs are replaced by a snapshot when they are as large as the last one, but not below this size.
+const LOG_BYTES_MIN: u64 = 64 << 20;
+/// They are also replaced when there are this many. Each start begins one.
+const LOGS_MAX: usize = 32;
+const RETRY_FIRST: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// How long after one sync the next one begins, unless a reply waits for it.
+pub(super) fn sync_interval(appendfsync: AppendFsync) -> Duration {
+    match appendfsync {
+        AppendFsync::Always => Duration::ZERO,
+        AppendFsync::EverySec => Duration::from_secs(1),
+        AppendFsync::No => Duration::from_secs(10),
+    }
+}
+
+/// How long to wait after a snapshot has failed, if the wait before it was `last`.
+pub(super) fn retry_delay(last: Duration) -> Duration {
+    (2 * last).clamp(RETRY_FIRST, RETRY_MAX)
+}
+
+/// What has happened since the last snapshot.
+#[derive(Clone, Copy, Default)]
+pub(super) struct SinceSnapshot {
+    pub(super) time: Duration,
+    pub(super) changes: u64,
+    pub(super) logs: usize,
+    /// How much longer than its size the log takes to load, because of deltas, in bytes.
+    pub(super) delta_cost: u64,
+}
+
+/// Whether a snapshot begins without a request.
+pub(super) fn is_snapshot_due(config: &DiskConfig, status: &DiskStatus, since: SinceSnapshot) -> bool {
+    let is_long = status.log_bytes + since.delta_cost >= status.snapshot_bytes.max(LOG_BYTES_MIN);
+    config.appendonly && (!status.is_logging || is_long || since.logs >= LOGS_MAX)
+        || config.save.0.iter().any(|rule| since.changes >= rule.changes.max(1) && since.time.as_secs() >= rule.seconds)
+}

@@ -1,0 +1,295 @@
+//! The writer: all that is done to files while a node runs, in short steps.
+//!
+//! A step appends the journal to the log as one block, syncs if that is due, and continues the snapshot. It is given the
+//! time, so a thread drives it in a server and a task in the simulation.
+//!
+//! After any error a log is never written or synced again, because a second sync may succeed although the data are gone.
+//! The files then stay a valid, older state, until a snapshot and a new log replace them.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::block::BlockWriter;
+use super::header::{FileName, Header, Identity, LogEnd, TEMPORARY};
+use super::schedule::sync_interval;
+use super::snapshot::Snapshots;
+use super::{ACCEPT_DAMAGE, Directory, Disk, Health, OpenError, load};
+use crate::config::DiskConfig;
+use crate::store::{Changes, Entry, LocalKvStore};
+use crate::time::UnixMs;
+use crate::version::{Incarnation, LogPosition};
+
+/// How much memory each buffer keeps between steps.
+const SPARE_BYTES: usize = 4 << 20;
+/// If nothing is written for this long after a sync, an empty block says that the log was synced.
+const SEAL_DELAY: Duration = Duration::from_millis(100);
+
+/// What a step needs to know of its node.
+pub(crate) struct NodeState<'a> {
+    pub(crate) store: &'a LocalKvStore,
+    pub(crate) incarnation: Incarnation,
+    /// Whether all slots are in sync. Until then the node's position stays, so an outdated directory stays known as one.
+    pub(crate) is_in_sync: bool,
+    pub(crate) now: UnixMs,
+    pub(crate) instant: Instant,
+}
+
+/// Writes the files of one node.
+pub struct Writer {
+    pub(super) disk: Arc<Disk>,
+    pub(super) directory: Box<dyn Directory>,
+    identity: Identity,
+    /// The journal keeps changes as long as there is one.
+    pub(super) log: Option<BlockWriter>,
+    /// Whether the log would be loaded. One that continues none is not, until its snapshot is complete.
+    pub(super) is_logging: bool,
+    last_number: u64,
+    /// The sequence number of the last change in the log.
+    pub(super) written: u64,
+    /// This node's last position in the log.
+    position: LogPosition,
+    synced_at: Instant,
+    /// Whether no block has been written since the last sync.
+    needs_seal: bool,
+    pub(super) snapshots: Snapshots,
+    changes: Changes,
+    pub(super) payload: Vec<u8>,
+}
+
+impl Writer {
+    /// Loads a directory into an empty store, which notes its changes for the writer from then on.
+    pub(crate) fn open(
+        directory: Box<dyn Directory>,
+        (config, identity): (DiskConfig, Identity),
+        store: &mut LocalKvStore,
+        (now, instant): (UnixMs, Instant),
+    ) -> Result<Self, OpenError> {
+        let loaded = load::load(&*directory, &identity, store, now)?;
+        if let Some(damage) = loaded.damage.first()
+            && identity.is_alone
+            && !directory.list()?.iter().any(|name| name == ACCEPT_DAMAGE)
+        {
+            return Err(OpenError::Damaged(damage.clone()));
+        }
+        let disk = Arc::new(Disk::new(config, loaded, now));
+        for damage in &disk.loaded.damage {
+            tracing::error!(kept_in = disk.aside_name(), "{damage}; what it held is lost unless other nodes have it");
+        }
+        store.set_journal(Arc::clone(&disk.journal));
+        Ok(Self {
+            log: None,
+            is_logging: false,
+            last_number: disk.loaded.last_number,
+            written: 0,
+            position: disk.position_of(identity.node),
+            synced_at: instant,
+            needs_seal: false,
+            snapshots: Snapshots::new(instant, disk.loaded.files.len()),
+            changes: Changes::default(),
+            payload: Vec::new(),
+            disk,
+            directory,
+            identity,
+        })
+    }
+
+    /// What the other threads see of the writer.
+    #[must_use]
+    pub fn disk(&self) -> &Arc<Disk> {
+        &self.disk
+    }
+
+    /// Begins the log of a new process, before the store changes. Its header makes the incarnation durable.
+    pub(crate) fn start(&mut self, node: &NodeState<'_>) {
+        if let Err(error) = self.continue_log(node) {
+            self.fail(&error, node);
+        }
+    }
+
+    fn continue_log(&mut self, node: &NodeState<'_>) -> io::Result<()> {
+        let disk = Arc::clone(&self.disk);
+        let end = disk.loaded.end;
+        // A process that was killed has left writes and names that are not synced.
+        if end != LogEnd::default() {
+            self.directory.open(&FileName::Log(end.number).to_string())?.sync()?;
+        }
+        self.directory.sync()?;
+        if disk.loaded.damage.is_empty() {
+            self.remove_files(|name| !disk.loaded.files.contains(&name))?;
+        }
+        self.begin_log(Some(end), node)?;
+        self.is_logging = true;
+        self.publish();
+        self.close_unwanted_log(node)
+    }
+
+    /// Does what is due. Returns whether there is more to do at once.
+    pub(crate) fn step(&mut self, node: &NodeState<'_>) -> bool {
+        let (interval, wanted) = self.disk.read(|shared| (sync_interval(shared.config.appendfsync), shared.wanted));
+        let is_due = node.instant >= self.synced_at + interval
+            || wanted > self.disk.synced()
+            || node.is_in_sync && self.position.incarnation < node.incarnation;
+        let stepped = self
+            .write_log(is_due && self.is_logging, node)
+            .and_then(|bytes| self.step_snapshot(bytes, node))
+            .and_then(|()| self.close_unwanted_log(node));
+        if let Err(error) = stepped {
+            self.fail(&error, node);
+        }
+        self.payload.clear();
+        self.payload.shrink_to(SPARE_BYTES);
+        self.disk.update(|shared| {
+            shared.silence = Duration::ZERO;
+            if self.is_logging || !shared.config.appendonly {
+                self.disk.set_health(shared, Health::Well);
+            }
+        });
+        self.snapshots.is_running()
+    }
+
+    /// Makes everything durable that the settings or SHUTDOWN ask for, after the last change of the store.
+    pub(crate) fn stop(&mut self, node: &NodeState<'_>) -> Result<(), String> {
+        if let Err(error) = self.write_log(true, node).and_then(|_| self.seal()) {
+            self.fail(&error, node);
+        }
+        let saves = self.disk.read(|shared| {
+            let is_wanted = shared.config.appendonly || !shared.config.save.0.is_empty();
+            shared.saves_at_stop.unwrap_or(is_wanted && !self.is_logging)
+        });
+        if !saves {
+            self.remove_unfinished();
+            return Ok(());
+        }
+        if !self.snapshots.is_running() {
+            self.disk.request_snapshot();
+        }
+        while self.step(node) {}
+        self.disk.status().snapshot_error.map_or(Ok(()), Err)
+    }
+
+    /// Appends the journal to the log, if there is one. Returns how many bytes that were.
+    pub(super) fn write_log(&mut self, syncs: bool, node: &NodeState<'_>) -> io::Result<usize> {
+        let Some(log) = &mut self.log else { return Ok(0) };
+        let taken = self.disk.journal.take(&mut self.changes);
+        self.written = taken.ok_or_else(|| io::Error::other("the disk is too slow for the writes"))?;
+        self.payload.clear();
+        self.snapshots.delta_cost += self.changes.drain_into(&mut self.payload, SPARE_BYTES) as u64;
+        let position = LogPosition { incarnation: node.incarnation, sequence: self.written };
+        if syncs && node.is_in_sync && (position > self.position || !self.is_logging) {
+            self.position = position;
+            Entry::Position { node: self.identity.node, position }.encode(&mut self.payload);
+        }
+        let (bytes, size_before) = (self.payload.len(), log.bytes);
+        if bytes > 0 {
+            log.append(&self.payload)?;
+            self.needs_seal = false;
+            self.disk.update(|shared| shared.status.log_bytes += log.bytes - size_before);
+        }
+        if syncs && (bytes > 0 || self.written > self.disk.synced()) {
+            log.sync()?;
+            (self.synced_at, self.needs_seal) = (node.instant, true);
+            self.publish();
+        } else if node.instant >= self.synced_at + SEAL_DELAY {
+            self.seal()?;
+        }
+        Ok(bytes)
+    }
+
+    /// Without a block behind them, damage to the last synced blocks would pass for a torn tail.
+    fn seal(&mut self) -> io::Result<()> {
+        match &mut self.log {
+            Some(log) if std::mem::take(&mut self.needs_seal) => log.append(&[]),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes and syncs all changes so far, and returns where the log ends; `None` if there is none.
+    pub(super) fn sync_log(&mut self, node: &NodeState<'_>) -> io::Result<Option<LogEnd>> {
+        self.write_log(true, node)?;
+        self.log.as_mut().map(|log| log.sync().map(|()| LogEnd { number: log.number, bytes: log.bytes })).transpose()
+    }
+
+    /// Tells the other threads that all that is written is durable, if the log would be loaded.
+    pub(super) fn publish(&self) {
+        if self.is_logging {
+            self.disk.update(|shared| {
+                shared.status.is_logging = shared.config.appendonly;
+                shared.positions.insert(self.identity.node, self.position);
+                self.disk.synced.store(self.written, Ordering::SeqCst);
+            });
+        }
+    }
+
+    /// Begins a new log, and returns its number.
+    pub(super) fn begin_log(&mut self, previous: Option<LogEnd>, node: &NodeState<'_>) -> io::Result<u64> {
+        self.last_number += 1;
+        let name = FileName::Log(self.last_number);
+        let mut log = self.create(name, Header { incarnation: node.incarnation, previous })?;
+        self.complete(name, &mut log)?;
+        if self.log.replace(log).is_none() {
+            self.disk.journal.start();
+        }
+        self.needs_seal = false;
+        Ok(self.last_number)
+    }
+
+    /// With `appendonly` off, there is a log only while a snapshot is written.
+    fn close_unwanted_log(&mut self, node: &NodeState<'_>) -> io::Result<()> {
+        if self.log.is_some() && !self.snapshots.is_running() && !self.disk.read(|shared| shared.config.appendonly) {
+            self.sync_log(node)?;
+            self.seal()?;
+            self.close_log();
+        }
+        Ok(())
+    }
+
+    pub(super) fn close_log(&mut self) {
+        self.disk.journal.stop();
+        (self.log, self.is_logging) = (None, false);
+        self.disk.update(|shared| shared.status.is_logging = false);
+    }
+
+    /// Gives the log up, and the snapshot that needs it.
+    pub(crate) fn fail(&mut self, error: &io::Error, node: &NodeState<'_>) {
+        self.disk.update(|shared| {
+            if shared.config.appendonly {
+                self.disk.set_health(shared, Health::Failed(error.to_string()));
+            }
+        });
+        self.fail_snapshot(error, node);
+        self.close_log();
+    }
+
+    /// Creates a file under its temporary name.
+    pub(super) fn create(&self, name: FileName, header: Header) -> io::Result<BlockWriter> {
+        let mut file = BlockWriter::new(self.directory.create(&name.temporary())?, name.number());
+        file.append(&header.encode(&self.identity))?;
+        Ok(file)
+    }
+
+    /// Makes a file durable under its final name.
+    pub(super) fn complete(&self, name: FileName, file: &mut BlockWriter) -> io::Result<()> {
+        file.sync()?;
+        self.directory.rename(&name.temporary(), &name.to_string())?;
+        self.directory.sync()
+    }
+
+    /// Removes temporary files and obsolete ones, and the permission for damage unless it is still needed.
+    pub(super) fn remove_files(&self, is_obsolete: impl Fn(FileName) -> bool) -> io::Result<()> {
+        let is_repaired =
+            self.disk.loaded.damage.is_empty() || self.disk.loaded.files.iter().copied().all(&is_obsolete);
+        for name in self.directory.list()? {
+            if FileName::parse(&name).is_some_and(&is_obsolete)
+                || name.strip_suffix(TEMPORARY).and_then(FileName::parse).is_some()
+                || name == ACCEPT_DAMAGE && is_repaired
+            {
+                self.directory.remove(&name)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,260 @@
+//! Entries: what the log and the snapshots consist of, and their bytes in format 1.
+//!
+//! Every later release reads these bytes, so they never change. An entry is a tag and its fields. Fixed numbers are
+//! little endian, lengths are LEB128, and a version is its clock reading and its writer ID, eight bytes each.
+
+use crate::flush::FlushMarkers;
+use crate::ring::{NodeNumber, Slot};
+use crate::time::UnixMs;
+use crate::version::{Hlc, Incarnation, LogPosition, Version};
+
+const STRING: u8 = 1;
+const COLLECTION: u8 = 2;
+const DELTA: u8 = 3;
+const TOMBSTONE: u8 = 4;
+const REMOVED: u8 = 5;
+const FLUSHED: u8 = 6;
+const INTENT: u8 = 7;
+const RESOLVED: u8 = 8;
+const DISCARDED: u8 = 9;
+const COLLECTED: u8 = 10;
+const POSITION: u8 = 11;
+const END: u8 = 12;
+/// Added to the tag of a record that has an expiry.
+const EXPIRES: u8 = 0x80;
+
+/// One change of a store, or one fact about it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Entry<'a> {
+    /// This is the newest record of its key now, whatever was there before.
+    Record { key: &'a [u8], version: Version, expires_at: Option<UnixMs>, body: Body<'a> },
+    /// The key has no record any more.
+    Removed { key: &'a [u8] },
+    /// The flush markers have risen.
+    Flushed(FlushMarkers),
+    /// A transaction has begun.
+    Intent { ballot: Version, settles: bool, keys: Vec<&'a [u8]> },
+    /// A transaction is decided.
+    Resolved { ballot: Version, has_settled: bool },
+    /// A slot's records up to a version were dropped, because they came from an outdated directory.
+    Discarded { slot: Slot, up_to: Version },
+    /// A slot has dropped tombstones up to a version.
+    Collected { slot: Slot, up_to: Version },
+    /// A node, this one or a peer, has come this far.
+    Position { node: NodeNumber, position: LogPosition },
+    /// The end of a snapshot, which is consistent together with this many bytes of its log.
+    End { log_bytes: u64 },
+}
+
+/// What a record holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Body<'a> {
+    String(&'a [u8]),
+    /// An encoded collection.
+    Collection(&'a [u8]),
+    /// The difference to the value with the version `base`.
+    Delta {
+        base: Version,
+        delta: &'a [u8],
+    },
+    Tombstone,
+}
+
+impl<'a> Entry<'a> {
+    /// Appends the entry to `out`.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        match *self {
+            Self::Record { key, version, expires_at, body } => encode_record(key, version, expires_at, body, out),
+            Self::Removed { key } => {
+                out.push(REMOVED);
+                put_bytes(key, out);
+            }
+            Self::Flushed(FlushMarkers { started, committed }) => {
+                put_head(FLUSHED, started, out);
+                put_version(committed, out);
+            }
+            Self::Intent { ballot, settles, ref keys } => {
+                put_head(INTENT, ballot, out);
+                out.push(settles.into());
+                put_length(keys.len(), out);
+                for key in keys {
+                    put_bytes(key, out);
+                }
+            }
+            Self::Resolved { ballot, has_settled } => {
+                put_head(RESOLVED, ballot, out);
+                out.push(has_settled.into());
+            }
+            Self::Discarded { slot, up_to } => {
+                put_head(DISCARDED, up_to, out);
+                out.extend_from_slice(&slot.number().to_le_bytes());
+            }
+            Self::Collected { slot, up_to } => {
+                put_head(COLLECTED, up_to, out);
+                out.extend_from_slice(&slot.number().to_le_bytes());
+            }
+            Self::Position { node, position } => {
+                out.push(POSITION);
+                out.extend_from_slice(&node.0.to_le_bytes());
+                out.extend_from_slice(&position.incarnation.get().to_le_bytes());
+                out.extend_from_slice(&position.sequence.to_le_bytes());
+            }
+            Self::End { log_bytes } => {
+                out.push(END);
+                out.extend_from_slice(&log_bytes.to_le_bytes());
+            }
+        }
+    }
+
+    /// Takes one entry from the front of `input`; `None` if it does not begin with one.
+    pub(crate) fn decode(input: &mut &'a [u8]) -> Option<Self> {
+        let [tag] = take(input)?;
+        Some(match tag {
+            REMOVED => Self::Removed { key: take_bytes(input)? },
+            FLUSHED => Self::Flushed(FlushMarkers { started: take_version(input)?, committed: take_version(input)? }),
+            INTENT => Self::Intent {
+                ballot: take_version(input)?,
+                settles: take(input)? != [0],
+                keys: (0..take_length(input)?).map(|_| take_bytes(input)).collect::<Option<_>>()?,
+            },
+            RESOLVED => Self::Resolved { ballot: take_version(input)?, has_settled: take(input)? != [0] },
+            DISCARDED => Self::Discarded { up_to: take_version(input)?, slot: take_slot(input)? },
+            COLLECTED => Self::Collected { up_to: take_version(input)?, slot: take_slot(input)? },
+            POSITION => Self::Position {
+                node: NodeNumber(u16::from_le_bytes(take(input)?)),
+                position: LogPosition { incarnation: Incarnation::new(take_word(input)?), sequence: take_word(input)? },
+            },
+            END => Self::End { log_bytes: take_word(input)? },
+            _ => Self::Record {
+                version: take_version(input)?,
+                expires_at: if tag & EXPIRES == 0 { None } else { Some(UnixMs(take_word(input)?)) },
+                key: take_bytes(input)?,
+                body: match tag & !EXPIRES {
+                    STRING => Body::String(take_bytes(input)?),
+                    COLLECTION => Body::Collection(take_bytes(input)?),
+                    DELTA => Body::Delta { base: take_version(input)?, delta: take_bytes(input)? },
+                    TOMBSTONE => Body::Tombstone,
+                    _ => return None,
+                },
+            },
+        })
+    }
+}
+
+/// Appends an [`Entry::Record`].
+#[inline]
+pub(super) fn encode_record(
+    key: &[u8],
+    version: Version,
+    expires_at: Option<UnixMs>,
+    body: Body<'_>,
+    out: &mut Vec<u8>,
+) {
+    let tag = match body {
+        Body::String(_) => STRING,
+        Body::Collection(_) => COLLECTION,
+        Body::Delta { .. } => DELTA,
+        Body::Tombstone => TOMBSTONE,
+    };
+    put_head(if expires_at.is_some() { tag | EXPIRES } else { tag }, version, out);
+    if let Some(at) = expires_at {
+        out.extend_from_slice(&at.0.to_le_bytes());
+    }
+    put_bytes(key, out);
+    match body {
+        Body::String(bytes) | Body::Collection(bytes) => put_bytes(bytes, out),
+        Body::Delta { base, delta } => {
+            put_version(base, out);
+            put_bytes(delta, out);
+        }
+        Body::Tombstone => {}
+    }
+}
+
+fn put_head(tag: u8, version: Version, out: &mut Vec<u8>) {
+    out.push(tag);
+    put_version(version, out);
+}
+
+fn put_version(version: Version, out: &mut Vec<u8>) {
+    out.extend_from_slice([version.hlc().0.to_le_bytes(), version.writer_id().to_le_bytes()].as_flattened());
+}
+
+fn put_length(mut length: usize, out: &mut Vec<u8>) {
+    while length >= 0x80 {
+        out.push(length.to_le_bytes()[0] | 0x80);
+        length >>= 7;
+    }
+    out.push(length.to_le_bytes()[0]);
+}
+
+fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    put_length(bytes.len(), out);
+    out.extend_from_slice(bytes);
+}
+
+fn take<const BYTES: usize>(input: &mut &[u8]) -> Option<[u8; BYTES]> {
+    input.split_off(..BYTES)?.try_into().ok()
+}
+
+fn take_word(input: &mut &[u8]) -> Option<u64> {
+    take(input).map(u64::from_le_bytes)
+}
+
+fn take_slot(input: &mut &[u8]) -> Option<Slot> {
+    Slot::new(u16::from_le_bytes(take(input)?))
+}
+
+fn take_version(input: &mut &[u8]) -> Option<Version> {
+    Some(Version::of_writer(Hlc(take_word(input)?), take_word(input)?))
+}
+
+fn take_length(input: &mut &[u8]) -> Option<usize> {
+    let mut length = 0;
+    for shift in (0..usize::BITS).step_by(7) {
+        let [byte] = take(input)?;
+        length |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(length);
+        }
+    }
+    None
+}
+
+fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = take_length(input)?;
+    input.split_off(..length)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_entry_is_read_back_and_no_part_of_one() {
+        let version = Version::new(Hlc(7), NodeNumber(2), Incarnation::new(9));
+        let record = |expires_at, body| Entry::Record { key: b"\0key", version, expires_at, body };
+        let position = LogPosition { incarnation: Incarnation::new(3), sequence: 4 };
+        let entries = [
+            record(None, Body::String(&[1; 300])),
+            record(Some(UnixMs(5)), Body::Collection(b"abc")),
+            record(Some(UnixMs(5)), Body::Delta { base: Version::default(), delta: b"d" }),
+            record(None, Body::Tombstone),
+            Entry::Removed { key: b"" },
+            Entry::Flushed(FlushMarkers { started: version, committed: Version::default() }),
+            Entry::Intent { ballot: version, settles: true, keys: vec![b"a", b"bc"] },
+            Entry::Resolved { ballot: version, has_settled: false },
+            Entry::Discarded { slot: Slot::of_key(b"a"), up_to: version },
+            Entry::Collected { slot: Slot::of_key(b"b"), up_to: version },
+            Entry::Position { node: NodeNumber(1), position },
+            Entry::End { log_bytes: 77 },
+        ];
+        for entry in entries {
+            let mut bytes = Vec::new();
+            entry.encode(&mut bytes);
+            let mut input = bytes.as_slice();
+            assert_eq!((Entry::decode(&mut input), input.len()), (Some(entry), 0));
+            assert!((0..bytes.len()).all(|end| Entry::decode(&mut &bytes[..end]).is_none()));
+        }
+    }
+}
