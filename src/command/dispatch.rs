@@ -89,7 +89,8 @@ pub(crate) fn dispatch(
         Ok(spec) => spec,
         Err(error) => return dispatch_unknown(error, server, state, request, batch),
     };
-    let is_restricted = !state.authenticated | state.transaction.is_some() | state.subscriber.is_some();
+    let is_restricted =
+        !state.authenticated | state.transaction.is_some() | state.subscriber.is_some() | batch.refuses_writes;
     let mut context = Context { server, client, state, request, slot, resume_at: from, now, batch };
     if is_restricted | context.state.may_qualify
         && let Some(flow) = dispatch_restricted(spec, &mut context)

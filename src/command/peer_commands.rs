@@ -48,6 +48,11 @@ pub(super) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
                 value_transfer::reply_large(context, peer, key, &large);
             }
         }
+        Ok(PeerRequest::ReadHeld { key }) => {
+            if let Some(large) = replica.read_held(context.slot, key, context.now, &mut context.batch.out) {
+                value_transfer::reply_large(context, peer, key, &large);
+            }
+        }
         Ok(PeerRequest::Update(UpdateRequest::Prepare { key, ballot, force, omitted })) => {
             if let Some(large) =
                 replica.reply_to_prepare(key, (ballot, force), omitted, context.now, &mut context.batch.out)

@@ -37,6 +37,7 @@ mod backoff;
 mod batched_writes;
 mod clock_probe;
 mod digest;
+mod disk_request;
 mod exchange;
 mod features;
 #[cfg(test)]
@@ -71,12 +72,14 @@ mod values;
 mod wire;
 mod write_buffer;
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 pub use batched_writes::BatchedWrite;
 pub use digest::{Digest, DigestScope, DigestState};
+pub use disk_request::{DiskReport, DiskRequest, LogState};
 pub use exchange::{Exchange, LinkFault, PeerResponse};
 pub use features::{Capabilities, Feature, Features, NEWEST_PROTOCOL};
 pub use handshake::{HandshakeError, check_compatible, reply_to_hello};
@@ -164,6 +167,11 @@ pub trait LocalNode: Send + Sync + 'static {
 
     /// This node's watermark. A link sends it before the requests.
     fn watermark(&self) -> Watermark;
+
+    /// What the replies to requests that were carried out just now have to wait for, if anything.
+    fn reply_hold(&self) -> Option<ReplyHold> {
+        None
+    }
 
     /// Carries out one request of `from` and appends exactly one reply to `out`.
     fn handle(&self, from: NodeNumber, request: PeerRequest<'_>, out: &mut Vec<u8>);
@@ -268,3 +276,6 @@ pub struct LinkStatus {
     /// How far the peer's wall clock is ahead of this node's by the latest measurements, in milliseconds.
     pub clock_offset_ms: i64,
 }
+
+/// Waits until replies may be sent, because what they rest on is on disk. If it returns false, they never may.
+pub type ReplyHold = Pin<Box<dyn Future<Output = bool> + Send>>;

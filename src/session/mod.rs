@@ -229,6 +229,7 @@ impl Session {
         let began = Instant::now();
         let now = self.server.store.replica.wall.now_at(began);
         self.batch.out = buffers::acquire_output();
+        self.batch.refuses_writes = self.server.store.replica.refuses_writes();
         let mut end = self.dispatch_batch(now);
         let quorum = self.batch.quorum(self.state.quorum, self.server.store.quorum(), now);
         if let Some(operation) = self.batch.take_single() {
@@ -241,6 +242,11 @@ impl Session {
             BatchEnd::Deferred(request) => end = Box::pin(self.run_deferred(*request, killed)).await,
             BatchEnd::Wait(request) => end = Box::pin(self.wait(*request, killed)).await,
             BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close => {}
+        }
+        if let Some(hold) = self.server.store.replica.hold_replies(began)
+            && !hold.await
+        {
+            return Err(std::io::Error::other("the disk has failed before the replies were durable"));
         }
         if end == BatchEnd::Drained {
             self.state.detach_transaction();

@@ -124,6 +124,9 @@ impl Context<'_> {
             });
         }
         pubsub::check_allowed(self.state, spec)?;
+        if self.batch.refuses_writes {
+            super::persistence::check_write(self, spec)?;
+        }
         let Some(transaction) = &mut self.state.transaction else { return Ok(Admission::Serve) };
         if matches!(spec.id, Id::Multi | Id::Exec | Id::Discard | Id::Watch | Id::Quit | Id::Reset) {
             return Ok(Admission::Serve);
