@@ -134,7 +134,9 @@ fn verbatim(context: &mut Context<'_>, text: &str) -> Flow {
 fn view(context: &Context<'_>) -> ClusterView {
     let (server, replica) = (context.server, &context.server.store.replica);
     let member = |&topology::Member { number, ref node }: &topology::Member| {
-        let (mut host, mut port) = split_address(node.announced());
+        // A client that uses TLS here will use it with the other nodes, too.
+        let tls_address = replica.config.tls_address(number).filter(|_| context.state.handshake.is_over_tls());
+        let (mut host, mut port) = split_address(tls_address.as_deref().unwrap_or(node.announced()));
         if number == replica.number {
             // A single node may be bound to a wildcard address and to a free port. The address that this client has
             // used works.

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
 use crate::database::Database;
-use crate::peer::ConnectionValues;
+use crate::peer::{ConnectionValues, HandshakeResponder};
 use crate::ring::NodeNumber;
 use crate::topology::Quorum;
 
@@ -45,6 +45,8 @@ pub struct SessionState {
     /// The node at the other end if this is the connection of a peer, known from its handshake. Only such a connection
     /// may use the commands between nodes.
     pub peer: Option<NodeNumber>,
+    /// How far the other end has come in showing that it is a peer.
+    pub(crate) handshake: HandshakeResponder,
     /// Whether the client has authenticated, or connected while no password was set.
     pub authenticated: bool,
     /// The database that SELECT has chosen.
@@ -77,6 +79,7 @@ impl SessionState {
             protocol: Protocol::default(),
             last_command: None,
             peer: None,
+            handshake: HandshakeResponder::default(),
             authenticated,
             database: Database::DEFAULT,
             may_qualify: true,

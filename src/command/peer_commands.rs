@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::peer::{PeerRequest, UpdateRequest, reply_to_hello};
+use crate::peer::{PeerRequest, UpdateRequest};
 use crate::replica::Trees;
 
 use super::dispatch::{Context, Flow};
@@ -72,19 +72,21 @@ fn handshake(context: &mut Context<'_>) -> Flow {
     let replica = &context.server.store.replica;
     let args: Vec<&[u8]> = context.request.args().collect();
     let address = &context.client.address;
-    let result = reply_to_hello(&**replica, &args, &mut context.batch.out);
+    let result = context.state.handshake.reply(&**replica, &args, &mut context.batch.out);
     let rejected_peers = &context.server.rejected_peers;
     match &result {
-        Ok(peer) => {
+        Ok(None) => {}
+        Ok(Some(peer)) => {
+            context.server.store.peers.peer_accepted(*peer);
             rejected_peers.remove(address);
-            tracing::debug!(peer = %replica.topology.name(*peer), %address, "introduced");
+            tracing::debug!(peer = %replica.topology.name(peer.number), %address, "introduced");
         }
         Err(error) if rejected_peers.insert(address, &error.to_string()) => {
             tracing::warn!(%address, %error, "refused a peer's introduction");
         }
         Err(error) => tracing::debug!(%address, %error, "refused a peer's introduction again"),
     }
-    let peer = result.ok();
+    let peer = result.ok().flatten().map(|peer| peer.number);
     context.state.peer = peer;
     context.client.update_info(|client_info| client_info.peer = peer);
     Flow::Next

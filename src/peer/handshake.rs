@@ -48,6 +48,9 @@ pub enum HandshakeError {
     /// The secrets differ, or one side has none.
     #[error("the cluster secret differs")]
     Secret,
+    /// The other node knows the secret, but its proof is meant for a node or a cluster of another name.
+    #[error("the name of the node or of the cluster differs from that expected at this address")]
+    WrongTarget,
     /// An address in a node's configuration leads to itself, or two processes run under one name.
     #[error("node '{0}' met itself: an address that leads to the wrong node, or two processes with one name")]
     SelfConnection(NodeId),
@@ -107,10 +110,15 @@ pub fn reply_to_hello(node: &dyn LocalNode, args: &[&[u8]], out: &mut Vec<u8>) -
             Ok(from)
         }
         Err(error) => {
-            reply::error(out, &format!("{REFUSAL_CODE} {error}"));
+            refuse(&error, out);
             Err(error)
         }
     }
+}
+
+/// Appends the refusal of a handshake to `out`.
+pub(super) fn refuse(error: &HandshakeError, out: &mut Vec<u8>) {
+    reply::error(out, &format!("{REFUSAL_CODE} {error}"));
 }
 
 /// Whether the nodes that send `ours` and `theirs` may communicate, as far as these two messages can tell.

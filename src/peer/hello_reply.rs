@@ -104,7 +104,7 @@ impl HelloReply {
 }
 
 /// The peer's error text without the error code that every refusal has.
-fn refused(words: &[u8]) -> HandshakeError {
+pub(super) fn refused(words: &[u8]) -> HandshakeError {
     let words = String::from_utf8_lossy(words);
     let reason = words.strip_prefix(REFUSAL_CODE).map_or(&*words, str::trim_start);
     HandshakeError::Refused(reason.to_owned())

@@ -5,21 +5,21 @@
 //! under a lock that is held for a few assignments and the copy of their message.
 
 use std::hash::{BuildHasher, RandomState};
-use std::io;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use super::backoff::Backoff;
-use super::clock_probe::{self, ClockRequest, ClockSample};
+use super::clock_probe::{self, ClockSample};
+use super::dial::{Connection, dial};
 use super::health::TICKS_PER_TIMEOUT;
 use super::link_status::LinkStatusCell;
 use super::links::PeerLink;
@@ -28,12 +28,13 @@ use super::reply_reader::{ReadError, ReplyReader};
 use super::values::{TransferQueue, ValueTransfer};
 use super::write_buffer::WriteBuffer;
 use super::{
-    Exchange, Feature, HandshakeError, Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode, PeerMessage,
-    PeerReply, PeerRequest, Watermark,
+    Exchange, Feature, Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode, PeerMessage, PeerReply,
+    PeerRequest, Watermark,
 };
 use crate::codec::DecodeLimits;
 use crate::ring::NodeNumber;
 use crate::time::WallClock;
+use crate::tls::Tls;
 
 /// How many times the writer yields to other tasks while they still add messages.
 const COALESCE_ROUNDS_MAX: usize = 3;
@@ -45,7 +46,7 @@ const FINISHED_AT_ONCE: usize = 64;
 /// What all links of a node have in common.
 #[derive(Clone, Debug)]
 pub struct LinkOptions {
-    /// Every exchange, and every attempt to connect, ends within this time. At least 8 ms.
+    /// Every exchange, and every phase of connecting, ends within this time. At least 8 ms.
     pub request_timeout: Duration,
     /// Bytes that may wait for one peer. At this limit a message is refused as overloaded.
     pub queue_bytes_max: usize,
@@ -53,6 +54,8 @@ pub struct LinkOptions {
     pub limits: DecodeLimits,
     /// This node's clock, against which those of the peers are measured.
     pub clock: WallClock,
+    /// The node's certificates, which links use with `tls-replication`.
+    pub tls: Option<Arc<Tls>>,
 }
 
 impl LinkOptions {
@@ -63,7 +66,7 @@ impl LinkOptions {
     #[must_use]
     pub fn new(request_timeout: Duration, clock: WallClock) -> Self {
         let limits = DecodeLimits::between_nodes();
-        Self { request_timeout, queue_bytes_max: Self::QUEUE_BYTES_MAX, limits, clock }
+        Self { request_timeout, queue_bytes_max: Self::QUEUE_BYTES_MAX, limits, clock, tls: None }
     }
 
     /// How often a link checks for timeouts.
@@ -84,21 +87,6 @@ pub struct TcpLink {
     writer_wakeup: Notify,
 }
 
-/// Why an attempt to connect failed.
-#[derive(Debug, thiserror::Error)]
-enum ConnectError {
-    #[error("cannot connect: {0}")]
-    Unreachable(io::Error),
-    #[error("the connection broke before the welcome: {0}")]
-    Broken(#[from] io::Error),
-    #[error("{0}")]
-    Handshake(#[from] HandshakeError),
-    #[error("closed by the peer instead of an answer to the introduction")]
-    Closed,
-    #[error("instead of an answer to the introduction, {0}")]
-    InvalidReply(#[from] ReadError),
-}
-
 impl TcpLink {
     pub(super) fn new(peer: NodeNumber, address: String, options: LinkOptions, node: Arc<dyn LocalNode>) -> Self {
         let status_cell = LinkStatusCell::new(peer, address, node);
@@ -107,33 +95,16 @@ impl TcpLink {
     }
 
     async fn connect_and_serve(&self, backoff: &mut Backoff) {
-        let mut reader = ReplyReader::new(self.options.limits);
-        match tokio::time::timeout(self.options.request_timeout, self.connect(&mut reader)).await {
-            Err(_) => {
-                self.status_cell.connect_failed(&format_args!("no welcome within {:?}", self.options.request_timeout));
-            }
-            Ok(Err(error)) => self.status_cell.connect_failed(&error),
-            Ok(Ok((stream, hello_reply, clock))) => {
+        match dial(&self.status_cell, &self.options).await {
+            Err(error) => self.status_cell.connect_failed(&error),
+            Ok((connection, hello_reply, clock)) => {
                 self.open(&hello_reply, clock);
                 let opened = Instant::now();
-                let fault = self.serve(stream, reader).await;
+                let fault = self.serve(connection).await;
                 self.close(&fault).await;
                 backoff.link_closed(opened.elapsed());
             }
         }
-    }
-
-    async fn connect(&self, reader: &mut ReplyReader) -> Result<(TcpStream, HelloReply, ClockSample), ConnectError> {
-        let mut stream = TcpStream::connect(self.status_cell.address()).await.map_err(ConnectError::Unreachable)?;
-        stream.set_nodelay(true)?;
-        let mut hello = Vec::new();
-        self.status_cell.node().hello().encode(&mut hello);
-        let request = ClockRequest::start();
-        stream.write_all(&hello).await?;
-        let hello_reply = read_hello_reply(&mut stream, reader).await?;
-        let clock = request.finish(hello_reply.wall_clock, &self.options.clock);
-        self.status_cell.node().finish_handshake(self.status_cell.peer(), &hello_reply)?;
-        Ok((stream, hello_reply, clock))
     }
 
     fn open(&self, hello_reply: &HelloReply, clock: ClockSample) {
@@ -158,22 +129,32 @@ impl TcpLink {
 
     /// Transports messages until something fails. Then it discards what the socket still holds: the kernel would go on
     /// for minutes to send what has already failed here, and nothing may arrive that late.
-    async fn serve(&self, mut stream: TcpStream, reader: ReplyReader) -> LinkFault {
-        let (read_half, write_half) = stream.split();
-        let fault = tokio::select! {
+    async fn serve(&self, Connection { mut stream, reader, .. }: Connection) -> LinkFault {
+        let (fault, socket) = match &mut stream {
+            Either::Left(socket) => (self.transport(socket.split(), reader).await, &*socket),
+            Either::Right(stream) => (self.transport(tokio::io::split(&mut *stream), reader).await, stream.get_ref().0),
+        };
+        // This fails only if the connection is gone already.
+        let _ = socket.set_zero_linger();
+        fault
+    }
+
+    async fn transport(
+        &self,
+        (read_half, write_half): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+        reader: ReplyReader,
+    ) -> LinkFault {
+        tokio::select! {
             fault = self.read_replies(read_half, reader) => fault,
             fault = self.write_messages(write_half) => fault,
             fault = self.monitor_liveness() => fault,
             never = self.run_transfers() => match never {},
             never = clock_probe::run(&self.status_cell, &self.options.clock, |message| self.exchange(message)) => match never {},
-        };
-        // This fails only if the connection is gone already.
-        let _ = stream.set_zero_linger();
-        fault
+        }
     }
 
     /// Writes everything that is queued, all of it at once.
-    async fn write_messages(&self, mut socket: WriteHalf<'_>) -> LinkFault {
+    async fn write_messages(&self, mut socket: impl AsyncWrite + Unpin) -> LinkFault {
         let mut writing = WriteBuffer::default();
         let mut watermark_sender = WatermarkSender::default();
         loop {
@@ -193,6 +174,9 @@ impl TcpLink {
                 if writing.has_remaining() {
                     tokio::task::yield_now().await;
                 }
+            }
+            if let Err(error) = socket.flush().await {
+                return LinkFault::Lost(error.to_string());
             }
         }
     }
@@ -230,7 +214,7 @@ impl TcpLink {
     }
 
     /// Reads replies and completes the exchanges that wait for them, with one wake-up per message.
-    async fn read_replies(&self, mut socket: ReadHalf<'_>, mut reader: ReplyReader) -> LinkFault {
+    async fn read_replies(&self, mut socket: impl AsyncRead + Unpin, mut reader: ReplyReader) -> LinkFault {
         let mut replies = Vec::new();
         let mut finished = Vec::new();
         let mut count = 0;
@@ -256,6 +240,9 @@ impl TcpLink {
                 }
                 Ok(0) => return LinkFault::Lost("closed by the peer".to_owned()),
                 Ok(count) => count,
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                    return LinkFault::Lost("closed by the peer".to_owned());
+                }
                 Err(error) => return LinkFault::Lost(error.to_string()),
             };
         }
@@ -415,17 +402,6 @@ impl WatermarkSender {
         self.bytes.clear();
         PeerRequest::Watermark(watermark).encode(&mut self.bytes);
         true
-    }
-}
-
-async fn read_hello_reply(stream: &mut TcpStream, reader: &mut ReplyReader) -> Result<HelloReply, ConnectError> {
-    loop {
-        if let Some(frame) = reader.next_frame()? {
-            return Ok(HelloReply::from_frame(frame)?);
-        }
-        if stream.read_buf(reader.buffer()).await? == 0 {
-            return Err(ConnectError::Closed);
-        }
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -36,6 +36,8 @@ pub struct LinkStatusCell {
     history: Mutex<LinkHistory>,
     /// Notified when the peer is known to run, so that it is dialled without further waiting.
     redial: Notify,
+    /// Whether the latest handshake has shown the peer to be a release that has the secret but knows no proof of it.
+    needs_secret: AtomicBool,
 }
 
 struct LinkHistory {
@@ -62,6 +64,7 @@ impl LinkStatusCell {
             packed_state: AtomicU64::new(0),
             history: Mutex::new(history),
             redial: Notify::new(),
+            needs_secret: AtomicBool::new(false),
         }
     }
 
@@ -91,6 +94,14 @@ impl LinkStatusCell {
 
     pub(super) fn incarnation(&self) -> Incarnation {
         Incarnation::new(self.packed_state.load(Ordering::Acquire) & !(UP | SUSPECT))
+    }
+
+    pub(super) fn needs_secret(&self) -> bool {
+        self.needs_secret.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_needs_secret(&self, needs_secret: bool) {
+        self.needs_secret.store(needs_secret, Ordering::Release);
     }
 
     /// The peer is known to run: if the link is down, it is dialled at once.

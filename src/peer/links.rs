@@ -9,7 +9,8 @@ use tokio_util::task::TaskTracker;
 use super::link_status::LinkStatusCell;
 use super::values::ValueTransfer;
 use super::{
-    Exchange, Health, LinkFault, LinkState, LinkStatus, NodeCommunicator, PeerMessage, PeerRequest, PeerResponse,
+    AcceptedPeer, Exchange, Health, LinkFault, LinkState, LinkStatus, NodeCommunicator, PeerMessage, PeerRequest,
+    PeerResponse,
 };
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
@@ -110,6 +111,15 @@ impl<L: PeerLink> NodeCommunicator for PeerLinks<L> {
     fn dial_now(&self, to: NodeNumber) {
         if let Some(link) = self.find(to) {
             link.status_cell().dial_now();
+        }
+    }
+
+    fn peer_accepted(&self, peer: AcceptedPeer) {
+        if let Some(link) = self.find(peer.number) {
+            link.status_cell().set_needs_secret(peer.needs_secret);
+            if peer.needs_secret {
+                link.status_cell().dial_now();
+            }
         }
     }
 

@@ -36,6 +36,7 @@
 mod backoff;
 mod batched_writes;
 mod clock_probe;
+mod dial;
 mod digest;
 mod disk_request;
 mod exchange;
@@ -62,6 +63,7 @@ mod reply_reader;
 mod request;
 mod resp;
 mod scan;
+mod secret_proof;
 #[cfg(test)]
 mod suite;
 #[cfg(test)]
@@ -95,6 +97,7 @@ pub use reply::{PeerReply, ReplyError};
 pub use request::{ListedRecord, PeerRequest, ReadRecord};
 pub use resp::RespCommunicator;
 pub use scan::{PeerScanReply, PeerScanRequest, PeerTableCursor, ScanStop, ScannedKey};
+pub use secret_proof::{AcceptedPeer, HandshakeResponder};
 pub use transaction_request::{Intent, TransactionRequest, TransactionWrite};
 pub use update_request::{OmittedValues, UpdateRequest};
 pub use values::{
@@ -218,6 +221,11 @@ pub trait NodeCommunicator: Send + Sync + 'static {
     /// restarted a moment ago, and the next attempt may be far off.
     fn dial_now(&self, to: NodeNumber) {
         let _ = to;
+    }
+
+    /// Notes that a peer has connected to this node, which decides whether it may be sent the secret itself.
+    fn peer_accepted(&self, peer: AcceptedPeer) {
+        let _ = peer;
     }
 
     /// The health of `to`: one atomic load. Down exactly when the link is.

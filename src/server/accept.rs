@@ -13,6 +13,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 use tokio_util::task::TaskTracker;
 
@@ -35,13 +36,22 @@ const KEEPALIVE_PROBES: u32 = 3;
 const DISCARD_CHUNK_BYTES: usize = 4 << 10;
 /// How many such reads there are at most.
 const DISCARDS_MAX: usize = 16;
+/// How many clients of the TLS port are told at a time that they are rejected. Further ones are only closed.
+const TLS_REFUSALS_MAX: usize = 8;
 
 /// Accepts connections until `stop`.
 pub(super) async fn run(server: Arc<Server>, listeners: Listeners, sessions: TaskTracker, stop: KillToken) {
     let peers = server.store.replica.topology.members().len() - 1;
     let peer_candidates = PeerCandidates::new(peers);
-    let mut acceptor =
-        Acceptor { server, sessions, stop, peers, peer_candidates, keepalive_incident: Incident::default() };
+    let mut acceptor = Acceptor {
+        server,
+        sessions,
+        stop,
+        peers,
+        peer_candidates,
+        keepalive_incident: Incident::default(),
+        tls_refusals: Arc::new(Semaphore::new(TLS_REFUSALS_MAX)),
+    };
     acceptor.run(listeners).await;
 }
 
@@ -55,6 +65,7 @@ struct Acceptor {
     peer_candidates: PeerCandidates,
     /// Connections whose keepalive could not be set.
     keepalive_incident: Incident,
+    tls_refusals: Arc<Semaphore>,
 }
 
 impl Acceptor {
@@ -70,7 +81,7 @@ impl Acceptor {
                 (connection, is_peer) = self.peer_candidates.next() => {
                     match connection.refusal {
                         refusal if is_peer => self.serve(connection, RuntimeConfig::connections_max(self.peers), Admission::PeersOnly(refusal)),
-                        _ => self.reject(&connection),
+                        _ => self.reject(connection),
                     }
                     continue;
                 }
@@ -106,7 +117,8 @@ impl Acceptor {
         Statistics::add(&statistics.connections, 1);
         let is_denied = runtime_config.is_protected() && !is_local(remote_addr);
         let refusal = if is_denied { PROTECTED_MODE_REPLY } else { MAX_CLIENTS_REPLY };
-        let connection = NewConnection { socket, remote_addr, local_addr, refusal };
+        let tls = self.server.tls.clone().filter(|_| self.server.settings.tls_port == Some(local_addr.port()));
+        let connection = NewConnection { socket, remote_addr, local_addr, tls, refusal };
         if !is_denied && clients.count() < runtime_config.max_clients() {
             return self.serve(connection, runtime_config.max_clients(), Admission::Open);
         }
@@ -114,7 +126,7 @@ impl Acceptor {
         let may_be_peer = self.peers > 0 && (!is_denied || store.replica.config.secret.is_some());
         let refused = if may_be_peer { self.peer_candidates.add(connection) } else { Some(connection) };
         if let Some(refused) = refused {
-            self.reject(&refused);
+            self.reject(refused);
         }
     }
 
@@ -124,16 +136,29 @@ impl Acceptor {
         let now = self.server.store.replica.wall.now();
         match self.server.clients.connect(theirs, ours, now, max, &self.stop) {
             Some(client) => {
-                self.sessions.spawn(session::serve(Arc::clone(&self.server), client, connection.socket, admission));
+                let (server, socket) = (Arc::clone(&self.server), connection.socket);
+                match connection.tls {
+                    None => self.sessions.spawn(session::serve(server, client, socket, admission)),
+                    Some(tls) => self.sessions.spawn(session::serve_tls(server, client, socket, admission, tls)),
+                };
             }
-            None => self.reject(&connection),
+            None => self.reject(connection),
         }
     }
 
     /// Sends the refusal to a connection that is not served. Its input is read before it closes: a connection closed
     /// with unread bytes may lose the refusal.
-    fn reject(&self, NewConnection { socket, refusal, .. }: &NewConnection) {
+    fn reject(&self, NewConnection { socket, tls, refusal, .. }: NewConnection) {
         Statistics::add(&self.server.statistics.rejected_connections, 1);
+        if let Some(tls) = tls {
+            if let Ok(permit) = Arc::clone(&self.tls_refusals).try_acquire_owned() {
+                self.sessions.spawn(async move {
+                    session::refuse_tls(&tls, socket, refusal).await;
+                    drop(permit);
+                });
+            }
+            return;
+        }
         // The buffer of a new socket takes this at once. Whether the client reads it does not matter.
         let _ = socket.try_write(refusal);
         let mut piece = [0; DISCARD_CHUNK_BYTES];

@@ -11,15 +11,15 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use tokio::io::{AsyncWriteExt, Interest, Ready};
+use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
-use tokio_util::io::poll_read_buf;
 
 use super::buffers;
 use super::pending_output::PendingOutput;
 use super::prefetch::disable_briefly;
 use super::slow_reader::SlowReader;
+use super::transport::Transport;
 use crate::command::{KillToken, RuntimeConfig};
 
 /// How long a connection that is being closed waits for the client to take its replies.
@@ -45,23 +45,24 @@ pub(super) enum Received {
 
 /// A socket with the bytes that were received and not yet decoded.
 pub(super) struct Connection {
-    socket: TcpStream,
+    transport: Transport,
     input: BytesMut,
     /// Whether a kill already wakes the session's task, wherever the task waits.
     kill_waker_registered: bool,
 }
 
 impl Connection {
-    pub(super) fn new(socket: TcpStream) -> Self {
-        Self { socket, input: BytesMut::new(), kill_waker_registered: false }
+    pub(super) fn new(transport: Transport) -> Self {
+        Self { transport, input: BytesMut::new(), kill_waker_registered: false }
     }
 
     /// Registers the socket with the runtime of this thread. If that fails, the runtime of the previous thread keeps
     /// watching the socket, which costs a wake of this thread each time.
     pub(super) fn reregister(&mut self) {
-        let here = || TcpStream::from_std(std::net::TcpStream::from(self.socket.as_fd().try_clone_to_owned()?));
+        let here =
+            || TcpStream::from_std(std::net::TcpStream::from(self.transport.socket().as_fd().try_clone_to_owned()?));
         match here() {
-            Ok(socket) => self.socket = socket,
+            Ok(socket) => *self.transport.socket_mut() = socket,
             Err(error) => tracing::debug!(%error, "a connection stays with the runtime that it comes from"),
         }
         self.kill_waker_registered = false;
@@ -86,7 +87,7 @@ impl Connection {
                 buffers::make_room(&mut self.input);
             }
             let mut piece = (&mut self.input).limit(READ_BYTES_MAX);
-            match poll_read_buf(Pin::new(&mut self.socket), context, &mut piece) {
+            match self.transport.poll_read(context, &mut piece) {
                 Poll::Ready(Ok(0)) => Poll::Ready(Ok(Received::End)),
                 Poll::Ready(Ok(count)) => Poll::Ready(Ok(Received::Bytes(count))),
                 Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
@@ -107,7 +108,7 @@ impl Connection {
 
     /// Returns once the client has closed its side. What it has sent before stays unread.
     pub(super) async fn client_closed(&self) {
-        while !self.socket.ready(Interest::READABLE).await.is_ok_and(Ready::is_read_closed) {
+        while !self.transport.socket().ready(Interest::READABLE).await.is_ok_and(Ready::is_read_closed) {
             // There are unread bytes, which would be reported again at once.
             tokio::time::sleep(LINGER).await;
         }
@@ -118,7 +119,11 @@ impl Connection {
     #[inline]
     pub(super) fn try_send(&self, out: &[u8]) -> usize {
         let piece = &out[..out.len().min(WRITE_BYTES_MAX)];
-        if piece.is_empty() { 0 } else { self.socket.try_write(piece).unwrap_or_default() }
+        match &self.transport {
+            Transport::Plain(socket) if !piece.is_empty() => socket.try_write(piece).unwrap_or_default(),
+            // Once bytes are encrypted, somebody has to wait until the socket has taken them.
+            Transport::Plain(_) | Transport::Tls(_) => 0,
+        }
     }
 
     /// Sends all `pieces` in order. While the client does not take them, it waits as long as `limits` allow, if there
@@ -144,9 +149,9 @@ impl Connection {
     async fn send_within(&mut self, mut pending: PendingOutput<'_>, limits: Option<&RuntimeConfig>) -> io::Result<()> {
         let mut slow_reader: Option<SlowReader> = None;
         loop {
-            match self.socket.try_write_vectored(&pending.slices(WRITE_BYTES_MAX)) {
-                Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(count) if count == pending.len() => return Ok(()),
+            match self.transport.try_write(&pending.slices(WRITE_BYTES_MAX)) {
+                Ok(0) if pending.len() > 0 => return Err(ErrorKind::WriteZero.into()),
+                Ok(count) if count == pending.len() && !self.transport.has_unsent() => return Ok(()),
                 Ok(count) => {
                     pending.advance(count);
                     if let Some(slow_reader) = &mut slow_reader {
@@ -160,14 +165,14 @@ impl Connection {
                 Err(error) => return Err(error),
             }
             let Some(limits) = limits else {
-                self.socket.writable().await?;
+                self.transport.socket().writable().await?;
                 continue;
             };
             let now = Instant::now();
             let slow_reader = slow_reader.get_or_insert_with(|| SlowReader::new(now));
             let time_left = slow_reader.time_left(pending.len(), limits.output_limit(), limits.idle_timeout(), now);
             let time_left = time_left.ok_or_else(|| io::Error::new(ErrorKind::QuotaExceeded, REPLIES_NOT_READ))?;
-            if let Ok(ready) = timeout(time_left, self.socket.writable()).await {
+            if let Ok(ready) = timeout(time_left, self.transport.socket().writable()).await {
                 ready?;
             }
         }
@@ -177,11 +182,11 @@ impl Connection {
     /// is read and dropped, since closing a socket with unread bytes would discard replies that the client has not read
     /// yet.
     pub(super) async fn close(&mut self) -> io::Result<()> {
-        self.socket.shutdown().await?;
+        timeout(LINGER, self.transport.shutdown()).await??;
         let drain = async {
             loop {
                 self.input.clear();
-                match poll_fn(|context| poll_read_buf(Pin::new(&mut self.socket), context, &mut self.input)).await {
+                match poll_fn(|context| self.transport.poll_read(context, &mut self.input)).await {
                     Ok(0) | Err(_) => return,
                     Ok(_) => {}
                 }

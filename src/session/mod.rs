@@ -12,6 +12,8 @@ mod pending_output;
 mod prefetch;
 mod pushes;
 mod slow_reader;
+mod tls;
+mod transport;
 mod wait;
 mod worker;
 
@@ -34,8 +36,10 @@ use crate::time::UnixMs;
 use admission::{decode_limits, is_unauthenticated};
 use connection::{Connection, LINGER, READ_BYTES_MAX, Received};
 use lookahead::Lookahead;
+use transport::Transport;
 
 pub use admission::{Admission, MAX_CLIENTS_REPLY, PROTECTED_MODE_REPLY};
+pub use tls::{refuse_tls, serve_tls};
 use worker::CurrentWorker;
 pub use worker::{IncomingSessions, Worker};
 
@@ -45,7 +49,7 @@ const LONG_BATCH_BYTES: usize = READ_BYTES_MAX / 2;
 /// Serves one connection until the client leaves, is killed, breaks the protocol, or the server stops. The session
 /// moves to another thread if this one is too busy.
 pub async fn serve(server: Arc<Server>, client: Arc<Client>, socket: TcpStream, admission: Admission) {
-    Session::new(server, client, socket, admission).serve().await;
+    Session::new(server, client, Transport::Plain(socket), admission).serve().await;
 }
 
 /// One connection and its state. Between two batches it may move to another thread.
@@ -93,7 +97,7 @@ enum BatchEnd {
 }
 
 impl Session {
-    fn new(server: Arc<Server>, client: Arc<Client>, socket: TcpStream, admission: Admission) -> Self {
+    fn new(server: Arc<Server>, client: Arc<Client>, transport: Transport, admission: Admission) -> Self {
         let state = SessionState::new(&server);
         let requests = Lookahead::new(decode_limits(&server, &state), is_unauthenticated(&state));
         Self {
@@ -101,7 +105,7 @@ impl Session {
             client,
             admission,
             state,
-            connection: Connection::new(socket),
+            connection: Connection::new(transport),
             requests,
             resume_at: None,
             batch: RequestBatch::default(),

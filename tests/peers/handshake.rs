@@ -2,7 +2,8 @@
 
 use std::sync::mpsc::sync_channel;
 
-use ringkv::peer::Capabilities;
+use ringkv::peer::{Capabilities, LocalNode};
+use ringkv::replica::Replica;
 
 use super::*;
 
@@ -45,6 +46,13 @@ fn hello_of_node_3(cluster: &Cluster) -> Hello {
     Hello { node: NodeId::from("node-3"), ..caught }
 }
 
+/// The same with the secret in it, which no node sends to a listener.
+fn configured_hello_of_node_3(cluster: &Cluster) -> Hello {
+    let config = ringkv::config::ClusterConfig::load(&cluster.config).unwrap().cluster;
+    let node = config.node("node-3").unwrap();
+    Replica::new(config, node, ringkv::time::WallClock::System).hello()
+}
+
 fn handshake(client: &mut RawClient, hello: &Hello) -> Reply {
     let mut bytes = Vec::new();
     hello.encode(&mut bytes);
@@ -76,7 +84,7 @@ fn requests_before_the_handshake_are_served_as_a_clients() {
 fn the_refusal_of_a_hello_names_the_difference() {
     let mut cluster = Cluster::start(&Layout { settings: "secret = \"right\"".to_owned(), ..Layout::of(3) });
     cluster.kill(2);
-    let right = hello_of_node_3(&cluster);
+    let right = configured_hello_of_node_3(&cluster);
     let setting = |name: &str| {
         let other = |(known, value): &(String, String)| match known == name {
             true => (known.clone(), format!("{value}1")),
@@ -127,7 +135,7 @@ fn the_refusal_of_a_hello_names_the_difference() {
 fn without_the_secret_a_refusal_reveals_nothing_else() {
     let mut cluster = Cluster::start(&Layout { settings: "secret = \"right\"".to_owned(), ..Layout::of(3) });
     cluster.kill(2);
-    let right = hello_of_node_3(&cluster);
+    let right = configured_hello_of_node_3(&cluster);
     let (other, node) = ("another".to_owned(), NodeId::from("node-9"));
     for secret in [None, Some(b"guessed".to_vec())] {
         for hello in [

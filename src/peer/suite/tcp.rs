@@ -17,8 +17,9 @@ use tokio_util::task::TaskTracker;
 use super::node::{A, B, PARTIAL_REPLY, TestNode};
 use super::{Harness, LONG_TIMEOUT, Parts, eventually, options};
 use crate::codec::{DecodeLimits, RequestDecoder};
+use crate::peer::testing::decode_requests;
 use crate::peer::{
-    Capabilities, HELLO_COMMAND, LinkOptions, LinkState, LocalNode, PeerRequest, RespCommunicator, reply_to_hello,
+    HELLO_COMMAND, HandshakeResponder, LinkOptions, LinkState, LocalNode, PeerRequest, RespCommunicator,
 };
 use crate::ring::NodeNumber;
 
@@ -113,7 +114,7 @@ async fn serve(mut stream: TcpStream, mut peer: Peer) -> std::io::Result<()> {
     let mut decoder = RequestDecoder::new(DecodeLimits::default());
     // With room for everything: closing a socket with unread bytes could lose the reply.
     let mut buffer = BytesMut::with_capacity(64 << 10);
-    let mut from = None;
+    let (mut responder, mut from) = (HandshakeResponder::default(), None);
     while stream.read_buf(&mut buffer).await? > 0 {
         if *peer.frozen.borrow() {
             peer.reads.fetch_add(1, Ordering::Relaxed);
@@ -122,7 +123,7 @@ async fn serve(mut stream: TcpStream, mut peer: Peer) -> std::io::Result<()> {
         let mut out = Vec::new();
         while let Some(request) = decoder.decode(&mut buffer).unwrap() {
             let args: Vec<&[u8]> = request.first().args().collect();
-            handle_request(&peer.node, &mut from, &args, &mut out);
+            handle_request(&peer.node, &mut responder, &mut from, &args, &mut out);
             if args.last() == Some(&PARTIAL_REPLY) {
                 return stream.write_all(&out).await;
             }
@@ -132,9 +133,15 @@ async fn serve(mut stream: TcpStream, mut peer: Peer) -> std::io::Result<()> {
     Ok(())
 }
 
-fn handle_request(node: &TestNode, from: &mut Option<NodeNumber>, args: &[&[u8]], out: &mut Vec<u8>) {
+fn handle_request(
+    node: &TestNode,
+    responder: &mut HandshakeResponder,
+    from: &mut Option<NodeNumber>,
+    args: &[&[u8]],
+    out: &mut Vec<u8>,
+) {
     if args[0] == HELLO_COMMAND.as_bytes() {
-        *from = reply_to_hello(node, args, out).ok();
+        *from = responder.reply(node, args, out).ok().flatten().map(|peer| peer.number);
         return;
     }
     let from = from.expect("the introduction comes first");
@@ -166,8 +173,8 @@ async fn invalid_replies_to_the_hello_are_reported() {
     for (bytes, words) in [
         (b"HTTP/1.1 400 Bad Request\r\n\r\n".as_slice(), "unexpected reply type 'H'"),
         (b"-ERR unknown command 'RHELLO'\r\n", "refused by the peer: ERR unknown command 'RHELLO'"),
-        (b"+OK\r\n", "not a welcome"),
-        (b"*1\r\n$1\r\nx\r\n", "not a welcome"),
+        (b"+OK\r\n", "not a step of the proof"),
+        (b"*1\r\n$1\r\nx\r\n", "not a step of the proof"),
         (b"", "closed by the peer"),
     ] {
         let error = error_after(bytes).await;
@@ -182,10 +189,17 @@ async fn an_unexpected_reply_ends_the_link() {
     let peer = TestNode::new("b", 1);
     let server = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        let mut out = Vec::new();
-        peer.handshake(&crate::peer::testing::hello("a")).unwrap().1.encode(Capabilities::PROTOCOL_5, &mut out);
-        out.extend_from_slice(b"+OK\r\n");
-        stream.write_all(&out).await.unwrap();
+        let (mut responder, mut from) = (HandshakeResponder::default(), None);
+        while from.is_none() {
+            let (mut buffer, mut out) = (BytesMut::with_capacity(4096), Vec::new());
+            stream.read_buf(&mut buffer).await.unwrap();
+            let requests = decode_requests(&buffer);
+            handle_request(&peer, &mut responder, &mut from, &requests.first().args().collect::<Vec<_>>(), &mut out);
+            if from.is_some() {
+                out.extend_from_slice(b"+OK\r\n");
+            }
+            stream.write_all(&out).await.unwrap();
+        }
         stream
     });
     let error = || harness.parts.communicator.status(B).unwrap().last_error;

@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 
+use crate::config::NodeConfig;
 use crate::server::ServeError;
 
 /// How many new connections the system queues, as in Redis.
@@ -25,6 +26,15 @@ pub(in crate::server) struct Listeners {
 }
 
 impl Listeners {
+    /// Listens on the port of `node`, and on `tls_port` if that is another one.
+    pub(in crate::server) async fn of_node(node: &NodeConfig, tls_port: Option<u16>) -> Result<Self, ServeError> {
+        let mut listeners = Self::bind(&node.addr).await?;
+        if let Some(port) = tls_port.filter(|&port| port != node.port()) {
+            listeners.sockets.extend(Self::bind(&node.bind_address(port)).await?.sockets);
+        }
+        Ok(listeners)
+    }
+
     /// Listens on all of this machine's addresses that `address`, `host:port`, resolves to.
     pub(in crate::server) async fn bind(address: &str) -> Result<Self, ServeError> {
         let refused = |source: io::Error| ServeError::Bind {

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,19 +17,22 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 use crate::peer::HELLO_COMMAND;
+use crate::tls::{Tls, is_node_hello};
 
 /// How long a connection may send nothing.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many connections can wait, besides one for each peer.
 const CAPACITY_MIN: usize = 8;
-/// Bytes that hold the beginning of a request: `*`, the number of arguments, and the first word with its length.
-const HEAD_BYTES_MAX: usize = 32;
+/// Bytes that hold the beginning of a request, or the whole first message of a node that uses TLS.
+const HEAD_BYTES_MAX: usize = 1024;
 
 /// A new connection, and what it is told unless it is a peer.
 pub(super) struct NewConnection {
     pub(super) socket: TcpStream,
     pub(super) remote_addr: SocketAddr,
     pub(super) local_addr: SocketAddr,
+    /// The node's certificates, if it is a connection to the TLS port.
+    pub(super) tls: Option<Arc<Tls>>,
     pub(super) refusal: &'static [u8],
 }
 
@@ -69,7 +73,8 @@ impl PeerCandidates {
             let mut head = [0; HEAD_BYTES_MAX];
             let mut head = ReadBuf::new(&mut head);
             if let Poll::Ready(peeked) = connection.socket.poll_peek(context, &mut head) {
-                return Poll::Ready((index, peeked.is_ok() && is_hello_prefix(head.filled())));
+                let is_peer = if connection.tls.is_some() { is_node_hello } else { is_hello_prefix };
+                return Poll::Ready((index, peeked.is_ok() && is_peer(head.filled())));
             }
         }
         Poll::Pending
@@ -117,7 +122,7 @@ mod tests {
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (socket, theirs) = listener.accept().await.unwrap();
         let ours = socket.local_addr().unwrap();
-        (client, NewConnection { socket, remote_addr: theirs, local_addr: ours, refusal: REFUSAL })
+        (client, NewConnection { socket, remote_addr: theirs, local_addr: ours, tls: None, refusal: REFUSAL })
     }
 
     #[tokio::test]
