@@ -13,8 +13,8 @@ use redis_protocol::resp3::types::VerbatimStringFormat;
 use crate::codec::reply;
 use crate::time::UnixMs;
 
+use super::acl::Users;
 use super::client_registry::{Client, ClientInfo};
-use super::connection::DEFAULT_USER;
 use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::integer::parse_i64;
@@ -91,7 +91,7 @@ pub(super) fn kill(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             }
         };
     }
-    let filter = KillFilter::parse(&args)?;
+    let filter = KillFilter::parse(&args, context.server.users())?;
     let killed = kill_all(context, &filter);
     context.integer(killed.count);
     Ok(killed.flow())
@@ -216,6 +216,7 @@ struct KillFilter<'a> {
     kind: Option<ClientType>,
     address: Option<&'a [u8]>,
     local_address: Option<&'a [u8]>,
+    user: Option<&'a [u8]>,
     /// The minimum time for which the client has been connected.
     age_seconds_min: u64,
     /// Whether to spare the requesting client.
@@ -224,13 +225,13 @@ struct KillFilter<'a> {
 
 impl Default for KillFilter<'_> {
     fn default() -> Self {
-        Self { id: None, kind: None, address: None, local_address: None, age_seconds_min: 0, skip_me: true }
+        Self { id: None, kind: None, address: None, local_address: None, user: None, age_seconds_min: 0, skip_me: true }
     }
 }
 
 impl<'a> KillFilter<'a> {
-    /// Parses pairs of a filter's name and its value. There is only one user, so a valid USER matches every client.
-    fn parse(args: &[&'a [u8]]) -> Result<Self, CommandError> {
+    /// Parses pairs of a filter's name and its value.
+    fn parse(args: &[&'a [u8]], users: &Users) -> Result<Self, CommandError> {
         let mut filter = Self::default();
         let mut rest = args;
         while let [name, value, others @ ..] = rest {
@@ -241,7 +242,7 @@ impl<'a> KillFilter<'a> {
                 b"laddr" => filter.local_address = Some(value),
                 b"maxage" => filter.age_seconds_min = parse_age(value)?,
                 b"skipme" => filter.skip_me = parse_yes_no(value)?,
-                b"user" if *value == DEFAULT_USER.as_bytes() => {}
+                b"user" if users.contains(value) => filter.user = Some(value),
                 b"user" => return Err(CommandError::no_such_user(value)),
                 _ => return Err(CommandError::Syntax),
             }
@@ -256,6 +257,7 @@ impl<'a> KillFilter<'a> {
             && self.kind.is_none_or(|kind| kind.includes(client))
             && self.address.is_none_or(|address| address == client.address.as_bytes())
             && self.local_address.is_none_or(|address| address == client.local_address.as_bytes())
+            && self.user.is_none_or(|user| user == client.info().user_name())
             && age_ms / 1000 >= self.age_seconds_min
     }
 }

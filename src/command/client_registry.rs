@@ -13,6 +13,7 @@ use crate::database::Database;
 use crate::ring::NodeNumber;
 use crate::time::{LastClockStep, UnixMs};
 
+use super::acl::DEFAULT_USER;
 use super::blocking::Blocked;
 use super::kill_token::KillToken;
 use super::pubsub::SubscriptionCounts;
@@ -25,6 +26,8 @@ use super::table;
 pub struct ClientInfo {
     /// Set by CLIENT SETNAME or HELLO SETNAME.
     pub name: String,
+    /// The user that it has logged in as.
+    pub user: Option<Vec<u8>>,
     /// Set by CLIENT SETINFO LIB-NAME.
     pub library_name: String,
     /// Set by CLIENT SETINFO LIB-VER.
@@ -45,6 +48,13 @@ pub struct ClientInfo {
     pub subscriptions: SubscriptionCounts,
     /// The node at the other end if this is the connection of a peer, known from its handshake.
     pub peer: Option<NodeNumber>,
+}
+
+impl ClientInfo {
+    /// The user that the client acts for.
+    pub(super) fn user_name(&self) -> &[u8] {
+        self.user.as_deref().unwrap_or(DEFAULT_USER)
+    }
 }
 
 /// Stands for the last [`CommandId`] of a client that has not sent any command yet.
@@ -140,11 +150,12 @@ impl Client {
         }
         let SubscriptionCounts { channels, patterns, shard_channels } = client_info.subscriptions;
         let (database, mut line) = (client_info.database.number(), String::new());
+        let user = String::from_utf8_lossy(client_info.user_name());
         let _ = write!(
             line,
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={database} sub={channels} psub={patterns} \
              ssub={shard_channels} multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
-             user=default redir=-1 resp={protocol} lib-name={} lib-ver={}",
+             user={user} redir=-1 resp={protocol} lib-name={} lib-ver={}",
             self.id,
             self.address,
             self.local_address,

@@ -1,7 +1,7 @@
 //! Commands about a client's own connection: PING, ECHO, HELLO, AUTH, QUIT and RESET.
 //!
-//! There is one user, `default`, whose password is `requirepass`. While no password is set, HELLO and AUTH reply as
-//! Redis does: any password is right for `default`, any other user is wrong, and AUTH with only a password is refused,
+//! A connection begins as the user `default`, whose password is `requirepass`. While no password is set, HELLO and AUTH
+//! reply as Redis does: any password is right for `default`, and AUTH with only a password is refused,
 //! because its sender believes that one is configured. While a password is set, a connection may use only a few
 //! commands before it authenticates. An authenticated connection remains so when the password changes. Peers do not
 //! need the password; they identify themselves by a handshake (RHELLO).
@@ -18,6 +18,7 @@ use crate::peer::{ConnectionValues, HandshakeResponder};
 use crate::ring::NodeNumber;
 use crate::topology::Quorum;
 
+use super::acl::{self, DEFAULT_USER, Login, authenticate};
 use super::client_commands;
 use super::control::ReplyMode;
 use super::dispatch::{Context, Flow};
@@ -32,8 +33,6 @@ use super::transaction::{Transaction, Watch};
 
 /// The Redis version that ringkv claims to be. Some clients choose their commands by it.
 pub(super) const REDIS_VERSION: &str = "7.0.15";
-/// The only user.
-pub(super) const DEFAULT_USER: &str = "default";
 
 /// The state that a session keeps between commands. What other clients may see is in `ClientInfo`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,6 +52,8 @@ pub struct SessionState {
     pub database: Database,
     /// False if the names in the current batch are known to be their own keys.
     pub(super) may_qualify: bool,
+    /// The user that the connection acts for.
+    pub(crate) login: Login,
     /// The commands since MULTI, until EXEC or DISCARD.
     pub(super) transaction: Option<Box<Transaction>>,
     /// The keys that EXEC compares. Meanwhile, [`Self::quorum`] is larger.
@@ -73,16 +74,17 @@ impl SessionState {
     /// The state of a new connection to `server`.
     #[must_use]
     pub fn new(server: &Server) -> Self {
-        let authenticated = !server.runtime_config.has_password();
+        let login = Login::initial(server.users());
         let quorum = server.store.quorum();
         Self {
             protocol: Protocol::default(),
             last_command: None,
             peer: None,
             handshake: HandshakeResponder::default(),
-            authenticated,
             database: Database::DEFAULT,
             may_qualify: true,
+            authenticated: login.is_authenticated(),
+            login,
             transaction: None,
             watch: None,
             reply_mode: ReplyMode::On,
@@ -103,13 +105,13 @@ impl SessionState {
 }
 
 /// Whether a connection has to authenticate before it is served.
-pub(super) fn requires_auth(server: &Server, state: &SessionState) -> bool {
-    !state.authenticated && state.peer.is_none() && server.runtime_config.has_password()
+pub(super) fn requires_auth(state: &SessionState) -> bool {
+    state.peer.is_none() && state.login.is_required()
 }
 
 /// Whether a connection has to authenticate before it may use the command `spec`.
-pub(super) fn requires_auth_for(server: &Server, state: &SessionState, spec: &CommandSpec) -> bool {
-    !spec.flags.contains(Flags::NO_AUTH) && requires_auth(server, state)
+pub(super) fn requires_auth_for(state: &SessionState, spec: &CommandSpec) -> bool {
+    !spec.flags.contains(Flags::NO_AUTH) && requires_auth(state)
 }
 
 /// PING: `PONG`, or the message if there is one. Subscribers in RESP2 get an array, as everything else that they get.
@@ -158,7 +160,7 @@ pub(super) fn hello(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             _ => return Err(CommandError::hello_option(option)),
         };
     }
-    if !context.state.authenticated && context.server.runtime_config.has_password() {
+    if context.state.login.is_required() {
         return Err(CommandError::HelloAuthenticationRequired);
     }
     set_protocol(context, protocol);
@@ -171,7 +173,7 @@ pub(super) fn auth(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let request = context.request;
     match request.len() {
         2 if !context.server.runtime_config.has_password() => Err(CommandError::NoPasswordConfigured),
-        2 => authenticate(context, DEFAULT_USER.as_bytes(), request.arg(1)).map(|()| context.ok()),
+        2 => authenticate(context, DEFAULT_USER, request.arg(1)).map(|()| context.ok()),
         3 => authenticate(context, request.arg(1), request.arg(2)).map(|()| context.ok()),
         _ => Err(CommandError::Syntax),
     }
@@ -200,7 +202,7 @@ pub(super) fn reset(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     pubsub::reset(context);
     set_protocol(context, Protocol::default());
     context.state.peer = None;
-    context.state.authenticated = !context.server.runtime_config.has_password();
+    acl::log_out(context);
     context.state.transaction = None;
     context.set_database(Database::DEFAULT);
     monitor::stop(context.server, context.client, context.state);
@@ -221,17 +223,6 @@ fn parse_protocol(version: &[u8]) -> Result<Protocol, CommandError> {
         Some(_) => Err(CommandError::UnsupportedProtocol),
         None => Err(CommandError::ProtocolVersionNotAnInteger),
     }
-}
-
-/// Authenticates the connection if `password` is that of `user`. Otherwise the connection's state does not change.
-fn authenticate(context: &mut Context<'_>, user: &[u8], password: &[u8]) -> Result<(), CommandError> {
-    // Both are always checked, so that the time taken does not reveal which one was wrong.
-    if context.server.runtime_config.accepts_password(password) & (user == DEFAULT_USER.as_bytes()) {
-        context.state.authenticated = true;
-        return Ok(());
-    }
-    tracing::debug!(client = context.client.id, address = %context.client.address, "wrong password");
-    Err(CommandError::WrongPassword)
 }
 
 /// Sets the protocol of this reply and those after it.

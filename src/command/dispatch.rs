@@ -22,8 +22,8 @@ use super::transaction::Admission;
 use super::unsupported::Reason;
 use super::wait::WaitRequest;
 use super::{
-    acl, client_commands, cluster, config_get, config_set, connection, control, info, latency, lcs, monitor,
-    peer_commands, pubsub, ready, scan, slowlog, table, wait,
+    client_commands, cluster, config_get, config_set, connection, control, info, latency, lcs, monitor, peer_commands,
+    pubsub, ready, scan, slowlog, table, wait,
 };
 
 pub(super) use super::deferred::DeferredCommand;
@@ -90,7 +90,7 @@ pub(crate) fn dispatch(
         Err(error) => return dispatch_unknown(error, server, state, request, batch),
     };
     let is_restricted =
-        !state.authenticated | state.transaction.is_some() | state.subscriber.is_some() | batch.refuses_writes;
+        state.login.needs_check() | state.transaction.is_some() | state.subscriber.is_some() | batch.refuses_writes;
     let mut context = Context { server, client, state, request, slot, resume_at: from, now, batch };
     if is_restricted | context.state.may_qualify
         && let Some(flow) = dispatch_restricted(spec, &mut context)
@@ -108,8 +108,8 @@ pub(crate) fn dispatch(
     flow
 }
 
-/// Rejects or queues a command of a connection that has not authenticated or has sent MULTI; `None` if it is to be
-/// served.
+/// Rejects or queues a command of a connection that has not authenticated, has limited permissions or has sent MULTI;
+/// `None` if it is to be served.
 #[inline(never)]
 fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
     if context.state.may_qualify
@@ -160,7 +160,7 @@ fn dispatch_unknown(
     // If Redis knows the command, it asks for the password first.
     let is_unsupported =
         matches!(error, CommandError::UnknownCommand { .. }) && Reason::of(request.arg(0)).is_redis_command();
-    let error = match is_unsupported && connection::requires_auth(server, state) {
+    let error = match is_unsupported && connection::requires_auth(state) {
         true => CommandError::AuthenticationRequired,
         false => error,
     };
@@ -372,9 +372,6 @@ impl Context<'_> {
             Id::ClientUnpause => control::unpause(self),
             Id::Shutdown => control::shutdown(self),
             Id::Quorum => control::quorum(self),
-            Id::AclWhoAmI => acl::who_am_i(self),
-            Id::AclUsers => acl::users(self),
-            Id::AclList => acl::list(self),
             Id::Info => info::info(self),
             Id::ClusterInfo => cluster::info(self),
             Id::ClusterMyId => cluster::my_id(self),

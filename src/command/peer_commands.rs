@@ -72,7 +72,8 @@ fn handshake(context: &mut Context<'_>) -> Flow {
     let replica = &context.server.store.replica;
     let args: Vec<&[u8]> = context.request.args().collect();
     let address = &context.client.address;
-    let result = context.state.handshake.reply(&**replica, &args, &mut context.batch.out);
+    let result =
+        context.state.handshake.reply(&**replica, Some(&**context.server.users()), &args, &mut context.batch.out);
     let rejected_peers = &context.server.rejected_peers;
     match &result {
         Ok(None) => {}

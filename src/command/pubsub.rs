@@ -67,6 +67,12 @@ impl Subscriber {
         }
     }
 
+    /// Each name that it is subscribed to, and whether that is a pattern.
+    pub(super) fn subscriptions(&self) -> impl Iterator<Item = (&Bytes, bool)> {
+        let channels = self.channels.iter().chain(&self.shard_channels).map(|name| (name, false));
+        channels.chain(self.patterns.iter().map(|name| (name, true)))
+    }
+
     fn counts(&self) -> SubscriptionCounts {
         SubscriptionCounts {
             channels: self.channels.len(),

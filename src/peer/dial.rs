@@ -56,9 +56,13 @@ pub(super) async fn dial(
     let mut hello = Vec::new();
     Hello { secret, ..link.node().hello() }.encode(&mut hello);
     let request = ClockRequest::start();
-    let hello_reply = HelloReply::from_frame(within(timeout, connection.ask(&hello)).await?)?;
+    let frame = within(timeout, connection.ask(&hello)).await?;
+    let (changes, hello_reply) = (HelloReply::users_in(&frame), HelloReply::from_frame(frame)?);
     let clock = request.finish(hello_reply.wall_clock, &options.clock);
     link.node().finish_handshake(link.peer(), &hello_reply)?;
+    if let Some(users) = &options.users {
+        users.merge(&changes).map_err(HandshakeError::Malformed)?;
+    }
     Ok((connection, hello_reply, clock))
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::handshake::REFUSAL_CODE;
 use super::hello::malformed;
 use super::wire::{bulk_number, bulk_version, parse_incarnation, parse_number};
-use super::{Capabilities, Features, HandshakeError, SyncState};
+use super::{Capabilities, Feature, Features, HandshakeError, SyncState};
 use crate::codec::{ReplyFrame, reply};
 use crate::flush::FlushMarkers;
 use crate::ring::NodeId;
@@ -19,10 +19,12 @@ use crate::version::{Hlc, Incarnation, Version};
 const WELCOME: &[u8] = b"WELCOME";
 /// The number of elements that every release knows.
 const PROTOCOL_5_PARTS: usize = 9;
+/// The position of the changes of users, behind `speaks` and `features`.
+const USERS_PART: usize = PROTOCOL_5_PARTS + 2;
 
 /// The reply to an accepted [`Hello`](super::Hello): an array of bulk strings, `WELCOME` and the fields in order. The
 /// last field takes two elements, like `speaks` and `features`. Only nodes that have sent theirs get it: others accept
-/// exactly nine elements. Further elements are ignored.
+/// exactly nine elements. The changes of users may follow. Further elements are ignored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HelloReply {
     /// The node that replies. The connecting node checks that it is the expected one.
@@ -47,7 +49,16 @@ pub struct HelloReply {
 impl HelloReply {
     /// Appends the reply to `out`, in the form for a connecting node with the capabilities `caller`.
     pub fn encode(&self, caller: Capabilities, out: &mut Vec<u8>) {
-        reply::array(out, if caller.exceed_protocol_5() { PROTOCOL_5_PARTS + 2 } else { PROTOCOL_5_PARTS });
+        self.encode_with_users(caller, &[], out);
+    }
+
+    /// The same with the changes of users as a further element, if there are any and the caller knows users.
+    pub(super) fn encode_with_users(&self, caller: Capabilities, users: &[u8], out: &mut Vec<u8>) {
+        let has_users = !users.is_empty() && caller.features.contains(Feature::Users);
+        reply::array(
+            out,
+            if caller.exceed_protocol_5() { USERS_PART + usize::from(has_users) } else { PROTOCOL_5_PARTS },
+        );
         reply::bulk(out, WELCOME);
         reply::bulk(out, self.node.as_str().as_bytes());
         bulk_number(self.incarnation.get(), out);
@@ -60,6 +71,17 @@ impl HelloReply {
         if caller.exceed_protocol_5() {
             bulk_number(u64::from(self.capabilities.newest_protocol), out);
             reply::bulk(out, self.capabilities.features.to_text().as_bytes());
+            if has_users {
+                reply::bulk(out, users);
+            }
+        }
+    }
+
+    /// The changes of users in the frame of a reply; empty if there are none.
+    pub(super) fn users_in(frame: &ReplyFrame) -> Bytes {
+        match frame {
+            ReplyFrame::Array(parts) => parts.get(USERS_PART).cloned().unwrap_or_default(),
+            _ => Bytes::new(),
         }
     }
 

@@ -29,7 +29,7 @@ use super::values::{TransferQueue, ValueTransfer};
 use super::write_buffer::WriteBuffer;
 use super::{
     Exchange, Feature, Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode, PeerMessage, PeerReply,
-    PeerRequest, Watermark,
+    PeerRequest, UserDirectory, Watermark,
 };
 use crate::codec::DecodeLimits;
 use crate::ring::NodeNumber;
@@ -56,6 +56,8 @@ pub struct LinkOptions {
     pub clock: WallClock,
     /// The node's certificates, which links use with `tls-replication`.
     pub tls: Option<Arc<Tls>>,
+    /// Takes the users of a peer before the link to it is up.
+    pub users: Option<Arc<dyn UserDirectory>>,
 }
 
 impl LinkOptions {
@@ -66,7 +68,7 @@ impl LinkOptions {
     #[must_use]
     pub fn new(request_timeout: Duration, clock: WallClock) -> Self {
         let limits = DecodeLimits::between_nodes();
-        Self { request_timeout, queue_bytes_max: Self::QUEUE_BYTES_MAX, limits, clock, tls: None }
+        Self { request_timeout, queue_bytes_max: Self::QUEUE_BYTES_MAX, limits, clock, tls: None, users: None }
     }
 
     /// How often a link checks for timeouts.

@@ -194,6 +194,19 @@ pub trait LocalNode: Send + Sync + 'static {
     fn name_of(&self, peer: NodeNumber) -> NodeId;
 }
 
+/// A node's users, as far as handshakes deal with them: the reply carries their changes to the node that has dialled.
+pub trait UserDirectory: std::fmt::Debug + Send + Sync + 'static {
+    /// All changes that this node knows; empty if there are none.
+    fn changes(&self) -> Vec<u8>;
+
+    /// Takes over those of another node's changes that are newer than its own.
+    ///
+    /// # Errors
+    ///
+    /// Why they cannot be read. Nothing has changed then.
+    fn merge(&self, changes: &[u8]) -> Result<(), String>;
+}
+
 /// How this node talks to its peers.
 pub trait NodeCommunicator: Send + Sync + 'static {
     /// Queues a message for `to` before it returns, so messages arrive in the order of the calls. The future returns

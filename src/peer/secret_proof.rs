@@ -18,7 +18,7 @@ use subtle::ConstantTimeEq;
 use super::handshake::refuse;
 use super::hello::malformed;
 use super::hello_reply::refused;
-use super::{Feature, HELLO_COMMAND, HandshakeError, Hello, LocalNode};
+use super::{Feature, HELLO_COMMAND, HandshakeError, Hello, LocalNode, UserDirectory};
 use crate::codec::{ReplyFrame, reply};
 use crate::ring::{NodeId, NodeNumber};
 use crate::tls::ChannelBinding;
@@ -172,15 +172,17 @@ impl HandshakeResponder {
     pub fn reply(
         &mut self,
         node: &dyn LocalNode,
+        users: Option<&dyn UserDirectory>,
         args: &[&[u8]],
         out: &mut Vec<u8>,
     ) -> Result<Option<AcceptedPeer>, HandshakeError> {
-        self.step(node, args, out).inspect_err(|error| refuse(error, out))
+        self.step(node, users, args, out).inspect_err(|error| refuse(error, out))
     }
 
     fn step(
         &mut self,
         node: &dyn LocalNode,
+        users: Option<&dyn UserDirectory>,
         args: &[&[u8]],
         out: &mut Vec<u8>,
     ) -> Result<Option<AcceptedPeer>, HandshakeError> {
@@ -209,7 +211,8 @@ impl HandshakeResponder {
                     theirs.secret = node.hello().secret;
                 }
                 let (number, hello_reply) = node.handshake(&theirs)?;
-                hello_reply.encode(theirs.capabilities, out);
+                let changes = users.map(UserDirectory::changes).unwrap_or_default();
+                hello_reply.encode_with_users(theirs.capabilities, &changes, out);
                 Ok(Some(AcceptedPeer { number, needs_secret }))
             }
         }

@@ -7,6 +7,7 @@
 mod admission;
 mod buffers;
 mod connection;
+mod login;
 mod lookahead;
 mod pending_output;
 mod prefetch;
@@ -228,6 +229,9 @@ impl Session {
             if killed.is_killed() {
                 return Ok(BatchEnd::Close);
             }
+        }
+        if self.state.login.is_outdated(self.server.users()) && !Box::pin(self.refresh_login(killed)).await {
+            return Ok(BatchEnd::Close);
         }
         // The time in which other sessions ran does not count for this batch.
         let began = Instant::now();

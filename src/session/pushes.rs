@@ -48,7 +48,12 @@ impl Session {
                 received = self.connection.receive(kill_signal.as_mut(), killed) => return received,
                 messages = messages => messages.map_err(closed)?,
                 lines = lines => lines,
+                () = self.state.login.outdated(self.server.users()) => Bytes::new(),
             };
+            let users = self.server.users();
+            if self.state.login.is_outdated(users) && !self.state.refresh_login(users, &self.client) {
+                return Ok(Received::Killed);
+            }
             Statistics::add(&self.server.statistics.output_bytes, output.len());
             self.send_within_limits(&[&output], killed).await?;
         }

@@ -1,4 +1,4 @@
-//! Hides passwords in requests that other clients may see, as Redis does: those of AUTH and HELLO, and in settings.
+//! Hides passwords in requests that other clients may see, as Redis does: those of AUTH, HELLO, ACL and settings.
 
 use crate::codec::Request;
 use crate::command::spec::{CommandId, CommandSpec};
@@ -12,6 +12,8 @@ pub(crate) fn redact_arg<'a>(spec: &CommandSpec, request: &Request<'a>, index: u
     let follows = |distance: usize, is: fn(&[u8]) -> bool| index > distance && is(request.arg(index - distance));
     let is_secret = match spec.id {
         CommandId::Auth => index > 0,
+        // A request that is tried may hold a password, too.
+        CommandId::AclSetUser | CommandId::AclDryRun => index > 1,
         CommandId::Hello => follows(1, is_auth) || follows(2, is_auth),
         // Settings come in pairs of a name and a value.
         _ if spec.name == "config|set" => index % 2 == 1 && index > 2 && follows(1, is_secret_setting),
@@ -52,6 +54,7 @@ mod tests {
             ("auth default pw", "auth (redacted) (redacted)"),
             ("HELLO 3 AUTH default pw SETNAME bob", "HELLO 3 AUTH (redacted) (redacted) SETNAME bob"),
             ("HELLO 3 SETNAME bob", "HELLO 3 SETNAME bob"),
+            ("ACL SETUSER app >pw", "ACL SETUSER (redacted) (redacted)"),
             ("SET auth pw", "SET auth pw"),
         ] {
             assert_eq!(redacted_words(request), shown);

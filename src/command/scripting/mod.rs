@@ -58,10 +58,11 @@ impl Context<'_> {
             }
         };
         let is_read_only = matches!(spec.id, CommandId::EvalRo | CommandId::EvalShaRo);
+        let options = run::options(is_read_only, self.state.login.limits());
         let words = (3..request.len()).map(|argument| request.bytes(argument));
         let mut update = run::build_update(
             source,
-            is_read_only,
+            options,
             self.new_seed(),
             (self.state.database, key_count),
             words,

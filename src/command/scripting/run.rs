@@ -5,12 +5,14 @@
 //! each call, so that the node needs no cache. The seed makes `math.random` return the same
 //! numbers each time the script runs for one request.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
+use crate::command::acl::{Denial, Permissions};
 use crate::command::errors::CommandError;
 use crate::command::spec::{CommandId, CommandSpec, Flags};
 use crate::command::transaction::context::{MissingKeys, TransactionContext, is_executable};
@@ -30,16 +32,24 @@ const HEADER_WORDS: usize = 5;
 /// The longest that a script may run. Meanwhile its node's thread serves nobody else.
 const RUN_MAX: Duration = Duration::from_secs(1);
 
+/// The word `options`: `RO` or `RW`, and behind a tab the permissions of the client's user if they are limited.
+pub(super) fn options(is_read_only: bool, limits: Option<&Permissions>) -> Bytes {
+    let mode = if is_read_only { READ_ONLY } else { READ_WRITE };
+    match limits {
+        Some(limits) => [&*mode, &limits.encode()].join(&b'\t').into(),
+        None => mode,
+    }
+}
+
 /// The update that runs a script. `words` are its keys, `key_count` of them, and its arguments.
 pub(super) fn build_update(
     source: Bytes,
-    is_read_only: bool,
+    options: Bytes,
     seed: u32,
     (database, key_count): (Database, usize),
     words: impl Iterator<Item = Bytes>,
     protocol: Protocol,
 ) -> UpdateCommand {
-    let options = if is_read_only { READ_ONLY } else { READ_WRITE };
     let counts = Counts { keys: key_count, further: 0, database };
     let header = [NAME, options, seed.to_string().into(), source, counts.to_word()];
     update_of(header.into_iter().chain(words).collect(), counts, protocol)
@@ -125,8 +135,11 @@ pub(in crate::command) fn apply(update: &mut UpdateContext<'_>) -> Result<(), Co
     let names: SmallVec<[&[u8]; 4]> = keys.iter().map(|key| name_of(key)).collect();
     let script = Script { source: update.args[3], keys: &names, args, random_seed: seed.ok_or(CommandError::Syntax)? };
     let flags = script::check(script.source).map_err(CommandError::Script)?;
-    let is_read_only = *update.args[1] == *READ_ONLY || flags.no_writes;
-    let mut host = ScriptHost { context: TransactionContext::new(update), database: counts.database, is_read_only };
+    let mut options = update.args[1].splitn(2, |&byte| byte == b'\t');
+    let is_read_only = options.next() == Some(&READ_ONLY) || flags.no_writes;
+    let limits = options.next().map(|text| Permissions::decode(text).ok_or(CommandError::Syntax)).transpose()?;
+    let mut host =
+        ScriptHost { context: TransactionContext::new(update), database: counts.database, is_read_only, limits };
     let reply_at = update.out.len();
     match script::run(&script, update.protocol, TimeLimit(RUN_MAX), &mut host, update.out) {
         ScriptOutcome::Replied => {}
@@ -143,6 +156,8 @@ struct ScriptHost<'a> {
     context: TransactionContext<'a>,
     database: Database,
     is_read_only: bool,
+    /// What the client's user may do; `None` if that is everything.
+    limits: Option<Rc<Permissions>>,
 }
 
 impl ScriptHost<'_> {
@@ -155,6 +170,9 @@ impl ScriptHost<'_> {
         })?;
         if spec.flags.contains(Flags::NOSCRIPT) || spec.is_internal() {
             return Err("ERR This Redis command is not allowed from script".to_owned());
+        }
+        if let Some(limits) = &self.limits {
+            limits.check(spec, args, name_of).map_err(Denial::script_error)?;
         }
         if self.is_read_only && spec.flags.contains(Flags::WRITE) {
             return Err("ERR Write commands are not allowed from read-only scripts.".to_owned());
@@ -190,6 +208,12 @@ impl CommandHost for ScriptHost<'_> {
     }
 
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {
-        table::lookup(args.first()?).filter(|spec| !spec.is_internal()).map(|_| true)
+        table::lookup(args.first()?).filter(|spec| !spec.is_internal())?;
+        let spec = table::resolve(args.iter().copied());
+        Some(
+            self.limits
+                .as_ref()
+                .is_none_or(|limits| spec.is_ok_and(|spec| limits.check(spec, args, |name| name).is_ok())),
+        )
     }
 }

@@ -1,4 +1,4 @@
-//! ACL, SHUTDOWN and QUORUM.
+//! SHUTDOWN and QUORUM.
 
 use crate::command::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
 
@@ -7,9 +7,6 @@ const NOSCRIPT: Flags = LOADING_STALE.union(Flags::NOSCRIPT);
 const ADMIN: Flags = NOSCRIPT.union(Flags::ADMIN);
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec::new(CommandId::Acl, "acl", -2, "Groups the commands on users.")
-        .documented(Group::Server, "6.0.0", "That of the subcommand")
-        .subcommands(ACL),
     CommandSpec::new(CommandId::Shutdown, "shutdown", -1, "Stops this node in order; the others go on.")
         .documented(Group::Server, "1.0.0", "O(1)")
         .flags(ADMIN.union(Flags::ALLOW_BUSY).union(Flags::NO_MULTI))
@@ -34,14 +31,3 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         Argument::new("replicas", ArgumentKind::Integer).token("WRITE").optional(),
     ]),
 ];
-
-const ACL: &[CommandSpec] = &[
-    acl(CommandId::AclHelp, "acl|help", "Lists the subcommands of ACL.").flags(LOADING_STALE),
-    acl(CommandId::AclList, "acl|list", "Returns the one user with its rights.").flags(ADMIN),
-    acl(CommandId::AclUsers, "acl|users", "Returns the name of the one user.").flags(ADMIN),
-    acl(CommandId::AclWhoAmI, "acl|whoami", "Returns the name of the connection's user.").flags(NOSCRIPT),
-];
-
-const fn acl(id: CommandId, name: &'static str, summary: &'static str) -> CommandSpec {
-    CommandSpec::new(id, name, 2, summary).documented(Group::Server, "6.0.0", "O(1)")
-}

@@ -5,6 +5,7 @@
 //! replies for the whole cluster: DBSIZE summed over nodes would count each key several times. And unsupported options
 //! are not listed.
 
+mod acl;
 mod auth;
 mod bits;
 mod client;
@@ -38,6 +39,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
         cluster::COMMANDS,
         keyspace::COMMANDS,
         monitoring::COMMANDS,
+        acl::COMMANDS,
         auth::COMMANDS,
         pubsub::COMMANDS,
         transactions::COMMANDS,

@@ -25,7 +25,7 @@ use super::dispatch::{Context, DeferredCommand, Flow};
 use super::errors::CommandError;
 use super::server::Server;
 use super::spec::{CommandId, CommandSpec, Flags};
-use super::{databases, monitor, pubsub, updates};
+use super::{acl, databases, monitor, pubsub, updates};
 use queue::QueuedCommands;
 
 pub(super) use queue::{COMMANDS_MAX, QUEUE_BYTES_MAX};
@@ -78,6 +78,13 @@ impl Transaction {
         *self = Self { has_failed: true, ..Self::default() };
     }
 
+    /// Fails unless each queued command still `is_allowed`.
+    pub(super) fn fail_unless(&mut self, is_allowed: impl Fn(&[&[u8]]) -> bool) {
+        if !self.queue.iter().all(|args| is_allowed(&args)) {
+            self.fail();
+        }
+    }
+
     /// Copies what is queued out of the buffers in which it has arrived, before the client is waited for.
     #[cold]
     pub(super) fn detach(&mut self) {
@@ -114,15 +121,17 @@ impl Context<'_> {
     /// Queues the command if the connection has sent MULTI.
     ///
     /// # Errors
-    /// The connection has to authenticate first, or the command is not allowed in a transaction or to a subscriber.
+    /// The connection has to authenticate first, or the command is not allowed to its user, in a transaction or to a
+    /// subscriber.
     pub(super) fn admit(&mut self, spec: &'static CommandSpec) -> Result<Admission, CommandError> {
         use CommandId as Id;
-        if requires_auth_for(self.server, self.state, spec) {
+        if requires_auth_for(self.state, spec) {
             return Err(match spec.id {
                 CommandId::Exec => CommandError::ExecWithoutAuthentication,
                 _ => CommandError::AuthenticationRequired,
             });
         }
+        acl::check(self, spec)?;
         pubsub::check_allowed(self.state, spec)?;
         if self.batch.refuses_writes {
             super::persistence::check_write(self, spec)?;

@@ -86,6 +86,12 @@ impl QueuedCommands {
         self.commands.len()
     }
 
+    /// The words of each command.
+    pub(super) fn iter(&self) -> impl Iterator<Item = Vec<&[u8]>> {
+        let mut words = self.words.iter().map(|word| &**word);
+        self.commands.iter().map(move |command| words.by_ref().take(command.words).collect())
+    }
+
     /// Adds a command. Its words stay in their read buffer until [`Self::detach`].
     ///
     /// # Errors

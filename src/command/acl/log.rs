@@ -1,0 +1,80 @@
+//! ACL LOG: the latest requests and logins that this node has denied.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::codec::{Protocol, reply};
+use crate::command::dispatch::Context;
+use crate::time::UnixMs;
+
+/// How many entries are kept.
+const ENTRIES_MAX: usize = 128;
+/// How much of a text is kept. Clients that have not logged in choose some of them.
+const TEXT_BYTES_MAX: usize = 1024;
+/// Equal denials that follow each other within this time share an entry.
+const GROUPING_MS: u64 = 60_000;
+
+/// What was denied to whom.
+#[derive(PartialEq, Eq)]
+struct Event {
+    reason: &'static str,
+    context: &'static str,
+    object: Vec<u8>,
+    username: Vec<u8>,
+}
+
+struct Entry {
+    event: Event,
+    count: i64,
+    last_at: UnixMs,
+    client_info: Vec<u8>,
+}
+
+/// The entries, newest first.
+#[derive(Default)]
+pub(super) struct DenialLog(Mutex<VecDeque<Entry>>);
+
+impl DenialLog {
+    /// Records that the request of `context` is denied because of `object`.
+    pub(super) fn add(&self, context: &Context<'_>, reason: &'static str, object: &[u8], username: &[u8]) {
+        let shortened = |text: &[u8]| text[..text.len().min(TEXT_BYTES_MAX)].to_vec();
+        let (now, place) = (context.now, if context.state.transaction.is_some() { "multi" } else { "toplevel" });
+        let event = Event { reason, context: place, object: shortened(object), username: shortened(username) };
+        let client_info = shortened(context.client.line(now).as_bytes());
+        let mut entries = self.0.lock();
+        let equal = entries.iter().position(|entry| entry.event == event && now.0 <= entry.last_at.0 + GROUPING_MS);
+        let count = equal.and_then(|position| entries.remove(position)).map_or(1, |entry| entry.count + 1);
+        entries.push_front(Entry { event, count, last_at: now, client_info });
+        entries.truncate(ENTRIES_MAX);
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.lock().clear();
+    }
+
+    /// Appends the reply with the latest `count` entries.
+    pub(super) fn write_reply(&self, count: usize, now: UnixMs, protocol: Protocol, out: &mut Vec<u8>) {
+        let entries = self.0.lock();
+        reply::array(out, entries.len().min(count));
+        for Entry { event, count, last_at, client_info } in entries.iter().take(count) {
+            reply::map(out, protocol, 7);
+            reply::bulk(out, b"count");
+            reply::integer(out, *count);
+            for (name, value) in [
+                ("reason", event.reason.as_bytes()),
+                ("context", event.context.as_bytes()),
+                ("object", &event.object),
+                ("username", &event.username),
+            ] {
+                reply::bulk(out, name.as_bytes());
+                reply::bulk(out, value);
+            }
+            reply::bulk(out, b"age-seconds");
+            reply::double(out, protocol, Duration::from_millis(now.0.saturating_sub(last_at.0)).as_secs_f64());
+            reply::bulk(out, b"client-info");
+            reply::bulk(out, client_info);
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Users and their permissions, with the rules of Redis' access control lists.
+//!
+//! A [`User`](user::User) is an immutable value. [`Users`] holds the current ones, and `replication.rs` keeps them equal
+//! on all nodes. A connection keeps its user in a [`Login`], and its session compares one number per batch to see whether
+//! that is still current. The commands of a user who may do everything are not checked at all.
+
+mod change;
+mod command_rules;
+pub(super) mod commands;
+mod file;
+mod log;
+mod login;
+mod permissions;
+mod replication;
+mod rule;
+mod selector;
+#[cfg(test)]
+mod tests;
+mod user;
+mod users;
+
+pub(super) use login::{Login, authenticate, check, log_out};
+pub(super) use permissions::{Denial, Permissions};
+pub(crate) use replication::replicate_users;
+pub(super) use replication::serve_peer;
+pub use users::{Users, UsersError};
+
+/// The user of a connection that has not named another one.
+pub(super) const DEFAULT_USER: &[u8] = b"default";
+
+impl super::Server {
+    /// The users that this node knows.
+    #[inline]
+    #[must_use]
+    pub fn users(&self) -> &std::sync::Arc<Users> {
+        &self.runtime_config.users
+    }
+}

@@ -1,0 +1,205 @@
+//! A selector: commands, keys and channels that may be used together.
+
+use super::command_rules::CommandRules;
+use super::permissions::Denial;
+use super::rule::{Author, RuleError, is_word};
+use crate::command::spec::{CommandId, CommandSpec, Flags};
+use crate::glob::{self, Case};
+
+/// What is done with the value of a key. A command such as EXISTS does neither, so any matching pattern allows it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Access {
+    read: bool,
+    write: bool,
+}
+
+impl Access {
+    const FULL: Self = Self { read: true, write: true };
+
+    /// What a request needs of a key with these flags in its command's description.
+    fn needed(id: CommandId, flags: &[&str], args: &[&[u8]]) -> Self {
+        let has_option = |from: usize, word: &[u8]| args[from..].iter().any(|arg| arg.eq_ignore_ascii_case(word));
+        match id {
+            CommandId::Get => Self { read: true, write: false },
+            CommandId::Set => Self { read: has_option(3, b"get"), write: true },
+            CommandId::BitField => Self { read: true, write: has_option(2, b"set") || has_option(2, b"incrby") },
+            _ => Self {
+                read: flags.contains(&"access"),
+                write: flags.iter().any(|flag| matches!(*flag, "insert" | "update" | "delete")),
+            },
+        }
+    }
+
+    fn covers(self, needed: Self) -> bool {
+        (self.read || !needed.read) && (self.write || !needed.write)
+    }
+}
+
+/// A glob pattern. Nearly all are a prefix and a star, which needs no matcher.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Pattern {
+    text: Vec<u8>,
+    is_prefix: bool,
+}
+
+impl Pattern {
+    fn new(text: &[u8]) -> Result<Self, RuleError> {
+        let is_prefix = text.strip_suffix(b"*").is_some_and(|head| !head.iter().any(|byte| b"*?[\\".contains(byte)));
+        is_word(text).then(|| Self { text: text.to_vec(), is_prefix }).ok_or(RuleError::Syntax)
+    }
+
+    fn matches(&self, name: &[u8]) -> bool {
+        match self.is_prefix {
+            true => name.starts_with(&self.text[..self.text.len() - 1]),
+            false => glob::matches(&self.text, name, Case::Sensitive),
+        }
+    }
+}
+
+/// Commands, keys and channels; none by default.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Selector {
+    pub(super) commands: CommandRules,
+    all_keys: bool,
+    keys: Vec<(Pattern, Access)>,
+    all_channels: bool,
+    channels: Vec<Pattern>,
+}
+
+impl Selector {
+    pub(super) fn unlimited() -> Self {
+        Self { commands: CommandRules::all(true), all_keys: true, all_channels: true, ..Self::default() }
+    }
+
+    pub(super) fn is_unlimited(&self) -> bool {
+        self.all_keys && self.all_channels && self.commands.allows_all()
+    }
+
+    pub(super) fn apply(&mut self, rule: &[u8], author: Author) -> Result<(), RuleError> {
+        match rule.to_ascii_lowercase().as_slice() {
+            b"" => {}
+            b"allkeys" | b"~*" => (self.all_keys, self.keys) = (true, Vec::new()),
+            b"resetkeys" => (self.all_keys, self.keys) = (false, Vec::new()),
+            b"allchannels" | b"&*" => (self.all_channels, self.channels) = (true, Vec::new()),
+            b"resetchannels" => (self.all_channels, self.channels) = (false, Vec::new()),
+            b"allcommands" | b"+@all" => self.commands = CommandRules::all(true),
+            b"nocommands" | b"-@all" => self.commands = CommandRules::all(false),
+            [sign @ (b'+' | b'-'), name @ ..] => self.commands.apply(*sign == b'+', name, author)?,
+            [b'~' | b'%', ..] if self.all_keys => return Err(RuleError::AfterAllKeys),
+            [b'~', ..] => self.add_keys(Pattern::new(&rule[1..])?, Access::FULL),
+            [b'%', rest @ ..] => {
+                let letters = &rest[..memchr::memchr(b'~', rest).unwrap_or(rest.len())];
+                if letters.is_empty() || !letters.iter().all(|letter| b"rw".contains(letter)) {
+                    return Err(RuleError::Syntax);
+                }
+                let access = Access { read: letters.contains(&b'r'), write: letters.contains(&b'w') };
+                self.add_keys(Pattern::new(rule.get(letters.len() + 2..).unwrap_or_default())?, access);
+            }
+            [b'&', ..] if self.all_channels => return Err(RuleError::AfterAllChannels),
+            [b'&', ..] => {
+                let pattern = Pattern::new(&rule[1..])?;
+                if !self.channels.contains(&pattern) {
+                    self.channels.push(pattern);
+                }
+            }
+            _ => return Err(RuleError::Syntax),
+        }
+        Ok(())
+    }
+
+    fn add_keys(&mut self, pattern: Pattern, added: Access) {
+        match self.keys.iter_mut().find(|(known, _)| *known == pattern) {
+            Some((_, access)) => *access = Access { read: access.read | added.read, write: access.write | added.write },
+            None => self.keys.push((pattern, added)),
+        }
+    }
+
+    /// Checks a request that has the right number of arguments. `name_of` makes a key's name of its argument.
+    pub(super) fn check(
+        &self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        name_of: impl Fn(&[u8]) -> &[u8],
+    ) -> Result<(), Denial> {
+        if !self.commands.allows(spec.id, args.get(1).copied()) && !spec.flags.contains(Flags::NO_AUTH) {
+            return Err(Denial::Command);
+        }
+        if spec.flags.contains(Flags::PUBSUB) {
+            return self.check_channels(spec.id, args);
+        }
+        if self.all_keys {
+            return Ok(());
+        }
+        spec.keys_with_access(args).try_for_each(|(position, flags)| {
+            let (name, needed) = (name_of(args[position]), Access::needed(spec.id, flags, args));
+            let is_allowed = self.keys.iter().any(|(pattern, access)| access.covers(needed) && pattern.matches(name));
+            if is_allowed { Ok(()) } else { Err(Denial::Key(position)) }
+        })?;
+        if matches!(spec.id, CommandId::Sort | CommandId::SortRo) { self.check_sort(&args[2..]) } else { Ok(()) }
+    }
+
+    fn check_channels(&self, id: CommandId, args: &[&[u8]]) -> Result<(), Denial> {
+        let end = match id {
+            CommandId::Publish | CommandId::SPublish => 2,
+            CommandId::Subscribe | CommandId::SSubscribe | CommandId::PSubscribe => args.len(),
+            _ => return Ok(()),
+        };
+        let denied = (1..end).find(|&position| !self.allows_channel(args[position], id == CommandId::PSubscribe));
+        denied.map_or(Ok(()), |position| Err(Denial::Channel(position)))
+    }
+
+    /// Which keys the patterns of SORT lead to depends on the data, so they need the permission to read all keys.
+    fn check_sort(&self, options: &[&[u8]]) -> Result<(), Denial> {
+        if self.keys.iter().any(|(pattern, access)| access.read && pattern.text == b"*") {
+            return Ok(());
+        }
+        let mut options = options.iter();
+        while let Some(option) = options.next() {
+            let option = option.to_ascii_lowercase();
+            if matches!(&*option, b"by" | b"get" | b"store")
+                && let Some(value) = options.next()
+            {
+                match &*option {
+                    b"by" if value.contains(&b'*') => return Err(Denial::SortOption("BY")),
+                    b"get" => return Err(Denial::SortOption("GET")),
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A pattern of PSUBSCRIBE has to be one of the allowed patterns, letter for letter.
+    pub(super) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+        self.all_channels
+            || self.channels.iter().any(|allowed| if is_pattern { allowed.text == name } else { allowed.matches(name) })
+    }
+
+    pub(super) fn key_rules(&self) -> Vec<Vec<u8>> {
+        let rule = |(pattern, access): &(Pattern, Access)| {
+            let prefix = match *access {
+                // No further pattern could follow `~*`.
+                Access::FULL if pattern.text == b"*" => "%RW~",
+                Access::FULL => "~",
+                Access { read: true, .. } => "%R~",
+                Access { .. } => "%W~",
+            };
+            [prefix.as_bytes(), &pattern.text].concat()
+        };
+        if self.all_keys { vec![b"~*".to_vec()] } else { self.keys.iter().map(rule).collect() }
+    }
+
+    pub(super) fn channel_rules(&self) -> Vec<Vec<u8>> {
+        let rule = |pattern: &Pattern| [b"&", &*pattern.text].concat();
+        if self.all_channels { vec![b"&*".to_vec()] } else { self.channels.iter().map(rule).collect() }
+    }
+
+    /// The rules that make this selector from an empty one.
+    pub(super) fn rules(&self) -> Vec<Vec<u8>> {
+        let mut rules = self.key_rules();
+        rules.extend((!self.all_channels).then(|| b"resetchannels".to_vec()));
+        rules.extend(self.channel_rules());
+        rules.extend(self.commands.rules());
+        rules
+    }
+}

@@ -1,0 +1,118 @@
+//! Tests of rules, of their stored form, and of merging changes. The conformance cases compare the replies with Redis.
+
+use super::change::Change;
+use super::rule::Author;
+use super::user::{User, hash};
+use super::{DEFAULT_USER, Permissions, Users};
+use crate::command::table;
+use crate::command::testing::TestBench;
+use crate::config::Secret;
+use crate::peer::UserDirectory;
+use crate::ring::NodeNumber;
+use crate::version::{Hlc, Incarnation, Version};
+
+#[rustfmt::skip]
+const RULES: &[&str] = &[
+    "on", "off", "reset", "nopass", "resetpass", ">a", ">b\tc\n", "<a", "~*", "~", "~a*", "%R~*", "%W~*", "%R~b)", "%W~a*",
+    "resetkeys", "&*", "&a?", "resetchannels", "+@all", "-@all", "+@read", "-@fast", "+@admin", "+get", "-get", "+get|a",
+    "+get|a\t+@all", "+config", "-config", "+config|get", "-config|set", "-debug", "+debug|a\n", "(+set ~a) &b)", "()",
+    "clearselectors", "skip-sanitize-payload",
+];
+
+fn version(time: u64, node: u16) -> Version {
+    Version::new(Hlc(time), NodeNumber(node), Incarnation::new(1))
+}
+
+/// Applies some random rules, and skips those that are refused.
+fn randomized(mut user: User, random: &mut fastrand::Rng) -> User {
+    for _ in 0..random.usize(..16) {
+        let mut changed = user.clone();
+        if changed.apply(RULES[random.usize(..RULES.len())].as_bytes(), Author::Operator).is_ok() {
+            user = changed;
+        }
+    }
+    user
+}
+
+#[test]
+fn a_user_means_the_same_on_another_node_and_in_a_script() {
+    let mut random = fastrand::Rng::with_seed(1);
+    for _ in 0..500 {
+        let user = randomized(User::default(), &mut random);
+        let line = Change { version: version(1, 0), name: b"u".to_vec(), user: Some(user.clone()) }.encode();
+        let received = Change::decode_all(&line, |_, _| true).unwrap().remove(0).user.unwrap();
+        assert_eq!(received.shown_rules(), user.shown_rules());
+        let in_script = Permissions::decode(&user.permissions.encode()).unwrap();
+        for request in ["get a", "get b)", "set a 1", "incr c", "config get a", "config set a b", "publish ab 1"] {
+            let args: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
+            let spec = table::resolve(args.iter().copied()).unwrap();
+            let verdicts = [&user.permissions, &received.permissions, &in_script]
+                .map(|permissions| permissions.check(spec, &args, |name| name));
+            assert_eq!(verdicts, [verdicts[0]; 3], "{request}: {}", line.escape_ascii());
+        }
+        assert!(Change::decode_all(&line[..random.usize(1..line.len())], |_, _| true).is_err());
+    }
+}
+
+#[test]
+fn nodes_agree_whatever_the_order_of_their_messages_and_their_clocks() {
+    for seed in 0..30 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (nodes, mut messages) = ([(); 3].map(|()| Users::new(None)), Vec::new());
+        for _ in 0..20 {
+            let (node, name, time) = (random.u16(..3), [random.u8(b'a'..=b'c')], random.u64(..10));
+            let users = &nodes[usize::from(node)];
+            users
+                .change(&name, version(time, node), |user| Ok(random.bool().then(|| randomized(user, &mut random))))
+                .unwrap();
+            messages.push(users.changes());
+            nodes[random.usize(..3)].merge(&messages[random.usize(..messages.len())]).unwrap();
+        }
+        let states = nodes.map(|users| {
+            random.shuffle(&mut messages);
+            messages.iter().try_for_each(|message| users.merge(message)).unwrap();
+            users.all().iter().map(|account| (account.name.clone(), account.user.shown_rules())).collect::<Vec<_>>()
+        });
+        assert!(states[0] == states[1] && states[1] == states[2], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_change_of_permissions_leaves_each_node_its_requirepass() {
+    let (open, closed) = (Users::new(None), Users::new(Some(&Secret::new("sesame".to_owned()))));
+    let edit = |mut user: User| {
+        user.apply(b"-flushall", Author::Operator).unwrap();
+        Ok(Some(user))
+    };
+    open.change(DEFAULT_USER, version(1, 0), edit).unwrap();
+    closed.merge(&open.changes()).unwrap();
+    let user = &closed.default_account().user;
+    assert!(user.accepts(&hash(b"sesame")) && !user.accepts(&hash(b"sesam")));
+    assert_eq!(user.shown_rules().join(&b' '), b"on #(hidden) ~* &* +@all -flushall");
+    assert_eq!(closed.changes(), open.changes());
+}
+
+#[test]
+fn users_are_bounded_but_can_always_be_deleted() {
+    let (users, mut large) = (Users::new(None), User::default());
+    large.apply(&vec![b'~'; 1 << 20], Author::Operator).unwrap();
+    let create = |name: &[u8]| users.change(name, version(1, 0), |_| Ok(Some(large.clone())));
+    assert!(create(b"a").is_ok() && create(b"b").is_err() && !users.contains(b"b"));
+    users.change(b"a", version(1, 0), |_| Ok(None)).unwrap();
+    assert!(create(b"b").is_ok());
+}
+
+#[test]
+fn the_log_groups_equal_denials_and_is_bounded() {
+    let mut bench = TestBench::single_node();
+    for number in (0..200).chain([198]) {
+        bench.ask(&format!("AUTH user-{number} sesame"));
+    }
+    let log = bench.ask("ACL LOG 1000");
+    assert!(
+        log.starts_with("*128\r\n*14\r\n$5\r\ncount\r\n:2\r\n$6\r\nreason\r\n$4\r\nauth\r\n")
+            && !log.contains("sesame")
+    );
+    bench.ask("ACL LOG RESET");
+    assert_eq!(bench.ask("ACL LOG"), "*0\r\n");
+}
