@@ -1,0 +1,181 @@
+//! TLS for clients and between nodes.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::Command;
+
+use ringkv::tls::{BlockingStream, ClientOptions, Connector};
+use tempfile::TempDir;
+
+use crate::harness::{Cluster, Layout, Ports, RawClient, Reply, TIMEOUT, command, wait_until};
+use crate::{edit_config, failed_start, layout};
+
+const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -addext subjectAltName=IP:127.0.0.1";
+
+/// An authority `ca`, and a certificate `node` that it has signed.
+struct Certificates(TempDir);
+
+impl Certificates {
+    fn new() -> Self {
+        let this = Self(tempfile::tempdir().unwrap());
+        this.openssl(&format!("req -x509 {NEW_KEY} -subj /CN=ca -keyout ca.key -out ca.crt"));
+        this.openssl(&format!("req {NEW_KEY} -subj /CN=node -keyout node.key -out node.csr"));
+        this.openssl("x509 -req -in node.csr -copy_extensions copy -CA ca.crt -CAkey ca.key -out node.crt");
+        this
+    }
+
+    fn openssl(&self, arguments: &str) {
+        let output = Command::new("openssl").args(arguments.split(' ')).current_dir(&self.0).output();
+        let output = output.expect("the program openssl is installed");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).display().to_string()
+    }
+
+    /// Nodes with these certificates and more lines for `[server]`, and without TLS ports yet.
+    fn configure(&self, nodes: usize, more: &str) -> Cluster {
+        let [cert, key, ca] = ["node.crt", "node.key", "ca.crt"].map(|name| self.path(name));
+        let server = format!("tls_cert_file = {cert:?}\ntls_key_file = {key:?}\ntls_ca_cert_file = {ca:?}\n{more}");
+        Cluster::configure(Layout { server, ..layout(nodes) })
+    }
+
+    /// What redis-cli prints when it trusts the authority and presents the certificate `identity`.
+    fn cli(&self, port: u16, identity: Option<&str>, request: &str) -> String {
+        let mut cli = Command::new("timeout");
+        cli.args(["60", "redis-cli", "--tls", "--cacert", "ca.crt", "-p", &port.to_string()]).current_dir(&self.0);
+        if let Some(name) = identity {
+            cli.args(["--cert", &format!("{name}.crt"), "--key", &format!("{name}.key")]);
+        }
+        String::from_utf8(cli.args(request.split(' ')).output().unwrap().stdout).unwrap().trim().to_owned()
+    }
+
+    fn connect(&self, port: u16, server_name: &str) -> std::io::Result<BufReader<BlockingStream>> {
+        let [cert_file, key_file, ca_cert_file] =
+            ["node.crt", "node.key", "ca.crt"].map(|name| Some(PathBuf::from(self.path(name))));
+        let options = ClientOptions { ca_cert_file, cert_file, key_file, server_name: Some(server_name.to_owned()) };
+        let address = format!("127.0.0.1:{port}");
+        let socket = TcpStream::connect(&address)?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        Connector::new(&options).unwrap().connect_blocking(&address, socket).map(BufReader::new)
+    }
+}
+
+fn set_tls_ports(cluster: &Cluster, ports: &[u16]) {
+    for (port, number) in ports.iter().zip(1..) {
+        let id = format!("id = \"node-{number}\"");
+        edit_config(cluster, &id, &format!("{id}\ntls_port = {port}"));
+    }
+}
+
+/// Starts the nodes with a TLS port beside the plain one.
+fn start(mut cluster: Cluster) -> (Cluster, Ports) {
+    let ports = Ports::reserve(cluster.ports.len());
+    set_tls_ports(&cluster, &ports.numbers);
+    (0..ports.numbers.len()).for_each(|index| cluster.spawn(index));
+    cluster.wait_all_ready();
+    (cluster, ports)
+}
+
+/// The first line of the reply.
+fn ask(client: &mut BufReader<BlockingStream>, words: &[&[u8]]) -> String {
+    client.get_mut().write_all(&command(words)).unwrap();
+    let mut line = String::new();
+    client.read_line(&mut line).unwrap();
+    line.trim_end().to_owned()
+}
+
+#[test]
+fn nodes_without_a_plain_port_replicate_values_larger_than_any_buffer() {
+    let files = Certificates::new();
+    let mut cluster = files.configure(2, "tls_replication = true");
+    set_tls_ports(&cluster, &cluster.ports);
+    (0..2).for_each(|index| cluster.spawn(index));
+    wait_until("ready", || cluster.ports.iter().all(|&port| files.cli(port, Some("node"), "READY") == "READY"));
+    let value: Vec<u8> = (0..=250).cycle().take(12 << 20).collect();
+    let [mut writer, mut reader] = [0, 1].map(|index| files.connect(cluster.ports[index], "127.0.0.1").unwrap());
+    assert_eq!(ask(&mut writer, &[b"SET", b"k", &value]), "+OK");
+    assert_eq!(ask(&mut reader, &[b"GET", b"k"]), format!("${}", value.len()));
+    reader.get_mut().write_all(b"QUIT\r\n").unwrap();
+    let mut rest = Vec::new();
+    reader.read_to_end(&mut rest).unwrap();
+    assert!(rest.strip_suffix(b"\r\n+OK\r\n") == Some(&value));
+
+    let mut plain = RawClient::connect(cluster.ports[0]);
+    plain.send("PING\r\n");
+    assert!(plain.try_reply().is_err());
+}
+
+#[test]
+fn clients_need_a_valid_certificate_as_far_as_the_setting_says() {
+    let (files, foreign) = (Certificates::new(), Certificates::new());
+    files.openssl("x509 -in node.crt -CA ca.crt -CAkey ca.key -days -1 -out expired.crt");
+    fs::copy(files.path("node.key"), files.path("expired.key")).unwrap();
+    let (cluster, ports) = start(files.configure(1, ""));
+    let (port, foreign_node, foreign_ca) = (ports.numbers[0], foreign.path("node"), foreign.path("ca"));
+    let identities = [Some("node"), Some("ca"), None, Some("expired"), Some(&foreign_node), Some(&foreign_ca)];
+    for (setting, admitted) in [("yes", 2), ("optional", 3), ("no", 6)] {
+        assert_eq!(cluster.node(0).client().ask(&["CONFIG", "SET", "tls-auth-clients", setting]), Reply::ok());
+        for (index, identity) in identities.into_iter().enumerate() {
+            assert_eq!(files.cli(port, identity, "PING") == "PONG", index < admitted, "{setting}: {identity:?}");
+        }
+    }
+    assert!(files.connect(port, "another-name").is_err() && foreign.connect(port, "127.0.0.1").is_err());
+    wait_until("failed handshakes free their places", || cluster.node(0).info("connected_clients").unwrap() == "1");
+}
+
+#[test]
+fn a_self_signed_certificate_is_trusted_only_until_it_expires() {
+    let files = Certificates::new();
+    let (cluster, ports) = start(files.configure(1, "tls_auth_clients = \"no\""));
+    for (days, is_trusted) in [(1, true), (-1, false)] {
+        files.openssl(&format!("x509 -in ca.crt -key ca.key -days {days} -out own.crt"));
+        fs::copy(files.path("own.crt"), files.path("ca.crt")).unwrap();
+        let request = ["CONFIG", "SET", "tls-cert-file", &files.path("ca.crt"), "tls-key-file", &files.path("ca.key")];
+        assert_eq!(cluster.node(0).client().ask(&request), Reply::ok());
+        assert_eq!(files.connect(ports.numbers[0], "127.0.0.1").is_ok(), is_trusted);
+    }
+}
+
+#[test]
+fn changed_files_are_used_once_they_fit_together() {
+    let (files, renewed) = (Certificates::new(), Certificates::new());
+    let (cluster, ports) = start(files.configure(1, "tls_auth_clients = \"no\""));
+    let port = ports.numbers[0];
+    let mut connected = files.connect(port, "127.0.0.1").unwrap();
+    let refusal = cluster.node(0).client().ask(&["CONFIG", "SET", "tls-key-file", &renewed.path("node.key")]);
+    assert!(refusal.text().contains("not the key of the certificate"), "{refusal:?}");
+
+    fs::copy(renewed.path("node.crt"), files.path("node.crt")).unwrap();
+    wait_until("a warning", || cluster.node(0).log().contains("the previous ones stay in use"));
+    assert_eq!(files.cli(port, None, "PING"), "PONG");
+    fs::copy(renewed.path("node.key"), files.path("node.key")).unwrap();
+    wait_until("the new certificate", || renewed.cli(port, None, "PING") == "PONG");
+    assert_eq!(ask(&mut connected, &[b"PING"]), "+PONG");
+}
+
+#[test]
+fn a_full_node_tells_clients_so_and_admits_peers() {
+    let files = Certificates::new();
+    let (mut cluster, ports) = start(files.configure(2, "tls_replication = true"));
+    let (port, mut only) = (ports.numbers[0], cluster.node(0).client());
+    assert!(files.cli(port, Some("node"), "CLUSTER NODES").contains(&format!(":{}@", ports.numbers[1])));
+    assert!(only.ask(&["CLUSTER", "NODES"]).text().contains(&format!(":{}@", cluster.ports[1])));
+    assert_eq!(only.ask(&["CONFIG", "SET", "maxclients", "1"]), Reply::ok());
+    wait_until("the refusal", || files.cli(port, Some("node"), "PING") == "ERR max number of clients reached");
+    cluster.kill(1);
+    cluster.spawn(1);
+    wait_until("the link", || cluster.node(1).info("peers_up").as_deref() == Some("1"));
+}
+
+#[test]
+fn a_node_does_not_start_with_a_file_that_it_cannot_use() {
+    let files = Certificates::new();
+    let mut cluster = files.configure(1, "");
+    set_tls_ports(&cluster, &cluster.ports);
+    fs::write(files.path("node.key"), "no key").unwrap();
+    assert!(failed_start(&mut cluster).contains("node.key: it must hold a private key"));
+}

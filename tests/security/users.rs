@@ -1,0 +1,136 @@
+//! Users in a cluster: how changes reach nodes and connections, and what is left of them after a restart.
+
+use std::fs;
+
+use crate::harness::{Cluster, Layout, RawClient, Reply, TIMEOUT, poll, wait_until};
+use crate::{edit_config, failed_start, layout};
+
+fn ask(client: &mut RawClient, request: &str) -> Reply {
+    client.ask(&request.split(' ').collect::<Vec<_>>())
+}
+
+fn ok(client: &mut RawClient, request: &str) {
+    assert_eq!(ask(client, request), Reply::ok(), "{request}");
+}
+
+/// A connection as soon as the node accepts one.
+fn connect(cluster: &Cluster, index: usize) -> RawClient {
+    poll("a connection", TIMEOUT, || RawClient::try_connect(cluster.ports[index]).ok())
+}
+
+fn log_in(cluster: &Cluster, index: usize, user: &str) -> RawClient {
+    let mut client = connect(cluster, index);
+    ok(&mut client, &format!("AUTH {user} sesame"));
+    client
+}
+
+#[test]
+fn a_change_holds_for_the_connections_of_other_nodes_when_it_is_confirmed() {
+    let cluster = Cluster::start(&layout(3));
+    let mut admin = connect(&cluster, 0);
+    ok(&mut admin, "ACL SETUSER app on >sesame ~app:* &news +@all");
+    let [mut reader, mut queuing, mut subscriber] = [1, 2, 2].map(|index| log_in(&cluster, index, "app"));
+    assert!(ask(&mut reader, "CLIENT INFO").text().contains(" user=app "));
+    // The scripts run on all nodes, by their keys.
+    for key in (0..20).map(|number| format!("app:{number}")) {
+        assert_eq!(reader.ask(&["EVAL", "return redis.call('incr', KEYS[1])", "1", &key]), Reply::Integer(1));
+        assert!(reader.ask(&["EVAL", "return redis.call('get', 'other')", "1", &key]).is_error("ERR The user"));
+    }
+    ok(&mut queuing, "MULTI");
+    assert_eq!(ask(&mut queuing, "SET app:new 1").text(), "QUEUED");
+    assert!(matches!(ask(&mut subscriber, "SUBSCRIBE news"), Reply::Array(_)));
+
+    ok(&mut admin, "ACL SETUSER app -@write resetchannels");
+    assert!(ask(&mut reader, "SET app:new 1").is_error("NOPERM"));
+    assert!(ask(&mut queuing, "EXEC").is_error("EXECABORT") && subscriber.is_closed());
+    assert_eq!(ask(&mut reader, "GET app:new"), Reply::Null);
+    assert_eq!(ask(&mut connect(&cluster, 1), "CLIENT KILL USER app"), Reply::Integer(1));
+    assert_eq!(ask(&mut admin, "ACL DELUSER app nobody"), Reply::Integer(1));
+    assert!(queuing.is_closed());
+}
+
+#[test]
+fn a_restarted_node_knows_the_users_at_its_first_request() {
+    let mut cluster = Cluster::start(&layout(2));
+    cluster.kill(1);
+    let mut admin = connect(&cluster, 0);
+    ok(&mut admin, "ACL SETUSER app on >sesame +ping");
+    ok(&mut admin, "ACL SETUSER default off -@all");
+    cluster.spawn(1);
+    let mut first = connect(&cluster, 1);
+    first.send("RHELLO a b\r\nPING\r\n");
+    assert!(first.reply().is_error("NOPERM") && first.reply().is_error("NOAUTH"));
+    assert!(ask(&mut connect(&cluster, 1), "PING").is_error("NOAUTH"));
+    log_in(&cluster, 1, "app");
+}
+
+#[test]
+fn changes_pass_around_a_cut_link_and_reach_a_node_that_was_cut_off() {
+    let cluster = Cluster::start(&Layout { has_proxies: true, ..layout(3) });
+    let (links, mut admin) = (cluster.links.as_ref().unwrap(), connect(&cluster, 0));
+    links.cut(0, 2);
+    wait_until("the cut", || cluster.node(0).info("peers_up").unwrap() == "1");
+    ok(&mut admin, "ACL SETUSER app on >sesame");
+    wait_until("the user", || ask(&mut connect(&cluster, 2), "AUTH app sesame") == Reply::ok());
+
+    links.cut(1, 2);
+    wait_until("the cut", || cluster.node(1).info("peers_up").unwrap() == "1");
+    ok(&mut admin, "ACL SETUSER default >sesame");
+    // The connection has to be younger than the change by the nodes' clocks.
+    std::thread::sleep(std::time::Duration::from_millis(50));
+    let mut late = connect(&cluster, 2);
+    ok(&mut late, "MONITOR");
+    links.heal();
+    assert!(late.is_closed());
+    assert_eq!(ask(&mut admin, "PING").text(), "PONG");
+}
+
+#[test]
+fn users_and_deletions_survive_restarts_without_a_password_being_written_down() {
+    let data = tempfile::tempdir().unwrap();
+    let server =
+        format!("dir = \"{}\"\n[[users]]\nname = \"filed\"\nrules = \"on >sesame (+get ~*)\"", data.path().display());
+    let mut cluster = Cluster::start(&Layout { server, ..layout(2) });
+    assert_eq!(ask(&mut log_in(&cluster, 1, "filed"), "GET k"), Reply::Null);
+    let mut admin = connect(&cluster, 0);
+    ok(&mut admin, "CONFIG SET slowlog-log-slower-than 0");
+    ok(&mut admin, "ACL SETUSER kept on >sesame");
+    ok(&mut admin, "ACL SETUSER gone on >sesame");
+    assert!(ask(&mut admin, "ACL SETUSER kept sesame").is_error("ERR"));
+    admin.send("SLOWLOG GET\r\nQUIT\r\n");
+    let slow_log = std::io::read_to_string(admin.stream()).unwrap();
+    assert!(slow_log.contains("SETUSER") && !slow_log.contains("sesame"), "{slow_log}");
+
+    cluster.kill(1);
+    assert_eq!(ask(&mut connect(&cluster, 0), "ACL DELUSER gone filed"), Reply::Integer(2));
+    cluster.kill(0);
+    cluster.spawn(1);
+    let mut stale = log_in(&cluster, 1, "gone");
+    cluster.spawn(0);
+    assert!(stale.is_closed());
+    for index in 0..2 {
+        assert_eq!(
+            ask(&mut connect(&cluster, index), "ACL USERS"),
+            Reply::Array(["default", "kept"].map(Reply::bulk).into())
+        );
+    }
+    let file = data.path().join("node-1/users");
+    let text = fs::read_to_string(&file).unwrap();
+    assert!(!text.contains("sesame") && !cluster.node(0).log().contains("sesame"));
+
+    fs::create_dir(data.path().join("node-1/users.new")).unwrap();
+    assert!(ask(&mut connect(&cluster, 1), "ACL SETUSER unsaved").text().contains("node-1 replied 'ERR cannot save"));
+    cluster.kill(0);
+    fs::write(file, text.trim_end()).unwrap();
+    assert!(failed_start(&mut cluster).contains("line 3 does not describe a user"));
+}
+
+#[test]
+fn a_node_does_not_start_with_rules_that_are_wrong_or_could_be_bypassed() {
+    let server = "[[users]]\nname = \"default\"\nrules = \"on sesame\"".to_owned();
+    let mut cluster = Cluster::configure(Layout { server, ..Layout::of(2) });
+    let log = failed_start(&mut cluster);
+    assert!(log.contains("rule 2 is wrong") && !log.contains("sesame"), "{log}");
+    edit_config(&cluster, "sesame", ">sesame");
+    assert!(failed_start(&mut cluster).contains("set `secret`"));
+}
