@@ -14,6 +14,7 @@ use super::dispatch::{Context, DeferredCommand, Flow};
 use super::errors::CommandError;
 use super::glob::{self, Case};
 use super::server::Server;
+use super::tls_settings;
 use crate::time::UnixMs;
 
 /// Shown instead of a password.
@@ -82,7 +83,7 @@ pub(super) fn settings(server: &Server) -> Vec<(&'static str, String)> {
     let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs()).to_string();
     let addr = &cluster.nodes[replica.number.as_usize()].addr;
     let host = addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host);
-    vec![
+    let mut settings = vec![
         ("save", String::new()),
         ("appendonly", "no".to_owned()),
         ("maxmemory", "0".to_owned()),
@@ -118,7 +119,9 @@ pub(super) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("read-repair-chance", cluster.read_repair_chance.to_string()),
         ("hint-bytes-max", server_config.hint_bytes_max.to_string()),
         ("anti-entropy-interval-ms", server_config.anti_entropy_interval_ms.to_string()),
-    ]
+    ];
+    settings.extend(tls_settings::all(server));
+    settings
 }
 
 #[cfg(test)]

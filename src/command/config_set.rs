@@ -15,6 +15,7 @@ use super::errors::CommandError;
 use super::integer::parse_i64;
 use super::runtime_config::RuntimeChange;
 use super::server::Server;
+use super::tls_settings;
 
 /// Why an existing setting cannot be changed.
 const SHARED: &str = "all nodes have to agree on it: change it in the configuration of each and restart them";
@@ -51,6 +52,7 @@ pub(super) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         let (name, current_value) = find_setting(server, name).unwrap_or_default();
         changes.push(parse_change(server, name, &current_value, value, text).map_err(failed)?);
     }
+    tls_settings::apply(server, pairs)?;
     for change in changes {
         match change {
             SettingChange::Runtime(change) => server.runtime_config.apply(change),
@@ -109,7 +111,7 @@ fn parse_change(
             Ok(server.runtime_config.output_limits().changed_by(text).map(RuntimeChange::OutputLimits)?)
         }
         "requirepass" => password(value, text).map(RuntimeChange::Password),
-        _ if value == current_value.as_bytes() => Ok(RuntimeChange::None),
+        _ if value == current_value.as_bytes() || tls_settings::is_mutable(server, name) => Ok(RuntimeChange::None),
         _ if is_shared(server, name) => Err(SHARED.to_owned()),
         _ => Err(IMMUTABLE.to_owned()),
     };

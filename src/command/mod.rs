@@ -66,6 +66,7 @@ mod specs;
 pub mod table;
 #[cfg(test)]
 mod testing;
+mod tls_settings;
 mod transaction;
 mod unsupported;
 mod updates;
@@ -75,6 +76,7 @@ mod wait;
 
 use crate::glob;
 
+pub use acl::{Users, UsersError};
 pub use batch::RequestBatch;
 pub use blocking::{Blocked, wake_clients};
 pub use client_registry::{Client, ClientInfo, Clients};
@@ -90,6 +92,7 @@ pub use runtime_config::RuntimeConfig;
 pub use server::{Server, Statistics};
 pub use updates::parse_update;
 
+pub(crate) use acl::replicate_users;
 pub(crate) use blocking::{BlockingCommand, serve_blocking};
 pub(crate) use deferred::{DeferredCommand, run_deferred};
 pub(crate) use dispatch::{Flow, Invocation, dispatch};

@@ -5,11 +5,13 @@
 
 mod open_files;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::acl::Users;
 use crate::config::{OutputLimit, OutputLimits, Secret, ServerConfig};
 
 /// The settings that can change at run time.
@@ -25,10 +27,8 @@ pub struct RuntimeConfig {
     tcp_keepalive_seconds: AtomicU64,
     protected_mode: AtomicBool,
     output_limits: Mutex<OutputLimits>,
-    /// The password with which clients authenticate.
-    password: Mutex<Option<Secret>>,
-    /// Whether there is a password. Clients that need none are served without taking the lock.
-    has_password: AtomicBool,
+    /// The users, one of whose passwords is the setting `requirepass`.
+    pub users: Arc<Users>,
 }
 
 /// A change of one setting, already validated.
@@ -58,8 +58,7 @@ impl RuntimeConfig {
             tcp_keepalive_seconds: config.tcp_keepalive.into(),
             protected_mode: config.protected_mode.into(),
             output_limits: Mutex::new(config.client_output_buffer_limit),
-            has_password: config.requirepass.is_some().into(),
-            password: Mutex::new(config.requirepass.clone()),
+            users: Arc::new(Users::new(config.requirepass.as_ref())),
         }
     }
 
@@ -123,12 +122,7 @@ impl RuntimeConfig {
     /// Whether clients have to authenticate.
     #[must_use]
     pub fn has_password(&self) -> bool {
-        self.has_password.load(Ordering::Acquire)
-    }
-
-    /// Whether `candidate` is the password. If there is no password, any candidate is accepted.
-    pub(super) fn accepts_password(&self, candidate: &[u8]) -> bool {
-        self.password.lock().as_ref().is_none_or(|password| password.matches(candidate))
+        self.users.requires_login()
     }
 
     /// Applies a change.
@@ -141,11 +135,7 @@ impl RuntimeConfig {
             RuntimeChange::TcpKeepaliveSeconds(seconds) => self.tcp_keepalive_seconds.store(seconds, Ordering::Relaxed),
             RuntimeChange::ProtectedMode(on) => self.protected_mode.store(on, Ordering::Relaxed),
             RuntimeChange::OutputLimits(limits) => *self.output_limits.lock() = limits,
-            RuntimeChange::Password(password) => {
-                let mut current = self.password.lock();
-                self.has_password.store(password.is_some(), Ordering::Release);
-                *current = password;
-            }
+            RuntimeChange::Password(password) => self.users.set_requirepass(password.as_ref()),
         }
     }
 }
@@ -157,10 +147,9 @@ mod tests {
     #[test]
     fn a_node_is_protected_unless_it_has_a_password_or_is_told_not_to_be() {
         let live = RuntimeConfig::new(&ServerConfig::default());
-        assert!(live.is_protected() && live.accepts_password(b"anything"));
+        assert!(live.is_protected());
         live.apply(RuntimeChange::Password(Some(Secret::new("sesame".to_owned()))));
         assert!(!live.is_protected() && live.has_password());
-        assert!(live.accepts_password(b"sesame") && !live.accepts_password(b"sesam") && !live.accepts_password(b""));
         live.apply(RuntimeChange::Password(None));
         assert!(live.is_protected());
         live.apply(RuntimeChange::ProtectedMode(false));

@@ -10,6 +10,7 @@ use crate::config::ServerConfig;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::script::ScriptCache;
 use crate::time::UnixMs;
+use crate::tls::Tls;
 
 use super::client_registry::Clients;
 use super::metrics::Metrics;
@@ -59,6 +60,8 @@ pub struct Server {
     pub runtime_config: RuntimeConfig,
     /// The file that describes the cluster, as an absolute path; `None` for a node without one.
     pub config_file: Option<PathBuf>,
+    /// The certificates, if the node has a TLS port.
+    pub tls: Option<Arc<Tls>>,
     /// The connected clients.
     pub clients: Clients,
     /// The pause of the clients (CLIENT PAUSE).

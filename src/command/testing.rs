@@ -113,6 +113,7 @@ impl TestBench {
             settings: ServerConfig::default(),
             runtime_config: RuntimeConfig::new(&ServerConfig::default()),
             config_file: None,
+            tls: None,
             clients: Clients::default(),
             pause: Pause::default(),
             shutdown: CancellationToken::new(),

@@ -23,7 +23,8 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::cli::ServeOptions;
 use crate::command::{
-    Clients, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, parse_update, wake_clients,
+    Clients, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, Users, UsersError,
+    parse_update, replicate_users, wake_clients,
 };
 use crate::config::ServerConfig;
 use crate::coordinator::{ConsistentHashingKvStore, run_updates};
@@ -33,6 +34,7 @@ use crate::replica::{Replica, anti_entropy, catch_up, hints, janitor};
 use crate::ring::NodeNumber;
 use crate::script::ScriptCache;
 use crate::time::WallClock;
+use crate::tls::{Tls, TlsError};
 
 use accept::Listeners;
 use signals::{IgnoredSignals, StopSignals};
@@ -60,6 +62,12 @@ pub enum ServeError {
         /// What to do about it.
         advice: &'static str,
     },
+    /// The certificates cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// The users cannot be loaded.
+    #[error(transparent)]
+    Users(#[from] UsersError),
     /// The log filter is invalid.
     #[error("cannot understand the log filter '{filter}': {reason}")]
     LogFilter {
@@ -124,21 +132,26 @@ impl Node {
     /// [`ServeError::Bind`] if the address cannot be bound.
     pub async fn start(options: ServeOptions) -> Result<Self, ServeError> {
         let ServeOptions { cluster, node: index, server: mut settings, config_file, .. } = options;
-        let listeners = Listeners::bind(&cluster.nodes[index.as_usize()].addr).await?;
+        let tls = settings.tls().map(Tls::new).transpose()?.map(Arc::new);
+        let runtime_config = RuntimeConfig::new(&settings);
+        runtime_config.users.load(&cluster, settings.disk().map(|disk| disk.dir).as_deref())?;
+        let listeners = Listeners::of_node(&cluster.nodes[index.as_usize()], settings.tls_port).await?;
         let address = listeners.local_addr()?;
         let http_listener = bind_http(&mut settings).await?;
         let wall = WallClock::System;
         let replica = Replica::new(cluster, index, wall.clone()).with_hint_bytes_max(settings.hint_bytes_max);
         let replica = Arc::new(replica);
-        let peers = Arc::new(communicator(&replica));
+        let link_tls = tls.clone().filter(|_| settings.tls_replication);
+        let peers = Arc::new(communicator(&replica, link_tls, Arc::clone(&runtime_config.users)));
         let server = Arc::new(Server {
             store: Arc::new(ConsistentHashingKvStore::new(Arc::clone(&replica), peers.clone())),
             started_at: wall.now(),
             run_id: run_id(&replica),
             port: address.port(),
-            runtime_config: RuntimeConfig::new(&settings),
+            runtime_config,
             settings,
             config_file,
+            tls,
             clients: Clients::default(),
             pause: Pause::default(),
             shutdown: CancellationToken::new(),
@@ -184,6 +197,10 @@ impl Node {
         let interval = self.server.settings.anti_entropy_interval();
         self.spawn_background(anti_entropy::run(Arc::clone(&store.replica), Arc::clone(&store.peers), interval));
         self.spawn_background(rates::sample(Arc::clone(&self.server), workers));
+        if let Some(tls) = &self.server.tls {
+            self.spawn_background(Arc::clone(tls).watch_files());
+        }
+        self.spawn_background(replicate_users(Arc::clone(&self.server)));
         self.spawn_background(accept::close_idle(Arc::clone(&self.server)));
     }
 
@@ -253,11 +270,17 @@ async fn join_tasks(tracker: &TaskTracker, what: &str) {
 }
 
 /// The links to all other nodes.
-fn communicator(replica: &Arc<Replica>) -> RespCommunicator {
-    let options = LinkOptions::new(replica.config.request_timeout(), replica.wall.clone());
+fn communicator(replica: &Arc<Replica>, tls: Option<Arc<Tls>>, users: Arc<Users>) -> RespCommunicator {
+    let options = LinkOptions {
+        tls,
+        users: Some(users),
+        ..LinkOptions::new(replica.config.request_timeout(), replica.wall.clone())
+    };
+    let tls_address = |node| replica.config.tls_address(node).filter(|_| options.tls.is_some());
     let others = replica.topology.members().iter().filter(|member| member.number != replica.number);
-    let dialled: Vec<(NodeNumber, String)> =
-        others.map(|member| (member.number, member.node.announced().to_owned())).collect();
+    let dialled: Vec<(NodeNumber, String)> = others
+        .map(|member| (member.number, tls_address(member.number).unwrap_or_else(|| member.node.announced().to_owned())))
+        .collect();
     let node: Arc<dyn LocalNode> = replica.clone();
     RespCommunicator::new(replica.number, dialled, &options, &node)
 }
