@@ -5,6 +5,10 @@
 
 #[path = "processes/any_node.rs"]
 mod any_node;
+#[path = "processes/blocking.rs"]
+mod blocking;
+#[path = "processes/collections.rs"]
+mod collections;
 #[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
 mod harness;
 #[path = "processes/large_values.rs"]
@@ -26,6 +30,11 @@ const STALL_MAX: Duration = Duration::from_secs(4);
 
 /// The longest that a node may take to stop: twice what it waits for its clients, its peers and its tasks at most.
 const STOP_MAX: Duration = Duration::from_secs(10);
+
+/// Sends a command whose words are separated by spaces, and returns the reply.
+fn ask(client: &mut RawClient, line: &str) -> Reply {
+    client.ask(&line.split(' ').collect::<Vec<_>>())
+}
 
 #[allow(clippy::print_stdout, reason = "a figure for whoever reads the test's output")]
 fn report(text: &str) {

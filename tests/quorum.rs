@@ -10,6 +10,8 @@ mod clocks;
 mod convergence;
 #[path = "quorum/counting_peers.rs"]
 mod counting_peers;
+#[path = "quorum/deltas.rs"]
+mod deltas;
 #[path = "quorum/expiry.rs"]
 mod expiry;
 #[path = "quorum/flushes.rs"]

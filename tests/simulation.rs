@@ -15,6 +15,8 @@
 mod checker;
 #[path = "simulation/clients.rs"]
 mod clients;
+#[path = "simulation/collections.rs"]
+mod collections;
 #[path = "simulation/fault_injector.rs"]
 mod fault_injector;
 #[cfg(feature = "mutations")]

@@ -375,7 +375,7 @@ mod tests {
         let mut bench = TestBench::single_node();
         assert_eq!(bench.ask("SELECT 0"), "+OK\r\n");
         for (request, error) in [
-            ("SELECT 1", "ERR DB index is out of range"),
+            ("SELECT 16", "ERR DB index is out of range"),
             ("SELECT -1", "ERR DB index is out of range"),
             ("SELECT abc", "ERR value is not an integer or out of range"),
             ("SELECT 01", "ERR value is not an integer or out of range"),

@@ -149,10 +149,11 @@ mod tests {
         let mut bench = TestBench::single_node();
         assert_eq!(bench.ask("MONITOR"), "+OK\r\n");
         assert_eq!(bench.ask("MONITOR"), "");
-        for request in ["PING", "NOSUCH", "ECHO", "CONFIG GET save", "CLIENT ID", "SELECT 9", "SLOWLOG LEN", "RGET k"] {
+        for request in ["PING", "NOSUCH", "ECHO", "CONFIG GET save", "CLIENT ID", "SELECT 99", "SLOWLOG LEN", "RGET k"]
+        {
             bench.ask(request);
         }
-        assert_eq!(seen(&bench).await, "\"PING\"; \"CLIENT\" \"ID\"; \"SELECT\" \"9\"");
+        assert_eq!(seen(&bench).await, "\"PING\"; \"CLIENT\" \"ID\"; \"SELECT\" \"99\"");
     }
 
     #[test]

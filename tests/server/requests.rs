@@ -136,7 +136,7 @@ fn errors_have_the_text_of_redis_and_the_connection_stays_open() {
         (&["SET", "a", "b", "EX", "0"], "ERR invalid expire time in 'set' command"),
         (&["SET", "a", "b", "PX", "-1"], "ERR invalid expire time in 'set' command"),
         (&["SELECT", "x"], "ERR value is not an integer or out of range"),
-        (&["SELECT", "1"], "ERR DB index is out of range"),
+        (&["SELECT", "16"], "ERR DB index is out of range"),
         (&["HELLO", "4"], "NOPROTO unsupported protocol version"),
         (
             &["AUTH", "x"],

@@ -49,6 +49,11 @@ impl SimClient {
 
     async fn ask(&mut self, node: usize) {
         let Mix { reads, flushes, pipelines, short_lived, transfers, .. } = self.simulation.scenario.theme.mix;
+        if let Some(collections) = &self.simulation.collections
+            && self.rng.happens(80)
+        {
+            return collections.ask(&self.simulation, &mut self.rng, node).await;
+        }
         if transfers > 0 && self.rng.happens(transfers) {
             return self.transfer(node).await;
         }

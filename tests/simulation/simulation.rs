@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::collections::{self, Collections};
 use ringkv::config::Consistency;
 use ringkv::peer::FaultRates;
 use tokio::sync::Notify;
@@ -30,6 +31,8 @@ pub(crate) struct Simulation {
     pub(crate) keys: Vec<String>,
     /// The keys of transfers.
     pub(crate) accounts: Vec<String>,
+    /// In every other seed of the themes of transactions, clients work on collections, too.
+    pub(crate) collections: Option<Collections>,
     /// Wakes the clients when a fault has happened or is about to.
     pub(crate) client_wakeup: Notify,
     /// Whether some machine's clock was set wrong.
@@ -48,6 +51,7 @@ impl Simulation {
         let accounts = (0..ACCOUNTS).map(|number| format!("account{number}")).collect();
         let cluster = setup.start().await;
         let simulation = Arc::new(Self {
+            collections: (scenario.theme.name.starts_with("transactions") && seed % 2 == 1).then(Collections::default),
             scenario,
             cluster,
             history,
@@ -56,10 +60,16 @@ impl Simulation {
             client_wakeup: Notify::new(),
             are_clocks_wrong: AtomicBool::default(),
         });
+        if let Some(collections) = &simulation.collections {
+            collections.fill(&simulation).await;
+        }
         simulation.run_under_faults(&mut rng).await;
         simulation.heal().await;
         simulation.check_writes().await?;
         simulation.check_convergence().await?;
+        if let Some(collections) = &simulation.collections {
+            collections.check(&simulation).await?;
+        }
         simulation.check_reads().await?;
         simulation.check_history()
     }
@@ -143,7 +153,8 @@ impl Simulation {
         if !self.cluster.converges() {
             return Ok(());
         }
-        let keys: Vec<String> = self.keys.iter().chain(&self.accounts).cloned().collect();
+        let keys: Vec<String> =
+            self.keys.iter().chain(&self.accounts).cloned().chain(collections::KEYS.map(String::from)).collect();
         equality::until_equal(&self.cluster, &keys).await?;
         self.history.log("all replicas are equal".to_owned());
         Ok(())

@@ -73,7 +73,7 @@ mod tests {
             "CLIENT FOO",
             "CLIENT SETNAME",
             "INCR k",
-            "SELECT 9",
+            "SELECT 99",
             "PING a b",
         ];
         for request in requests {

@@ -109,8 +109,8 @@ async fn options_of_copy_are_refused_as_redis_refuses_them() {
     let not_an_integer = "-ERR value is not an integer or out of range\r\n";
     check(&[
         ("SET <a> v", OK),
-        ("COPY <a> <b> DB 1", range),
-        ("COPY <a> <b> DB 1 FOO", range),
+        ("COPY <a> <b> DB 16", range),
+        ("COPY <a> <b> DB 16 FOO", range),
         ("COPY <a> <b> DB -1", range),
         ("COPY <a> <b> DB", syntax),
         ("COPY <a> <b> FOO", syntax),

@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::Auth, "auth", -2, "1.0.0", "Authenticates the connection.")
         .flags(PREAUTH)
         .arguments(&[USERNAME.optional(), PASSWORD]),
-    command(CommandId::Select, "select", 2, "1.0.0", "Accepts database 0, the only one.")
+    command(CommandId::Select, "select", 2, "1.0.0", "Chooses the database of the connection.")
         .flags(FAST)
         .arguments(&[Argument::new("index", ArgumentKind::Integer)]),
     command(CommandId::Quit, "quit", -1, "1.0.0", "Answers OK and closes the connection.").flags(PREAUTH),

@@ -225,6 +225,17 @@ impl TestCluster {
         self.update_all(node, &[command]).await.remove(0)
     }
 
+    /// A command that only reads, as a node answers it that may not read its keys alone.
+    pub(crate) async fn query(&self, node: usize, command: &str) -> ClientReply {
+        let (ClusterNode { store, died, .. }, query) = (self.node(node), update(command));
+        let answer = async {
+            let reads: Vec<Operation> = query.keys.iter().map(|key| read(&text(key))).collect();
+            let outcomes = store.start(reads, store.replica.wall.now()).wait().await;
+            ClientReply::of_update(&store.answer_queries(store.quorum(), vec![(query, &outcomes)]).await[0])
+        };
+        died.run_until_cancelled(answer).await.unwrap_or(ClientReply::Died)
+    }
+
     /// FLUSHALL.
     pub(crate) async fn flush(&self, node: usize) -> ClientReply {
         let Some(ClusterNode { store, died }) = self.find(node) else { return ClientReply::Died };

@@ -1,0 +1,58 @@
+//! Large values in a cluster of more nodes than copies: little moves between nodes, and every node gives the same answers.
+
+use super::*;
+
+const NODES: usize = 5;
+
+/// The bytes that all nodes have sent and received on the connections that they have accepted.
+fn traffic(cluster: &Cluster) -> u64 {
+    let of = |node: usize| {
+        let stats = ask(&mut cluster.node(node).client(), "INFO stats").text();
+        let fields = stats.lines().filter_map(|line| line.strip_prefix("total_net_")?.split_once(':'));
+        fields.map(|(_, bytes)| bytes.parse::<u64>().unwrap()).sum::<u64>()
+    };
+    (0..NODES).map(of).sum()
+}
+
+#[test]
+fn changes_and_questions_travel_in_place_of_large_values() {
+    let mut cluster = Cluster::start(&Layout::of(NODES));
+    let mut client = cluster.node(0).client();
+    let filler = "v".repeat(200);
+    let pairs: Vec<String> = (0..10_000).map(|field| format!("f{field} {filler}")).collect();
+    assert_eq!(ask(&mut client, &format!("HSET hash {}", pairs.join(" "))), Reply::Integer(10_000));
+    assert_eq!(client.ask(&["SET", "string", &"s".repeat(2 << 20)]), Reply::ok());
+    assert_eq!(ask(&mut client, "WAIT 2 0"), Reply::Integer(2));
+
+    let before = traffic(&cluster);
+    for (node, count) in (0..NODES).zip(1..) {
+        let mut client = cluster.node(node).client();
+        assert_eq!(ask(&mut client, "HINCRBY hash count 1"), Reply::Integer(count));
+        assert_eq!(ask(&mut client, "HGET hash count"), Reply::bulk(&count.to_string()));
+        assert_eq!(ask(&mut client, "TYPE hash").text(), "hash");
+        assert!(ask(&mut client, "GET hash").is_error("WRONGTYPE"));
+        assert_eq!(ask(&mut client, "EXPIRE string 1000"), Reply::Integer(1));
+        assert_eq!(ask(&mut client, "APPEND string s"), Reply::Integer((2 << 20) + count));
+    }
+    let moved = traffic(&cluster) - before;
+    assert!(moved < 1 << 20, "{moved} bytes, and each value has twice as many");
+
+    // Keys on different nodes are combined and renamed, too.
+    let members: Vec<String> = (0..1000).map(|member| format!("member{member}")).collect();
+    for set in 0..6 {
+        ask(&mut client, &format!("SADD set{set} {}", members[set..].join(" ")));
+    }
+    assert_eq!(ask(&mut client, "SINTERCARD 6 set0 set1 set2 set3 set4 set5"), Reply::Integer(995));
+    for set in 0..5 {
+        assert_eq!(ask(&mut client, &format!("RENAME set{set} set{}", set + 1)), Reply::ok());
+    }
+    assert_eq!(ask(&mut client, "SCARD set5"), Reply::Integer(1000));
+
+    // Of any three nodes one has a copy, and fetches it after a restart.
+    for node in 0..3 {
+        cluster.kill(node);
+        cluster.spawn(node);
+        cluster.wait_all_ready();
+        assert_eq!(ask(&mut cluster.node(node).client(), "HLEN hash"), Reply::Integer(10_001));
+    }
+}

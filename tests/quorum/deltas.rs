@@ -1,0 +1,63 @@
+//! Large collections, of which replicas get deltas: what happens to one that has missed some.
+
+use super::support::equality::difference;
+use super::*;
+
+/// A cluster with a large list, whose proposer is node 0. Node 2 has missed its last element, and has no hint coming.
+async fn with_a_replica_behind(quorum: (u16, u16, u16)) -> (Arc<TestCluster>, String) {
+    let cluster = Setup::new(3, quorum).without_anti_entropy().start().await;
+    let key = cluster.key_on(&[0, 1, 2]);
+    cluster.update(0, &format!("RPUSH {key}{}", " element".repeat(2000))).await;
+    cluster.sleep_ms(100).await;
+    cluster.isolate(2);
+    cluster.until_unlinked(2).await;
+    assert_eq!(cluster.update(0, &format!("RPUSH {key} missed")).await, ClientReply::value(":2001"));
+    cluster.network.heal_all();
+    cluster.until_in_sync().await;
+    assert!(cluster.version_at(2, &key) < cluster.version_at(0, &key));
+    // Its replies come when the others have made the quorum.
+    cluster.network.set_delay(index(2), index(0), Duration::from_millis(20));
+    (cluster, key)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_cannot_apply_a_delta_gets_the_value_while_updates_go_on() {
+    let (cluster, key) = with_a_replica_behind((3, 2, 1)).await;
+    for length in 2002..2100 {
+        assert_eq!(cluster.update(0, &format!("RPUSH {key} e")).await, ClientReply::value(&format!(":{length}")));
+        cluster.sleep_ms(2).await;
+    }
+    assert_eq!(difference(&cluster, &[key]), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_is_behind_shows_the_update_of_its_own_client() {
+    let (cluster, key) = with_a_replica_behind((3, 2, 1)).await;
+    assert_eq!(cluster.update(2, &format!("RPUSH {key} own")).await, ClientReply::value(":2002"));
+    assert_eq!(cluster.query(2, &format!("LLEN {key}")).await, ClientReply::value(":2002"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quorum_read_has_the_value_brought_to_a_replica_that_is_behind() {
+    let (cluster, key) = with_a_replica_behind((3, 2, 2)).await;
+    cluster.crash(0);
+    cluster.until_unlinked(0).await;
+    assert_eq!(cluster.query(2, &format!("LINDEX {key} -1")).await, ClientReply::value("missed"));
+    assert_eq!(cluster.version_at(2, &key), cluster.version_at(1, &key));
+}
+
+#[tokio::test(start_paused = true)]
+async fn collections_wait_for_the_last_upgrade_and_then_keep_an_earlier_release_out() {
+    let cluster = three().old_release(&[2]).start().await;
+    let push = format!("RPUSH {} e", cluster.key_on(&[0, 1, 2]));
+    let refusal = format!("{:?}", cluster.update(0, &push).await);
+    assert!(refusal.contains(&format!("upgrade {}", cluster.config.nodes[2].id)), "{refusal}");
+    cluster.set_old_release(2, false);
+    cluster.start(2);
+    cluster.until_in_sync().await;
+    assert_eq!(cluster.update(0, &push).await, ClientReply::value(":1"));
+    cluster.set_old_release(2, true);
+    cluster.start(2);
+    cluster.sleep_ms(5000).await;
+    assert!(!cluster.is_linked(0, 2) && !cluster.is_linked(2, 1));
+}
