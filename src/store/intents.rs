@@ -54,7 +54,7 @@ struct IntentLists {
 }
 
 struct Intent {
-    /// The keys, each with its hash.
+    /// The keys, each with its hash, in the order of these.
     keys: Vec<(u64, Bytes)>,
     /// Whether the transaction settles others.
     settles: bool,
@@ -63,7 +63,7 @@ struct Intent {
 
 impl Intent {
     fn has(&self, hash: u64) -> bool {
-        self.keys.iter().any(|(known, _)| *known == hash)
+        self.keys.binary_search_by_key(&hash, |(known, _)| *known).is_ok()
     }
 
     /// Whether this transaction may override `other`.
@@ -130,7 +130,9 @@ impl Intents {
 impl LocalKvStore {
     /// Notes the keys of a transaction, before anything is promised to it.
     pub fn begin_transaction(&self, ballot: Version, keys: impl Iterator<Item = Bytes>, settles: bool, now: UnixMs) {
-        let keys: Vec<(u64, Bytes)> = keys.map(|key| (self.hashed(&key).hash, key)).collect();
+        let mut keys: Vec<(u64, Bytes)> = keys.map(|key| (self.hashed(&key).hash, key)).collect();
+        keys.sort_unstable();
+        self.transaction_slots.note(keys.iter().map(|(_, key)| Slot::of_key(key)), now);
         self.intents.change(|lists| {
             for (hash, _) in &keys {
                 let ballots = lists.by_key.entry(*hash).or_default();

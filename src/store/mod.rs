@@ -46,6 +46,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod tombstones;
+mod transaction_slots;
 mod uncommitted;
 mod undo;
 mod watermark;
@@ -92,6 +93,7 @@ use max_hlc::MaxHlcs;
 use promise::Promises;
 use record::RecordContent;
 use slot_table::{HashedKey, SlotTable};
+use transaction_slots::TransactionSlots;
 use uncommitted::{DRAIN_BATCH_MIN, UncommittedIndex};
 
 /// Committed entries are freed at once if pending writes take more than this fraction of their bound.
@@ -148,6 +150,7 @@ pub struct LocalKvStore {
     intents: Intents,
     /// The keys that blocked clients wait for.
     pub awaited_keys: AwaitedKeys,
+    transaction_slots: TransactionSlots,
     commit_rules: CommitRules,
     hash_state: RandomState,
     flushes: FlushTracker,
@@ -171,6 +174,7 @@ impl LocalKvStore {
             promises: Promises::new(),
             intents: Intents::default(),
             awaited_keys: AwaitedKeys::default(),
+            transaction_slots: TransactionSlots::new(),
             commit_rules: CommitRules::new(&options),
             hash_state: RandomState::default(),
             flushes: FlushTracker::default(),

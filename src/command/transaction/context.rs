@@ -9,7 +9,7 @@
 //! A command may name a key that the update was not given. It is not carried out, and the update has to start again
 //! with that key ([`TransactionContext::finish`] requests it).
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
@@ -34,7 +34,7 @@ pub(in crate::command) struct TransactionContext<'a> {
     /// In the order of [`UpdateContext::keys`]. Of a key that occurs there twice the first is used.
     keys: Vec<WorkingCopy<'a>>,
     positions: HashMap<&'a [u8], usize, RandomState>,
-    missing: Vec<Bytes>,
+    missing: BTreeSet<Bytes>,
     now: UnixMs,
 }
 
@@ -90,7 +90,7 @@ impl<'a> TransactionContext<'a> {
             positions.entry(*key).or_insert(position);
         }
         let keys = update.current.iter().map(|&before| WorkingCopy { before, change: None }).collect();
-        Self { keys, positions, missing: Vec::new(), now: update.now }
+        Self { keys, positions, missing: BTreeSet::new(), now: update.now }
     }
 
     /// The version of a key's record; `None` if it has no value, or is no key of the update.
@@ -131,7 +131,7 @@ impl<'a> TransactionContext<'a> {
             true => changed.filter_map(|(position, key)| Some((position, key.into_change(now)?))).collect(),
             false => Changes::new(),
         };
-        update.more_keys = missing;
+        update.more_keys = missing.into_iter().collect();
     }
 
     /// The positions of a command's keys.
@@ -140,8 +140,7 @@ impl<'a> TransactionContext<'a> {
         for key in keys {
             match self.positions.get(key) {
                 Some(&position) => found.push(position),
-                None if self.missing.iter().any(|missing| missing == key) => {}
-                None => self.missing.push(Bytes::copy_from_slice(key)),
+                None => drop(self.missing.insert(Bytes::copy_from_slice(key))),
             }
         }
         if self.missing.is_empty() { Ok(found) } else { Err(MissingKeys) }

@@ -15,6 +15,7 @@ use crate::coordinator::{ConsistentHashingKvStore, QuorumError, TransactionError
 use crate::peer::{Exchange, LinkFault, LinkState, PeerMessage, PeerReply, PeerRequest, UpdateRequest};
 use crate::replica::PendingForward;
 use crate::ring::{NodeNumber, Slot};
+use crate::store::ascending_slots;
 use crate::version::Incarnation;
 
 /// How long an update may take at its proposer, in `request_timeout`s: to wait for others, to be tried, and to be
@@ -116,9 +117,15 @@ impl ConsistentHashingKvStore {
         replies: &mut [Option<Bytes>],
     ) -> Vec<usize> {
         let (mut own, mut batches, mut forwarded) = (Vec::new(), Vec::<ForwardedBatch>::new(), Vec::new());
+        // Looked up once, so that all updates of a slot get the same proposer.
+        let (store, now) = (&self.replica.store, self.replica.wall.now());
+        let in_transactions = ascending_slots(
+            commands.iter().map(|command| command.slot).filter(|&slot| store.was_in_transaction(slot, now)),
+        );
         for &position in left {
             let command = &commands[position];
-            let proposer = self.preferred_proposer(command, refused_by);
+            let is_shared = command.slots().len() > 1 || in_transactions.binary_search(&command.slot).is_ok();
+            let proposer = self.preferred_proposer(command.slot, is_shared, refused_by);
             if proposer != Some(self.replica.number) && self.proposes_locally(command.slot, commands, refused_by) {
                 let (sender, reply) = oneshot::channel();
                 let update = QueuedUpdate::new(command.clone(), ReplyTo::Session(sender));
@@ -172,19 +179,18 @@ impl ConsistentHashingKvStore {
         left
     }
 
-    /// The first replica of the keys that is reachable and in sync and has not refused. For keys of several slots it is
-    /// the one with the lowest number, so that updates with some keys in common meet at one node.
-    fn preferred_proposer(&self, command: &UpdateCommand, refused_by: &[NodeNumber]) -> Option<NodeNumber> {
-        let slot = command.slot;
+    /// The first replica of a slot that is reachable and in sync and has not refused. If the slot `is_shared` with others
+    /// in transactions, it is the one with the lowest number, so that updates with some keys in common meet at one node.
+    fn preferred_proposer(&self, slot: Slot, is_shared: bool, refused_by: &[NodeNumber]) -> Option<NodeNumber> {
         let replicas = self.replica.topology.replicas(slot).as_slice().iter().copied();
         let mut eligible = replicas.filter(|node| self.is_eligible(*node, slot) && !refused_by.contains(node));
-        if command.slots().len() > 1 { eligible.min() } else { eligible.next() }
+        if is_shared { eligible.min() } else { eligible.next() }
     }
 
     /// The first replica of a slot that is reachable and in sync.
     #[must_use]
     pub fn first_eligible(&self, slot: Slot) -> Option<NodeNumber> {
-        self.replica.topology.replicas(slot).iter().copied().find(|&node| self.is_eligible(node, slot))
+        self.preferred_proposer(slot, false, &[])
     }
 
     /// Whether this node proposes the updates of `slot` although it is not their preferred proposer.

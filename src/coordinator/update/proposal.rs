@@ -304,7 +304,11 @@ impl Proposal {
             let command = &update.command;
             let positions: SmallVec<[usize; 2]> = match self.keys.len() {
                 1 => command.keys.iter().map(|_| 0).collect(),
-                _ => command.keys.iter().filter_map(|name| self.keys.iter().position(|key| key.name == name)).collect(),
+                _ => command
+                    .keys
+                    .iter()
+                    .filter_map(|name| self.keys.binary_search_by(|key| key.name.cmp(name)).ok())
+                    .collect(),
             };
             let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
                 positions.iter().map(|&place| self.keys[place].current_value(now)).collect();

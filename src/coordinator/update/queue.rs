@@ -45,7 +45,7 @@ pub(super) enum ReplyTo {
 /// Updates that are proposed together: those of one key, or one of several keys. The keys are in use until
 /// [`KeyQueues::release`].
 pub(super) struct UpdateGroup {
-    /// Without duplicates.
+    /// Sorted, without duplicates.
     pub(super) keys: SmallVec<[Bytes; 1]>,
     pub(super) updates: SmallVec<[QueuedUpdate; 1]>,
 }
