@@ -83,9 +83,12 @@ pub(super) fn settings(server: &Server) -> Vec<(&'static str, String)> {
     let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs()).to_string();
     let addr = &cluster.nodes[replica.number.as_usize()].addr;
     let host = addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host);
+    let disk = replica.disk.as_ref().map(|disk| disk.config()).unwrap_or_default();
     let mut settings = vec![
-        ("save", String::new()),
-        ("appendonly", "no".to_owned()),
+        ("save", disk.save.to_string()),
+        ("appendonly", yes_or_no(disk.appendonly)),
+        ("appendfsync", disk.appendfsync.to_string()),
+        ("dir", std::path::absolute(&disk.dir).unwrap_or(disk.dir).display().to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-policy", "noeviction".to_owned()),
         ("databases", server_config.databases.to_string()),
@@ -135,7 +138,7 @@ mod tests {
         assert_eq!(bench.ask("CONFIG GET save"), "*2\r\n$4\r\nsave\r\n$0\r\n\r\n");
         assert_eq!(bench.ask("CONFIG GET SAVE"), "*2\r\n$4\r\nSAVE\r\n$0\r\n\r\n");
         let both = "*4\r\n$4\r\nsave\r\n$0\r\n\r\n$10\r\nappendonly\r\n$2\r\nno\r\n";
-        assert_eq!(bench.ask("CONFIG GET save APPEND* save s?ve"), both);
+        assert_eq!(bench.ask("CONFIG GET save APPENDO* save s?ve"), both);
         assert_eq!(bench.ask("CONFIG GET nothing"), "*0\r\n");
         assert_eq!(bench.ask("CONFIG GET ["), "*0\r\n");
         bench.ask("HELLO 3");

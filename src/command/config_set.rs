@@ -6,7 +6,8 @@
 //! `CONFIG SET save ""`.
 
 use crate::config::{
-    MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SECRET_BYTES_MAX, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes,
+    AppendFsync, MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE,
+    TIMEOUT, parse_bytes,
 };
 
 use super::config_get;
@@ -20,6 +21,7 @@ use super::tls_settings;
 /// Why an existing setting cannot be changed.
 const SHARED: &str = "all nodes have to agree on it: change it in the configuration of each and restart them";
 const IMMUTABLE: &str = "can't set immutable config";
+const NO_DIRECTORY: &str = "this node keeps its data in memory alone: restart it with a directory (dir, --dir)";
 const DUPLICATE: &str = "duplicate parameter";
 const TOO_MANY_CLIENTS: &str = "The operating system is not able to handle the specified number of clients";
 const NOT_AN_INTEGER: &str = "argument couldn't be parsed into an integer";
@@ -30,6 +32,14 @@ enum SettingChange {
     /// In microseconds; a negative number switches the slow log off.
     SlowerThan(i64),
     SlowLogLen(u64),
+    Disk(DiskChange),
+}
+
+/// A change of how a node with a directory keeps its data.
+enum DiskChange {
+    AppendOnly(bool),
+    AppendFsync(AppendFsync),
+    Save(SaveRules),
 }
 
 /// CONFIG SET: pairs of a setting and its new value.
@@ -58,6 +68,7 @@ pub(super) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             SettingChange::Runtime(change) => server.runtime_config.apply(change),
             SettingChange::SlowerThan(micros) => server.metrics.slow_log.set_slower_than(micros),
             SettingChange::SlowLogLen(commands) => server.metrics.slow_log.set_len_max(commands),
+            SettingChange::Disk(change) => change_disk(server, change),
         }
     }
     Ok(context.ok())
@@ -92,6 +103,17 @@ fn parse_change(
         "slowlog-max-len" => {
             return parse_at_least(value, 0).map(|count| SettingChange::SlowLogLen(count.cast_unsigned()));
         }
+        "appendonly" | "appendfsync" | "save" if !value.eq_ignore_ascii_case(current_value.as_bytes()) => {
+            let change = parse_disk_change(name, &String::from_utf8_lossy(value))?;
+            return server
+                .store
+                .replica
+                .disk
+                .as_ref()
+                .map(|_| SettingChange::Disk(change))
+                .ok_or_else(|| NO_DIRECTORY.to_owned());
+        }
+        "appendonly" | "appendfsync" => Ok(RuntimeChange::None),
         "maxclients" => {
             let count = parse_in_range(value, &MAX_CLIENTS).map(to_usize)?;
             let peers = server.store.replica.topology.members().len() - 1;
@@ -116,6 +138,29 @@ fn parse_change(
         _ => Err(IMMUTABLE.to_owned()),
     };
     change.map(SettingChange::Runtime)
+}
+
+fn parse_disk_change(name: &str, text: &str) -> Result<DiskChange, String> {
+    match name {
+        "appendonly" => yes_or_no(text).map(DiskChange::AppendOnly),
+        "appendfsync" => text.parse().map(DiskChange::AppendFsync).map_err(|_| one_of(AppendFsync::ALL)),
+        _ => text.parse().map(DiskChange::Save).map_err(|_| "Invalid save parameters".to_owned()),
+    }
+}
+
+fn change_disk(server: &Server, change: DiskChange) {
+    let Some(disk) = &server.store.replica.disk else { return };
+    disk.configure(|config| match change {
+        DiskChange::AppendOnly(on) => config.appendonly = on,
+        DiskChange::AppendFsync(when) => config.appendfsync = when,
+        DiskChange::Save(rules) => config.save = rules,
+    });
+}
+
+/// The error for a value that is none of `legal`.
+fn one_of(legal: &[impl ToString]) -> String {
+    let names: Vec<String> = legal.iter().map(ToString::to_string).collect();
+    format!("argument(s) must be one of the following: {}", names.join(", "))
 }
 
 /// Whether all nodes have to agree on the setting. Peers refuse each other if they differ in one of these, except
@@ -217,7 +262,9 @@ mod tests {
             ("proto-max-bulk-len 5", "argument must be between 1024 and 536870912 inclusive"),
             ("client-output-buffer-limit x", "Wrong number of arguments in buffer limit configuration."),
             ("databases 5", "can't set immutable config"),
-            ("appendonly yes", "can't set immutable config"),
+            ("appendonly yes", super::NO_DIRECTORY),
+            ("appendfsync often", "argument(s) must be one of the following: everysec, always, no"),
+            ("save 60", "Invalid save parameters"),
             ("write-quorum 3", super::SHARED),
             ("read-quorum 3", super::SHARED),
             ("request-timeout-ms 3", super::SHARED),

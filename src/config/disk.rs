@@ -7,7 +7,7 @@ use std::str::FromStr;
 use super::{AppendFsync, ServerConfig};
 
 /// How a node keeps its data on disk.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DiskConfig {
     /// The directory of this node alone.
     pub dir: PathBuf,

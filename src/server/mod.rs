@@ -14,6 +14,7 @@ mod workers;
 use std::future::Future;
 use std::hash::BuildHasher;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,9 +29,10 @@ use crate::command::{
 };
 use crate::config::ServerConfig;
 use crate::coordinator::{ConsistentHashingKvStore, run_updates};
+use crate::disk::OpenError;
 use crate::http;
 use crate::peer::{LinkOptions, LocalNode, RespCommunicator};
-use crate::replica::{Replica, anti_entropy, catch_up, hints, janitor};
+use crate::replica::{DiskThread, Replica, anti_entropy, catch_up, hints, janitor};
 use crate::ring::NodeNumber;
 use crate::script::ScriptCache;
 use crate::time::WallClock;
@@ -68,6 +70,17 @@ pub enum ServeError {
     /// The users cannot be loaded.
     #[error(transparent)]
     Users(#[from] UsersError),
+    /// The node's directory cannot be used.
+    #[error("cannot use the directory {}: {source}", dir.display())]
+    Directory {
+        /// The directory.
+        dir: PathBuf,
+        /// Why not.
+        source: Box<OpenError>,
+    },
+    /// The node has stopped without the snapshot that it should have written.
+    #[error("stopped without saving: {0}")]
+    NotSaved(String),
     /// The log filter is invalid.
     #[error("cannot understand the log filter '{filter}': {reason}")]
     LogFilter {
@@ -103,8 +116,7 @@ pub fn run(options: ServeOptions) -> Result<(), ServeError> {
             () = node.server.shutdown.cancelled() => tracing::info!("stopping"),
         }
         supervisor.report_stop();
-        node.stop().await;
-        Ok(())
+        node.stop().await.map_or(Ok(()), Err)
     });
     // Background work on the blocking pool (freeing flushed records) need not be waited for.
     runtime.shutdown_background();
@@ -123,6 +135,8 @@ pub struct Node {
     /// The links and background work, which end last.
     tasks: TaskTracker,
     stop_tasks: CancellationToken,
+    /// It ends when nothing changes the store any more.
+    disk_thread: Option<DiskThread>,
 }
 
 impl Node {
@@ -134,15 +148,22 @@ impl Node {
         let ServeOptions { cluster, node: index, server: mut settings, config_file, .. } = options;
         let tls = settings.tls().map(Tls::new).transpose()?.map(Arc::new);
         let runtime_config = RuntimeConfig::new(&settings);
-        runtime_config.users.load(&cluster, settings.disk().map(|disk| disk.dir).as_deref())?;
         let listeners = Listeners::of_node(&cluster.nodes[index.as_usize()], settings.tls_port).await?;
         let address = listeners.local_addr()?;
         let http_listener = bind_http(&mut settings).await?;
         let wall = WallClock::System;
-        let replica = Replica::new(cluster, index, wall.clone()).with_hint_bytes_max(settings.hint_bytes_max);
+        let mut replica = Replica::new(cluster, index, wall.clone()).with_hint_bytes_max(settings.hint_bytes_max);
+        let writer = settings.disk().map(|disk| {
+            let dir = disk.dir.clone();
+            replica.load_directory(disk).map_err(|source| ServeError::Directory { dir, source: Box::new(source) })
+        });
+        let writer = writer.transpose()?;
+        // The users are read only from a directory that has been locked and accepted.
+        runtime_config.users.load(&replica.config, settings.disk().map(|disk| disk.dir).as_deref())?;
         let replica = Arc::new(replica);
         let link_tls = tls.clone().filter(|_| settings.tls_replication);
         let peers = Arc::new(communicator(&replica, link_tls, Arc::clone(&runtime_config.users)));
+        let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&replica), writer)).transpose()?;
         let server = Arc::new(Server {
             store: Arc::new(ConsistentHashingKvStore::new(Arc::clone(&replica), peers.clone())),
             started_at: wall.now(),
@@ -170,6 +191,7 @@ impl Node {
             stop_sessions: KillToken::default(),
             tasks: TaskTracker::new(),
             stop_tasks: CancellationToken::new(),
+            disk_thread,
         };
         peers.start(&node.tasks, &node.stop_tasks);
         node.start_tasks(listeners);
@@ -217,7 +239,9 @@ impl Node {
 
     /// Stops the node: it accepts no more connections, lets running commands finish, sends their replies and the last
     /// copies of their writes, then ends every task.
-    pub async fn stop(self) {
+    ///
+    /// Returns the error if its data could not be saved.
+    pub async fn stop(self) -> Option<ServeError> {
         self.stop_sessions.kill();
         join_tasks(&self.sessions, "sessions").await;
         if tokio::time::timeout(DRAIN_TIMEOUT, self.drain_links()).await.is_err() {
@@ -225,7 +249,12 @@ impl Node {
         }
         self.stop_tasks.cancel();
         join_tasks(&self.tasks, "tasks").await;
+        let error = match self.disk_thread {
+            Some(thread) => thread.stop().await.err(),
+            None => None,
+        };
         tracing::info!("stopped");
+        error.map(ServeError::NotSaved)
     }
 
     /// Returns when the reachable peers have answered all requests: a write is acknowledged before its last copies have
