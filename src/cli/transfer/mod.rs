@@ -1,1 +1,36 @@
-//! Import, export and backup.
+//! `ringkv import`, `export` and `backup`: data from Redis into a cluster, and from a cluster into an RDB file.
+//!
+//! These are ordinary clients, so every key is read and written with a quorum, and the size of the cluster does not
+//! matter. Each works through one pipelined batch at a time with blocking I/O, which also bounds its memory.
+
+mod arguments;
+mod client;
+mod connection;
+mod endpoint;
+mod export;
+mod import;
+mod live;
+mod loader;
+mod progress;
+mod resp;
+mod scan;
+mod summary;
+
+use super::{FAILURE, Failure};
+
+pub use arguments::{BackupArguments, ClusterArguments, ImportArguments};
+pub(super) use export::{backup, export};
+pub(super) use import::import;
+
+/// How much of a key is shown in a message.
+const SHOWN_KEY_BYTES_MAX: usize = 100;
+
+fn failure(reason: impl std::fmt::Display) -> Failure {
+    Failure { exit_code: FAILURE, message: format!("ringkv: {reason}") }
+}
+
+/// Names a key in a message.
+fn describe_key(database: u64, key: &[u8]) -> String {
+    let (shown, rest) = key.split_at(key.len().min(SHOWN_KEY_BYTES_MAX));
+    format!("key '{}{}' of database {database}", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
+}

@@ -1,0 +1,204 @@
+//! A pipelining client that outlasts faults: it reconnects, changes to another node, and repeats requests.
+
+use std::io::{self, ErrorKind};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::connection::Connection;
+use super::endpoint::Endpoint;
+use super::resp::{Reply, Request};
+use super::{failure, progress};
+use crate::cli::Failure;
+
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Growing pauses between attempts, for a period from the first failure on.
+pub(super) struct Backoff {
+    period: Duration,
+    first_failure: Option<Instant>,
+}
+
+impl Backoff {
+    pub(super) fn new(period: Duration) -> Self {
+        Self { period, first_failure: None }
+    }
+
+    /// Waits for the next attempt, or gives up.
+    pub(super) fn pause(&mut self, reason: &str) -> Result<(), Failure> {
+        let elapsed = self.first_failure.map_or(Duration::ZERO, |first| first.elapsed());
+        if elapsed >= self.period {
+            return Err(failure(format!("{reason}; gave up after {} s (--retry-for)", self.period.as_secs())));
+        }
+        if self.first_failure.is_none() {
+            self.first_failure = Some(Instant::now());
+            progress::note(format!("{reason}; trying again"));
+        }
+        thread::sleep(elapsed.clamp(PAUSE_MIN, PAUSE_MAX));
+        Ok(())
+    }
+}
+
+pub(super) struct Client {
+    /// The first one is in use.
+    endpoints: Vec<Endpoint>,
+    retry_period: Duration,
+    read_quorum: Option<i64>,
+    /// A connection on which no reply is outstanding, and the database that it has selected.
+    idle: Option<(Connection, u64)>,
+}
+
+impl Client {
+    /// Connects to the first endpoint that answers. Each is tried once, so that a mistake is reported at once.
+    pub(super) fn connect(mut endpoints: Vec<Endpoint>, retry_period: Duration) -> Result<Self, Failure> {
+        let mut reasons = Vec::new();
+        for _ in 0..endpoints.len() {
+            match Connection::open(&endpoints[0]) {
+                Ok(connection) => {
+                    return Ok(Self { endpoints, retry_period, read_quorum: None, idle: Some((connection, 0)) });
+                }
+                Err(error) => reasons.push(format!("{}: {error}", endpoints[0].address)),
+            }
+            endpoints.rotate_left(1);
+        }
+        Err(failure(format!("cannot connect to {}", reasons.join(", or to "))))
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.endpoints[0].address
+    }
+
+    /// The failure for a reply to `command` that is not the expected one.
+    pub(super) fn unexpected(&self, command: &str, reply: &Reply) -> Failure {
+        failure(format!("{command} at {}: {}", self.address(), reply.problem()))
+    }
+
+    /// Makes all further reads ask N - W + 1 replicas, of which one has each acknowledged write. Returns false if the
+    /// server is not a node of ringkv.
+    pub(super) fn raise_read_quorum(&mut self) -> Result<bool, Failure> {
+        let reply = self.call(0, &[b"QUORUM"])?;
+        if let Reply::Array(parts) = &reply
+            && let [_, _, _, Reply::Integer(write), _, Reply::Integer(replicas)] = parts[..]
+        {
+            self.read_quorum = Some(replicas - write + 1);
+            self.idle = None;
+            return Ok(true);
+        }
+        if reply.problem().starts_with("ERR") { Ok(false) } else { Err(self.unexpected("QUORUM", &reply)) }
+    }
+
+    /// Whether the server has a database with this number.
+    pub(super) fn has_database(&mut self, database: u64) -> Result<bool, Failure> {
+        if database == 0 {
+            return Ok(true);
+        }
+        let reply = self.call(0, &[b"SELECT", database.to_string().as_bytes()])?;
+        match reply.error() {
+            Some(text) if text.starts_with("ERR") => Ok(false),
+            Some(_) => Err(self.unexpected("SELECT", &reply)),
+            None => {
+                self.idle = self.idle.take().map(|(connection, _)| (connection, database));
+                Ok(true)
+            }
+        }
+    }
+
+    /// The reply to a command that may be repeated.
+    pub(super) fn call(&mut self, database: u64, words: &[&[u8]]) -> Result<Reply, Failure> {
+        let mut reply = Reply::Null;
+        self.run(database, &[Request::new(words)], |_, mut replies| {
+            reply = replies.remove(0);
+            Ok(())
+        })?;
+        Ok(reply)
+    }
+
+    /// Sends requests that may be repeated in any order, until each has replies without a transient error. These are
+    /// passed to `handle` as they arrive, with the index of the request.
+    pub(super) fn run(
+        &mut self,
+        database: u64,
+        requests: &[Request],
+        mut handle: impl FnMut(usize, Vec<Reply>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut pending: Vec<usize> = (0..requests.len()).collect();
+        let mut backoff = Backoff::new(self.retry_period);
+        while !pending.is_empty() {
+            let mut connection = self.send(database, pending.iter().map(|&index| &requests[index]));
+            let mut reason = String::new();
+            for index in std::mem::take(&mut pending) {
+                let Some(replies) = receive(&mut connection, &requests[index]) else {
+                    pending.push(index);
+                    continue;
+                };
+                match replies.iter().find_map(Reply::transient_error) {
+                    Some(text) => {
+                        reason = format!("{}: {text}", self.address());
+                        pending.push(index);
+                    }
+                    None => handle(index, replies)?,
+                }
+            }
+            match connection {
+                Ok(connection) if pending.is_empty() => {
+                    self.idle = Some((connection, database));
+                    break;
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    reason = format!("{}: {error}", self.address());
+                    if error.kind() == ErrorKind::PermissionDenied {
+                        return Err(failure(reason));
+                    }
+                }
+            }
+            backoff.pause(&reason)?;
+            // A node without a quorum may be cut off from the others, so the next one is tried in this case too.
+            self.endpoints.rotate_left(1);
+        }
+        Ok(())
+    }
+
+    /// Sends requests that must not be repeated. Where the replies are `None`, the outcome is unknown.
+    pub(super) fn run_once(&mut self, database: u64, requests: &[Request]) -> Vec<Option<Vec<Reply>>> {
+        let mut connection = self.send(database, requests);
+        let replies = requests.iter().map(|request| receive(&mut connection, request)).collect();
+        match connection {
+            Ok(connection) => self.idle = Some((connection, database)),
+            Err(error) => {
+                progress::note(format!("{}: {error}", self.address()));
+                self.endpoints.rotate_left(1);
+            }
+        }
+        replies
+    }
+
+    /// Sends the requests, and returns the connection on which their replies will come.
+    fn send<'a>(&mut self, database: u64, requests: impl IntoIterator<Item = &'a Request>) -> io::Result<Connection> {
+        let (mut connection, selected) = match self.idle.take() {
+            Some(idle) => idle,
+            None => (self.reconnect()?, 0),
+        };
+        // SELECT is not pipelined: if it failed, the requests would go to the wrong database.
+        if selected != database {
+            connection.require(&[b"SELECT", database.to_string().as_bytes()])?;
+        }
+        connection.send(requests)?;
+        Ok(connection)
+    }
+
+    fn reconnect(&self) -> io::Result<Connection> {
+        let mut connection = Connection::open(&self.endpoints[0])?;
+        if let Some(quorum) = self.read_quorum {
+            connection.require(&[b"QUORUM", b"READ", quorum.to_string().as_bytes()])?;
+        }
+        Ok(connection)
+    }
+}
+
+/// The replies to a request. If the connection fails, the error takes its place.
+fn receive(connection: &mut io::Result<Connection>, request: &Request) -> Option<Vec<Reply>> {
+    let open = connection.as_mut().ok()?;
+    let replies: io::Result<_> = (0..request.commands).map(|_| open.receive()).collect();
+    replies.map_err(|error| *connection = Err(error)).ok()
+}

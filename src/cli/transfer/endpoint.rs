@@ -1,0 +1,88 @@
+//! Where a server is and how to log in to it, and the URLs that say so.
+
+use crate::config::Secret;
+use crate::tls::Connector;
+
+const DEFAULT_PORT: u16 = 6379;
+
+/// All that is needed to connect to a server.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    pub(super) address: String,
+    pub(super) user: Option<String>,
+    pub(super) password: Option<Secret>,
+    pub(super) tls: Option<Connector>,
+}
+
+/// Checks the form of an address.
+pub(super) fn address(text: &str) -> Result<String, &'static str> {
+    match text.rsplit_once(':') {
+        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.to_owned()),
+        _ => Err("write the address as host:port"),
+    }
+}
+
+/// The parts of a Redis URL.
+pub(super) struct Url {
+    pub(super) uses_tls: bool,
+    pub(super) address: String,
+    pub(super) user: Option<String>,
+    pub(super) password: Option<String>,
+}
+
+impl Url {
+    /// The error does not repeat the text, which may hold a password.
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        let Some((scheme @ ("redis" | "rediss"), rest)) = text.split_once("://") else {
+            return Err("write redis://HOST:PORT, or rediss://HOST:PORT for TLS");
+        };
+        let (login, host) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let host = host.trim_end_matches('/');
+        if host.contains(['/', '?']) {
+            return Err("all databases are imported, so the URL has to end after the port");
+        }
+        let has_port = host.contains(':') && !host.ends_with(']');
+        let address = if has_port { address(host) } else { address(&format!("{host}:{DEFAULT_PORT}")) }?;
+        let decode = |text: &str| {
+            (!text.is_empty()).then(|| percent_decode(text).ok_or("write a percent sign in a URL as %25")).transpose()
+        };
+        Ok(Self { uses_tls: scheme == "rediss", address, user: decode(user)?, password: decode(password)? })
+    }
+}
+
+fn percent_decode(text: &str) -> Option<String> {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend_from_slice(rest.as_bytes());
+    }
+    String::from_utf8(bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_taken_apart() {
+        for (text, expected) in [
+            ("redis://cache", (false, "cache:6379", None, None)),
+            ("rediss://[::1]/", (true, "[::1]:6379", None, None)),
+            ("redis://:p@ss@[::1]:7", (false, "[::1]:7", None, Some("p@ss"))),
+            ("redis://ann:a%2Fb:c@cache:7", (false, "cache:7", Some("ann"), Some("a/b:c"))),
+        ] {
+            let url = Url::parse(text).unwrap();
+            assert_eq!((url.uses_tls, &*url.address, url.user.as_deref(), url.password.as_deref()), expected);
+        }
+    }
+
+    #[test]
+    fn malformed_urls_are_refused() {
+        for text in ["cache:6379", "http://cache", "redis://", "redis://a:b", "redis://a/3", "redis://:5%@a"] {
+            assert!(Url::parse(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Carries out the plan of each batch of replicated writes: replays commands in the cluster, and copies keys.
+
+use std::collections::BTreeMap;
+
+use super::plan::{Action, CopyOffsets, Plan, Write, replay_request, was_replayed};
+use crate::cli::Failure;
+use crate::cli::transfer::client::Client;
+use crate::cli::transfer::failure;
+use crate::cli::transfer::loader::Loader;
+use crate::cli::transfer::resp::{Reply, Request};
+use crate::cli::transfer::scan::{Dumped, ExpiryQuery, unreadable};
+use crate::cli::transfer::summary::DATABASES;
+use crate::rdb::{Decoded, Entry, Item};
+
+const INFO: &[&[u8]] = &[b"INFO", b"replication"];
+/// How many values the source is asked for at once, which it has to buffer.
+const COPY_KEYS_MAX: usize = 256;
+
+pub(super) struct Follower {
+    source: Client,
+    replication_id: String,
+    expiry_query: ExpiryQuery,
+    /// The keys whose copies are ahead of the stream, so their number is bounded by the lag.
+    copied_at: CopyOffsets,
+    pub(super) replayed: u64,
+    pub(super) copied: u64,
+}
+
+impl Follower {
+    /// Fails at once if the source does not tell its offset.
+    pub(super) fn new(mut source: Client, replication_id: &str) -> Result<Self, Failure> {
+        let (expiry_query, replication_id) = (ExpiryQuery::of(&mut source)?, replication_id.to_owned());
+        let mut follower =
+            Self { source, replication_id, expiry_query, copied_at: CopyOffsets::new(), replayed: 0, copied: 0 };
+        follower.source_offset()?;
+        Ok(follower)
+    }
+
+    /// The offset behind the last write of the source.
+    pub(super) fn source_offset(&mut self) -> Result<u64, Failure> {
+        offset_in(&self.source.call(0, INFO)?, &self.replication_id)
+    }
+
+    /// Returns when the cluster has acknowledged the effects of `writes`, which are the stream up to `offset`.
+    pub(super) fn apply(&mut self, writes: Vec<Write>, offset: u64, loader: &mut Loader) -> Result<(), Failure> {
+        let mut plan = Plan::new(&self.copied_at);
+        let others: Vec<_> = writes.into_iter().filter_map(|write| plan.add(write)).collect();
+        let requests: Vec<_> = others.iter().map(keys_request).collect::<Result<_, _>>()?;
+        self.source.run(0, &requests, |index, mut replies| {
+            let (write, reply) = (&others[index], replies.remove(0));
+            if reply.problem().starts_with("NOPERM") {
+                return Err(failure(format!("COMMAND GETKEYS at the source: {}", reply.problem())));
+            }
+            let Some(keys) = reply.into_strings().filter(|keys| !keys.is_empty()) else {
+                return loader.omit(format!("the effect of the command {}", write.words[0].escape_ascii()), None);
+            };
+            for key in keys {
+                plan.copy(write.database, key, write.offset);
+            }
+            Ok(())
+        })?;
+        for (database, actions) in plan.actions {
+            for keys in self.replay(database, actions, &mut loader.cluster).chunks(COPY_KEYS_MAX) {
+                self.copy(database, keys, loader)?;
+            }
+        }
+        self.copied_at.retain(|_, copied_at| *copied_at > offset);
+        loader.flush()
+    }
+
+    /// Returns the keys that are left to be copied.
+    fn replay(&mut self, database: u64, actions: BTreeMap<Vec<u8>, Action>, cluster: &mut Client) -> Vec<Vec<u8>> {
+        let (mut replays, mut to_copy) = (Vec::new(), Vec::new());
+        for (key, action) in actions {
+            match action {
+                Action::Replay(commands) if database < DATABASES => replays.push((key, commands)),
+                _ => to_copy.push(key),
+            }
+        }
+        if replays.is_empty() {
+            return to_copy;
+        }
+        let requests: Vec<_> = replays.iter().map(|(key, commands)| replay_request(key, commands)).collect();
+        for ((key, commands), replies) in replays.into_iter().zip(cluster.run_once(database, &requests)) {
+            if replies.is_some_and(|replies| was_replayed(&commands, &replies)) {
+                self.replayed += commands.len() as u64;
+            } else {
+                to_copy.push(key);
+            }
+        }
+        to_copy
+    }
+
+    /// Each key has a transaction of its own, because a shard of Redis Cluster refuses one across slots.
+    fn copy(&mut self, database: u64, keys: &[Vec<u8>], loader: &mut Loader) -> Result<(), Failure> {
+        let query = self.expiry_query;
+        let request = |key: &Vec<u8>| {
+            Request::new(&[b"MULTI"]).and(&[b"DUMP", key]).and(&[query.command(), key]).and(INFO).and(&[b"EXEC"])
+        };
+        self.source.run(database, &keys.iter().map(request).collect::<Vec<_>>(), |index, replies| {
+            let key = &keys[index];
+            let results = if let Some(Reply::Array(results)) = replies.last() { results.as_slice() } else { &[] };
+            let (item, info) = match results {
+                [Reply::Bulk(payload), Reply::Integer(expiry), info] => {
+                    (Dumped { database, key, expires_at: query.expiry(*expiry), payload }.decode()?, info)
+                }
+                [Reply::Null, _, info] => (
+                    Item::Entry(Entry { database, key: key.clone(), expires_at: None, content: Decoded::default() }),
+                    info,
+                ),
+                _ => return Err(unreadable(database, key, Reply::Array(replies).problem())),
+            };
+            self.copied_at.insert((database, key.clone()), offset_in(info, &self.replication_id)?);
+            self.copied += 1;
+            loader.add(item)
+        })
+    }
+}
+
+/// The request that asks the source for the keys of a write.
+fn keys_request(write: &Write) -> Result<Request, Failure> {
+    // The cluster may hold other keys, or be in use already when somebody clears the old server.
+    if let name @ (b"FLUSHALL" | b"FLUSHDB" | b"SWAPDB") = write.words[0].as_slice() {
+        return Err(failure(format!(
+            "the source has run {}, which is never passed on. If it was meant, empty the cluster and import again.",
+            name.escape_ascii()
+        )));
+    }
+    let mut words: Vec<&[u8]> = vec![b"COMMAND", b"GETKEYS"];
+    words.extend(write.words.iter().map(Vec::as_slice));
+    Ok(Request::new(&words))
+}
+
+/// The offset in a reply to INFO, which has a meaning only in the history that is being followed.
+fn offset_in(info: &Reply, replication_id: &str) -> Result<u64, Failure> {
+    let offset = info.info_field("master_repl_offset").and_then(|offset| offset.parse().ok());
+    let offset = offset.ok_or_else(|| failure(format!("INFO at the source: {}", info.problem())))?;
+    if info.info_field("master_replid") != Some(replication_id) {
+        return Err(failure("the source has restarted or failed over; empty the cluster and import again"));
+    }
+    Ok(offset)
+}

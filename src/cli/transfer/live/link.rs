@@ -1,0 +1,170 @@
+//! The replica's side of Redis' replication protocol: PSYNC, the snapshot, the stream of writes, and acknowledgements.
+
+use std::io::{self, Read};
+use std::time::{Duration, Instant};
+
+use super::plan::{Write, number};
+use crate::cli::Failure;
+use crate::cli::transfer::client::Backoff;
+use crate::cli::transfer::connection::{Connection, IO_TIMEOUT};
+use crate::cli::transfer::endpoint::Endpoint;
+use crate::cli::transfer::resp::{Reply, Request, malformed, read_line};
+use crate::cli::transfer::{failure, progress};
+use crate::rdb::{Item, Reader};
+
+const BATCH_WRITES_MAX: usize = 2048;
+const BATCH_BYTES_MAX: u64 = 1 << 20;
+/// How long a batch is gathered at most.
+const BATCH_PERIOD: Duration = Duration::from_millis(50);
+
+pub(in crate::cli::transfer) struct Link {
+    endpoint: Endpoint,
+    retry_period: Duration,
+    connection: Connection,
+    replication_id: String,
+    /// The position in the stream behind the last whole command that was read.
+    offset: u64,
+    database: u64,
+}
+
+impl Link {
+    /// Asks for a snapshot. The inner error is the refusal of a server that does not offer replication.
+    pub(in crate::cli::transfer) fn open(
+        endpoint: Endpoint,
+        retry_period: Duration,
+    ) -> Result<Result<Self, String>, Failure> {
+        progress::note(format!("Asking {} for a snapshot", endpoint.address));
+        let failed = |error: io::Error| failure(format!("PSYNC at {}: {error}", endpoint.address));
+        let (connection, reply) = psync(&endpoint, "?", "-1").map_err(failed)?;
+        if let Reply::Simple(line) = &reply
+            && let ["FULLRESYNC", id, offset] = line.split(' ').collect::<Vec<_>>()[..]
+            && let Ok(offset) = offset.parse()
+        {
+            return Ok(Ok(Self {
+                endpoint,
+                retry_period,
+                connection,
+                replication_id: id.to_owned(),
+                offset,
+                database: 0,
+            }));
+        }
+        Ok(Err(reply.problem().to_owned()))
+    }
+
+    pub(super) fn replication_id(&self) -> &str {
+        &self.replication_id
+    }
+
+    pub(super) fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Reads the snapshot, which is announced with its length or with a random mark that follows it.
+    pub(super) fn read_snapshot(&mut self, mut visit: impl FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
+        fn broken(reason: impl std::fmt::Display) -> Failure {
+            failure(format!("cannot read the snapshot: {reason}; the log of the source may say why"))
+        }
+        let input = self.connection.input();
+        let header = read_line(input).map_err(broken)?;
+        let announced = header.strip_prefix('$').ok_or_else(|| broken(&header))?;
+        let mut reader = Reader::new(&mut *input).map_err(broken)?;
+        while let Some(item) = reader.next_item().map_err(broken)? {
+            visit(item)?;
+        }
+        self.database = reader.replication_database();
+        let is_complete = match announced.strip_prefix("EOF:") {
+            None => announced.parse() == Ok(reader.position()),
+            Some(mark) => {
+                let mut end = vec![0; mark.len()];
+                input.read_exact(&mut end).map_err(broken)?;
+                end == mark.as_bytes()
+            }
+        };
+        if is_complete { Ok(()) } else { Err(broken("it does not end as announced")) }
+    }
+
+    /// The writes that arrive within a short time, which may be none.
+    pub(super) fn next_batch(&mut self) -> Result<Vec<Write>, Failure> {
+        let mut writes = Vec::new();
+        self.read_batch(&mut writes).or_else(|error| self.resume(error))?;
+        Ok(writes)
+    }
+
+    fn read_batch(&mut self, writes: &mut Vec<Write>) -> io::Result<()> {
+        let (start, begun) = (self.offset, Instant::now());
+        while writes.len() < BATCH_WRITES_MAX
+            && self.offset - start < BATCH_BYTES_MAX
+            && begun.elapsed() < BATCH_PERIOD
+            && self.connection.has_input(BATCH_PERIOD)?
+        {
+            let mut counted = self.connection.input().take(u64::MAX);
+            let mut words = Reply::read(&mut counted)?.into_strings().ok_or_else(malformed)?;
+            words.first_mut().ok_or_else(malformed)?.make_ascii_uppercase();
+            let offset = self.offset + (u64::MAX - counted.limit());
+            match words[0].as_slice() {
+                b"SELECT" => self.database = words.get(1).and_then(|word| number(word)).ok_or_else(malformed)?,
+                // These change no key.
+                b"PING" | b"REPLCONF" | b"MULTI" | b"EXEC" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" => {}
+                _ => writes.push(Write { database: self.database, offset, words }),
+            }
+            self.offset = offset;
+        }
+        Ok(())
+    }
+
+    /// Reads on up to `offset`, and tells whether a write is on the way. Pings advance the offset too.
+    pub(super) fn has_more_writes(&mut self, offset: u64) -> Result<bool, Failure> {
+        let begun = Instant::now();
+        while self.offset < offset {
+            if !self.next_batch()?.is_empty() || begun.elapsed() > IO_TIMEOUT {
+                return Ok(true);
+            }
+            self.acknowledge()?;
+        }
+        Ok(false)
+    }
+
+    /// Tells the source that all that was read is in the cluster. This has to be repeated even if nothing comes: the
+    /// source begins the stream at an acknowledgement, but ignores those before it has finished with the snapshot.
+    pub(super) fn acknowledge(&mut self) -> Result<(), Failure> {
+        let request = Request::new(&[b"REPLCONF", b"ACK", self.offset.to_string().as_bytes()]);
+        self.connection.send([&request]).or_else(|error| self.resume(error))
+    }
+
+    /// Connects again after `error`, and continues the stream from the source's backlog.
+    pub(super) fn resume(&mut self, mut error: io::Error) -> Result<(), Failure> {
+        let mut backoff = Backoff::new(self.retry_period);
+        loop {
+            backoff.pause(&format!("replication from {}: {error}", self.endpoint.address))?;
+            match psync(&self.endpoint, &self.replication_id, &(self.offset + 1).to_string()) {
+                Ok((connection, Reply::Simple(line))) if line.starts_with("CONTINUE") => {
+                    self.connection = connection;
+                    return Ok(());
+                }
+                Ok((_, Reply::Error(text))) => error = io::Error::other(text),
+                Ok(_) => {
+                    return Err(failure(
+                        "the source no longer has the writes that were missed. Raise its repl-backlog-size and its \
+                         client-output-buffer-limit for replicas, empty the cluster, and import again.",
+                    ));
+                }
+                Err(next) => error = next,
+            }
+        }
+    }
+}
+
+fn psync(endpoint: &Endpoint, replication_id: &str, offset: &str) -> io::Result<(Connection, Reply)> {
+    let mut connection = Connection::open(endpoint)?;
+    let mut reply = connection.call(&[b"REPLCONF", b"capa", b"eof"])?;
+    if reply.error().is_none() {
+        // Valkey sends its own format only to replicas that name a version. Other servers refuse the option.
+        connection.call(&[b"REPLCONF", b"version", b"9.0.0"])?;
+        reply = connection.call(&[b"PSYNC", replication_id.as_bytes(), offset.as_bytes()])?;
+    }
+    match reply.transient_error() {
+        Some(text) => Err(io::Error::other(text)),
+        None => Ok((connection, reply)),
+    }
+}

@@ -1,0 +1,162 @@
+//! Writes keys to the cluster in batches.
+//!
+//! Each key is one command that states its whole value and an absolute expiry. So it may be repeated whatever became
+//! of the first attempt, and an interrupted import leaves no partial value.
+
+use super::client::Client;
+use super::resp::{Reply, Request};
+use super::summary::{DATABASES, Omissions, Summary};
+use super::{describe_key, failure};
+use crate::cli::Failure;
+use crate::codec::DecodeLimits;
+use crate::rdb::{self, Entry, Item};
+use crate::time::WallClock;
+use crate::value::Kind;
+
+const BATCH_KEYS_MAX: usize = 512;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// What becomes of a key that the cluster already has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Mode {
+    Keep,
+    Replace,
+    /// It is replaced, or deleted if the entry has expired or has no value.
+    Mirror,
+}
+
+#[derive(Default)]
+struct Batch {
+    database: u64,
+    requests: Vec<Request>,
+    /// The key of each request, and the kind of its value unless it is deleted.
+    keys: Vec<(Vec<u8>, Option<Kind>)>,
+    bytes: usize,
+}
+
+pub(super) struct Loader {
+    pub(super) cluster: Client,
+    pub(super) summary: Summary,
+    omissions: Omissions,
+    mode: Mode,
+    skips_unsupported: bool,
+    value_bytes_max: usize,
+    batch: Batch,
+    added: u64,
+    done: u64,
+}
+
+impl Loader {
+    pub(super) fn new(mut cluster: Client, mode: Mode, skips_unsupported: bool) -> Result<Self, Failure> {
+        // A node closes the connection at a longer value, which would look like a fault. Not every user may ask.
+        let setting = cluster.call(0, &[b"CONFIG", b"GET", b"proto-max-bulk-len"])?.into_strings();
+        let limit = setting.and_then(|words| str::from_utf8(words.get(1)?).ok()?.parse().ok());
+        Ok(Self {
+            cluster,
+            summary: Summary::default(),
+            omissions: Omissions::default(),
+            mode,
+            skips_unsupported,
+            value_bytes_max: limit.unwrap_or(DecodeLimits::default().bulk_bytes_max),
+            batch: Batch::default(),
+            added: 0,
+            done: 0,
+        })
+    }
+
+    /// How many of the first entries need no more work.
+    pub(super) fn done(&self) -> u64 {
+        self.done
+    }
+
+    /// Adds an item to the batch, which is sent when it is full.
+    pub(super) fn add(&mut self, item: Item) -> Result<(), Failure> {
+        self.omissions.inspect(&item);
+        self.omissions.check(self.skips_unsupported)?;
+        let Item::Entry(entry) = item else { return Ok(()) };
+        let is_full = self.batch.keys.len() >= BATCH_KEYS_MAX || self.batch.bytes >= BATCH_BYTES_MAX;
+        if is_full || entry.database != self.batch.database {
+            self.flush()?;
+            self.batch.database = entry.database;
+        }
+        if entry.database < DATABASES {
+            match self.write_request(&entry)? {
+                Some((request, kind)) => self.push(request, entry.key, Some(kind)),
+                None if self.mode == Mode::Mirror => self.push(Request::new(&[b"DEL", &entry.key]), entry.key, None),
+                None => {}
+            }
+        }
+        self.added += 1;
+        Ok(())
+    }
+
+    /// Records something that is left out, and fails unless the user has allowed that.
+    pub(super) fn omit(&mut self, what: String, key: Option<(u64, &[u8])>) -> Result<(), Failure> {
+        self.omissions.add(what, key);
+        self.omissions.check(self.skips_unsupported)
+    }
+
+    /// The request that writes the entry's value, if there is one to write.
+    fn write_request(&mut self, entry: &Entry) -> Result<Option<(Request, Kind)>, Failure> {
+        let Some(value) = &entry.content.value else { return Ok(None) };
+        if entry.expires_at.is_some_and(|time| time <= WallClock::System.now()) {
+            self.summary.expired += 1;
+            return Ok(None);
+        }
+        let (value, time) = (value.as_ref(), entry.expires_at.map_or(0, |time| time.0).to_string());
+        let payload;
+        let mut words: Vec<&[u8]> = match value.as_string() {
+            Some(text) if entry.expires_at.is_some() => vec![b"SET", &entry.key, text, b"PXAT", time.as_bytes()],
+            Some(text) => vec![b"SET", &entry.key, text],
+            None => {
+                payload = rdb::dump(value);
+                vec![b"RESTORE", &entry.key, time.as_bytes(), &payload, b"ABSTTL"]
+            }
+        };
+        match (value.kind(), self.mode) {
+            (Kind::String, Mode::Keep) => words.push(b"NX"),
+            (Kind::String, _) | (_, Mode::Keep) => {}
+            _ => words.push(b"REPLACE"),
+        }
+        if words.iter().any(|word| word.len() > self.value_bytes_max) {
+            let what = format!("a value of more than {} bytes (max_value_bytes)", self.value_bytes_max);
+            return self.omit(what, Some((entry.database, &entry.key))).map(|()| None);
+        }
+        Ok(Some((Request::new(&words), value.kind())))
+    }
+
+    fn push(&mut self, request: Request, key: Vec<u8>, kind: Option<Kind>) {
+        self.batch.bytes += request.bytes.len();
+        self.batch.requests.push(request);
+        self.batch.keys.push((key, kind));
+    }
+
+    /// Returns when the cluster has acknowledged everything that was added.
+    pub(super) fn flush(&mut self) -> Result<(), Failure> {
+        let Batch { database, requests, keys, .. } = std::mem::take(&mut self.batch);
+        self.cluster.run(database, &requests, |index, replies| {
+            let (key, kind) = &keys[index];
+            match (&replies[0], kind) {
+                (Reply::Simple(_), Some(kind)) => self.summary.add(*kind),
+                (Reply::Integer(_), None) => {}
+                (Reply::Null, _) => self.summary.existing += 1,
+                (Reply::Error(text), _) if text.starts_with("BUSYKEY") => self.summary.existing += 1,
+                (other, _) => {
+                    return Err(failure(format!("cannot write {}: {}", describe_key(database, key), other.problem())));
+                }
+            }
+            Ok(())
+        })?;
+        self.done = self.added;
+        Ok(())
+    }
+
+    /// The counts of keys, and the omissions.
+    pub(super) fn report(&self) -> String {
+        format!("Imported {}{}", self.summary, self.report_omissions())
+    }
+
+    pub(super) fn report_omissions(&self) -> String {
+        if self.omissions.is_empty() { String::new() } else { format!("Left out as unsupported:\n{}", self.omissions) }
+    }
+}

@@ -1,0 +1,57 @@
+//! What a transfer shows on standard error while it runs. A failure to write there does not stop it.
+
+use std::fmt::Display;
+use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+const CLEAR_LINE: &str = "\r\x1b[K";
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(100);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+const BAR_WIDTH: u64 = 25;
+
+/// Writes a line that stays.
+pub(super) fn note(text: impl Display) {
+    let clear = if io::stderr().is_terminal() { CLEAR_LINE } else { "" };
+    let _ = writeln!(io::stderr(), "{clear}{text}");
+}
+
+/// A line that is redrawn on a terminal, and elsewhere is repeated now and then if it has changed.
+pub(super) struct Progress {
+    is_terminal: bool,
+    shown_at: Instant,
+    shown: String,
+}
+
+impl Progress {
+    pub(super) fn new() -> Self {
+        Self { is_terminal: io::stderr().is_terminal(), shown_at: Instant::now(), shown: String::new() }
+    }
+
+    pub(super) fn show(&mut self, line: impl FnOnce() -> String) {
+        if self.shown_at.elapsed() < if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL } {
+            return;
+        }
+        let line = line();
+        if self.is_terminal {
+            let _ = write!(io::stderr(), "{CLEAR_LINE}{line}");
+        } else if line != self.shown {
+            note(&line);
+        }
+        (self.shown_at, self.shown) = (Instant::now(), line);
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.is_terminal {
+            let _ = write!(io::stderr(), "{CLEAR_LINE}");
+        }
+    }
+}
+
+/// A bar and a percentage. The total may be an estimate.
+pub(super) fn bar(done: u64, total: u64) -> String {
+    let percent = done.saturating_mul(100).checked_div(total).map_or(100, |percent| percent.min(100));
+    let cells: String = (0..BAR_WIDTH).map(|cell| if cell < percent * BAR_WIDTH / 100 { '#' } else { '.' }).collect();
+    format!("[{cells}] {percent:3}%")
+}

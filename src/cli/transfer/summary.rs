@@ -1,0 +1,102 @@
+//! What a transfer has done and what it has left out, for its last words.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::{describe_key, failure};
+use crate::cli::Failure;
+use crate::rdb::Item;
+use crate::value::Kind;
+
+/// How many databases a cluster has.
+pub(super) const DATABASES: u64 = 16;
+/// How many different omissions are listed one by one.
+const OMISSIONS_MAX: usize = 100;
+
+/// Counts of keys.
+#[derive(Default, Debug)]
+pub(super) struct Summary {
+    by_type: BTreeMap<&'static str, u64>,
+    pub(super) existing: u64,
+    pub(super) expired: u64,
+}
+
+impl Summary {
+    /// Counts a key that was transferred.
+    pub(super) fn add(&mut self, kind: Kind) {
+        *self.by_type.entry(kind.name()).or_default() += 1;
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", keys(self.by_type.values().sum()))?;
+        for (name, count) in &self.by_type {
+            writeln!(f, "  {name:<6} {count:>10}")?;
+        }
+        if self.existing > 0 {
+            writeln!(f, "Kept {} that the cluster already had (--replace overwrites)", keys(self.existing))?;
+        }
+        if self.expired > 0 {
+            writeln!(f, "Left out {} that had expired", keys(self.expired))?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn keys(count: u64) -> String {
+    format!("{count} key{}", if count == 1 { "" } else { "s" })
+}
+
+/// What the source holds and ringkv cannot keep: how often each thing was met, and at which key first.
+#[derive(Default, Debug)]
+pub(super) struct Omissions(BTreeMap<String, (u64, Option<String>)>);
+
+impl Omissions {
+    pub(super) fn add(&mut self, what: String, key: Option<(u64, &[u8])>) {
+        let is_listed = self.0.len() < OMISSIONS_MAX || self.0.contains_key(&what);
+        let what = if is_listed { what } else { "other things".to_owned() };
+        self.0.entry(what).or_insert_with(|| (0, key.map(|(database, key)| describe_key(database, key)))).0 += 1;
+    }
+
+    /// Adds whatever cannot be kept of `item`.
+    pub(super) fn inspect(&mut self, item: &Item) {
+        match item {
+            Item::Unsupported(what) => self.add(what.to_string(), None),
+            Item::Entry(entry) => {
+                let key = Some((entry.database, entry.key.as_slice()));
+                if entry.database >= DATABASES {
+                    self.add(format!("a key in a database above {}", DATABASES - 1), key);
+                }
+                for what in &entry.content.unsupported {
+                    self.add(what.to_string(), key);
+                }
+            }
+        }
+    }
+
+    /// Fails if there are any and the user has not allowed them.
+    pub(super) fn check(&self, are_allowed: bool) -> Result<(), Failure> {
+        if are_allowed || self.is_empty() {
+            return Ok(());
+        }
+        Err(failure(format!(
+            "the source holds what ringkv cannot keep:\n{self}Add --skip-unsupported to import all the rest."
+        )))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl fmt::Display for Omissions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|(what, found)| match found {
+            (1, None) => writeln!(f, "  {what}"),
+            (1, Some(key)) => writeln!(f, "  {what}: {key}"),
+            (count, None) => writeln!(f, "  {what}: {count} times"),
+            (count, Some(key)) => writeln!(f, "  {what}: {count} times, first in {key}"),
+        })
+    }
+}
