@@ -46,6 +46,8 @@ pub(super) struct Client {
     read_quorum: Option<i64>,
     /// A connection on which no reply is outstanding, and the database that it has selected.
     idle: Option<(Connection, u64)>,
+    /// How often requests had to be sent again.
+    pub(super) retries: u64,
 }
 
 impl Client {
@@ -55,7 +57,13 @@ impl Client {
         for _ in 0..endpoints.len() {
             match Connection::open(&endpoints[0]) {
                 Ok(connection) => {
-                    return Ok(Self { endpoints, retry_period, read_quorum: None, idle: Some((connection, 0)) });
+                    return Ok(Self {
+                        endpoints,
+                        retry_period,
+                        read_quorum: None,
+                        idle: Some((connection, 0)),
+                        retries: 0,
+                    });
                 }
                 Err(error) => reasons.push(format!("{}: {error}", endpoints[0].address)),
             }
@@ -153,6 +161,7 @@ impl Client {
                 }
             }
             backoff.pause(&reason)?;
+            self.retries += 1;
             // A node without a quorum may be cut off from the others, so the next one is tried in this case too.
             self.endpoints.rotate_left(1);
         }

@@ -3,6 +3,8 @@
 //! Each key is one command that states its whole value and an absolute expiry. So it may be repeated whatever became
 //! of the first attempt, and an interrupted import leaves no partial value.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::client::Client;
 use super::resp::{Reply, Request};
 use super::summary::{DATABASES, Omissions, Summary};
@@ -37,6 +39,9 @@ struct Batch {
 pub(super) struct Loader {
     pub(super) cluster: Client,
     pub(super) summary: Summary,
+    /// In [`Mode::Mirror`], the keys by database with a write whose outcome is unknown: a node that hangs may carry it
+    /// out after later ones. Each fault adds one batch at most.
+    pub(super) in_doubt: BTreeMap<u64, BTreeSet<Vec<u8>>>,
     omissions: Omissions,
     mode: Mode,
     skips_unsupported: bool,
@@ -54,6 +59,7 @@ impl Loader {
         Ok(Self {
             cluster,
             summary: Summary::default(),
+            in_doubt: BTreeMap::new(),
             omissions: Omissions::default(),
             mode,
             skips_unsupported,
@@ -134,6 +140,7 @@ impl Loader {
     /// Returns when the cluster has acknowledged everything that was added.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         let Batch { database, requests, keys, .. } = std::mem::take(&mut self.batch);
+        let retries = self.cluster.retries;
         self.cluster.run(database, &requests, |index, replies| {
             let (key, kind) = &keys[index];
             match (&replies[0], kind) {
@@ -147,6 +154,9 @@ impl Loader {
             }
             Ok(())
         })?;
+        if self.mode == Mode::Mirror && self.cluster.retries > retries {
+            self.in_doubt.entry(database).or_default().extend(keys.into_iter().map(|(key, _)| key));
+        }
         self.done = self.added;
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What a transfer has done and what it has left out, for its last words.
+//! What a transfer has done and what it has left out.
 
 use std::collections::BTreeMap;
 use std::fmt;

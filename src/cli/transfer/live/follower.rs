@@ -60,7 +60,7 @@ impl Follower {
             Ok(())
         })?;
         for (database, actions) in plan.actions {
-            for keys in self.replay(database, actions, &mut loader.cluster).chunks(COPY_KEYS_MAX) {
+            for keys in self.replay(database, actions, loader).chunks(COPY_KEYS_MAX) {
                 self.copy(database, keys, loader)?;
             }
         }
@@ -68,8 +68,16 @@ impl Follower {
         loader.flush()
     }
 
+    /// Copies the keys again on which a write may have taken effect late.
+    pub(super) fn finish(&mut self, loader: &mut Loader) -> Result<(), Failure> {
+        for (database, keys) in std::mem::take(&mut loader.in_doubt) {
+            Vec::from_iter(keys).chunks(COPY_KEYS_MAX).try_for_each(|keys| self.copy(database, keys, loader))?;
+        }
+        loader.flush()
+    }
+
     /// Returns the keys that are left to be copied.
-    fn replay(&mut self, database: u64, actions: BTreeMap<Vec<u8>, Action>, cluster: &mut Client) -> Vec<Vec<u8>> {
+    fn replay(&mut self, database: u64, actions: BTreeMap<Vec<u8>, Action>, loader: &mut Loader) -> Vec<Vec<u8>> {
         let (mut replays, mut to_copy) = (Vec::new(), Vec::new());
         for (key, action) in actions {
             match action {
@@ -81,7 +89,10 @@ impl Follower {
             return to_copy;
         }
         let requests: Vec<_> = replays.iter().map(|(key, commands)| replay_request(key, commands)).collect();
-        for ((key, commands), replies) in replays.into_iter().zip(cluster.run_once(database, &requests)) {
+        for ((key, commands), replies) in replays.into_iter().zip(loader.cluster.run_once(database, &requests)) {
+            if replies.as_ref().is_none_or(|replies| replies.iter().any(|reply| reply.transient_error().is_some())) {
+                loader.in_doubt.entry(database).or_default().insert(key.clone());
+            }
             if replies.is_some_and(|replies| was_replayed(&commands, &replies)) {
                 self.replayed += commands.len() as u64;
             } else {

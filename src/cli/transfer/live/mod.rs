@@ -80,7 +80,7 @@ fn follow(link: &mut Link, follower: &mut Follower, loader: &mut Loader) -> Resu
             advanced_at = Instant::now();
         }
     }
-    Ok(())
+    follower.finish(loader)
 }
 
 /// A flag that the first SIGINT or SIGTERM sets. The second one ends the process.
