@@ -90,7 +90,7 @@ impl<R: Read> Reader<R> {
                 opcode::SELECT => self.database = input.length()?,
                 opcode::EXPIRY_MS => expires_at = Some(UnixMs(input.time()?)),
                 opcode::EXPIRY_SECONDS => {
-                    expires_at = Some(UnixMs(u64::from(u32::from_le_bytes(input.array()?)) * 1000))
+                    expires_at = Some(UnixMs(u64::from(u32::from_le_bytes(input.array()?)) * 1000));
                 }
                 opcode::FREQUENCY => drop(input.byte()?),
                 opcode::IDLE_TIME => input.skip_lengths(1)?,

@@ -110,7 +110,7 @@ pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream<'_>) {
             output::string(out, name);
             out.put_u64_le(seen_at.0);
             output::sequence(out, stream.pending_of(consumer, StreamId::ALL), |out, pending| {
-                out.put_slice(&pending.id.to_bytes())
+                out.put_slice(&pending.id.to_bytes());
             });
         });
     });

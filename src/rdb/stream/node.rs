@@ -68,7 +68,7 @@ pub(super) fn encode_all(out: &mut Vec<u8>, stream: &Stream<'_>) {
     }
     let mut entries = stream.range(StreamId::ALL);
     output::sequence(out, node_lengths.into_iter(), |out, len| {
-        encode(out, &entries.by_ref().take(len).collect::<Vec<_>>())
+        encode(out, &entries.by_ref().take(len).collect::<Vec<_>>());
     });
 }
 
