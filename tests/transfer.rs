@@ -1,0 +1,13 @@
+//! Import, export and backup between real processes. Content is compared by redis-server's DEBUG DIGEST.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
+mod harness;
+
+#[path = "transfer/files.rs"]
+mod files;
+#[path = "transfer/live.rs"]
+mod live;
+#[path = "transfer/setup.rs"]
+mod setup;

@@ -1,0 +1,106 @@
+//! Import from files, export and backup.
+
+use std::fs;
+use std::path::Path;
+
+use crate::harness::{Cluster, Layout, Reply, Signal};
+use crate::setup::{Redis, Transfer, ask, run};
+
+fn import(path: &Path, options: &str, cluster: &Cluster) -> Transfer {
+    Transfer::start(&format!("import {} {options}", path.display()), cluster.ports[0])
+}
+
+#[test]
+fn all_types_go_from_redis_through_a_backup_into_another_cluster_and_back() {
+    let (redis, three, one) = (Redis::with_all_types(), Cluster::start(&Layout::of(3)), Cluster::start(&Layout::of(1)));
+    import(&redis.save(), "", &three).expect(0, "  stream          5\n");
+    let directory = tempfile::tempdir().unwrap();
+    let backup = format!("backup --to {}", directory.path().display());
+    Transfer::start(&backup, three.ports[1]).expect(0, "with 546 keys");
+    Transfer::start(&backup, three.ports[1]).expect(1, "exists already");
+    import(directory.path(), "", &one).expect(0, "Imported 546 keys");
+    let copy = redis.assert_equals(one.ports[0]);
+    // The digest covers neither the times of expiries nor groups.
+    let details = [
+        "PEXPIRETIME hash:small",
+        "PEXPIRETIME string:small:1",
+        "XINFO STREAM stream:empty FULL",
+        "XREVRANGE stream:large + -",
+    ];
+    assert_eq!(run(copy.port, &details), run(redis.port, &details));
+    let [copied, original] = [copy.port, redis.port].map(|port| {
+        let Reply::Array(fields) = ask(port, "XINFO STREAM stream:small FULL") else { panic!("no array") };
+        fields.chunks(2).filter(|pair| !pair[0].text().starts_with("radix-tree")).collect::<Vec<_>>().concat()
+    });
+    assert_eq!(copied, original);
+}
+
+#[test]
+fn existing_keys_are_overwritten_only_on_request() {
+    let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
+    run(redis.port, &["DEBUG SET-ACTIVE-EXPIRE 0", "SET a old", "RPUSH b old", "SET c old", "SET d old PXAT 1"]);
+    ask(cluster.ports[0], "MSET a new b new");
+    let file = redis.save();
+    import(&file, "", &cluster).expect(0, "Kept 2 keys");
+    assert_eq!(run(cluster.ports[0], &["GET a", "GET b", "GET c"]), ["new", "new", "old"].map(Reply::bulk));
+    import(&file, "--replace", &cluster).expect(0, "Left out 1 key that had expired");
+    ask(redis.port, "DEL d");
+    redis.assert_equals(cluster.ports[0]);
+}
+
+#[test]
+fn nothing_is_imported_from_a_damaged_or_unsupported_file() {
+    let redis = Redis::start(None);
+    let cluster = Cluster::start(&Layout::of(1));
+    ask(redis.port, "DEBUG POPULATE 2000");
+    let file = redis.save();
+    let mut bytes = fs::read(&file).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&file, bytes).unwrap();
+    import(&file, "", &cluster).expect(1, "the checksum is wrong");
+    ask(redis.port, "FUNCTION LOAD #!lua\tname=tools\nredis.register_function('f',function()end)");
+    import(&redis.save(), "", &cluster).expect(1, "name=tools");
+    assert_eq!(ask(cluster.ports[0], "DBSIZE"), Reply::Integer(0));
+    import(&file, "--skip-unsupported", &cluster).expect(0, "Left out as unsupported:\n  the function library");
+    redis.assert_equals(cluster.ports[0]);
+}
+
+#[test]
+fn an_import_that_has_stopped_says_where_to_resume() {
+    let redis = Redis::start(None);
+    let cluster = Cluster::start(&Layout { server: "max_value_bytes = 1048576".to_owned(), ..Layout::of(1) });
+    run(redis.port, &["DEBUG POPULATE 600", "SELECT 1", "SETRANGE large 2000000 x", "SET small x"]);
+    let file = redis.save();
+    import(&file, "", &cluster).expect(1, "--resume-after 600");
+    import(&file, "--resume-after 600 --replace --skip-unsupported", &cluster).expect(0, "Imported 1 key\n");
+    run(redis.port, &["SELECT 1", "DEL large"]);
+    redis.assert_equals(cluster.ports[0]);
+}
+
+#[test]
+fn without_a_quorum_an_import_waits_and_a_backup_leaves_no_file() {
+    let (redis, cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(3)));
+    let signal = |signal| (1..3).for_each(|index| cluster.node(index).signal(signal));
+    signal(Signal::Stop);
+    let mut import = import(&redis.save(), "", &cluster);
+    import.wait_for("trying again");
+    let directory = tempfile::tempdir().unwrap();
+    Transfer::start(&format!("backup --retry-for 0 --to {}", directory.path().display()), cluster.ports[0])
+        .expect(1, "NOQUORUM");
+    assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
+    signal(Signal::Continue);
+    import.expect(0, "Imported");
+    redis.assert_equals(cluster.ports[2]);
+}
+
+#[test]
+fn an_export_has_the_writes_that_its_node_has_missed() {
+    let server = "anti_entropy_interval_ms = 3600000".to_owned();
+    let cluster = Cluster::start(&Layout { has_proxies: true, read_quorum: 1, server, ..Layout::of(3) });
+    let redis = Redis::start(None);
+    cluster.links.as_ref().unwrap().cut(0, 2);
+    for port in [redis.port, cluster.ports[0]] {
+        ask(port, "MSET a 1 b 2");
+    }
+    redis.assert_equals(cluster.ports[2]);
+}

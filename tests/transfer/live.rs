@@ -1,0 +1,111 @@
+//! Import from running servers.
+
+use std::ops::Range;
+
+use crate::harness::{Cluster, Layout, LinkProxies, Reply, wait_until};
+use crate::setup::{DATABASES, Redis, Transfer, ask, run};
+
+fn follow(redis: &Redis, options: &str, port: u16) -> Transfer {
+    Transfer::start(&format!("import --from redis://127.0.0.1:{} {options}", redis.port), port)
+}
+
+fn switch_over(mut import: Transfer, redis: &Redis, port: u16) {
+    ask(redis.port, "CLIENT PAUSE 600000 WRITE");
+    import.interrupt();
+    import.expect(0, "The cluster has every write");
+    redis.assert_equals(port);
+}
+
+/// Writes whose result shows if one of them is lost, repeated or reordered.
+fn write(redis: &Redis, rounds: Range<usize>) {
+    for n in rounds {
+        let (database, other) = (DATABASES[n % 2], DATABASES[(n + 1) % 2]);
+        let script = format!(
+            "SELECT {database};INCR counter:{};APPEND log {n};RPUSH queue {n} -{n};LMOVE queue done LEFT RIGHT;\
+             MULTI;HINCRBY hash:large n 1;ZINCRBY zset:large 0.1 n;EXEC;SPOP set:large;XADD events MAXLEN ~ 20 * n {n};\
+             MSET a {n} b {n} c{n} {n};RENAME a a{n};DEL b a{};MOVE c{n} {other};COPY log copy DB {other} REPLACE;\
+             SET session {n} EX 1000;PFADD visitors {n};PUBLISH news {n};EVAL redis.call('INCR','scripted') 0",
+            n % 7,
+            n / 2
+        );
+        run(redis.port, &script.split(';').collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn writes_are_followed_while_the_link_breaks_and_a_node_dies() {
+    let (redis, mut cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(4)));
+    let mut import = follow(&redis, &format!("--addr 127.0.0.1:{}", cluster.ports[0]), cluster.ports[1]);
+    import.wait_for("for a snapshot");
+    write(&redis, 0..50);
+    import.wait_for("Following");
+    assert_eq!(run(redis.port, &["INCR counter:0", "WAIT 1 50000"])[1], Reply::Integer(1));
+    write(&redis, 50..100);
+    assert_eq!(ask(redis.port, "CLIENT KILL TYPE replica"), Reply::Integer(1));
+    write(&redis, 100..150);
+    assert_eq!(run(redis.port, &["INCR counter:0", "WAIT 1 50000"])[1], Reply::Integer(1));
+    write(&redis, 150..200);
+    cluster.kill(0);
+    write(&redis, 200..250);
+    switch_over(import, &redis, cluster.ports[2]);
+}
+
+#[test]
+fn an_increment_whose_reply_is_lost_counts_once() {
+    let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
+    let port = cluster.ports[0];
+    // The import stands in for node 0.
+    let links = LinkProxies::between(&[port, port]);
+    run(redis.port, &["CONFIG SET repl-diskless-sync no", "SET counter 1"]);
+    let mut import = follow(&redis, "", links.ports_for(0)[1]);
+    import.wait_for("Following");
+    links.freeze_one_way(1, 0);
+    ask(redis.port, "INCR counter");
+    wait_until("the increment is replayed", || ask(port, "GET counter") == Reply::bulk("2"));
+    ask(redis.port, "INCR counter");
+    links.cut(0, 1);
+    import.wait_for("trying again");
+    links.heal();
+    wait_until("the key is copied", || ask(port, "GET counter") == Reply::bulk("3"));
+    // A node that hung would carry out the increment only now.
+    ask(port, "INCR counter");
+    switch_over(import, &redis, port);
+}
+
+#[test]
+fn a_key_that_expires_in_the_cluster_before_it_is_prolonged_comes_back_whole() {
+    let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
+    run(redis.port, &["HSET session user ann", "EXPIRE session 1000"]);
+    let mut import = follow(&redis, "", cluster.ports[0]);
+    import.wait_for("Following");
+    assert_eq!(ask(cluster.ports[0], "PEXPIREAT session 1"), Reply::Integer(1));
+    run(redis.port, &["HSET session seen now", "EXPIRE session 2000"]);
+    switch_over(import, &redis, cluster.ports[0]);
+}
+
+#[test]
+fn the_keys_of_a_cluster_are_neither_overwritten_unasked_nor_flushed() {
+    let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
+    ask(cluster.ports[0], "SET own key");
+    follow(&redis, "", cluster.ports[0]).expect(1, "the cluster holds 1 key");
+    let mut import = follow(&redis, "--replace", cluster.ports[0]);
+    import.wait_for("Following");
+    ask(redis.port, "FLUSHALL");
+    import.expect(1, "the source has run FLUSHALL");
+    assert_eq!(ask(cluster.ports[0], "GET own"), Reply::bulk("key"));
+}
+
+#[test]
+fn servers_that_refuse_replication_are_scanned() {
+    let redis = Redis::with_all_types();
+    let first = Cluster::start(&Layout::of(1));
+    ask(first.ports[0], "CONFIG SET requirepass secret");
+    let second = Cluster::start(&Layout::of(1));
+    ask(redis.port, "ACL SETUSER reader on >p@ss ~* +@all -psync");
+    let import = format!("import --from redis://reader:p%40ss@127.0.0.1:{}", redis.port);
+    Transfer::start(&import, first.ports[0]).expect(1, "NOAUTH");
+    Transfer::start(&format!("{import} --password secret"), first.ports[0]).expect(0, "copied once with SCAN");
+    let import = format!("import --from redis://:secret@127.0.0.1:{}", first.ports[0]);
+    Transfer::start(&import, second.ports[0]).expect(0, "copied once with SCAN");
+    redis.assert_equals(second.ports[0]);
+}
