@@ -9,6 +9,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use super::log_filter::log_filter;
 use super::simulate::SimulateArguments;
 use super::status::StatusArguments;
+use super::transfer::{BackupArguments, ClusterArguments, ImportArguments};
 use crate::config::{
     AppendFsync, DATABASES, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SECRET_BYTES_MAX, SaveRules,
     Secret, Supervised, TlsAuthClients, WORKER_THREADS, parse_http_address, parse_memory,
@@ -26,6 +27,7 @@ Examples:
   ringkv ring --simulate --nodes 3..1000         What rings of other sizes would come to
   ringkv status --addr 127.0.0.1:7001 --watch    The running cluster at a glance, over and over
   ringkv status --config cluster.toml --wait ready Until another node may be restarted
+  ringkv import dump.rdb --addr 127.0.0.1:7001   The keys of a Redis snapshot into the cluster
 
 Exit codes: 0 done, 1 failed, 2 a mistake in the arguments or the file";
 
@@ -89,6 +91,12 @@ pub enum Command {
     /// Show running nodes at a glance: who is up, holds how much, and lags how far behind; exits by what it finds
     #[command(after_help = STATUS_EXIT_CODES)]
     Status(StatusArguments),
+    /// Copy keys into a cluster from an RDB file, a backup or a running Redis
+    Import(ImportArguments),
+    /// Write all keys of a cluster to standard output, as an RDB file that Redis loads
+    Export(ClusterArguments),
+    /// Save all keys of a running cluster in a directory, from which `import` restores them
+    Backup(BackupArguments),
     /// Print the script that completes these arguments in a shell
     Completions {
         /// The shell.

@@ -12,7 +12,7 @@ mod report;
 mod serve;
 mod simulate;
 mod status;
-pub mod transfer;
+mod transfer;
 
 use std::error::Error;
 use std::io::{self, ErrorKind, Write};
@@ -29,6 +29,7 @@ pub use log_filter::{is_foreign_log_filter, log_filter};
 pub use serve::ServeOptions;
 pub use simulate::{SimulateArguments, Sizes};
 pub use status::StatusArguments;
+pub use transfer::{BackupArguments, ClusterArguments, ImportArguments};
 
 /// The file that `check` and `ring` read where none is named.
 const DEFAULT_FILE: &str = "cluster.toml";
@@ -74,6 +75,9 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         Some(Command::Check) => print(&report::check(file, &cli.serve)?)?,
         Some(Command::Ring { simulation, .. }) if simulation.simulate => print(&simulate::report(&simulation))?,
         Some(Command::Ring { keys, .. }) => print(&report::ring(&ClusterConfig::load(file)?.cluster, &keys))?,
+        Some(Command::Import(arguments)) => transfer::import(&arguments)?,
+        Some(Command::Export(arguments)) => transfer::export(&arguments)?,
+        Some(Command::Backup(arguments)) => transfer::backup(&arguments)?,
         Some(Command::Status(arguments)) => return status::run(&arguments, cli.config.as_deref()),
     }
     Ok(0)
