@@ -117,6 +117,8 @@ pub struct RequestBatch {
     updated_slots: SmallVec<[Slot; 4]>,
     /// The request that the next batch continues, with keys in place of names.
     pub(super) qualified: Option<Box<Requests>>,
+    /// Whether the request that is being dispatched has them.
+    pub(super) is_qualified: bool,
     /// Queries whose keys are among the reads, and then their replies.
     queries: Vec<UpdateCommand>,
     query_replies: VecDeque<Bytes>,

@@ -112,7 +112,8 @@ pub(crate) fn dispatch(
 /// `None` if it is to be served.
 #[inline(never)]
 fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
-    if context.state.may_qualify
+    // A transaction may select another database.
+    if (context.state.may_qualify || context.state.transaction.is_some())
         && let Some(flow) = dispatch_qualified(spec, context)
     {
         return Some(flow);
@@ -130,12 +131,15 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
 /// As [`dispatch`], with keys in place of the names in the request; `None` if these are the same.
 fn dispatch_qualified(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
     let Context { server, client, slot, resume_at, now, .. } = *context;
+    if context.batch.is_qualified {
+        return None;
+    }
     let begun = context.batch.qualified.take().map(|requests| *requests);
     let qualified = begun.or_else(|| context.state.qualify(spec, context.request))?;
-    context.state.may_qualify = false;
+    context.batch.is_qualified = true;
     let invocation = Invocation { request: &qualified.first(), slot, resume_at };
     let flow = dispatch(server, client, context.state, invocation, now, context.batch);
-    context.state.may_qualify = true;
+    context.batch.is_qualified = false;
     if matches!(flow, Flow::Resume(_)) {
         context.batch.qualified = Some(Box::new(qualified));
     }
@@ -178,6 +182,12 @@ fn dispatch_peer_command(spec: &'static CommandSpec, context: &mut Context<'_>) 
 #[inline(never)]
 fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow {
     let Context { server, client, request, resume_at: from, .. } = *context;
+    // Its destination may be in another database.
+    if spec.id == CommandId::Copy
+        && let Some(flow) = dispatch_qualified(spec, context)
+    {
+        return flow;
+    }
     if spec.is_slow() && request.frame_len() > SLOW_REQUEST_BYTES_MAX {
         return reject(&CommandError::TooLong(spec.name), Some(spec), server, context.state, request, context.batch);
     }
