@@ -135,6 +135,19 @@ fn all_but_the_health_checks_need_the_password() {
 }
 
 #[test]
+fn users_have_their_permissions_and_databases() {
+    let cluster = start(1);
+    let (app, mut client) = (Http::of(cluster.node(0)).as_user("app:sesame"), cluster.node(0).client());
+    assert_eq!(client.ask(&["ACL", "SETUSER", "app", "on", ">sesame", "~app:*", "+set", "+select"]), Reply::ok());
+    assert_eq!(app.kv("set", r#"{"key":"app:1","value":"v","db":3}"#).0, 200);
+    assert_eq!(app.kv("set", r#"{"key":"other","value":"v"}"#).0, 403);
+    assert_eq!([app.kv("get", r#"{"key":"app:1"}"#).0, app.get("/metrics").0, app.get("/overview").0], [403; 3]);
+    client.ask(&["ACL", "SETUSER", "app", "+info"]);
+    assert!(app.get("/metrics").1.contains(r#"redis_db_keys{db="db3"} 1"#));
+    assert_eq!(app.overview().get("slow_commands"), Some(&Value::Null));
+}
+
+#[test]
 fn a_lost_quorum_shows_everywhere() {
     let mut cluster = start(3);
     let (http, write) = (Http::of(cluster.node(0)), r#"{"key":"k","value":"v"}"#);

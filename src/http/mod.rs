@@ -29,6 +29,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use crate::command::{KillToken, Server};
@@ -40,6 +41,8 @@ const HEAD_BYTES_MAX: usize = 32 << 10;
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// How long a connection may take to send the next request's headers, and then its body.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// The first byte of a TLS handshake, with which no HTTP request begins.
+const TLS_HANDSHAKE: u8 = 0x16;
 /// How long to wait when the system has no resources for another connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -54,11 +57,19 @@ struct Service {
     overview: overview::Cache,
 }
 
-/// The two ends of a connection.
+/// The two ends of a connection, and whether it uses TLS.
 #[derive(Clone, Copy, Debug)]
 struct Endpoints {
     remote: SocketAddr,
     local: SocketAddr,
+    is_encrypted: bool,
+}
+
+impl Endpoints {
+    /// Whether the client runs on this machine, as far as its address tells.
+    fn is_local(self) -> bool {
+        self.remote.ip().to_canonical().is_loopback()
+    }
 }
 
 /// A connection that is being served.
@@ -119,9 +130,21 @@ impl Service {
         OpenConnection { task, is_busy }
     }
 
+    /// Serves one connection. A node with a certificate speaks HTTPS to the clients that begin with it.
     async fn serve_socket(&self, socket: TcpStream, is_busy: &AtomicBool) -> io::Result<()> {
         socket.set_nodelay(true)?;
-        let endpoints = Endpoints { remote: socket.peer_addr()?, local: socket.local_addr()? };
+        let endpoints = Endpoints { remote: socket.peer_addr()?, local: socket.local_addr()?, is_encrypted: false };
+        if let Some(tls) = &self.server.tls {
+            let mut first = [0];
+            tokio::select! {
+                peeked = timeout(READ_TIMEOUT, socket.peek(&mut first)) => peeked??,
+                () = self.stop.killed() => return Ok(()),
+            };
+            if first == [TLS_HANDSHAKE] {
+                let stream = timeout(READ_TIMEOUT, tls.accept(socket)).await??;
+                return self.serve_stream(stream, Endpoints { is_encrypted: true, ..endpoints }, is_busy).await;
+            }
+        }
         self.serve_stream(socket, endpoints, is_busy).await
     }
 

@@ -12,7 +12,7 @@ use super::kv::{KeyRequest, Operation};
 use super::local_client::LocalClient;
 use super::response::{HttpError, Response, with_body, with_json};
 use super::{BODY_BYTES_MAX, Endpoints, READ_TIMEOUT, Service, guards, metrics, overview};
-use crate::command::{Server, SessionState, not_ready_reason};
+use crate::command::{Server, not_ready_reason};
 
 /// Up to this size a body that is too large is still received, because many clients read no response before they have
 /// sent everything.
@@ -63,9 +63,6 @@ pub(super) async fn respond(
     request: Request<Incoming>,
 ) -> Result<Response, HttpError> {
     let (server, (head, body)) = (&*service.server, request.into_parts());
-    if server.runtime_config.is_protected() && !endpoints.remote.ip().to_canonical().is_loopback() {
-        return Err(HttpError::new(StatusCode::FORBIDDEN, PROTECTED));
-    }
     let route = Route::of(head.uri.path()).ok_or_else(|| HttpError::new(StatusCode::NOT_FOUND, "no such path"))?;
     // Other sites may link to the dashboard.
     if !matches!(route, Route::File(..)) {
@@ -94,8 +91,16 @@ pub(super) async fn respond(
 /// A session of the user that the request names, or of the default user if that needs no password.
 async fn log_in(service: &Service, endpoints: Endpoints, headers: &HeaderMap) -> Result<LocalClient, HttpError> {
     let server = &service.server;
+    server.users().loaded().await;
+    if server.runtime_config.is_protected() && !endpoints.is_local() {
+        return Err(HttpError::new(StatusCode::FORBIDDEN, PROTECTED));
+    }
+    // Plain HTTP must not be a way around the encryption and the client certificates of a node without a plain port.
+    if server.settings.tls_port == Some(server.port) && !endpoints.is_encrypted && !endpoints.is_local() {
+        return Err(HttpError::new(StatusCode::FORBIDDEN, "this node requires TLS; use https://"));
+    }
     let credentials = headers.get(AUTHORIZATION).map(|header| Credentials::parse(header.as_bytes())).transpose()?;
-    if SessionState::new(server).authenticated {
+    if !server.runtime_config.has_password() {
         let replica = &server.store.replica;
         let node = &replica.config.nodes[replica.number.as_usize()];
         guards::check_host(
