@@ -3,8 +3,10 @@
 use std::path::Path;
 
 use super::{Failure, ServeArguments};
-use crate::config::{ClusterConfig, LoadedConfig, Secret, ServerConfig};
+use crate::command::Users;
+use crate::config::{ClusterConfig, LoadedConfig, Secret};
 use crate::ring::{HashRing, NodeNumber, SLOT_COUNT, Share, Slot};
+use crate::tls::Tls;
 
 /// A summary of the configuration in `file`, with warnings. `arguments` outrank the file, as for a node.
 pub(super) fn check(file: &Path, arguments: &ServeArguments) -> Result<String, Failure> {
@@ -19,10 +21,16 @@ pub(super) fn check(file: &Path, arguments: &ServeArguments) -> Result<String, F
         own.select_node(number);
         let checked = arguments.clone().apply(&mut own, number);
         checked.map_err(|error| Failure::usage_error(format!("{}: {}: {error}", file.display(), node.id)))?;
+        // The files may exist on the nodes' machines alone.
+        if let Some(Err(error)) = own.server.tls().map(Tls::new) {
+            warnings.push(format!("{}: {error}", node.id));
+        }
         lines.extend(optional_features(&own).map(|features| format!("{}: {features}\n", node.id)));
     }
     config.server.requirepass = arguments.requirepass.clone().or(config.server.requirepass);
     config.apply_default_secret();
+    Users::check_config(&config.cluster)
+        .map_err(|error| Failure::usage_error(format!("{}: {error}", file.display())))?;
     let mut text = summary(&config, file);
     text.extend(lines);
     for warning in warnings {
@@ -41,7 +49,7 @@ fn summary(config: &LoadedConfig, file: &Path) -> String {
         format!("promise: {}", cluster.consistency()),
         format!("dead nodes among the {n} of a key: writes stand {}, reads {}", n - w, n - r),
         format!("peers: {}", if cluster.secret.is_some() { "must know the secret" } else { "need no secret" }),
-        format!("clients: {}", admission(server)),
+        format!("clients: {}", admission(config)),
         format!(
             "each node: worker threads = {}, clients <= {}, bytes of a value <= {}",
             server.worker_threads, server.max_clients, server.max_value_bytes
@@ -65,8 +73,9 @@ fn optional_features(LoadedConfig { cluster, server }: &LoadedConfig) -> Option<
 }
 
 /// Which clients are served.
-fn admission(server: &ServerConfig) -> &'static str {
+fn admission(LoadedConfig { cluster, server }: &LoadedConfig) -> &'static str {
     match (&server.requirepass, server.protected_mode) {
+        _ if cluster.users.iter().any(|user| user.name == "default") => "as the rules of the users say",
         (Some(_), _) => "must know the password",
         (None, true) => "of the node's own machine alone: there is no password (protected mode)",
         (None, false) => "need no password",

@@ -47,6 +47,8 @@ pub(crate) struct NodeReport {
     pub(crate) slots_syncing: u16,
     pub(crate) sync_percent: Option<u8>,
     pub(crate) clock: ReportedClock,
+    /// What is wrong with its disk, if that keeps it from counting for writes.
+    pub(crate) disk_trouble: Option<String>,
     /// The other nodes by their ids.
     pub(crate) peers: BTreeMap<String, PeerView>,
 }
@@ -81,6 +83,7 @@ impl ReportedClock {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct PeerView {
     pub(crate) address: String,
+    pub(crate) tls_port: Option<u16>,
     pub(crate) state: NodeState,
     /// How far its clock is ahead of the other one's.
     pub(crate) clock_offset_ms: Option<i64>,
@@ -120,8 +123,20 @@ impl NodeReport {
             slots_syncing: number(&fields, "slots_syncing").unwrap_or(0),
             sync_percent: number(&fields, "sync_percent"),
             clock: ReportedClock::of(&fields),
+            disk_trouble: (number(&fields, "disk_unwell") == Some(1))
+                .then(|| sanitize(fields.get("disk_error").unwrap_or(&"too slow"))),
             peers: peers(&fields),
         })
+    }
+
+    /// This report, with the TLS ports in the addresses of the peers that have one.
+    pub(crate) fn with_tls_addresses(mut self) -> Self {
+        for peer in self.peers.values_mut() {
+            if let Some(((host, _), port)) = peer.address.rsplit_once(':').zip(peer.tls_port) {
+                peer.address = format!("{host}:{port}");
+            }
+        }
+        self
     }
 
     /// What the node says of itself.
@@ -155,6 +170,7 @@ impl PeerView {
     fn of(about: &BTreeMap<&str, &str>, more: &BTreeMap<&str, &str>) -> Self {
         Self {
             address: address(about),
+            tls_port: number(about, "tls_port"),
             state: state(about.get("health").or(about.get("state")).copied().unwrap_or_default()),
             clock_offset_ms: number(about, "clock_offset_ms"),
             convergence: Convergence {
@@ -243,6 +259,7 @@ pub(crate) mod tests {
         assert_eq!((report.id.as_str(), report.keys_held, report.sync_percent), ("node-1", Some(7), Some(100)));
         assert_eq!((report.replication_factor, report.write_quorum, report.read_quorum), (3, 2, 1));
         let expected = PeerView {
+            tls_port: None,
             address: "h:7002".to_owned(),
             state: NodeState::Suspect,
             clock_offset_ms: Some(20),

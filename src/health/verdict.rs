@@ -121,11 +121,16 @@ impl<'a> Availability<'a> {
         let best = |at: &[(&str, UnavailableSlots)]| {
             [0, 1].map(|kind| at.iter().map(|(_, lacking)| lacking[kind]).min().unwrap_or(SLOT_COUNT))
         };
+        let without_disk: BTreeSet<&String> =
+            reports.iter().filter(|report| report.disk_trouble.is_some()).map(|report| &report.id).collect();
         let lacking = |may_count: &dyn Fn(&Row) -> bool| -> Vec<(&'a str, UnavailableSlots)> {
             let of = |report: &NodeReport| {
                 let is_up = |id: &str| matches!(report.view_of(id), Some(NodeState::Alive | NodeState::Suspect));
                 let counts: Vec<bool> = rows.iter().map(|row| is_up(&row.id) && may_count(row)).collect();
-                [report.write_quorum, report.read_quorum].map(|needed| unavailable_slots(report, &counts, ring, needed))
+                let counts_for_writes: Vec<bool> =
+                    rows.iter().zip(&counts).map(|(row, &counts)| counts && !without_disk.contains(&row.id)).collect();
+                [(counts_for_writes, report.write_quorum), (counts, report.read_quorum)]
+                    .map(|(counts, needed)| unavailable_slots(report, &counts, ring, needed))
             };
             reports.iter().map(|report| (report.id.as_str(), of(report))).collect()
         };
@@ -319,6 +324,10 @@ fn troubles(reports: &[&NodeReport], rows: &[Row]) -> Vec<String> {
             let verb = if cut_off.len() == 1 { "does" } else { "do" };
             troubles.push(format!("{} {verb} not reach {}", cut_off.join(", "), row.id));
         }
+    }
+    for NodeReport { id, disk_trouble, .. } in reports {
+        troubles
+            .extend(disk_trouble.as_ref().map(|why| format!("{id} counts for no write because of its disk ({why})")));
     }
     troubles
 }

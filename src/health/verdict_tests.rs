@@ -221,3 +221,17 @@ fn a_wrong_clock_is_warned_of_and_one_that_has_writes_refused_is_trouble() {
 fn without_replies_there_is_no_assessment() {
     assert_eq!(assess(&survey(&[])), None);
 }
+
+#[test]
+fn a_node_whose_disk_has_failed_counts_for_reads_alone() {
+    let verdict_with = |failed: u16| {
+        let reports = (1..=3).map(|number| {
+            let peers: Vec<_> = (1..=3).filter(|&peer| peer != number).map(|peer| (peer, "alive")).collect();
+            let text = format!("{}\ndisk_unwell:{}\ndisk_error:full", info(number, &peers), u8::from(number <= failed));
+            (number.to_string(), NodeReport::parse(&text).unwrap())
+        });
+        assess(&Survey { reports: reports.collect(), ..Survey::default() }).unwrap().verdict
+    };
+    assert!(matches!(verdict_with(1), Verdict::Degraded(reason) if reason.contains("its disk (full)")));
+    assert!(matches!(verdict_with(2), Verdict::Unavailable(reason) if reason.contains("reads go on")));
+}

@@ -4,13 +4,14 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_util::codec::Decoder;
 
+use super::access::Access;
 use crate::codec::{DecodeLimits, ReplyDecoder, ReplyFrame, reply};
-use crate::config::{NODES_MAX, Secret};
+use crate::config::NODES_MAX;
 use crate::health::Survey;
 use crate::health::node_report::NodeReport;
 
@@ -20,10 +21,10 @@ const REQUEST: &[u8] = b"*3\r\n$4\r\nINFO\r\n$4\r\nring\r\n$11\r\nconvergence\r\
 const REPLY_BYTES_MAX: usize = 4 << 20;
 
 /// Asks `seeds`, and then all nodes that these know.
-pub(super) async fn survey(seeds: &[String], password: Option<&Secret>, timeout: Duration) -> Survey {
+pub(super) async fn survey(seeds: &[String], access: &Access, timeout: Duration) -> Survey {
     let mut survey = Survey::default();
-    survey.query(seeds.to_vec(), password, timeout).await;
-    survey.query(survey.discovered(), password, timeout).await;
+    survey.query(seeds.to_vec(), access, timeout).await;
+    survey.query(survey.discovered(), access, timeout).await;
     survey
 }
 
@@ -44,14 +45,15 @@ impl Survey {
         unasked.take(NODES_MAX).cloned().collect()
     }
 
-    async fn query(&mut self, addresses: Vec<String>, password: Option<&Secret>, timeout: Duration) {
+    async fn query(&mut self, addresses: Vec<String>, access: &Access, timeout: Duration) {
         let mut tasks = JoinSet::new();
         for address in addresses {
-            let password = password.cloned();
+            let access = access.clone();
             tasks.spawn(async move {
-                let reply = tokio::time::timeout(timeout, info(&address, password.as_ref())).await;
+                let reply = tokio::time::timeout(timeout, info(&address, &access)).await;
                 let reply = reply.unwrap_or_else(|_| Err(format!("no answer within {} ms", timeout.as_millis())));
-                (address, reply.and_then(|text| NodeReport::parse(&text)))
+                let report = reply.and_then(|text| NodeReport::parse(&text));
+                (address, if access.tls.is_some() { report.map(NodeReport::with_tls_addresses) } else { report })
             });
         }
         while let Some(joined) = tasks.join_next().await {
@@ -68,8 +70,8 @@ impl Survey {
 }
 
 /// The INFO of the node at `address`.
-async fn info(address: &str, password: Option<&Secret>) -> Result<String, String> {
-    let frame = send_request(address, password, REQUEST).await.map_err(|error| error.to_string())?;
+async fn info(address: &str, access: &Access) -> Result<String, String> {
+    let frame = send_request(address, access, REQUEST).await.map_err(|error| error.to_string())?;
     match frame {
         ReplyFrame::Bulk(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
         ReplyFrame::Error(words) => Err(String::from_utf8_lossy(&words).into_owned()),
@@ -81,16 +83,31 @@ async fn info(address: &str, password: Option<&Secret>) -> Result<String, String
 
 /// The reply to `command`, or to AUTH if the password is wrong. Other errors of AUTH are ignored: a node without a
 /// password refuses it and serves all the same.
-pub(super) async fn send_request(address: &str, password: Option<&Secret>, command: &[u8]) -> io::Result<ReplyFrame> {
-    let mut stream = TcpStream::connect(address).await?;
+pub(super) async fn send_request(address: &str, access: &Access, command: &[u8]) -> io::Result<ReplyFrame> {
+    let stream = TcpStream::connect(address).await?;
+    match &access.tls {
+        Some(tls) => exchange(tls.connect(address, stream).await?, access, command).await,
+        None => exchange(stream, access, command).await,
+    }
+}
+
+async fn exchange(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    Access { user, password, .. }: &Access,
+    command: &[u8],
+) -> io::Result<ReplyFrame> {
     let mut request = Vec::new();
     if let Some(password) = password {
-        reply::array(&mut request, 2);
+        reply::array(&mut request, 2 + usize::from(user.is_some()));
         reply::bulk(&mut request, b"AUTH");
+        if let Some(user) = user {
+            reply::bulk(&mut request, user.as_bytes());
+        }
         reply::bulk(&mut request, password.reveal().as_bytes());
     }
     request.extend_from_slice(command);
     stream.write_all(&request).await?;
+    stream.flush().await?;
     let (mut awaits_auth_reply, mut auth_error) = (password.is_some(), None);
     let mut decoder = ReplyDecoder::new(DecodeLimits {
         bulk_bytes_max: REPLY_BYTES_MAX,
@@ -147,8 +164,8 @@ mod tests {
             stream.write_all(b"-ERR max number of clients reached\r\n").await.unwrap();
             stream.read_buf(&mut BytesMut::new()).await.unwrap();
         });
-        let password = Secret::new("secret".to_owned());
-        assert_eq!(info(&address, Some(&password)).await, Err("ERR max number of clients reached".to_owned()));
+        let access = Access { password: Some(crate::config::Secret::new("secret".to_owned())), ..Access::default() };
+        assert_eq!(info(&address, &access).await, Err("ERR max number of clients reached".to_owned()));
     }
 
     #[tokio::test]
@@ -161,7 +178,7 @@ mod tests {
             (b"$5\r\nhel", "closed before the answer"),
         ] {
             let address = server(reply).await;
-            let survey = survey(std::slice::from_ref(&address), None, Duration::from_secs(10)).await;
+            let survey = survey(std::slice::from_ref(&address), &Access::default(), Duration::from_secs(10)).await;
             assert!(survey.errors[&address].contains(reason), "{survey:?}");
             assert!(survey.reports.is_empty());
         }
@@ -171,7 +188,7 @@ mod tests {
     async fn a_node_that_is_asked_at_two_addresses_counts_once() {
         let reply = b"$9\r\nnode_id:a\r\n".as_slice();
         let addresses = [server(reply).await, server(reply).await];
-        let survey = survey(&addresses, None, Duration::from_secs(10)).await;
+        let survey = survey(&addresses, &Access::default(), Duration::from_secs(10)).await;
         assert_eq!((survey.reports.len(), survey.errors.len()), (1, 0));
     }
 
@@ -181,7 +198,7 @@ mod tests {
             [TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap()];
         let addresses = listeners.each_ref().map(|listener| listener.local_addr().unwrap().to_string());
         let begun = tokio::time::Instant::now();
-        let survey = survey(&addresses, None, Duration::from_millis(100)).await;
+        let survey = survey(&addresses, &Access::default(), Duration::from_millis(100)).await;
         assert!(begun.elapsed() >= Duration::from_millis(100));
         assert_eq!(survey.errors[&addresses[1]], "no answer within 100 ms");
         assert_eq!(survey.errors.len(), 2);

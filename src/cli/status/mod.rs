@@ -4,6 +4,7 @@
 //! So the first node is only asked who the others are, then each is asked for its view, and a plain function combines
 //! these ([`assess`]). Everything needed is in INFO, so this is an ordinary client.
 
+mod access;
 mod client;
 mod json;
 mod ready;
@@ -23,6 +24,7 @@ use crate::config::{ClusterConfig, Secret};
 use crate::health::UNAVAILABLE;
 use crate::health::verdict::assess;
 
+use access::{Access, AccessArguments};
 use client::survey;
 
 /// The address that is asked by default: that of a node without a file.
@@ -66,13 +68,16 @@ pub struct StatusArguments {
     /// How long to wait for each node, in milliseconds
     #[arg(long, value_name = "MS", default_value = "1000", value_parser = clap::value_parser!(u64).range(1..=60_000))]
     pub timeout: u64,
+    /// The user and TLS.
+    #[command(flatten)]
+    pub access: AccessArguments,
 }
 
 /// Shows the status once or repeatedly, and returns the exit code.
 pub(super) fn run(arguments: &StatusArguments, config: Option<&Path>) -> Result<u8, Failure> {
     let password = password_for(arguments, config)?;
     let seeds = if arguments.ready { vec![ready::address(arguments, config)?] } else { seeds(arguments, config)? };
-    let password = password.as_ref();
+    let access = &arguments.access.resolve(password, config)?;
     let timeout = Duration::from_millis(arguments.timeout);
     let limit = arguments.wait.as_deref().map(wait::parse_limit).transpose()?;
     let form = if arguments.json { OutputFormat::Json } else { OutputFormat::Table };
@@ -80,16 +85,15 @@ pub(super) fn run(arguments: &StatusArguments, config: Option<&Path>) -> Result<
     let runtime = runtime.map_err(|error| Failure::from_error(&error))?;
     runtime.block_on(async {
         if arguments.ready {
-            return ready::check(&seeds[0], password, timeout).await;
+            return ready::check(&seeds[0], access, timeout).await;
         }
         if let Some(limit) = limit {
-            return wait::wait_ready(seeds, password, timeout, limit).await;
+            return wait::wait_ready(seeds, access, timeout, limit).await;
         }
         match arguments.watch {
-            None => show_once(fetch_status(&seeds, password, timeout, form).await),
+            None => show_once(fetch_status(&seeds, access, timeout, form).await),
             Some(seconds) => {
-                watch(async || fetch_status(&seeds, password, timeout, form).await.0, Duration::from_secs(seconds))
-                    .await
+                watch(async || fetch_status(&seeds, access, timeout, form).await.0, Duration::from_secs(seconds)).await
             }
         }
     })
@@ -103,7 +107,7 @@ fn seeds(arguments: &StatusArguments, config: Option<&Path>) -> Result<Vec<Strin
     match config {
         _ if !arguments.addresses.is_empty() => Ok(arguments.addresses.clone()),
         Some(file) => {
-            let nodes = ClusterConfig::load(file)?.cluster.nodes;
+            let nodes = arguments.access.cluster(file)?.nodes;
             Ok(nodes.iter().map(|node| node.announced().to_owned()).collect())
         }
         None => Ok(vec![DEFAULT_ADDRESS.to_owned()]),
@@ -165,13 +169,8 @@ async fn watch(fetch: impl AsyncFn() -> String, period: Duration) -> Result<u8, 
 }
 
 /// The text to show now, and the exit code that goes with it.
-async fn fetch_status(
-    seeds: &[String],
-    password: Option<&Secret>,
-    timeout: Duration,
-    form: OutputFormat,
-) -> (String, u8) {
-    let survey = survey(seeds, password, timeout).await;
+async fn fetch_status(seeds: &[String], access: &Access, timeout: Duration, form: OutputFormat) -> (String, u8) {
+    let survey = survey(seeds, access, timeout).await;
     match (assess(&survey), form) {
         (Some(assessment), OutputFormat::Table) => (table::text(&assessment), assessment.verdict.exit_code()),
         (Some(assessment), OutputFormat::Json) => (json::text(&assessment), assessment.verdict.exit_code()),
@@ -214,6 +213,7 @@ pub(super) mod tests {
             requirepass: None,
             json: false,
             timeout: 100,
+            access: AccessArguments::default(),
         }
     }
 
@@ -260,7 +260,8 @@ pub(super) mod tests {
     #[tokio::test]
     async fn without_a_listener_the_text_says_what_to_do() {
         let (text, exit_code) =
-            fetch_status(&["127.0.0.1:1".to_owned()], None, Duration::from_secs(5), OutputFormat::Table).await;
+            fetch_status(&["127.0.0.1:1".to_owned()], &Access::default(), Duration::from_secs(5), OutputFormat::Table)
+                .await;
         assert_eq!(exit_code, 2);
         assert!(text.starts_with("UNAVAILABLE: no node answers") && text.contains("--addr"), "{text}");
     }

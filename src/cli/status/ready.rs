@@ -8,10 +8,10 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 
+use super::access::Access;
 use super::client::send_request;
 use super::{Failure, StatusArguments, show_once};
 use crate::codec::{ReplyFrame, reply};
-use crate::config::{ClusterConfig, Secret};
 
 /// The port of a node without a file.
 const DEFAULT_PORT: u16 = 6379;
@@ -24,7 +24,7 @@ pub(super) fn address(arguments: &StatusArguments, config: Option<&Path>) -> Res
         (Some(address), _) => Ok(address.clone()),
         (None, None) => Ok(format!("{}:{}", Ipv4Addr::LOCALHOST, arguments.port.unwrap_or(DEFAULT_PORT))),
         (None, Some(file)) => {
-            let cluster = ClusterConfig::load(file)?.cluster;
+            let cluster = arguments.access.cluster(file)?;
             let shown = file.display();
             let bound = match (&arguments.node, cluster.nodes.as_slice()) {
                 (Some(id), nodes) => {
@@ -50,11 +50,11 @@ fn reachable_address(bound: &str) -> String {
 }
 
 /// Asks the node at `address`. Returns the exit code.
-pub(super) async fn check(address: &str, password: Option<&Secret>, timeout: Duration) -> Result<u8, Failure> {
+pub(super) async fn check(address: &str, access: &Access, timeout: Duration) -> Result<u8, Failure> {
     let mut request = Vec::new();
     reply::array(&mut request, 1);
     reply::bulk(&mut request, b"READY");
-    let reason = match tokio::time::timeout(timeout, send_request(address, password, &request)).await {
+    let reason = match tokio::time::timeout(timeout, send_request(address, access, &request)).await {
         Ok(Ok(ReplyFrame::Simple(word))) if word.as_ref() == b"READY" => return show_once(("READY\n".to_owned(), 0)),
         Ok(Ok(ReplyFrame::Error(words))) => String::from_utf8_lossy(&words).into_owned(),
         Ok(Ok(_)) => "something else than a node of ringkv answers".to_owned(),
@@ -105,7 +105,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_address_without_a_listener_is_not_ready() {
-        let failure = check("127.0.0.1:1", None, Duration::from_secs(5)).await.unwrap_err();
+        let failure = check("127.0.0.1:1", &Access::default(), Duration::from_secs(5)).await.unwrap_err();
         assert_eq!(failure.exit_code, 1);
         assert!(failure.message.starts_with("127.0.0.1:1 is not ready: "), "{failure:?}");
     }

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::access::Access;
 use super::client::survey;
 use super::{Failure, show_once};
 use crate::cli::USAGE_ERROR;
-use crate::config::Secret;
 use crate::health::Survey;
 use crate::health::node_report::{NodeReport, NodeState};
 
@@ -54,7 +54,7 @@ pub(super) fn parse_limit(words: &[String]) -> Result<Duration, Failure> {
 /// Waits until the cluster is ready or the time is up. Returns the exit code.
 pub(super) async fn wait_ready(
     seeds: Vec<String>,
-    password: Option<&Secret>,
+    access: &Access,
     timeout: Duration,
     limit: Duration,
 ) -> Result<u8, Failure> {
@@ -68,7 +68,7 @@ pub(super) async fn wait_ready(
         let began = Instant::now();
         let queried: Vec<String> = addresses.iter().cloned().collect();
         // A survey that is cut short would miss nodes.
-        let Ok(found) = timeout_at(deadline, survey(&queried, password, timeout)).await else { break };
+        let Ok(found) = timeout_at(deadline, survey(&queried, access, timeout)).await else { break };
         if let Some(refusal) = auth_error(&found) {
             return Err(Failure { exit_code: USAGE_ERROR, message: refusal });
         }
@@ -169,6 +169,9 @@ fn obstacle(survey: &Survey, reports: &[&NodeReport], id: &str) -> Option<Obstac
     let Some(own) = reports.iter().find(|report| report.id == id) else {
         return Some(no_reply(views().find_map(|view| survey.errors.get(&view.address))));
     };
+    if let Some(why) = &own.disk_trouble {
+        return Some(Obstacle::new("cannot write to its disk", format!(" ({why})")));
+    }
     if own.slots_syncing > 0 {
         let progress = own.sync_percent.map(|percent| format!(", {percent} %")).unwrap_or_default();
         return Some(Obstacle::new("has not caught up", progress));
