@@ -106,7 +106,7 @@ pub(super) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("latency-tracking-info-percentiles", "50 99 99.9".to_owned()),
         ("requirepass", if runtime_config.has_password() { HIDDEN } else { "" }.to_owned()),
         ("io-threads", server_config.worker_threads.to_string()),
-        ("cluster-enabled", "no".to_owned()),
+        ("cluster-enabled", yes_or_no(runtime_config.cluster_enabled())),
         // A slot without enough nodes does not affect the other slots.
         ("cluster-require-full-coverage", "no".to_owned()),
         ("supervised", server_config.supervised.to_string()),

@@ -128,6 +128,7 @@ fn parse_change(
             let bytes = parse_bytes(text).ok_or("argument must be a memory value")?;
             check_range(bytes, &MAX_VALUE_BYTES).map(|bytes| RuntimeChange::MaxValueBytes(to_usize(bytes)))
         }
+        "cluster-enabled" => yes_or_no(text).map(RuntimeChange::ClusterEnabled),
         "protected-mode" => yes_or_no(text).map(RuntimeChange::ProtectedMode),
         "client-output-buffer-limit" => {
             Ok(server.runtime_config.output_limits().changed_by(text).map(RuntimeChange::OutputLimits)?)
@@ -230,6 +231,7 @@ mod tests {
             ("tcp-keepalive", "0", "0"),
             ("proto-max-bulk-len", "1mb", "1048576"),
             ("protected-mode", "NO", "no"),
+            ("cluster-enabled", "yes", "yes"),
             (
                 "client-output-buffer-limit",
                 "\"normal 1mb 1kb 5\"",

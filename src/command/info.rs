@@ -93,7 +93,7 @@ impl<'a> Report<'a> {
             Section::CommandStatistics => self.add_command_statistics(),
             Section::ErrorStatistics => self.add_error_statistics(),
             Section::LatencyStatistics => self.add_latency_statistics(),
-            Section::Cluster => self.field("cluster_enabled", 0),
+            Section::Cluster => self.field("cluster_enabled", u8::from(self.server.runtime_config.cluster_enabled())),
             Section::Keyspace => self.add_keyspace(),
             Section::Ring => self.add_ring(),
             Section::Convergence => self.add_convergence(),
@@ -264,12 +264,19 @@ impl<'a> Report<'a> {
         self.field("peers_up", peers.iter().filter(|(_, status)| status.state == LinkState::Up).count());
         for (position, (node, status)) in peers.iter().enumerate() {
             let is_syncing = store.replica.is_peer_syncing(*node);
-            let (host, port) = line::host_and_port(&status.address);
+            let config = &store.replica.config;
+            let tls_address = config.tls_address(*node);
+            // The link may use the TLS port, but `port` is the one that the node announces.
+            let address =
+                if tls_address.is_some() { config.nodes[node.as_usize()].announced() } else { &status.address };
+            let (host, port) = line::host_and_port(address);
+            let tls =
+                tls_address.map(|address| format!(",tls_port={}", line::host_and_port(&address).1)).unwrap_or_default();
             // The newest protocol version that the peer supports: 5 is that of the first release, 0 means that there
             // was no handshake yet.
             let speaks = store.replica.peer_newest_protocol(*node).unwrap_or_default();
             let line = format!(
-                "id={},host={host},port={port},state={},health={},link_age_ms={},clock_offset_ms={},in_flight={},speaks={speaks}",
+                "id={},host={host},port={port},state={},health={},link_age_ms={},clock_offset_ms={},in_flight={},speaks={speaks}{tls}",
                 topology.name(*node),
                 peer_state(status.state, is_syncing),
                 peer_health(status.health, is_syncing),

@@ -26,6 +26,7 @@ pub struct RuntimeConfig {
     timeout_seconds: AtomicU64,
     tcp_keepalive_seconds: AtomicU64,
     protected_mode: AtomicBool,
+    cluster_enabled: AtomicBool,
     output_limits: Mutex<OutputLimits>,
     /// The users, one of whose passwords is the setting `requirepass`.
     pub users: Arc<Users>,
@@ -41,6 +42,7 @@ pub(super) enum RuntimeChange {
     TimeoutSeconds(u64),
     TcpKeepaliveSeconds(u64),
     ProtectedMode(bool),
+    ClusterEnabled(bool),
     OutputLimits(OutputLimits),
     Password(Option<Secret>),
 }
@@ -57,6 +59,7 @@ impl RuntimeConfig {
             timeout_seconds: config.timeout.into(),
             tcp_keepalive_seconds: config.tcp_keepalive.into(),
             protected_mode: config.protected_mode.into(),
+            cluster_enabled: config.cluster_enabled.into(),
             output_limits: Mutex::new(config.client_output_buffer_limit),
             users: Arc::new(Users::new(config.requirepass.as_ref())),
         }
@@ -113,6 +116,11 @@ impl RuntimeConfig {
         self.protected_mode.load(Ordering::Relaxed)
     }
 
+    /// Whether INFO presents the node as one of a Redis Cluster.
+    pub(super) fn cluster_enabled(&self) -> bool {
+        self.cluster_enabled.load(Ordering::Relaxed)
+    }
+
     /// Whether clients from other machines are refused.
     #[must_use]
     pub fn is_protected(&self) -> bool {
@@ -134,6 +142,7 @@ impl RuntimeConfig {
             RuntimeChange::TimeoutSeconds(seconds) => self.timeout_seconds.store(seconds, Ordering::Relaxed),
             RuntimeChange::TcpKeepaliveSeconds(seconds) => self.tcp_keepalive_seconds.store(seconds, Ordering::Relaxed),
             RuntimeChange::ProtectedMode(on) => self.protected_mode.store(on, Ordering::Relaxed),
+            RuntimeChange::ClusterEnabled(on) => self.cluster_enabled.store(on, Ordering::Relaxed),
             RuntimeChange::OutputLimits(limits) => *self.output_limits.lock() = limits,
             RuntimeChange::Password(password) => self.users.set_requirepass(password.as_ref()),
         }

@@ -189,6 +189,7 @@ impl Document<'_> {
             tcp_keepalive: self.number(raw.tcp_keepalive, &TCP_KEEPALIVE, default.tcp_keepalive)?,
             client_output_buffer_limit: self.output_limits(raw.client_output_buffer_limit)?,
             databases: self.number(raw.databases, &DATABASES, default.databases)?,
+            cluster_enabled: self.switch("cluster_enabled", raw.cluster_enabled, default.cluster_enabled)?,
             maxmemory: self.parsed("maxmemory", raw.maxmemory, parse_memory)?.unwrap_or_default(),
             dir: self.path("dir", raw.dir)?,
             appendonly: self.parsed("appendonly", raw.appendonly, parse_switch)?,

@@ -161,6 +161,8 @@ pub struct ServerConfig {
     pub tcp_keepalive: u64,
     /// When a client that does not take its replies is closed; never by default.
     pub client_output_buffer_limit: OutputLimits,
+    /// Whether INFO presents the node as one of a Redis Cluster, for tools that ask before they send CLUSTER commands.
+    pub cluster_enabled: bool,
     /// How many databases clients may select. 1 to 16, which is the default.
     pub databases: u8,
     /// The bytes of memory at which [`ClusterConfig::maxmemory_policy`] applies; 0, the default, is no limit.
@@ -217,6 +219,7 @@ impl Default for ServerConfig {
             tcp_keepalive: 300,
             client_output_buffer_limit: OutputLimits::default(),
             databases: 16,
+            cluster_enabled: false,
             maxmemory: 0,
             dir: None,
             appendonly: None,
