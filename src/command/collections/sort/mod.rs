@@ -21,12 +21,6 @@ use crate::value::{Kind, List, Set, SortedSet, ValueRef};
 use options::SortOptions;
 use pattern::{Named, Pattern, look_up};
 
-/// Whether a request of SORT or `SORT_RO` reads keys that are not among its arguments.
-pub(crate) fn has_key_patterns(args: &[&[u8]]) -> bool {
-    let options = SortOptions::parse(args.get(2..).unwrap_or_default(), true);
-    options.is_ok_and(|options| options.by.iter().chain(&options.get).any(Pattern::names_keys))
-}
-
 fn sort(context: &mut UpdateContext<'_>, may_store: bool) -> Result<(), CommandError> {
     let mut options = SortOptions::parse(&context.args[2..], may_store)?;
     let value = context.current[0].map(|current| current.value);

@@ -133,7 +133,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .documented(Group::SortedSet, "1.0.5", RANGE)
         .arguments(&[KEY, MIN, MAX, WITHSCORES, LIMIT])
         .handler(|context| range::read(context, Form::Fixed(By::Score, Ascending))),
-    command(CommandId::ZRevRangeByScore, "zrevrangebyscore", -4, "Returns a range of scores, highest first.")
+    command(CommandId::ZRevRangeByScore, "zrevrangebyscore", -4, "Returns a range by score, highest first.")
         .documented(Group::SortedSet, "2.2.0", RANGE)
         .arguments(&[KEY, MAX, MIN, WITHSCORES, LIMIT])
         .handler(|context| range::read(context, Form::Fixed(By::Score, Descending))),
