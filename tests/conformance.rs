@@ -14,6 +14,10 @@ mod frame;
 mod harness;
 #[path = "conformance/random.rs"]
 mod random;
+#[path = "conformance/random_collections.rs"]
+mod random_collections;
+#[path = "conformance/random_strings.rs"]
+mod random_strings;
 #[path = "conformance/reference_server.rs"]
 mod reference_server;
 #[allow(dead_code, reason = "each kind of test uses its own share")]
@@ -97,12 +101,22 @@ fn a_cluster_answers_as_redis_in_resp3() {
 
 #[test]
 fn a_single_node_answers_random_sequences_as_redis() {
-    random::assert_random_replies_match(1);
+    random::assert_random_replies_match(1, random_strings::THEMES);
 }
 
 #[test]
 fn a_cluster_answers_random_sequences_as_redis() {
-    random::assert_random_replies_match(3);
+    random::assert_random_replies_match(3, random_strings::THEMES);
+}
+
+#[test]
+fn a_single_node_answers_random_sequences_on_collections_as_redis() {
+    random::assert_random_replies_match(1, random_collections::THEMES);
+}
+
+#[test]
+fn a_cluster_answers_random_sequences_on_collections_as_redis() {
+    random::assert_random_replies_match(3, random_collections::THEMES);
 }
 
 /// Every command that redis-server lists is served or refused with a reason.

@@ -3,7 +3,7 @@
 //!
 //! A seed gives a sequence, which runs once as a case and once as one pipeline. A failing sequence is shortened: each command
 //! that it does not need to fail is left out. The rest can be copied to a file of cases as it is. `RINGKV_CONFORMANCE_SEED=n`
-//! runs seed n only.
+//! runs seed n only, and `RINGKV_CONFORMANCE_SEEDS=n` the first n.
 
 use super::case::{self, TestCase};
 use super::rng::SeededRng;
@@ -14,184 +14,35 @@ const SEEDS: u64 = 300;
 /// A sequence has fewer commands than this.
 const LENGTH_MAX: u64 = 14;
 
-/// Templates of commands. A capital letter that stands alone is replaced by a random argument.
-///
-/// `K` is a key, `T` one of some keys in one slot, `V` a value, `I` an integer, `F` a number with a fraction, `O` an offset, `B`
-/// a bit, `Y` the type of a bit field, `S` a number of seconds, `D` a duration in either unit, `A` a Unix time in seconds, `M`
-/// one in milliseconds.
-///
-/// GT and LT are used with Unix times only: with durations, the clock would decide which expiry is later. No key expires during a
-/// sequence either, because the clock would decide which server is asked before that and which after.
-const COMMANDS: &[&str] = &[
-    "SET K V",
-    "SET K V NX",
-    "SET K V XX",
-    "SET K V GET",
-    "SET K V NX GET",
-    "SET K V XX GET",
-    "SET K V KEEPTTL",
-    "SET K V EX S",
-    "SET K V EXAT A",
-    "SET K V PXAT M NX",
-    "SET K V XX KEEPTTL GET",
-    "SET K V EX D",
-    "SET K I",
-    "SET K F",
-    "SETNX K V",
-    "SETEX K S V",
-    "PSETEX K D V",
-    "GETSET K V",
-    "GETDEL K",
-    "GETEX K",
-    "GETEX K PERSIST",
-    "GETEX K EX S",
-    "GETEX K PXAT M",
-    "GETEX K EX D",
-    "GET K",
-    "GET K",
-    "MGET K K T",
-    "MSET K V T V",
-    "MSETNX T V T V",
-    "APPEND K V",
-    "STRLEN K",
-    "GETRANGE K I I",
-    "GETRANGE K O O",
-    "SUBSTR K O I",
-    "SETRANGE K O V",
-    "SETRANGE K I \"\"",
-    "INCR K",
-    "DECR K",
-    "INCRBY K I",
-    "DECRBY K I",
-    "INCRBYFLOAT K F",
-    "INCRBYFLOAT K I",
-    "LCS T T",
-    "LCS T T LEN",
-    "LCS T T IDX WITHMATCHLEN",
-    "SETBIT K O B",
-    "SETBIT K I B",
-    "GETBIT K O",
-    "GETBIT K I",
-    "BITCOUNT K",
-    "BITCOUNT K I I",
-    "BITCOUNT K O I BIT",
-    "BITPOS K B",
-    "BITPOS K B I",
-    "BITPOS K B I I",
-    "BITPOS K B O I BIT",
-    "BITOP AND T T T",
-    "BITOP OR T T T",
-    "BITOP XOR T T",
-    "BITOP NOT T T",
-    "BITFIELD K GET Y O",
-    "BITFIELD K SET Y O I GET Y O",
-    "BITFIELD K INCRBY Y O I OVERFLOW SAT INCRBY Y O I OVERFLOW FAIL INCRBY Y O I",
-    "BITFIELD K OVERFLOW WRAP SET Y #1 I OVERFLOW FAIL SET Y O I",
-    "BITFIELD_RO K GET Y O GET Y #2",
-    "DEL K",
-    "DEL K T K",
-    "UNLINK K T",
-    "EXISTS K T K",
-    "TYPE K",
-    "TOUCH K T",
-    "~TTL K",
-    "~PTTL K",
-    "~EXPIRETIME K",
-    "~PEXPIRETIME K",
-    "EXPIRE K S",
-    "EXPIRE K S NX",
-    "EXPIRE K S XX",
-    "EXPIRE K D",
-    "EXPIREAT K A",
-    "EXPIREAT K A GT",
-    "EXPIREAT K A LT",
-    "PEXPIREAT K M XX",
-    "PEXPIREAT K M GT",
-    "PEXPIREAT K I LT",
-    "PERSIST K",
-    "RENAME K K",
-    "RENAME K T",
-    "RENAME T T",
-    "RENAMENX K K",
-    "RENAMENX T T",
-    "COPY K K",
-    "COPY T K REPLACE",
-    "COPY T T REPLACE",
-    "?DUMP K",
-    "%KEYS *",
-    "%KEYS {t}*",
-    "%SCAN 0 COUNT 1",
-    "%SCAN 0 MATCH {t}* TYPE string",
-];
-
-const KEYS: &[&str] = &["a", "b", "{t}a"];
-const TAGGED: &[&str] = &["{t}a", "{t}b", "{t}c"];
-const VALUES: &[&str] = &[
-    "\"\"",
-    "0",
-    "1",
-    "-1",
-    "9",
-    "abc",
-    "ohmytext",
-    "\"\\x00\\xff\"",
-    "\" 1\"",
-    "1.5",
-    "9223372036854775807",
-    "<20*x>",
-];
-const INTEGERS: &[&str] = &[
-    "0",
-    "1",
-    "-1",
-    "2",
-    "-3",
-    "7",
-    "100",
-    "-100",
-    "9223372036854775807",
-    "-9223372036854775808",
-    "9223372036854775808",
-    "x",
-    "1.0",
-];
-const NUMBERS: &[&str] = &["0", "1.5", "-1.5", "0.1", "3.0e3", "-0.25", "100", "1e3", "x"];
-const OFFSETS: &[&str] = &["0", "1", "3", "7", "8", "13", "40", "-1"];
-const BITS: &[&str] = &["0", "1", "0", "1", "0", "1", "2"];
-const TYPES: &[&str] = &["u1", "u4", "i5", "u8", "i8", "u16", "i16", "u63", "i64", "u64"];
-const SECONDS: &[&str] = &["100", "1000", "10000", "0", "-1"];
-const DURATIONS: &[&str] = &[
-    "0",
-    "-1",
-    "100000",
-    "1000000",
-    "-100",
-    "9223372036854775807",
-    "-9223372036854775808",
-    "9223372036854775808",
-    "x",
-    "1.0",
-];
-const TIMESTAMPS: &[&str] = &["9999999990", "9999999995", "9999999999", "1"];
-const TIMESTAMPS_MS: &[&str] = &["9999999990000", "9999999995500", "9999999999999", "1"];
+/// The commands that sequences are made of.
+pub(crate) struct Theme {
+    /// Templates of which two begin each sequence, so that other commands find values.
+    pub(crate) setup: &'static [&'static str],
+    /// Lists of templates, each as likely as the others.
+    pub(crate) commands: &'static [&'static [&'static str]],
+    /// Replaces a placeholder by a random argument, and leaves other words as they are.
+    pub(crate) substitute: fn(&'static str, &mut SeededRng) -> &'static str,
+}
 
 /// One sequence in so many has a transaction.
 const TRANSACTION_SHARE: u64 = 3;
 
 /// Runs sequences until one fails.
-pub(crate) fn assert_random_replies_match(nodes: usize) {
+pub(crate) fn assert_random_replies_match(nodes: usize, themes: &[Theme]) {
     let named = std::env::var("RINGKV_CONFORMANCE_SEED").ok();
     let seeds = match named.map(|seed| seed.parse().expect("a seed is a number")) {
         Some(seed) => seed..seed + 1,
-        None => 0..SEEDS,
+        None => 0..std::env::var("RINGKV_CONFORMANCE_SEEDS").map_or(SEEDS, |count| count.parse().expect("a number")),
     };
     let mut comparisons = [Comparison::start(nodes, 2), Comparison::start(nodes, 3)];
     for seed in seeds {
         let mut rng = SeededRng::new(seed);
         let comparison = &mut comparisons[rng.index(2)];
-        let mut commands: Vec<String> = (0..rng.within(2..LENGTH_MAX)).map(|_| command(&mut rng)).collect();
+        let theme = &themes[rng.index(themes.len())];
+        let mut commands = setup(theme, &mut rng);
+        commands.extend((0..rng.within(2..LENGTH_MAX)).map(|_| command(theme, &mut rng)));
         if rng.within(0..TRANSACTION_SHARE) == 0 {
-            commands.extend(transaction(&mut rng));
+            commands.extend(transaction(theme, &mut rng));
         }
         if let Some(failure) = failure(comparison, &commands) {
             let (commands, failure) = shrunk(comparison, commands, failure);
@@ -200,13 +51,21 @@ pub(crate) fn assert_random_replies_match(nodes: usize) {
     }
 }
 
-fn command(rng: &mut SeededRng) -> String {
-    let template = rng.pick(COMMANDS);
-    let mut words: Vec<&str> = template.split(' ').map(|word| substitute(word, rng)).collect();
+fn setup(theme: &Theme, rng: &mut SeededRng) -> Vec<String> {
+    (0..theme.setup.len().min(2)).map(|_| words(theme.setup, theme, rng).join(" ")).collect()
+}
+
+/// One of the templates with random arguments.
+fn words(templates: &[&'static str], theme: &Theme, rng: &mut SeededRng) -> Vec<&'static str> {
+    rng.pick(templates).split(' ').map(|word| (theme.substitute)(word, rng)).collect()
+}
+
+fn command(theme: &Theme, rng: &mut SeededRng) -> String {
+    let mut words = words(rng.pick(theme.commands), theme, rng);
     // Now and then a word is missing or added. The added word may be taken for a key, so it shares its slot with the others.
     match rng.within(0..40) {
         0 if words.len() > 1 => drop(words.pop()),
-        1 => words.push(rng.pick(TAGGED)),
+        1 => words.push((theme.substitute)("T", rng)),
         _ => {}
     }
     words.join(" ")
@@ -214,32 +73,15 @@ fn command(rng: &mut SeededRng) -> String {
 
 /// Commands between MULTI and EXEC, and one behind. Commands whose replies are compared loosely are left out, but for times:
 /// the reply of EXEC is compared as a whole.
-fn transaction(rng: &mut SeededRng) -> Vec<String> {
+fn transaction(theme: &Theme, rng: &mut SeededRng) -> Vec<String> {
     let mut commands = vec!["MULTI".to_owned()];
-    let inside = (0..rng.within(1..LENGTH_MAX)).map(|_| command(rng));
-    let inside = inside.filter(|command| !command.starts_with(['?', '%']));
-    commands.extend(inside.map(|command| command.trim_start_matches('~').to_owned()));
-    commands.push("~EXEC".to_owned());
-    commands.push(command(rng));
+    let inside = (0..rng.within(1..LENGTH_MAX)).map(|_| command(theme, rng));
+    let inside: Vec<_> = inside.filter(|command| !command.starts_with(['?', '%', '&'])).collect();
+    let has_times = inside.iter().any(|command| command.starts_with('~'));
+    commands.extend(inside.iter().map(|command| command.trim_start_matches('~').to_owned()));
+    commands.push(if has_times { "~EXEC" } else { "EXEC" }.to_owned());
+    commands.push(command(theme, rng));
     commands
-}
-
-fn substitute<'a>(word: &'a str, rng: &mut SeededRng) -> &'a str {
-    match word {
-        "K" => rng.pick(KEYS),
-        "T" => rng.pick(TAGGED),
-        "V" => rng.pick(VALUES),
-        "I" => rng.pick(INTEGERS),
-        "F" => rng.pick(NUMBERS),
-        "O" => rng.pick(OFFSETS),
-        "B" => rng.pick(BITS),
-        "Y" => rng.pick(TYPES),
-        "S" => rng.pick(SECONDS),
-        "D" => rng.pick(DURATIONS),
-        "A" => rng.pick(TIMESTAMPS),
-        "M" => rng.pick(TIMESTAMPS_MS),
-        other => other,
-    }
 }
 
 /// The first difference between the replies: one by one, or as a pipeline to one node.

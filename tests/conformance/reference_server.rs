@@ -36,6 +36,8 @@ impl ReferenceServer {
             .args(["--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])
             .args(["--port", &port.to_string(), "--dir"])
             .arg(directory.path())
+            // SORT with ALPHA follows the locale.
+            .env("LC_ALL", "C")
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(Stdio::null())
