@@ -45,10 +45,6 @@ const FAMILIES: &[Family] = &[
         commands: &["script|debug"],
     },
     Family {
-        reason: "keeps nothing on disk; each key is kept by as many nodes as cluster.toml says",
-        commands: &["bgrewriteaof", "bgsave", "lastsave", "save", "waitaof", "acl|load", "acl|save"],
-    },
-    Family {
         reason: "has equal nodes, none of which follows another; CLUSTER NODES lists them, and cluster.toml says who belongs \
                  to the cluster",
         commands: &[
@@ -68,10 +64,8 @@ const FAMILIES: &[Family] = &[
         commands: &["migrate", "restore-asking"],
     },
     Family {
-        reason: "has one user, default; its password is requirepass",
-        commands: &[
-            "acl|cat", "acl|deluser", "acl|dryrun", "acl|genpass", "acl|getuser", "acl|log", "acl|setuser",
-        ],
+        reason: "has no aclfile; define users in cluster.toml or with ACL SETUSER",
+        commands: &["acl|load"],
     },
     Family {
         reason: "takes no modules",
