@@ -14,7 +14,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         .flags(Flags::READONLY.union(Flags::FAST))
         .also_in(Categories::KEYSPACE),
     flush(CommandId::FlushAll, "flushall", "Removes every key of the cluster."),
-    flush(CommandId::FlushDb, "flushdb", "Does the same as FLUSHALL: there is one database."),
+    flush(CommandId::FlushDb, "flushdb", "Deletes all keys of the selected database, in the whole cluster."),
     CommandSpec::new(CommandId::Time, "time", 1, "Returns the node's clock: Unix seconds, and microseconds in them.")
         .documented(Group::Server, "2.6.0", "O(1)")
         .flags(LOADING_STALE.union(Flags::FAST))
