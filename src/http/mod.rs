@@ -35,7 +35,7 @@ use tokio_util::task::TaskTracker;
 use crate::command::{KillToken, Server};
 use crate::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX};
 
-/// The most bytes of a request's line and headers.
+/// The bytes after which a request whose headers have not ended is refused.
 const HEAD_BYTES_MAX: usize = 32 << 10;
 /// The most bytes of a request's body, and of a value in a response.
 const BODY_BYTES_MAX: usize = 4 << 20;
