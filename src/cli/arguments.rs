@@ -11,8 +11,8 @@ use super::simulate::SimulateArguments;
 use super::status::StatusArguments;
 use super::transfer::{BackupArguments, ClusterArguments, ImportArguments};
 use crate::config::{
-    AppendFsync, DATABASES, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SECRET_BYTES_MAX, SaveRules,
-    Secret, Supervised, TlsAuthClients, WORKER_THREADS, parse_http_address, parse_memory,
+    AppendFsync, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
+    SECRET_BYTES_MAX, SaveRules, Secret, Supervised, TlsAuthClients, WORKER_THREADS, parse_http_address, parse_memory,
 };
 
 const EXAMPLES: &str = "\
@@ -143,6 +143,9 @@ pub struct ServeArguments {
     /// How many databases clients may select [default: 16]
     #[arg(long, value_name = "N", env = "RINGKV_DATABASES", value_parser = RangedU64ValueParser::<u8>::new().range(DATABASES.range()))]
     pub databases: Option<u8>,
+    /// Which changes of keys are published, in the letters of Redis, such as KEA [default: none]
+    #[arg(long, value_name = "CLASSES", env = "RINGKV_NOTIFY_KEYSPACE_EVENTS")]
+    pub notify_keyspace_events: Option<EventClasses>,
     /// Serve the dashboard, metrics, health checks and the JSON interface at this host:port [default: off]
     #[arg(long, value_name = "ADDR", env = "RINGKV_HTTP", value_parser = parse_http_address)]
     pub http: Option<String>,

@@ -107,6 +107,7 @@ impl RedisConf {
             "client-output-buffer-limit" => {
                 server.client_output_buffer_limit = server.client_output_buffer_limit.changed_by(&values.join(" "))?;
             }
+            "notify-keyspace-events" => server.notify_keyspace_events = value?.parse()?,
             "maxmemory" => server.maxmemory = parse_memory(value?)?,
             "maxmemory-policy" => cluster.maxmemory_policy = value?.parse()?,
             "dir" => server.dir = optional?.map(PathBuf::from),

@@ -81,6 +81,7 @@ impl ServeArguments {
         server.protected_mode = self.protected_mode.map_or(server.protected_mode, |switch| switch == Switch::Yes);
         server.requirepass = self.requirepass.or(server.requirepass.take());
         server.supervised = self.supervised.unwrap_or(server.supervised);
+        server.notify_keyspace_events = self.notify_keyspace_events.unwrap_or(server.notify_keyspace_events);
         server.databases = self.databases.unwrap_or(server.databases);
         server.maxmemory = self.maxmemory.unwrap_or(server.maxmemory);
         server.appendfsync = self.appendfsync.unwrap_or(server.appendfsync);

@@ -189,6 +189,9 @@ impl Document<'_> {
             tcp_keepalive: self.number(raw.tcp_keepalive, &TCP_KEEPALIVE, default.tcp_keepalive)?,
             client_output_buffer_limit: self.output_limits(raw.client_output_buffer_limit)?,
             databases: self.number(raw.databases, &DATABASES, default.databases)?,
+            notify_keyspace_events: self
+                .parsed("notify_keyspace_events", raw.notify_keyspace_events, str::parse)?
+                .unwrap_or_default(),
             cluster_enabled: self.switch("cluster_enabled", raw.cluster_enabled, default.cluster_enabled)?,
             maxmemory: self.parsed("maxmemory", raw.maxmemory, parse_memory)?.unwrap_or_default(),
             dir: self.path("dir", raw.dir)?,

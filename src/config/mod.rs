@@ -8,6 +8,7 @@ mod choices;
 mod consistency;
 mod disk;
 mod error;
+mod event_classes;
 mod file;
 mod nodes;
 mod numeric_setting;
@@ -30,6 +31,7 @@ pub use choices::{AppendFsync, MaxmemoryPolicy, Supervised, TlsAuthClients};
 pub use consistency::Consistency;
 pub use disk::{DiskConfig, SaveRule, SaveRules};
 pub use error::ConfigError;
+pub use event_classes::EventClasses;
 pub use file::LoadedConfig;
 pub use numeric_setting::{
     ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX,
@@ -165,6 +167,8 @@ pub struct ServerConfig {
     pub cluster_enabled: bool,
     /// How many databases clients may select. 1 to 16, which is the default.
     pub databases: u8,
+    /// Which changes of keys are published; none by default.
+    pub notify_keyspace_events: EventClasses,
     /// The bytes of memory at which [`ClusterConfig::maxmemory_policy`] applies; 0, the default, is no limit.
     pub maxmemory: u64,
     /// The directory of the data. [`Self::disk`] has this and the next three settings with their defaults.
@@ -219,6 +223,7 @@ impl Default for ServerConfig {
             tcp_keepalive: 300,
             client_output_buffer_limit: OutputLimits::default(),
             databases: 16,
+            notify_keyspace_events: EventClasses::default(),
             cluster_enabled: false,
             maxmemory: 0,
             dir: None,

@@ -64,6 +64,7 @@ pub(super) struct RawServer {
     pub(super) tcp_keepalive: Entry,
     pub(super) client_output_buffer_limit: Entry,
     pub(super) databases: Entry,
+    pub(super) notify_keyspace_events: Entry,
     pub(super) cluster_enabled: Entry,
     pub(super) maxmemory: Entry,
     pub(super) dir: Entry,
@@ -237,6 +238,7 @@ fn advice_on_unknown_key(message: &str, key: &str) -> String {
         | "tcp_keepalive"
         | "client_output_buffer_limit"
         | "databases"
+        | "notify_keyspace_events"
         | "cluster_enabled"
         | "maxmemory"
         | "dir"

@@ -23,6 +23,7 @@ const TEXT_KEYS: &[&str] = &[
     "tls_ca_cert_file",
     "tls_auth_clients",
     "http",
+    "notify_keyspace_events",
 ];
 /// Keys whose values must not appear in a log.
 const SECRET_KEYS: [&str; 3] = ["secret", "requirepass", "rules"];
