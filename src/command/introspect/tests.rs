@@ -66,7 +66,9 @@ fn reported(name: &str) -> Report {
 fn recorded(name: &str) -> Option<Report> {
     let line = REDIS.lines().find(|line| line.split(' ').next() == Some(name))?;
     let [head, tips, keys] = line.split('/').map(str::trim).collect::<Vec<_>>().try_into().unwrap();
-    Some(Report { head: head.to_owned(), keys: keys.to_owned(), tips: words(tips) })
+    // This flag is about a replica that loads its master's data, which no node of ringkv does.
+    let head = head.replace(" +no_async_loading", "");
+    Some(Report { head, keys: keys.to_owned(), tips: words(tips) })
 }
 
 /// The words in a rendered set.

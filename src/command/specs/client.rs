@@ -101,7 +101,7 @@ pub(super) const SUBCOMMANDS: &[CommandSpec] = &[
         .arguments(&[ON_OFF]),
     subcommand(CommandId::ClientTrackingInfo, "client|trackinginfo", 2, "6.2.0", "Reports that tracking is off.")
         .flags(NOSCRIPT),
-    subcommand(CommandId::ClientUnblock, "client|unblock", -3, "5.0.0", "Returns 0, since no command blocks.")
+    subcommand(CommandId::ClientUnblock, "client|unblock", -3, "5.0.0", "Ends the wait of a blocked client.")
         .flags(ADMIN)
         .arguments(&[CLIENT_ID, REASON]),
     subcommand(CommandId::ClientUnpause, "client|unpause", 2, "6.2.0", "Ends what CLIENT PAUSE began.")
