@@ -27,6 +27,10 @@ use crate::version::{Hlc, Incarnation, VERSION_TEXT_BYTES};
 
 /// Slots whose versions are requested at once.
 const SLOTS_PER_REQUEST_MAX: usize = 64;
+/// The same for a node that has loaded its disk, to which most slots list nothing.
+const SUMMED_SLOTS_PER_REQUEST_MAX: usize = 1024;
+/// A record that is only summed up counts as so many bytes of a reply, which bounds the work of one request.
+const SUMMED_RECORD_BYTES: usize = 256;
 /// Records that are fetched at once, if they are small.
 const RECORDS_PER_REQUEST_MAX: usize = 256;
 /// How many are requested first, while their size is unknown.
@@ -90,9 +94,10 @@ pub(super) struct Fetcher {
 
 impl Fetcher {
     pub(super) fn new(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>, purpose: Purpose) -> Self {
-        let (slots, records) =
-            (AdaptiveBatchSize::new(SLOTS_PER_REQUEST_MAX), AdaptiveBatchSize::new(RECORDS_PER_REQUEST_MAX));
-        let loaded_at = replica.loaded_up_to().unwrap_or_default().hlc().wall();
+        let loaded = replica.loaded_up_to().filter(|_| purpose == Purpose::CatchUp);
+        let slots_max = if loaded.is_some() { SUMMED_SLOTS_PER_REQUEST_MAX } else { SLOTS_PER_REQUEST_MAX };
+        let (slots, records) = (AdaptiveBatchSize::new(slots_max), AdaptiveBatchSize::new(RECORDS_PER_REQUEST_MAX));
+        let loaded_at = loaded.unwrap_or_default().hlc().wall();
         let since = Hlc::first_of(UnixMs(loaded_at.0.saturating_sub(replica.config.request_timeout_ms)));
         Self { replica, peers, purpose, since, slots, records, limiter: RateLimiter::default(), began: Instant::now() }
     }
@@ -137,7 +142,15 @@ impl Fetcher {
                 _ => replies.clear(),
             }
         }
-        self.slots.adjust(slots.len(), listed_bytes(&replies), replies.len() == slots.len());
+        let summed = slots
+            .iter()
+            .filter(|_| self.since > Hlc::default())
+            .map(|&(slot, _)| self.replica.store.record_count(slot));
+        self.slots.adjust(
+            slots.len(),
+            listed_bytes(&replies) + summed.sum::<usize>() * SUMMED_RECORD_BYTES,
+            replies.len() == slots.len(),
+        );
         self.throttle(&replies).await;
         let mut results = Vec::with_capacity(slots.len());
         for (&(slot, _), reply) in slots.iter().zip(replies) {
