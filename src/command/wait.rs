@@ -100,7 +100,11 @@ mod tests {
             assert_eq!(bench.ask(request), format!("-{text}\r\n"), "{request}");
         }
         let wait_flow = |replicas, timeout_ms: Option<u64>| {
-            Flow::Wait(Box::new(WaitRequest { replicas, timeout: timeout_ms.map(Duration::from_millis) }))
+            Flow::Wait(Box::new(WaitRequest {
+                replicas,
+                timeout: timeout_ms.map(Duration::from_millis),
+                local_disk: None,
+            }))
         };
         assert_eq!(bench.ask_with_flow("WAIT -1 0").1, wait_flow(0, None));
         assert_eq!(bench.ask_with_flow("WAIT 2 100").1, wait_flow(2, Some(100)));
@@ -110,7 +114,12 @@ mod tests {
     async fn a_key_without_other_replicas_has_none() {
         let bench = TestBench::single_node();
         let mut batch = RequestBatch::default();
-        wait(&bench.server, WaitRequest { replicas: 1, timeout: Some(Duration::from_millis(1)) }, &mut batch).await;
+        wait(
+            &bench.server,
+            WaitRequest { replicas: 1, timeout: Some(Duration::from_millis(1)), local_disk: None },
+            &mut batch,
+        )
+        .await;
         assert_eq!(batch.out, b":0\r\n");
     }
 }

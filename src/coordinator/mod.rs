@@ -8,6 +8,7 @@
 mod batch;
 mod cluster_wide;
 mod convert;
+mod eviction;
 mod hint_collector;
 mod in_flight_messages;
 mod in_flight_writes;

@@ -88,7 +88,7 @@ impl LogState {
     }
 }
 
-/// What a node says about its disk: an array of `DISK` and these fields. Later releases may add more.
+/// What a node says about its disk and memory: an array of `DISK` and these fields. Later releases may add more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskReport {
     /// Whether it has a log.
@@ -99,13 +99,15 @@ pub struct DiskReport {
     pub durable: LogPosition,
     /// The largest `durable` that the requesting node has ever reported to it.
     pub yours: LogPosition,
+    /// Whether it has reached `maxmemory` and cannot make room.
+    pub is_full: bool,
 }
 
 impl DiskReport {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let positions = [self.current, self.durable, self.yours];
         let numbers = positions.map(|position| [position.incarnation.get(), position.sequence]);
-        encode(&[DISK, self.log.word()], numbers.as_flattened(), out);
+        encode(&[DISK, self.log.word()], &[numbers.as_flattened(), &[self.is_full.into()]].concat(), out);
     }
 
     /// Reads the elements behind [`DISK`].
@@ -114,7 +116,7 @@ impl DiskReport {
         let log = [LogState::Off, LogState::On, LogState::Unwell].into_iter().find(|state| word == state.word())?;
         let number = |at: usize| parse_number(numbers.get(at)?);
         let position = |at| Some(LogPosition { incarnation: Incarnation::new(number(at)?), sequence: number(at + 1)? });
-        Some(Self { log, current: position(0)?, durable: position(2)?, yours: position(4)? })
+        Some(Self { log, current: position(0)?, durable: position(2)?, yours: position(4)?, is_full: number(6)? != 0 })
     }
 }
 

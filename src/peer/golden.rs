@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 pub(crate) const PROTOCOL_5: &str = include_str!("../../tests/golden/protocol-5.txt");
 pub(crate) const PROTOCOL_6: &str = include_str!("../../tests/golden/protocol-6.txt");
 pub(crate) const PUBSUB: &str = include_str!("../../tests/golden/pubsub.txt");
+pub(crate) const DISK: &str = include_str!("../../tests/golden/disk.txt");
 
 /// The lines of a golden file by name, with the bytes in the form of `escape_ascii`.
 pub(crate) fn lines(golden: &str) -> BTreeMap<&str, &str> {

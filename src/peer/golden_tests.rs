@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::golden::{PROTOCOL_5, PROTOCOL_6, PUBSUB, bytes_of, lines};
+use super::golden::{DISK, PROTOCOL_5, PROTOCOL_6, PUBSUB, bytes_of, lines};
 use super::testing::{decode_replies, decode_requests};
 use super::values::{ValueOffer, ValueRequest, encode_offer};
 use super::{
-    BatchedWrite, Capabilities, Digest, DigestScope, DigestState, Features, Hello, HelloReply, Intent, ListedRecord,
-    OmittedValues, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, PeerTableCursor, ReadRecord, ReadResult,
-    ReadResults, ScanStop, ScannedKey, SyncState, TransactionRequest, TransactionWrite, UpdateRequest, Watermark,
+    BatchedWrite, Capabilities, Digest, DigestScope, DigestState, DiskReport, DiskRequest, Features, Hello, HelloReply,
+    Intent, ListedRecord, LogState, OmittedValues, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest,
+    PeerTableCursor, ReadRecord, ReadResult, ReadResults, ScanStop, ScannedKey, SyncState, TransactionRequest,
+    TransactionWrite, UpdateRequest, Watermark,
 };
 use crate::codec::{Protocol, reply};
 use crate::flush::FlushMarkers;
@@ -23,7 +24,7 @@ use crate::peer::Payload;
 use crate::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
 use crate::ring::{NodeId, NodeNumber, ScanPosition, Slot};
 use crate::time::UnixMs;
-use crate::version::{Hlc, Incarnation, Version};
+use crate::version::{Hlc, Incarnation, LogPosition, Version};
 
 /// Checks that each message is encoded as its golden line, and that `read` decodes each line as its message.
 #[allow(clippy::print_stdout, reason = "lines for whoever adds a message")]
@@ -334,6 +335,7 @@ fn requests_keep_their_bytes() {
         (PROTOCOL_6, "update:", updates_omitting_values()),
         (PROTOCOL_6, "transaction:", transactions()),
         (PUBSUB, "request:", publish_requests()),
+        (DISK, "request:", disk_requests()),
     ];
     for (golden, kind, messages) in messages {
         let encoded = |(name, request): (&'static str, PeerRequest<'_>)| {
@@ -407,6 +409,30 @@ fn what_this_release_adds_keeps_its_bytes() {
 fn every_command_is_in_a_golden_file() {
     for name in super::request::NAMES {
         let is_in = |golden: &str| golden.contains(&format!("\\n{name}\\r"));
-        assert!([PROTOCOL_5, PROTOCOL_6, PUBSUB].into_iter().any(is_in), "{name}");
+        assert!([PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB].into_iter().any(is_in), "{name}");
     }
+}
+
+fn disk_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
+    let keys = DiskRequest::Keys { slot: Slot::FIRST, from: 1, since: Hlc(2), merged: Incarnation::new(3) };
+    vec![
+        ("report", PeerRequest::Disk(DiskRequest::Report)),
+        ("sync", PeerRequest::Disk(DiskRequest::Sync)),
+        ("keys", PeerRequest::Disk(keys)),
+        ("read-held", PeerRequest::ReadHeld { key: b"k" }),
+        ("evict", PeerRequest::Evict { horizon: Version::default() }),
+    ]
+}
+
+#[test]
+fn replies_about_disks_keep_their_bytes() {
+    let [current, durable, yours] =
+        [1, 3, 5].map(|number| LogPosition { incarnation: Incarnation::new(number), sequence: number + 1 });
+    let records = vec![ListedRecord { key: Bytes::from_static(b"k"), value_bytes: 9, ..ListedRecord::default() }];
+    let replies = [
+        ("report", PeerReply::Disk(Box::new(DiskReport { log: LogState::On, current, durable, yours, is_full: true }))),
+        ("held", PeerReply::Held { is_syncing: true, older_sum: 255, records, next: Some(7) }),
+    ];
+    let read = |bytes: &[u8]| PeerReply::from_frame(decode_replies(bytes).remove(0)).expect("a reply");
+    assert_golden(DISK, "reply:", &replies, PeerReply::encode, read);
 }

@@ -88,6 +88,12 @@ pub enum PeerRequest<'a> {
     },
     /// A request about what the receiver holds: see [`DiskRequest`].
     Disk(DiskRequest),
+    /// Eviction: as a committed [`Flush`](Self::Flush), but the receiver drops the records bit by bit, after it has
+    /// replied: `RFLUSH version EVICTED`.
+    Evict {
+        /// The version up to which everything is gone.
+        horizon: Version,
+    },
     /// A coordinator asks for the newest records of several keys: `RGETS`, see [`ReadResults`](super::ReadResults).
     ReadMany(Vec<&'a [u8]>),
     /// The sender's watermark, sent before its requests and whenever a link is idle:
@@ -227,6 +233,11 @@ impl<'a> PeerRequest<'a> {
                 reply::bulk(out, key);
                 reply::bulk(out, b"HELD");
             }
+            Self::Evict { horizon } => {
+                out.extend_from_slice(b"*3\r\n$6\r\nRFLUSH\r\n");
+                bulk_version(*horizon, out);
+                reply::bulk(out, b"EVICTED");
+            }
             Self::Disk(request) => request.encode(out),
             Self::ReadMany(keys) => encode_reads(keys, out),
             Self::Watermark(Watermark { incarnation, lowest_uncommitted, sync_state }) => {
@@ -331,6 +342,7 @@ impl<'a> PeerRequest<'a> {
             }
             (b"RPICK", [slot, key, nodes]) => scan::parse_random_key([slot, key], nodes),
             (b"RGET", [key, b"HELD"]) => Ok(Self::ReadHeld { key }),
+            (b"RFLUSH", [horizon, b"EVICTED"]) => Ok(Self::Evict { horizon: parse_version(horizon)? }),
             (b"RDISK", args) => DiskRequest::parse(args).map(Self::Disk),
             (b"RTXN", args) => TransactionRequest::parse(args).map(Self::Transaction),
             (b"RPUBLISH", [kind, channel, payload]) => publish::parse_message(kind, channel, payload),

@@ -238,6 +238,7 @@ impl AntiEntropy {
             _ => return None,
         };
         self.replica.note_log_position(node, report.durable);
+        self.replica.set_peer_full(node, report.is_full && self.peers.link_state(node) == LinkState::Up);
         self.comparisons[other].has_log = report.log != LogState::Off;
         if response.incarnation != incarnation || response.replies.len() != scopes.len() {
             return None;

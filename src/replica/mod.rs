@@ -18,6 +18,7 @@ mod flush;
 mod forwarded;
 pub mod hints;
 pub mod janitor;
+mod memory;
 mod node;
 mod payloads;
 mod persistence;
@@ -63,6 +64,7 @@ pub(crate) use forwarded::PendingForward;
 pub use forwarded::{ForwardedUpdate, ForwardedUpdates};
 pub(crate) use hints::MissedWrites;
 pub use hints::{HintStatus, Hints};
+pub use memory::Memory;
 pub use payloads::{LargeRecord, Trees};
 pub(crate) use persistence::DISK_UNWELL;
 pub use progress::SyncProgress;
@@ -103,6 +105,8 @@ struct PeerInfo {
     log_position: Mutex<LogPosition>,
     /// Whether the peer has said how far it remembers this node's log to have come.
     has_checked_directory: AtomicBool,
+    /// Whether the peer is reachable and last reported that its memory is full.
+    is_full: AtomicBool,
 }
 
 /// This node as a replica: its store, clocks and ring, and what it knows about its peers.
@@ -117,6 +121,8 @@ pub struct Replica {
     pub store: LocalKvStore,
     /// This node's files, if it has a directory.
     pub disk: Option<Arc<Disk>>,
+    /// The limit of this node's memory.
+    pub memory: Memory,
     /// The clock that stamps this node's writes.
     pub clock: HybridClock,
     /// The source of `now`: the machine's clock, or the time that most nodes agree on if that clock is wrong.
@@ -172,6 +178,7 @@ impl Replica {
             number: index,
             store,
             disk: None,
+            memory: Memory::new(config.maxmemory_policy),
             syncing,
             clock: HybridClock::default(),
             convergence: Convergence::default(),
@@ -285,6 +292,7 @@ impl Replica {
                     large.encode(out);
                 }
             }
+            PeerRequest::Evict { horizon } => self.raise_horizon(horizon, now).encode(out),
             PeerRequest::Disk(request) => self.serve_disk(from, request, now).encode(out),
             PeerRequest::ReadMany(keys) => self.read_many(&keys, now, out),
             PeerRequest::Watermark(Watermark { incarnation, lowest_uncommitted, sync_state }) => {

@@ -123,7 +123,8 @@ impl LocalNode for Replica {
         self.store_hints(peer, &MissedWrites::from_unacked(requests, response.replies.len()), |_| true);
     }
 
-    fn link_changed(&self, _peer: NodeNumber, _state: LinkState) {
+    fn link_changed(&self, peer: NodeNumber, _state: LinkState) {
+        self.set_peer_full(peer, false);
         self.cluster_changed.notify_waiters();
     }
 

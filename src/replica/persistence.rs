@@ -107,7 +107,7 @@ impl Replica {
     /// Whether some writes of clients have to be refused at present. Sessions ask once for each batch.
     #[inline]
     pub fn refuses_writes(&self) -> bool {
-        self.is_only_disk_unwell()
+        self.is_only_disk_unwell() || self.is_any_node_full()
     }
 
     /// Notices a disk that hangs. Call once in each `interval`.
@@ -148,7 +148,7 @@ impl Replica {
             _ => (LogState::Off, current),
         };
         match self.syncing.count() {
-            0 => DiskReport { log, current, durable, yours },
+            0 => DiskReport { log, current, durable, yours, is_full: self.is_full() },
             _ => DiskReport { log, yours, ..DiskReport::default() },
         }
     }

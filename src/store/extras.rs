@@ -1,5 +1,6 @@
 //! What only some slots need. It is behind a pointer, since a slot has to fit into a cache line.
 
+use super::eviction::SlotUsage;
 use super::record::Record;
 use crate::database::Database;
 use crate::version::Version;
@@ -21,9 +22,10 @@ pub(super) struct ExtraCounts {
     pub(super) keys: [u32; Database::COUNT as usize],
 }
 
-/// Nothing, until a slot is flushed, loses a tombstone, or gets a collection or a key of another database.
+/// Nothing, until a slot is flushed, loses a tombstone, or gets a collection or a key of another database, or
+/// until memory is counted.
 #[derive(Default)]
-pub(super) struct Extras(Option<Box<(MinVersions, ExtraCounts)>>);
+pub(super) struct Extras(Option<Box<(MinVersions, ExtraCounts, Option<SlotUsage>)>>);
 
 impl Extras {
     pub(super) fn min_versions(&self) -> MinVersions {
@@ -40,6 +42,18 @@ impl Extras {
 
     pub(super) fn reset_counts(&mut self) {
         self.0.get_or_insert_default().1 = ExtraCounts::default();
+        if let Some(usage) = self.usage() {
+            usage.clear();
+        }
+    }
+
+    #[inline]
+    pub(super) fn usage(&mut self) -> Option<&mut SlotUsage> {
+        self.0.as_mut()?.2.as_mut()
+    }
+
+    pub(super) fn set_usage(&mut self, usage: SlotUsage) {
+        self.0.get_or_insert_default().2 = Some(usage);
     }
 
     /// Counts a record that comes (1) or goes (-1), if it has a value. Returns whether it has.

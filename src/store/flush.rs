@@ -88,24 +88,35 @@ impl LocalKvStore {
         keys
     }
 
+    /// Notes a marker, which no slot applies yet.
+    pub(crate) fn announce_flush(&self, marker: Version, is_committed: bool) {
+        let mut state = self.flushes.state.lock();
+        let before = state.markers;
+        state.markers.advance(marker, is_committed);
+        let Some(journal) = self.journal() else { return };
+        if state.markers != before {
+            journal.append(&Entry::Flushed(state.markers));
+        }
+        // No client's reply rests on the news that a flush is committed.
+        if !is_committed {
+            journal.require_sync();
+        }
+    }
+
+    /// Lets one slot apply the markers. Returns how many records it had, and how many values it has lost.
+    pub(crate) fn flush_slot(&self, slot: Slot) -> (usize, u32) {
+        let mut dropped = DroppedRecords::default();
+        let mut table = self.slots[slot.as_usize()].lock();
+        let (records, live) = (table.records.len(), table.stats.live);
+        self.apply_markers(slot, &mut table, &mut dropped);
+        (records, live - table.stats.live)
+    }
+
     fn flush_slots(&self, marker: Version, is_committed: bool) -> FlushResult {
         let mut flushed = FlushResult { dropped: DroppedRecords::default(), conflicting_ballot: None };
-        {
-            let mut state = self.flushes.state.lock();
-            let before = state.markers;
-            state.markers.advance(marker, is_committed);
-            if let Some(journal) = self.journal() {
-                if state.markers != before {
-                    journal.append(&Entry::Flushed(state.markers));
-                }
-                // No client's reply rests on the news that a flush is committed.
-                if !is_committed {
-                    journal.require_sync();
-                }
-            }
-            if state.complete >= marker {
-                return flushed;
-            }
+        self.announce_flush(marker, is_committed);
+        if self.flush_marker() >= marker {
+            return flushed;
         }
         for slot in Slot::all() {
             let mut table = self.slots[slot.as_usize()].lock();

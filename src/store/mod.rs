@@ -22,6 +22,7 @@ mod digest;
 mod dirty;
 mod edit;
 mod entry;
+mod eviction;
 mod expiry_index;
 mod expiry_stats;
 mod external;
@@ -53,6 +54,7 @@ mod watermark;
 mod write;
 mod writer_ids;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use foldhash::fast::RandomState;
@@ -70,6 +72,7 @@ pub use counts::StoreCounts;
 pub use digest::{RecordMeta, RecordPage, SlotDigest};
 pub use edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
 pub(crate) use entry::Entry;
+pub(crate) use eviction::{Candidate, EvictionCursor, Selection};
 pub use expiry_stats::ExpiryStats;
 pub use external::NewValue;
 pub use flush::FlushResult;
@@ -159,6 +162,8 @@ pub struct LocalKvStore {
     uncommitted_bytes_max: usize,
     /// How many uncommitted records the memory bound has committed.
     committed_early: AtomicU64,
+    /// Memory of all keys, once it is counted.
+    used_bytes: Arc<AtomicUsize>,
 }
 
 impl LocalKvStore {
@@ -181,6 +186,7 @@ impl LocalKvStore {
             uncommitted_bytes: AtomicUsize::new(0),
             uncommitted_bytes_max: options.uncommitted_bytes_max,
             committed_early: AtomicU64::new(0),
+            used_bytes: Arc::default(),
         }
     }
 

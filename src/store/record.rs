@@ -43,6 +43,8 @@ const TIMED: u8 = 1 << 4;
 const COLLECTION: u8 = 1 << 5;
 /// The key has the prefix of a database.
 const PREFIXED: u8 = 1 << 6;
+/// The record was read lately, so eviction should keep it. Only together with [`OBSERVED`].
+const READ: u8 = 1 << 7;
 /// The flags that tell of a record's history, not of its content.
 const HISTORY: u8 = OBSERVED | ARRIVED_UNCOMMITTED | NEVER_NEWEST;
 
@@ -367,6 +369,21 @@ impl Record {
         if !self.has_flag(OBSERVED) {
             self.set_flag(OBSERVED);
         }
+    }
+
+    /// As [`Self::mark_observed`], for a lookup of its key.
+    pub(super) fn mark_read(&self) {
+        if !self.has_flag(READ) {
+            self.set_flag(OBSERVED | READ);
+        }
+    }
+
+    pub(super) fn was_read(&self) -> bool {
+        self.has_flag(READ)
+    }
+
+    pub(super) fn forget_read(&self) {
+        self.header().flags.store(self.flags() & !READ, Ordering::Relaxed);
     }
 
     pub(super) fn is_observed(&self) -> bool {

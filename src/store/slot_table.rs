@@ -39,7 +39,7 @@ impl SlotTable {
     #[inline]
     pub(super) fn look_up(&self, key: HashedKey<'_>, now: UnixMs) -> Lookup<'_> {
         let Some(record) = self.newest(key) else { return self.missing() };
-        record.mark_observed();
+        record.mark_read();
         if record.is_live(now) { Lookup::Live(record) } else { Lookup::Tombstone { version: record.version() } }
     }
 

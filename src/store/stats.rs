@@ -37,6 +37,9 @@ impl SlotStats {
         if !record.is_plain() && !extras.count(record, 1) {
             return;
         }
+        if let Some(usage) = extras.usage() {
+            usage.add(record);
+        }
         self.live += 1;
         self.digest = self.digest.wrapping_add(version.hash64());
         self.add_expiry(record.expires_at());
@@ -46,6 +49,9 @@ impl SlotStats {
     #[inline]
     pub(super) fn remove(&mut self, record: &Record, version: Version, extras: &mut Extras) {
         if record.is_plain() || extras.count(record, -1) {
+            if let Some(usage) = extras.usage() {
+                usage.remove(record);
+            }
             self.live -= 1;
             self.digest = self.digest.wrapping_sub(version.hash64());
         }

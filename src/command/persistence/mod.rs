@@ -1,17 +1,21 @@
 //! Commands about the disk. Each is about the node that gets it, except WAITAOF.
 
+pub(super) mod limits;
+
 use std::sync::Arc;
 
 use crate::codec::reply;
 use crate::disk::Disk;
-use crate::replica::DISK_UNWELL;
 
 use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
-use super::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
+use super::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
 use super::wait;
 
+pub(super) use limits::check_write;
+
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
+const INTERNAL: Flags = Flags::INTERNAL.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 const IN_PROGRESS: &str = "ERR Background save already in progress";
 
 pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
@@ -51,22 +55,19 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .served_by(wait::parse_durable),
     CommandSpec::new(CommandId::RDisk, "rdisk", -2, "Reports on this node's log, or lists what it holds of a slot.")
         .documented(Group::Internal, "0.2.0", "O(1)")
-        .flags(Flags::INTERNAL.union(Flags::READONLY).union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE))
+        .flags(INTERNAL.union(Flags::READONLY))
         .arguments(&[Argument::new("request", ArgumentKind::String).multiple()]),
+    CommandSpec::new(CommandId::REvict, "revict", 4, "Deletes a key or writes it again, if it still has a version.")
+        .documented(Group::Internal, "0.2.0", "O(1)")
+        .flags(INTERNAL.union(Flags::WRITE))
+        .keys(KeySpec::first(&["RW", "update"]))
+        .arguments(&[
+            Argument::key(),
+            Argument::new("version", ArgumentKind::String),
+            Argument::new("action", ArgumentKind::String),
+        ])
+        .handler(limits::evict),
 ];
-
-/// Refuses a client's write that this node cannot take at present. Needed only while
-/// [`Replica::refuses_writes`](crate::replica::Replica::refuses_writes).
-pub(super) fn check_write(context: &Context<'_>, spec: &CommandSpec) -> Result<(), CommandError> {
-    let replica = &context.server.store.replica;
-    if spec.is_internal() || context.resume_at > 0 {
-        return Ok(());
-    }
-    if spec.flags.contains(Flags::WRITE) && replica.is_only_disk_unwell() {
-        return Err(CommandError::text(DISK_UNWELL));
-    }
-    Ok(())
-}
 
 fn disk<'a>(context: &Context<'a>) -> Result<&'a Arc<Disk>, CommandError> {
     let disk = context.server.store.replica.disk.as_ref();

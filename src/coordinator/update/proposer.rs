@@ -17,7 +17,8 @@ use super::queue::{KeyQueues, QueuedUpdate, ReplyTo, UpdateGroup};
 use super::replies::{self, UnconfirmedReplies, UpdateReply};
 use super::{Change, UpdateCommand, UpdateContext, UpdateRef, query, repair};
 use crate::codec::{Protocol, reply};
-use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError, eviction};
+use crate::peer::ReplyHold;
 use crate::replica::ForwardedUpdate;
 use crate::ring::{NodeNumber, Slot};
 
@@ -33,12 +34,15 @@ pub(in crate::coordinator) struct UpdateQueue {
     /// The keys of the transactions that are being settled.
     settling: Mutex<HashSet<Vec<Bytes>, RandomState>>,
     pub(super) replies: UnconfirmedReplies,
+    /// Replies to peers that wait for the disk, and have no task yet.
+    held: Mutex<Vec<(ReplyHold, NodeNumber, Vec<UpdateReply>)>>,
 }
 
 /// Carries out the updates of which this node is the proposer, until the future is dropped.
 pub async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
     let mut tasks = JoinSet::new();
     tasks.spawn(replies::run(Arc::clone(&store)));
+    tasks.spawn(eviction::run(Arc::clone(&store), parse));
     loop {
         let (forwarded, to_refresh) = (store.replica.forwarded.drain(), store.replica.forwarded.drain_refreshes());
         let parsed = forwarded.into_iter().filter_map(|call| store.parse_forwarded(call, parse));
@@ -57,6 +61,14 @@ pub async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
         }
         for (key, proposer) in store.replica.forwarded.begin_repairs() {
             tasks.spawn(repair::request(Arc::clone(&store), key, proposer));
+        }
+        for (hold, to, replies) in std::mem::take(&mut *store.updates.held.lock()) {
+            let store = Arc::clone(&store);
+            tasks.spawn(async move {
+                if hold.await {
+                    store.updates.replies.send(&*store.peers, to, replies);
+                }
+            });
         }
         tokio::select! {
             () = store.replica.forwarded.arrived.notified() => {}
@@ -113,7 +125,7 @@ impl ConsistentHashingKvStore {
                     let error = QuorumError::Reverted { acks: 0, needed: self.quorum().write, reason };
                     self.send_reply(update.reply_to, error_reply(&error));
                 } else if is_alone {
-                    self.send_reply(update.reply_to, self.apply_local(&update.command));
+                    self.send_reply_since(update.reply_to, self.apply_local(&update.command), update.arrived_at);
                 } else {
                     group.updates.push(update);
                 }
@@ -149,21 +161,30 @@ impl ConsistentHashingKvStore {
         }
     }
 
-    /// Sends the reply to a single update.
+    /// Sends the reply to a single update that has changed nothing.
     fn send_reply(&self, reply_to: ReplyTo, bytes: Bytes) {
+        self.send_reply_since(reply_to, bytes, Instant::now());
+    }
+
+    fn send_reply_since(&self, reply_to: ReplyTo, bytes: Bytes, began: Instant) {
         match reply_to {
             // The session may have ended.
             ReplyTo::Session(session) => drop(session.send(bytes)),
             ReplyTo::Peer(node, id) => {
-                self.send_replies(node, vec![UpdateReply { id, bytes, made_at: Instant::now() }]);
+                self.send_replies(node, vec![UpdateReply { id, bytes, made_at: Instant::now() }], began);
             }
             ReplyTo::Discard => {}
         }
     }
 
-    /// Sends replies to the node that has forwarded the updates.
-    pub(super) fn send_replies(&self, to: NodeNumber, replies: Vec<UpdateReply>) {
-        self.updates.replies.send(&*self.peers, to, replies);
+    /// Sends replies to the node that has forwarded the updates, once this node's part in them since `began` is on disk
+    /// as far as it has to be. If it never is, their clients are told that the outcome is unknown.
+    pub(super) fn send_replies(&self, to: NodeNumber, replies: Vec<UpdateReply>, began: Instant) {
+        let Some(hold) = self.replica.hold_replies(began) else {
+            return self.updates.replies.send(&*self.peers, to, replies);
+        };
+        self.updates.held.lock().push((hold, to, replies));
+        self.replica.forwarded.arrived.notify_one();
     }
 
     /// Queues updates behind those that wait for their keys.

@@ -64,8 +64,7 @@ impl ConsistentHashingKvStore {
         let began = Instant::now();
         round.prepare_all();
         loop {
-            round.advance();
-            round.send_replies(began).await;
+            round.advance(began);
             if round.batches.is_empty() {
                 return;
             }
@@ -99,7 +98,7 @@ impl Round<'_> {
     }
 
     /// Continues the ready proposals: writes what follows from the replies, and finishes those that need no write.
-    fn advance(&mut self) {
+    fn advance(&mut self, began: Instant) {
         while !self.ready.is_empty() {
             let (mut keys, mut states) = (Vec::new(), Vec::new());
             for place in std::mem::take(&mut self.ready) {
@@ -126,19 +125,8 @@ impl Round<'_> {
                 self.send(keys, states);
             }
         }
-    }
-
-    /// Sends the replies to forwarded updates, once this node's part in them is on disk as far as it has to be. If it
-    /// never is, their clients are told that the outcome is unknown.
-    async fn send_replies(&mut self, began: Instant) {
-        if !self.replies.is_empty()
-            && let Some(hold) = self.store.replica.hold_replies(began)
-            && !hold.await
-        {
-            self.replies.clear();
-        }
         for (node, replies) in self.replies.drain(..) {
-            self.store.send_replies(node, replies);
+            self.store.send_replies(node, replies, began);
         }
     }
 

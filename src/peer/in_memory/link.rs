@@ -284,10 +284,10 @@ impl MemoryLink {
                 let replies = handle_all(&*node, self.local, bytes, self.options.limits);
                 match node.reply_hold() {
                     None if transit.unsent.is_empty() => {
-                        self.send(transit, message.id, process_id, &Payload::Replies(replies))
+                        self.send(transit, message.id, process_id, &Payload::Replies(replies));
                     }
                     hold => {
-                        transit.unsent.push_back((hold, SimMessage { payload: Payload::Replies(replies), ..message }))
+                        transit.unsent.push_back((hold, SimMessage { payload: Payload::Replies(replies), ..message }));
                     }
                 }
             }

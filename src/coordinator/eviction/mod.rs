@@ -1,0 +1,218 @@
+//! Eviction: makes room at `maxmemory`, on all replicas alike.
+//!
+//! A replica that dropped a key by itself would let an older copy win. So keys go in one of two ways:
+//!
+//! * **By a horizon**, for `allkeys-*` with several replicas. It is a committed flush marker in the past: what was last
+//!   written before it is gone and refused everywhere, without a tombstone or a message per key. For LRU, old keys that
+//!   were read are written again just before.
+//! * **By deletes** otherwise. Each is an update that depends on the version, so it never removes a newer write. LRU is
+//!   the clock algorithm: a key that was read since the last round stays.
+
+mod choice;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{ConsistentHashingKvStore, ParseUpdate};
+use crate::codec::Protocol;
+use crate::config::MaxmemoryPolicy;
+use crate::peer::{Feature, PeerMessage, PeerReply, PeerRequest};
+use crate::ring::{SLOT_COUNT, Slot};
+use crate::store::{Candidate, EvictionCursor, Selection};
+
+use choice::{choose_horizon, choose_victims};
+
+/// How often the memory is compared with the limit, and how often while there is nothing to evict.
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+const EXHAUSTED_INTERVAL: Duration = Duration::from_millis(500);
+/// Records and slots that are looked at before other tasks run, and once more for each percent above the limit.
+const STEP_RECORDS: usize = 4096;
+const STEP_FACTOR_MAX: usize = 16;
+/// Candidates among which keys are chosen to be deleted, and from which a horizon is estimated.
+const DELETE_SAMPLE: usize = 256;
+const HORIZON_SAMPLE: usize = 2048;
+
+/// In percent of the limit: how far deletes make room, and a horizon.
+const DELETE_TARGET: usize = 99;
+const HORIZON_TARGET: usize = 95;
+/// From this percentage on, keys that were read are written again if they are among those above the next one.
+const KEEP_FROM: usize = 98;
+const KEEP_TARGET: usize = 90;
+/// Above this percentage there is no time for that.
+const KEEP_UNTIL: usize = 125;
+/// If the limit is reached this much later, it is done again.
+const KEEP_VALID: Duration = Duration::from_secs(1);
+
+struct Evictor {
+    store: Arc<ConsistentHashingKvStore>,
+    parse: ParseUpdate,
+    cursor: EvictionCursor,
+    /// When the keys that were read were written again, if that was since the last horizon.
+    kept_at: Option<Instant>,
+    /// Records and slots since other tasks ran.
+    work: usize,
+}
+
+/// Runs until it is dropped.
+pub(super) async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
+    let replica = Arc::clone(&store.replica);
+    // Nodes that reach their limits together begin with different keys.
+    let first = usize::from(SLOT_COUNT) * replica.number.as_usize() / replica.topology.number_limit();
+    let cursor = EvictionCursor::at(Slot::all().nth(first).unwrap_or(Slot::FIRST));
+    let mut evictor = Evictor { store, parse, cursor, kept_at: None, work: 0 };
+    loop {
+        evictor.apply_horizon().await;
+        let (memory, policy) = (&replica.memory, replica.memory.policy());
+        if memory.limit() == 0 || policy == MaxmemoryPolicy::NoEviction {
+            memory.changed.notified().await;
+            continue;
+        }
+        let is_of_all = matches!(policy, MaxmemoryPolicy::AllKeysLru | MaxmemoryPolicy::AllKeysRandom);
+        let has_succeeded = match is_of_all {
+            true if replica.topology.quorum.replicas > 1 => evictor.raise_horizon(policy).await,
+            true => evictor.delete_keys(Selection::All, policy).await,
+            false => evictor.delete_keys(Selection::Volatile, policy).await,
+        };
+        memory.is_exhausted.store(!has_succeeded, Ordering::Relaxed);
+        let _ =
+            timeout(if has_succeeded { CHECK_INTERVAL } else { EXHAUSTED_INTERVAL }, memory.changed.notified()).await;
+    }
+}
+
+impl Evictor {
+    /// The bytes in use beyond a percentage of the limit; none without a limit.
+    fn bytes_above(&self, percent: usize) -> usize {
+        match self.store.replica.memory.limit() {
+            0 => 0,
+            limit => self.store.replica.store.used_bytes().saturating_sub((limit / 100).saturating_mul(percent)),
+        }
+    }
+
+    /// How many times more work than usual is done at once, to keep up with the clients.
+    fn urgency(&self) -> usize {
+        (1 + self.bytes_above(100) / (self.store.replica.memory.limit() / 100).max(1)).min(STEP_FACTOR_MAX)
+    }
+
+    async fn pace(&mut self, records: usize) {
+        self.work += 1 + records;
+        if self.work >= STEP_RECORDS && self.work >= STEP_RECORDS * self.urgency() {
+            self.work = 0;
+            yield_now().await;
+        }
+    }
+
+    /// The next `count` candidates or some more; fewer if there are no more in all slots.
+    async fn sample(&mut self, selection: (Selection, bool), count: usize) -> Vec<Candidate> {
+        let mut sample = Vec::new();
+        // A slot that was begun is visited again.
+        let mut slots_left = SLOT_COUNT + u16::from(self.cursor != EvictionCursor::at(self.cursor.slot));
+        while sample.len() < count && slots_left > 0 {
+            let slot = self.cursor.slot;
+            let records = self.store.replica.store.find_candidates(&mut self.cursor, selection, &mut sample);
+            slots_left -= u16::from(self.cursor.slot != slot);
+            self.pace(records).await;
+        }
+        sample
+    }
+
+    /// Deletes keys if the limit is reached. False if that is needed and not possible.
+    async fn delete_keys(&mut self, selection: Selection, policy: MaxmemoryPolicy) -> bool {
+        let replica = Arc::clone(&self.store.replica);
+        let mut is_needed = replica.is_at_memory_limit();
+        while is_needed && replica.memory.policy() == policy {
+            let mut sample = self.sample((selection, true), DELETE_SAMPLE * self.urgency()).await;
+            if sample.is_empty() {
+                return false;
+            }
+            choose_victims(&mut sample, policy, self.bytes_above(DELETE_TARGET));
+            let Some(deleted) = self.change(sample, "DELETE").await else { return false };
+            replica.memory.evicted_keys.fetch_add(deleted as u64, Ordering::Relaxed);
+            replica.memory.is_exhausted.store(false, Ordering::Relaxed);
+            self.apply_horizon().await;
+            if deleted == 0 {
+                // The keys were read, or this replica is behind the others.
+                sleep(Duration::from_millis(1)).await;
+            }
+            is_needed = self.bytes_above(DELETE_TARGET) > 0;
+        }
+        true
+    }
+
+    /// Sends REVICT for each key. Returns how many have changed; `None` if all updates have failed.
+    async fn change(&self, keys: Vec<Candidate>, action: &'static str) -> Option<usize> {
+        let update = |Candidate { key, version, .. }| {
+            let words = vec!["REVICT".into(), key, Bytes::copy_from_slice(&version.to_text()), action.into()];
+            (self.parse)(words, Protocol::Resp2).expect("REVICT is an update")
+        };
+        let replies = self.store.update(keys.into_iter().map(update).collect()).await;
+        let has_failed = !replies.is_empty() && replies.iter().all(|reply| reply.starts_with(b"-"));
+        (!has_failed).then(|| replies.iter().filter(|reply| reply.starts_with(b":1")).count())
+    }
+
+    /// Raises the horizon if the limit is reached. False if that is needed and not possible.
+    async fn raise_horizon(&mut self, policy: MaxmemoryPolicy) -> bool {
+        let replica = Arc::clone(&self.store.replica);
+        let is_kept = self.kept_at.is_some_and(|at| at.elapsed() < KEEP_VALID || !replica.is_at_memory_limit());
+        if policy == MaxmemoryPolicy::AllKeysLru && !is_kept && self.bytes_above(KEEP_FROM) > 0 {
+            self.keep_read_keys().await;
+        }
+        if !replica.is_at_memory_limit() {
+            return true;
+        }
+        let mut sample = self.sample((Selection::All, false), HORIZON_SAMPLE).await;
+        let horizon = choose_horizon(&mut sample, self.bytes_above(HORIZON_TARGET), replica.store.used_bytes());
+        if let Some(horizon) = horizon.filter(|_| replica.is_at_memory_limit() && replica.memory.policy() == policy) {
+            return replica.raise_horizon(horizon, replica.wall.now()) == PeerReply::Ok;
+        }
+        horizon.is_some()
+    }
+
+    /// Writes the keys again that were read here and that the next horizon may pass. One that fails is evicted.
+    async fn keep_read_keys(&mut self) {
+        let replica = Arc::clone(&self.store.replica);
+        let mut sample = self.sample((Selection::All, false), HORIZON_SAMPLE).await;
+        let Some(limit) = choose_horizon(&mut sample, self.bytes_above(KEEP_TARGET), replica.store.used_bytes()) else {
+            return;
+        };
+        let first = EvictionCursor::at(self.cursor.slot);
+        let (mut cursor, mut keys, mut is_done) = (first, Vec::new(), false);
+        while !is_done && self.bytes_above(KEEP_UNTIL) == 0 {
+            self.pace(replica.store.find_candidates(&mut cursor, (Selection::ReadUpTo(limit), false), &mut keys)).await;
+            is_done = cursor == first;
+            if is_done || keys.len() >= DELETE_SAMPLE {
+                is_done |= self.change(std::mem::take(&mut keys), "KEEP").await.is_none();
+            }
+        }
+        self.kept_at = Some(Instant::now());
+    }
+
+    /// Passes a new horizon on to the peers, and then drops what is before it. A peer that misses this gets it as any
+    /// flush marker: in the handshake, or when replicas compare.
+    async fn apply_horizon(&mut self) {
+        let replica = Arc::clone(&self.store.replica);
+        let horizon = replica.store.flush_markers().committed;
+        if horizon <= replica.store.flush_marker() {
+            return;
+        }
+        for peer in replica.topology.numbers().filter(|&node| node != replica.number) {
+            let mut message = PeerMessage::new();
+            message.push(&match replica.peer_supports(peer, Feature::Eviction) {
+                true => PeerRequest::Evict { horizon },
+                false => PeerRequest::Flush { version: horizon, is_committed: true },
+            });
+            drop(self.store.peers.exchange(peer, message));
+        }
+        for slot in Slot::all() {
+            let (records, evicted) = replica.store.flush_slot(slot);
+            replica.memory.evicted_keys.fetch_add(evicted.into(), Ordering::Relaxed);
+            self.pace(records).await;
+        }
+        drop(replica.flush_committed(horizon, replica.wall.now()));
+        self.kept_at = None;
+    }
+}

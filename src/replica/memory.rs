@@ -1,0 +1,115 @@
+//! A node's `maxmemory`: the settings, and whether it or a peer is full.
+//!
+//! Only coordinators refuse writes. A replica that is full still takes what peers send, or replicas would differ for
+//! ever. `coordinator/eviction` makes room.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::Replica;
+use crate::config::MaxmemoryPolicy;
+use crate::peer::PeerReply;
+use crate::ring::{NodeNumber, Slot};
+use crate::time::UnixMs;
+use crate::version::Version;
+
+/// A node is at its limit if it has less room than this, which is too little for a key.
+const ROOM_BYTES_MIN: usize = 32;
+/// While keys are being evicted, writes are refused only this far above the limit, or half of it if that is more.
+const OVERSHOOT_BYTES_MIN: usize = 64 << 20;
+
+/// The limit of a node's memory, and the state of eviction.
+#[derive(Default)]
+pub struct Memory {
+    /// Whether this node has ever had a limit or a full peer. Until then this is all that sessions look at.
+    is_in_use: AtomicBool,
+    limit: AtomicUsize,
+    policy: Mutex<MaxmemoryPolicy>,
+    /// Whether the last attempt found nothing to evict.
+    pub(crate) is_exhausted: AtomicBool,
+    /// Keys that eviction has removed at this node's request or by a horizon.
+    pub evicted_keys: AtomicU64,
+    /// Notified when there may be something to evict.
+    pub(crate) changed: Notify,
+}
+
+impl Memory {
+    pub(super) fn new(policy: MaxmemoryPolicy) -> Self {
+        Self { policy: Mutex::new(policy), ..Self::default() }
+    }
+
+    /// `maxmemory` in bytes; 0 is no limit.
+    pub fn limit(&self) -> usize {
+        self.limit.load(Ordering::Relaxed)
+    }
+
+    /// What happens at the limit.
+    pub fn policy(&self) -> MaxmemoryPolicy {
+        *self.policy.lock()
+    }
+
+    /// Changes what happens at the limit.
+    pub fn set_policy(&self, policy: MaxmemoryPolicy) {
+        *self.policy.lock() = policy;
+        self.is_exhausted.store(false, Ordering::Relaxed);
+        self.changed.notify_one();
+    }
+}
+
+impl Replica {
+    /// Sets `maxmemory`; 0 is no limit. The first limit takes as long as a look at every key.
+    pub fn set_maxmemory(&self, bytes: u64) {
+        if bytes > 0 {
+            self.store.count_memory();
+            self.memory.is_in_use.store(true, Ordering::Relaxed);
+        }
+        self.memory.limit.store(usize::try_from(bytes).unwrap_or(usize::MAX), Ordering::Relaxed);
+        self.memory.changed.notify_one();
+    }
+
+    /// Whether the keys of this node have reached its limit.
+    pub(crate) fn is_at_memory_limit(&self) -> bool {
+        (1..self.store.used_bytes() + ROOM_BYTES_MIN).contains(&self.memory.limit())
+    }
+
+    /// Whether this node is at its limit, and eviction makes no room or cannot keep up.
+    pub fn is_full(&self) -> bool {
+        let limit = self.memory.limit();
+        self.is_at_memory_limit()
+            && (self.memory.policy() == MaxmemoryPolicy::NoEviction
+                || self.memory.is_exhausted.load(Ordering::Relaxed)
+                || self.store.used_bytes().saturating_sub(limit) > (limit / 2).max(OVERSHOOT_BYTES_MIN))
+    }
+
+    /// Whether any node is full, as far as known here.
+    #[inline]
+    pub(crate) fn is_any_node_full(&self) -> bool {
+        self.memory.is_in_use.load(Ordering::Relaxed) && self.topology.numbers().any(|node| self.is_node_full(node))
+    }
+
+    /// Whether a replica of `slot` is full, as far as known here.
+    pub(crate) fn is_slot_full(&self, slot: Slot) -> bool {
+        self.topology.replicas(slot).iter().any(|&node| self.is_node_full(node))
+    }
+
+    fn is_node_full(&self, node: NodeNumber) -> bool {
+        if node == self.number { self.is_full() } else { self.peers[node.as_usize()].is_full.load(Ordering::Relaxed) }
+    }
+
+    pub(super) fn set_peer_full(&self, peer: NodeNumber, is_full: bool) {
+        self.peers[peer.as_usize()].is_full.store(is_full, Ordering::Relaxed);
+        self.memory.is_in_use.fetch_or(is_full, Ordering::Relaxed);
+    }
+
+    /// Notes that everything up to `horizon` is evicted. The slots drop it one after the other.
+    pub(crate) fn raise_horizon(&self, horizon: Version, now: UnixMs) -> PeerReply {
+        if let Err(refusal) = self.observe_version(horizon, None, now) {
+            return refusal;
+        }
+        self.store.announce_flush(horizon, true);
+        self.memory.changed.notify_one();
+        PeerReply::Ok
+    }
+}
