@@ -60,7 +60,7 @@ read_back() {
 start_ringkv() {
     printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\nread_quorum = 2\n[server]\nworker_threads = 1\n%s\n' \
         "$(node_tables "$1" 3)" >"$TEMP/cluster.toml"
-    run_interruptible "$ROOT/scripts/start_cluster.sh" --config "$TEMP/cluster.toml" --dir "$TEMP/ringkv"
+    run_interruptible "$ROOT/scripts/start_cluster.sh" --in-memory --config "$TEMP/cluster.toml" --dir "$TEMP/ringkv"
 }
 
 round_of_ringkv() {

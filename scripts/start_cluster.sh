@@ -1,17 +1,19 @@
 #!/usr/bin/env bash
 # Builds ringkv in release mode and starts every node of a cluster on this machine. Returns when each node replies, sees its
 # peers and is in sync; the nodes keep running. On an error before that, prints a message, stops the nodes that it started, and
-# exits with a non-zero status. scripts/stop_cluster.sh stops the cluster.
+# exits with a non-zero status. scripts/stop_cluster.sh stops the cluster; the next start finds its data again.
 #
-# Usage: scripts/start_cluster.sh [--config FILE | --nodes COUNT [--base-port PORT]] [--dir DIR] [--threads COUNT]
+# Usage: scripts/start_cluster.sh [--config FILE | --nodes COUNT [--base-port PORT]] [--dir DIR] [--threads COUNT] [--fresh] [--in-memory]
 #        scripts/start_cluster.sh --restart ID [--dir DIR] [--threads COUNT]
 #
 #   --config FILE     the cluster to start (default: cluster.toml at the top of the repository)
 #   --nodes COUNT     generate a configuration instead: node-1 to node-COUNT on 127.0.0.1, three copies of each key (or as
 #                     many as there are nodes), writes acknowledged by a majority of them
 #   --base-port PORT  with --nodes: the port of node-1; the other nodes get the ports after it (default: 7001)
-#   --dir DIR         the state directory, for process ids and logs; each running cluster needs its own (default: .cluster)
+#   --dir DIR         the state directory, for data, process ids and logs; each running cluster needs its own (default: .cluster)
 #   --threads COUNT   worker threads of each node (default: as configured, else one per processor)
+#   --fresh           delete the data that this cluster has in the state directory first
+#   --in-memory       give the nodes no directory for their data
 #   --restart ID      restart a node that has exited, in the running cluster of --dir, with the binary that the other nodes run
 #   --help            this text
 #
@@ -27,8 +29,13 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 # Longest wait for a node to reply, see its peers and catch up.
 READY_SECONDS_MAX=60
 LOG_TAIL_LINES=15
+# A node serves HTTP this far above its own port.
+HTTP_PORT_OFFSET=1000
 
-CONFIG='' NODES='' BASE_PORT='' THREADS='' RESTART=''
+CONFIG='' NODES='' BASE_PORT='' THREADS='' RESTART='' FRESH='' IN_MEMORY=''
+# The directory in which each node gets one for its data; empty if this script gives them none.
+DATA=''
+DASHBOARD=''
 DIR=$ROOT/.cluster
 # Parallel arrays with one entry per configured node. PIDS has the node's process id, or 0 if the node does not run.
 IDS=() HOSTS=() PORTS=() PIDS=()
@@ -36,13 +43,14 @@ IDS=() HOSTS=() PORTS=() PIDS=()
 LAUNCHED=()
 
 parse_arguments() {
-    read_options --config=CONFIG --nodes=NODES --base-port=BASE_PORT --dir=DIR --threads=THREADS --restart=RESTART -- "$@"
+    read_options --config=CONFIG --nodes=NODES --base-port=BASE_PORT --dir=DIR --threads=THREADS --restart=RESTART \
+        --fresh:FRESH --in-memory:IN_MEMORY -- "$@"
     check_arguments
 }
 
 check_arguments() {
     [[ -z $CONFIG || -z $NODES$BASE_PORT ]] || usage_error "--config already says which nodes there are: leave out --nodes and --base-port"
-    [[ -z $RESTART || -z $CONFIG$NODES$BASE_PORT ]] || usage_error "--restart takes the configuration of the running cluster: leave out the others"
+    [[ -z $RESTART || -z $CONFIG$NODES$BASE_PORT$FRESH$IN_MEMORY ]] || usage_error "--restart takes the configuration of the running cluster: leave out the others"
     if [[ -n $BASE_PORT && -z $NODES ]]; then NODES=3; fi
     if [[ -n $NODES ]]; then
         require_number --nodes "$NODES" 1 64
@@ -167,7 +175,40 @@ read_nodes() {
     ((${#IDS[@]})) || die "$CONFIG has no [[nodes]] table with id and addr"
 }
 
+# is_configured KEY: whether the configuration or the environment has this setting.
+is_configured() {
+    local variable=RINGKV_${1^^}
+    [[ -n ${!variable:-} ]] || grep -Eq "^[[:blank:]]*$1[[:blank:]]*=" "$CONFIG"
+}
+
+# Sets DATA. A node refuses the data of a cluster with another name or ring, so each such cluster gets a directory of its own.
+choose_data() {
+    local sum
+    if is_configured dir; then
+        [[ -z $FRESH$IN_MEMORY ]] || die "the setting dir names a directory, so --fresh and --in-memory do not apply"
+        return
+    fi
+    sum=$(sed 's/#.*//' "$CONFIG" | tr -d " \t\r\"'" | grep -E '^(name|id|replication_factor|virtual_nodes)=' | LC_ALL=C sort | cksum)
+    DATA=$DIR/data/${sum%% *}
+    if [[ -n $FRESH ]]; then rm -rf -- "$DATA"; fi
+    if [[ -n $IN_MEMORY ]]; then DATA=''; fi
+}
+
 # ---- launching ----
+
+# binary_takes FLAG: earlier releases know neither disks nor HTTP.
+binary_takes() {
+    [[ $("$BIN" --help </dev/null 9>&-) == *"$1 "* ]]
+}
+
+# http_port POSITION: prints the node's port for HTTP, or 0 for any free one if that cannot be had.
+http_port() {
+    local port=$((PORTS[$1] + HTTP_PORT_OFFSET)) first_ephemeral
+    # From there on, any outgoing connection may hold the port.
+    first_ephemeral=$(cut -f 1 /proc/sys/net/ipv4/ip_local_port_range)
+    if ((port >= first_ephemeral)) || [[ " ${PORTS[*]} " == *" $port "* ]] || port_open 127.0.0.1 "$port"; then port=0; fi
+    printf '%d' "$port"
+}
 
 require_free_ports() {
     local i
@@ -184,10 +225,17 @@ log_of() {
 
 # launch POSITION: starts the node in its own session, so that it keeps running when this script exits or the terminal is closed.
 launch() {
-    local log
+    local log port options=()
     log=$(log_of "${IDS[$1]}")
+    if [[ -n $THREADS ]]; then options+=(--threads "$THREADS"); fi
+    if [[ -n $DATA ]] && binary_takes --dir; then options+=(--dir "$DATA/${IDS[$1]//\//_}"); fi
+    if ! is_configured http && binary_takes --http; then
+        port=$(http_port "$1")
+        options+=(--http "127.0.0.1:$port")
+        if ((port)); then DASHBOARD=${DASHBOARD:-http://127.0.0.1:$port/}; fi
+    fi
     LAUNCHED+=("$1")
-    setsid "$BIN" --config "$CONFIG" --node "${IDS[$1]}" ${THREADS:+--threads "$THREADS"} </dev/null >>"$log" 2>&1 9>&- &
+    setsid "$BIN" --config "$CONFIG" --node "${IDS[$1]}" "${options[@]}" </dev/null >>"$log" 2>&1 9>&- &
     PIDS[$1]=$!
     write_state
 }
@@ -198,6 +246,7 @@ write_state() {
     local i
     printf '%s\n' "$CONFIG" >"$DIR/config"
     printf '%s\n' "$BIN" >"$DIR/binary"
+    printf '%s\n' "$DATA" >"$DIR/data-directory"
     for i in "${!IDS[@]}"; do
         printf '%s\t%s\t%s\t%s\n' "${IDS[i]}" "${PIDS[i]}" "${HOSTS[i]}" "${PORTS[i]}"
     done >"$DIR/nodes"
@@ -290,6 +339,7 @@ start_all() {
     check_config
     read_nodes
     require_free_ports "${!IDS[@]}"
+    choose_data
     trap roll_back EXIT
     for i in "${!IDS[@]}"; do
         : >"$(log_of "${IDS[i]}")"
@@ -349,6 +399,7 @@ restart_one() {
     i=$(position_of "$RESTART")
     ((!PIDS[i])) || die "$RESTART is running already, as process ${PIDS[i]}"
     require_free_ports "$i"
+    if [[ -f $DIR/data-directory ]]; then DATA=$(<"$DIR/data-directory"); fi
     trap roll_back EXIT
     launch "$i"
     wait_until_ready
@@ -358,6 +409,8 @@ report() {
     local first=0 last=$((${#IDS[@]} - 1))
     say "The cluster is up, its logs are in $DIR:"
     running_nodes "$DIR" | describe
+    if [[ -n $DATA ]]; then say "Data:  $DATA (--fresh begins anew)"; fi
+    if [[ -n $DASHBOARD ]]; then say "Dashboard: $DASHBOARD"; fi
     say "Try:   $(cli_command $first) SET greeting hello && $(cli_command $last) GET greeting"
     say "Stop:  $(stop_command)"
 }

@@ -56,7 +56,7 @@ config() {
 
 # launch NAME: starts the nodes of $TEMP/NAME.toml, with their state in $TEMP/NAME. They inherit the core from start_cluster.sh.
 launch() {
-    run_interruptible taskset -c "$SERVER_CORE" "$ROOT/scripts/start_cluster.sh" --config "$TEMP/$1.toml" --dir "$TEMP/$1"
+    run_interruptible taskset -c "$SERVER_CORE" "$ROOT/scripts/start_cluster.sh" --in-memory --config "$TEMP/$1.toml" --dir "$TEMP/$1"
 }
 
 # start NAME COUNT BASE_PORT

@@ -150,7 +150,7 @@ class Servers:
         config = directory / "cluster.toml"
         for _ in range(START_TRIES):
             config.write_text(kind.config(free_base_port(kind.nodes)))
-            command = [*self.pinned(kind), SCRIPTS / "start_cluster.sh", "--config", config, "--dir", directory]
+            command = [*self.pinned(kind), SCRIPTS / "start_cluster.sh", "--in-memory", "--config", config, "--dir", directory]
             threads = kind.threads if kind.is_unpinned else self.threads
             command += ["--threads", str(threads)] if threads else []
             with open(directory / "start.log", "wb") as log, child(command, stdout=log, stderr=log) as starter:
