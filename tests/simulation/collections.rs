@@ -121,7 +121,7 @@ impl Collections {
         for key in &KEYS[..2] {
             match simulation.cluster.update(0, &format!("LRANGE {key} 0 -1")).await {
                 ClientReply::Value(Some(list)) => {
-                    seen.extend(list.lines().filter(|line| line.starts_with('e')).map(String::from))
+                    seen.extend(list.lines().filter(|line| line.starts_with('e')).map(String::from));
                 }
                 reply => return Err(format!("a list cannot be read although all is well:\n{reply:?}")),
             }

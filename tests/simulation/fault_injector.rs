@@ -1,8 +1,11 @@
 //! The faults of a simulation.
 
+mod disk_faults;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ringkv::disk::SimulatedDirectory;
 use ringkv::peer::FaultRates;
 
 use crate::scenario::skew_ms;
@@ -29,11 +32,22 @@ pub(crate) struct FaultInjector {
     unreachable: Vec<usize>,
     /// The node that [`Self::strand_hints`] has cut off from the special node.
     hint_target: Option<usize>,
+    /// A node, and an earlier copy of its directory.
+    old_directory: Option<(usize, SimulatedDirectory)>,
 }
 
 impl FaultInjector {
     pub(crate) fn new(simulation: Arc<Simulation>, rng: SeededRng) -> Self {
-        Self { simulation, rng, isolated: None, stranded: None, phase: 0, unreachable: Vec::new(), hint_target: None }
+        Self {
+            simulation,
+            rng,
+            isolated: None,
+            stranded: None,
+            phase: 0,
+            unreachable: Vec::new(),
+            hint_target: None,
+            old_directory: None,
+        }
     }
 
     /// Runs until it is dropped.

@@ -26,6 +26,10 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::NoUndoRecord
         | Mutation::RevertedTooEarly
         | Mutation::AbortMarkerIsIgnored => &["writes taken back, and late messages"],
+        Mutation::DiskCountsAtOnce | Mutation::SyncingHoldNothing => &["disks that lose their last second"],
+        Mutation::ReplyBeforeSync | Mutation::LogRemovedTooEarly => &["disks that always sync"],
+        Mutation::RevertNotSynced => &["disks that hold reverted writes"],
+        Mutation::OldDirectoryIsBelieved => &["disks that are replaced by old copies"],
         Mutation::NoIncarnation => &["a coordinator that forgets"],
         Mutation::TombstonesByAge => &["deletes while somebody is away"],
         Mutation::HintsOutliveTombstones => &["hints of what was deleted"],

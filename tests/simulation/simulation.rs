@@ -49,7 +49,7 @@ impl Simulation {
         let setup = setup.old_release(scenario.refusing().as_slice()).with(|config| scenario.configure(config));
         let keys = (0..scenario.keys).map(|number| format!("k{number}")).collect();
         let accounts = (0..ACCOUNTS).map(|number| format!("account{number}")).collect();
-        let cluster = setup.start().await;
+        let cluster = Setup { disks: scenario.theme.disks, ..setup }.start().await;
         let simulation = Arc::new(Self {
             collections: (scenario.theme.name.starts_with("transactions") && seed % 2 == 1).then(Collections::default),
             scenario,
@@ -104,6 +104,9 @@ impl Simulation {
             cluster.indices().for_each(|to| cluster.network.set_delay(index(from), index(to), Duration::ZERO));
         }
         cluster.indices().filter(|&node| !cluster.is_running(node)).for_each(|node| cluster.start(node));
+        if self.scenario.theme.disks.is_some() {
+            cluster.repair_disks().await;
+        }
         // Some links will still be found dead because of earlier losses.
         cluster.sleep_ms(cluster.config.request_timeout_ms).await;
         cluster.until_in_sync().await;

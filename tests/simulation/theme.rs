@@ -4,12 +4,16 @@
 //! by just so much, a clock is behind all versions. Evenly distributed faults rarely produce any of these. So each seed draws a
 //! theme, which has few kinds of faults, few keys and a rhythm in which they coincide.
 
+mod disk_themes;
 mod themes;
 
 use std::cell::Cell;
 
+use ringkv::config::AppendFsync;
+
 use crate::fault_injector::FaultAction;
 
+use disk_themes::DISK_THEMES;
 use themes::THEMES;
 
 /// N, W and R.
@@ -47,6 +51,8 @@ pub(crate) struct Theme {
     /// Hints live so short, and clocks differ so little, that tombstones may be deleted during a run.
     pub(crate) collects_tombstones: bool,
     pub(crate) special_node: SpecialNode,
+    /// When the nodes sync their logs; `None` if they have no disks.
+    pub(crate) disks: Option<AppendFsync>,
 }
 
 /// How the special node differs from the others.
@@ -92,7 +98,10 @@ thread_local! {
 /// If a word is in no theme's name.
 pub(crate) fn select_themes(words: &'static [&'static str]) {
     for word in words {
-        assert!(THEMES.iter().any(|theme| theme.name.contains(word)), "no theme's name contains '{word}'");
+        assert!(
+            THEMES.iter().chain(&DISK_THEMES).any(|theme| theme.name.contains(word)),
+            "no theme's name contains '{word}'"
+        );
     }
     WANTED.set(words);
 }
@@ -101,5 +110,5 @@ pub(crate) fn select_themes(words: &'static [&'static str]) {
 pub(crate) fn themes() -> impl Iterator<Item = &'static Theme> {
     let wanted = WANTED.get();
     let is_wanted = move |theme: &&Theme| wanted.is_empty() || wanted.iter().any(|word| theme.name.contains(word));
-    THEMES.iter().filter(is_wanted)
+    THEMES.iter().chain(&DISK_THEMES).filter(is_wanted)
 }

@@ -3,23 +3,23 @@
 use super::{Mix, SKEW_MS_MAX, SpecialNode, Theme};
 use crate::fault_injector::{FaultAction, FaultInjector};
 
-const MIX: Mix =
+pub(super) const MIX: Mix =
     Mix { reads: 40, flushes: 5, pipelines: 15, short_lived: 0, deletes: 25, hang_ups: 10, updates: 0, transfers: 0 };
 const LINK_FAULTS: &[FaultAction] = &[FaultInjector::set_link_faults, FaultInjector::set_link_faults];
-const MESSAGE_LOSS: &[FaultAction] = &[FaultInjector::drop_some];
-const LATE_MESSAGES: &[FaultAction] = &[FaultInjector::delay_some];
+pub(super) const MESSAGE_LOSS: &[FaultAction] = &[FaultInjector::drop_some];
+pub(super) const LATE_MESSAGES: &[FaultAction] = &[FaultInjector::delay_some];
 const DELAYS: &[FaultAction] = &[FaultInjector::set_delays, FaultInjector::slow_down_one];
 const CUTS: &[FaultAction] = &[FaultInjector::cut, FaultInjector::isolate, FaultInjector::heal, FaultInjector::heal];
 const ONE_WAY_CUTS: &[FaultAction] =
     &[FaultInjector::cut_one_way, FaultInjector::cut_randomly, FaultInjector::cut_randomly, FaultInjector::heal];
 const CRASHES: &[FaultAction] =
     &[FaultInjector::crash, FaultInjector::crash, FaultInjector::start, FaultInjector::start];
-const RESTARTS: &[FaultAction] = &[FaultInjector::restart, FaultInjector::restart];
+pub(super) const RESTARTS: &[FaultAction] = &[FaultInjector::restart, FaultInjector::restart];
 const FREEZES: &[FaultAction] = &[FaultInjector::freeze, FaultInjector::thaw];
 const HEALS: &[FaultAction] = &[FaultInjector::heal];
 const ROTATING_OUTAGES: &[FaultAction] =
     &[FaultInjector::rotate_outage, FaultInjector::rotate_outage, FaultInjector::rotate_outage];
-const ISOLATIONS: &[FaultAction] = &[FaultInjector::isolate, FaultInjector::heal];
+pub(super) const ISOLATIONS: &[FaultAction] = &[FaultInjector::isolate, FaultInjector::heal];
 const STRANDED_HINTS: &[FaultAction] = &[FaultInjector::strand_hints, FaultInjector::strand_hints];
 const SPECIAL_NODE_RESTARTS: &[FaultAction] = &[FaultInjector::restart_special_node];
 const STRANDED_REPLICAS: &[FaultAction] = &[FaultInjector::strand_replica];
@@ -59,6 +59,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(60, LINK_FAULTS), (60, DELAYS), (60, CUTS), (60, CRASHES), (60, FREEZES)],
         collects_tombstones: false,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "restarts in quick succession",
@@ -93,6 +94,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         ],
         collects_tombstones: false,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "one is away, then another",
@@ -111,6 +113,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(100, ROTATING_OUTAGES), (50, HEALS)],
         collects_tombstones: false,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "writes taken back, and late messages",
@@ -146,6 +149,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         ],
         collects_tombstones: false,
         special_node: SpecialNode::Busy,
+        disks: None,
     },
     Theme {
         name: "nodes that forget what they have shown",
@@ -173,6 +177,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(100, RESTARTS)],
         collects_tombstones: false,
         special_node: SpecialNode::Refusing,
+        disks: None,
     },
     Theme {
         name: "clocks minutes apart",
@@ -198,6 +203,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         ],
         collects_tombstones: false,
         special_node: SpecialNode::ClockAhead,
+        disks: None,
     },
     Theme {
         name: "clocks that are set wrong and right again",
@@ -224,6 +230,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         ],
         collects_tombstones: false,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "nodes of two releases that replace one another",
@@ -249,6 +256,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         ],
         collects_tombstones: false,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "writes that race",
@@ -276,6 +284,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(100, DELAYS), (15, ONE_WAY_CUTS), (15, LINK_FAULTS)],
         collects_tombstones: false,
         special_node: SpecialNode::ClockAhead,
+        disks: None,
     },
     Theme {
         name: "links that work one way, slow nodes, nodes that hang",
@@ -294,6 +303,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(100, ONE_WAY_CUTS), (60, DELAYS), (60, FREEZES), (30, LINK_FAULTS)],
         collects_tombstones: false,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "a coordinator that forgets what it has stamped",
@@ -321,6 +331,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(100, SPECIAL_NODE_RESTARTS), (15, DELAYS)],
         collects_tombstones: false,
         special_node: SpecialNode::ClockBehind,
+        disks: None,
     },
     Theme {
         name: "deletes while somebody is away",
@@ -348,6 +359,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(100, ISOLATIONS)],
         collects_tombstones: true,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "hints of what was deleted",
@@ -375,6 +387,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(100, STRANDED_HINTS)],
         collects_tombstones: true,
         special_node: SpecialNode::Busy,
+        disks: None,
     },
     Theme {
         name: "quorums that do not meet",
@@ -393,6 +406,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(50, LINK_FAULTS), (50, DELAYS), (60, CUTS), (50, RESTARTS), (40, ONE_WAY_CUTS), (40, FREEZES)],
         collects_tombstones: false,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "updates and everything else",
@@ -419,6 +433,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(60, LINK_FAULTS), (60, DELAYS), (60, CUTS), (60, CRASHES), (60, FREEZES)],
         collects_tombstones: false,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "updates and writes that race, by nodes that do not all see one another",
@@ -446,6 +461,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(70, DELAYS), (60, ONE_WAY_CUTS), (50, CUTS), (30, LINK_FAULTS), (20, LATE_MESSAGES)],
         collects_tombstones: false,
         special_node: SpecialNode::ClockAhead,
+        disks: None,
     },
     Theme {
         name: "updates whose homes hang and die",
@@ -473,6 +489,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(90, FREEZES), (60, CRASHES), (60, ROTATING_OUTAGES), (40, CUTS), (30, DELAYS)],
         collects_tombstones: false,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "updates and flushes that race",
@@ -507,6 +524,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         ],
         collects_tombstones: false,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "updates that are left where nobody can ask",
@@ -534,6 +552,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(100, STRANDED_REPLICAS), (20, DELAYS), (20, RESTARTS)],
         collects_tombstones: false,
         special_node: SpecialNode::ClockBehind,
+        disks: None,
     },
     Theme {
         name: "transactions whose proposers hang and die",
@@ -570,6 +589,7 @@ pub(crate) static THEMES: [Theme; 21] = [
         ],
         collects_tombstones: false,
         special_node: SpecialNode::None,
+        disks: None,
     },
     Theme {
         name: "transactions that race",
@@ -597,5 +617,6 @@ pub(crate) static THEMES: [Theme; 21] = [
         fault_groups: &[(80, DELAYS), (50, ONE_WAY_CUTS), (40, LATE_MESSAGES), (30, LINK_FAULTS), (30, MESSAGE_LOSS)],
         collects_tombstones: false,
         special_node: SpecialNode::ClockAhead,
+        disks: None,
     },
 ];

@@ -3,6 +3,7 @@
 //! Only the sessions are missing: a test uses a node's coordinator as the commands do. All waits are in tokio's paused time, so a
 //! minute of the cluster takes milliseconds, and nothing depends on the speed of the machine.
 
+pub(crate) mod disks;
 mod reply;
 mod setup;
 mod transfers;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv::codec::Protocol;
-use ringkv::config::ClusterConfig;
+use ringkv::config::{AppendFsync, ClusterConfig};
 use ringkv::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, QuorumError, UpdateCommand, run_updates,
 };
@@ -67,6 +68,8 @@ pub(crate) struct TestCluster {
     old_release: Mutex<BTreeSet<usize>>,
     anti_entropy: Option<Duration>,
     nodes: Mutex<Vec<Option<ClusterNode>>>,
+    disks: Vec<Arc<disks::TestDisk>>,
+    appendfsync: AppendFsync,
 }
 
 impl TestCluster {
@@ -79,7 +82,7 @@ impl TestCluster {
         self.anti_entropy.is_some()
     }
 
-    /// Starts a process of `node` with empty memory, in place of the one that ran, if any.
+    /// Starts a process of `node` with what its disk holds, in place of the one that ran, if any.
     pub(crate) fn start(&self, node: usize) {
         self.crash(node);
         let wall = WallClock::Simulated(self.clocks[node].clone());
@@ -88,7 +91,8 @@ impl TestCluster {
             true => Capabilities::PROTOCOL_5,
             false => Capabilities::of_this_release(),
         };
-        let replica = replica.with_hint_bytes_max(self.hint_bytes_max).with_capabilities(capabilities);
+        let mut replica = replica.with_hint_bytes_max(self.hint_bytes_max).with_capabilities(capabilities);
+        self.disks[node].open(&mut replica, self.appendfsync);
         let replica = Arc::new(replica);
         let options = LinkOptions::new(self.config.request_timeout(), replica.wall.clone());
         let others: Vec<NodeNumber> = self.indices().map(index).collect();
@@ -106,6 +110,7 @@ impl TestCluster {
         let reads = Arc::clone(&store);
         spawn_until(&died, async move { reads.run_read_repair().await });
         self.nodes.lock().expect("no test panics with it")[node] = Some(ClusterNode { store, died });
+        tokio::spawn(Arc::clone(&self.disks[node]).run(self.node(node)));
     }
 
     /// Ends the process of `node` like a `kill -9`; its memory is gone.
@@ -154,27 +159,19 @@ impl TestCluster {
 
     /// Sends a batch to `node` and waits for all its replies.
     pub(crate) async fn batch(&self, node: usize, operations: Vec<Operation>) -> Vec<ClientReply> {
-        let count = operations.len();
-        let Some(ClusterNode { store, died }) = self.find(node) else { return vec![ClientReply::Died; count] };
-        let flight = store.start(operations, store.replica.wall.now());
-        tokio::select! {
-            biased;
-            () = died.cancelled() => vec![ClientReply::Died; count],
-            outcomes = flight.wait() => outcomes.into_iter().map(ClientReply::from).collect(),
-        }
+        let died = vec![ClientReply::Died; operations.len()];
+        let Some(node) = self.find(node) else { return died };
+        let outcomes = node.serve(Box::pin(node.store.start(operations, node.replica().wall.now()).wait())).await;
+        outcomes.map_or(died, |outcomes| outcomes.into_iter().map(ClientReply::from).collect())
     }
 
     /// Sends the only operation of a client to `node`, as a session does: coalesced with those of other clients if it may be.
     pub(crate) async fn single(&self, node: usize, operation: Operation) -> ClientReply {
-        let Some(ClusterNode { store, died }) = self.find(node) else { return ClientReply::Died };
-        if !store.may_coalesce(&operation) {
+        let Some(process) = self.find(node) else { return ClientReply::Died };
+        if !process.store.may_coalesce(&operation) {
             return self.batch(node, vec![operation]).await.remove(0);
         }
-        tokio::select! {
-            biased;
-            () = died.cancelled() => ClientReply::Died,
-            outcome = store.submit(operation) => outcome.into(),
-        }
+        process.serve(Box::pin(process.store.submit(operation))).await.map_or(ClientReply::Died, ClientReply::from)
     }
 
     /// Several clients send `node` an operation each, at the same time.
@@ -197,7 +194,7 @@ impl TestCluster {
         let found = |lookup: ringkv::store::Lookup<'_>| lookup.live().and_then(|record| record.string().map(text));
         let here = store.read_local(slot(key), key.as_bytes(), store.replica.wall.now(), found);
         match here {
-            Some(value) => ClientReply::Value(value),
+            Some(value) => self.node(node).serve(async { value }).await.map_or(ClientReply::Died, ClientReply::Value),
             None => self.single(node, read(key)).await,
         }
     }
@@ -213,11 +210,9 @@ impl TestCluster {
     /// Sends updates, which may be refused, to `node`. Each command is its words with single spaces.
     pub(crate) async fn update_all(&self, node: usize, commands: &[&str]) -> Vec<ClientReply> {
         let node = self.node(node);
-        let updates: Vec<UpdateCommand> = commands.iter().map(|command| update(command)).collect();
-        tokio::select! {
-            biased;
-            () = node.died.cancelled() => commands.iter().map(|_| ClientReply::Died).collect(),
-            replies = node.store.update(updates) => replies.iter().map(|reply| ClientReply::of_update(reply)).collect(),
+        match node.serve(node.store.update(commands.iter().map(|command| update(command)).collect())).await {
+            None => vec![ClientReply::Died; commands.len()],
+            Some(replies) => replies.iter().map(|reply| ClientReply::of_update(reply)).collect(),
         }
     }
 
@@ -238,12 +233,9 @@ impl TestCluster {
 
     /// FLUSHALL.
     pub(crate) async fn flush(&self, node: usize) -> ClientReply {
-        let Some(ClusterNode { store, died }) = self.find(node) else { return ClientReply::Died };
-        tokio::select! {
-            biased;
-            () = died.cancelled() => ClientReply::Died,
-            flushed = store.flush_all() => flushed.map_or_else(ClientReply::from, |()| ClientReply::Done { existed: false }),
-        }
+        let Some(node) = self.find(node) else { return ClientReply::Died };
+        let Some(flushed) = node.serve(node.store.flush_all()).await else { return ClientReply::Died };
+        flushed.map_or_else(ClientReply::from, |()| ClientReply::Done { existed: false })
     }
 
     /// DBSIZE.

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ringkv::config::{ClusterConfig, NodeConfig};
+use ringkv::config::{AppendFsync, ClusterConfig, NodeConfig};
 use ringkv::peer::InMemoryNetwork;
 use ringkv::ring::NodeId;
 use ringkv::time::SimulatedClock;
 use tokio::time::Instant;
 
+use super::disks::TestDisk;
 use super::{TestCluster, epoch};
 
 #[derive(Clone, Debug)]
@@ -24,6 +25,8 @@ pub(crate) struct Setup {
     pub(crate) old_release: BTreeSet<usize>,
     /// How often replicas are compared, if at all.
     pub(crate) anti_entropy: Option<Duration>,
+    /// When the nodes sync their logs; `None` if they have no disks.
+    pub(crate) disks: Option<AppendFsync>,
 }
 
 impl Setup {
@@ -44,7 +47,15 @@ impl Setup {
         };
         let anti_entropy = Some(Duration::from_secs(1));
         let skews_ms = vec![0; usize::from(nodes)];
-        Self { config, seed: 1, hint_bytes_max: 1 << 20, skews_ms, old_release: BTreeSet::new(), anti_entropy }
+        Self {
+            config,
+            seed: 1,
+            hint_bytes_max: 1 << 20,
+            skews_ms,
+            old_release: BTreeSet::new(),
+            anti_entropy,
+            disks: None,
+        }
     }
 
     pub(crate) fn seed(mut self, seed: u64) -> Self {
@@ -85,6 +96,8 @@ impl Setup {
         let origin = Instant::now();
         Arc::new(TestCluster {
             network: InMemoryNetwork::new(self.seed),
+            disks: self.config.nodes.iter().map(|_| TestDisk::new(self.disks.is_some())).collect(),
+            appendfsync: self.disks.unwrap_or_default(),
             config: self.config,
             hint_bytes_max: self.hint_bytes_max,
             origin,

@@ -1,0 +1,16 @@
+//! Data that stay and memory that ends: files under faults, clusters with simulated disks, and real processes.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+#[path = "persistence/clusters.rs"]
+mod clusters;
+#[path = "persistence/eviction.rs"]
+mod eviction;
+#[path = "persistence/files.rs"]
+mod files;
+#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
+mod harness;
+#[path = "persistence/processes.rs"]
+mod processes;
+#[allow(unused_imports, reason = "each kind of test uses its own share")]
+mod support;

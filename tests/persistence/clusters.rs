@@ -1,0 +1,190 @@
+//! Clusters with simulated disks. Each test is a scenario that shows what a rule is there for.
+
+use std::sync::Arc;
+
+use ringkv::config::AppendFsync;
+use ringkv::disk::SimulatedDirectory;
+
+use crate::support::cluster::{ClientReply, Setup, TestCluster, write};
+
+/// Three nodes without hints, whose tombstones go within seconds.
+fn setup(appendfsync: AppendFsync) -> Setup {
+    let setup = Setup::new(3, (3, 2, 2)).hint_bytes_max(0).with(|config| {
+        (config.hint_ttl_ms, config.max_clock_drift_ms, config.request_timeout_ms) = (300, 400, 100);
+    });
+    Setup { disks: Some(appendfsync), ..setup }
+}
+
+async fn set(cluster: &TestCluster, key: &str, value: &str) {
+    assert!(cluster.set(0, key, value).await.is_done());
+}
+
+async fn start_all(cluster: &TestCluster) {
+    cluster.network.heal_all();
+    cluster.indices().for_each(|node| cluster.start(node));
+    cluster.until_in_sync().await;
+}
+
+fn has_set_aside(cluster: &TestCluster, node: usize) -> bool {
+    cluster.directory(node).files().keys().any(|name| name.starts_with("set-aside-"))
+}
+
+async fn until_tombstones_are_gone(cluster: &TestCluster) {
+    let began = cluster.elapsed_ms();
+    while cluster.indices().any(|node| cluster.version_at(node, "deleted").is_some()) {
+        assert!(cluster.elapsed_ms() < began + 60_000);
+        cluster.sleep_ms(500).await;
+    }
+}
+
+/// The write is on nodes 0 and 1. Node 1 loses it, and node 0 is syncing when the others ask.
+#[tokio::test(start_paused = true)]
+async fn a_syncing_node_shows_what_only_its_disk_has() {
+    let cluster = setup(AppendFsync::EverySec).without_anti_entropy().start().await;
+    set(&cluster, "k", "old").await;
+    set(&cluster, "deleted", "old").await;
+    cluster.sleep_ms(1_100).await;
+    cluster.isolate(2);
+    cluster.set_disk_hangs(1, true);
+    set(&cluster, "k", "new").await;
+    assert!(cluster.delete(0, "deleted").await.is_done());
+    cluster.stop(0);
+    cluster.cut_power(1, 0);
+    cluster.set_disk_hangs(1, false);
+    start_all(&cluster).await;
+    for node in cluster.indices() {
+        assert_eq!((cluster.value_at(node, "k").as_deref(), cluster.value_at(node, "deleted")), (Some("new"), None));
+        assert!(!has_set_aside(&cluster, node));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_node_fetches_only_what_it_has_missed_however_long_ago() {
+    let cluster = setup(AppendFsync::EverySec).without_anti_entropy().start().await;
+    cluster.batch(0, (0..500).map(|number| write(&format!("{{k}}{number}"), Some("v"))).collect()).await;
+    cluster.isolate(2);
+    set(&cluster, "{k}early", "v").await;
+    cluster.sleep_ms(2_000).await;
+    cluster.network.heal_all();
+    cluster.until_in_sync().await;
+    set(&cluster, "seen", "v").await;
+    cluster.sleep_ms(10).await;
+    cluster.stop(2);
+    set(&cluster, "late", "v").await;
+    cluster.start(2);
+    cluster.until_in_sync().await;
+    assert_eq!(cluster.node(2).replica().store.counts().live_keys, 503);
+    assert_eq!(cluster.node(2).replica().sync_progress().records_fetched, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_is_on_disk_before_its_reply() {
+    let cluster = setup(AppendFsync::No).start().await;
+    set(&cluster, "k", "v").await;
+    cluster.sleep_ms(11_000).await;
+    assert!(cluster.flush(0).await.is_done());
+    cluster.indices().for_each(|node| cluster.cut_power(node, 1));
+    start_all(&cluster).await;
+    assert_eq!(cluster.get(1, "k").await, ClientReply::nil());
+}
+
+/// A cluster that has forgotten the key `deleted`, and a copy of the directory of node 2 that still has it.
+async fn with_forgotten_key() -> (Arc<TestCluster>, SimulatedDirectory) {
+    let cluster = setup(AppendFsync::EverySec).start().await;
+    set(&cluster, "deleted", "v").await;
+    set(&cluster, "kept", "v").await;
+    cluster.sleep_ms(1_100).await;
+    let copy = SimulatedDirectory::with_files(cluster.directory(2).files());
+    assert!(cluster.delete(0, "deleted").await.is_done());
+    until_tombstones_are_gone(&cluster).await;
+    (cluster, copy)
+}
+
+async fn assert_repaired(cluster: &TestCluster) {
+    cluster.until_in_sync().await;
+    cluster.sleep_ms(1_100).await;
+    start_all(cluster).await;
+    for node in cluster.indices() {
+        assert_eq!((cluster.value_at(node, "kept").as_deref(), cluster.value_at(node, "deleted")), (Some("v"), None));
+        assert_eq!(has_set_aside(cluster, node), node == 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_copy_is_set_aside_even_after_all_nodes_were_stopped() {
+    let (cluster, copy) = with_forgotten_key().await;
+    cluster.indices().for_each(|node| cluster.stop(node));
+    cluster.set_directory(2, Some(copy));
+    // A run in which it meets nobody does not make it newer.
+    cluster.start(2);
+    cluster.sleep_ms(2_000).await;
+    start_all(&cluster).await;
+    assert_repaired(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_that_hits_a_delete_does_not_bring_the_key_back() {
+    let (cluster, _) = with_forgotten_key().await;
+    cluster.stop(2);
+    let mut files = cluster.directory(2).files();
+    let log = files.get_mut("log-00000001").unwrap();
+    let tombstone = log.windows(7).rposition(|bytes| bytes == b"deleted").unwrap();
+    log[tombstone] ^= 1;
+    cluster.set_directory(2, Some(SimulatedDirectory::with_files(files)));
+    cluster.start(2);
+    assert_repaired(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_without_the_directory_outdates_it() {
+    let cluster = setup(AppendFsync::Always).start().await;
+    set(&cluster, "deleted", "v").await;
+    set(&cluster, "kept", "v").await;
+    cluster.stop(2);
+    let directory = cluster.directory(2);
+    cluster.set_directory(2, None);
+    cluster.start(2);
+    assert!(cluster.delete(0, "deleted").await.is_done());
+    until_tombstones_are_gone(&cluster).await;
+    cluster.set_directory(2, Some(directory));
+    cluster.start(2);
+    assert_repaired(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_bad_disk_counts_for_no_write_and_keeps_tombstones_alive_until_it_is_well() {
+    let cluster = setup(AppendFsync::EverySec).start().await;
+    set(&cluster, "deleted", "v").await;
+    cluster.sleep_ms(1_100).await;
+    cluster.directory(2).fail_after(Some(0));
+    assert!(cluster.delete(0, "deleted").await.is_done());
+    cluster.sleep_ms(15_000).await;
+    assert!(cluster.version_at(0, "deleted").is_some());
+    assert!(cluster.set(2, "kept", "v").await.is_done());
+
+    cluster.set_disk_hangs(1, true);
+    cluster.sleep_ms(3_000).await;
+    assert!(!cluster.set(0, "other", "v").await.is_done());
+    assert_eq!(cluster.get(1, "kept").await, ClientReply::value("v"));
+
+    cluster.repair_disks().await;
+    set(&cluster, "other", "v").await;
+    until_tombstones_are_gone(&cluster).await;
+    cluster.cut_power(2, 0);
+    cluster.start(2);
+    assert_eq!((cluster.value_at(2, "kept").as_deref(), cluster.value_at(2, "deleted")), (Some("v"), None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_always_a_write_that_the_disk_does_not_get_has_no_reply() {
+    let cluster = Setup { disks: Some(AppendFsync::Always), ..Setup::new(1, (1, 1, 1)) }.start().await;
+    for hangs in [false, true] {
+        cluster.directory(0).fail_after((!hangs).then_some(0));
+        cluster.set_disk_hangs(0, hangs);
+        assert_eq!(cluster.update(0, "INCR n").await, ClientReply::Died);
+        cluster.sleep_ms(1).await;
+        assert!(matches!(cluster.update(0, "INCR n").await, ClientReply::NotWritten(text) if text.contains("MISCONF")));
+        cluster.repair_disks().await;
+    }
+    assert_eq!(cluster.update(0, "INCR n").await, ClientReply::value(":3"));
+}

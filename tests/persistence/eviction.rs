@@ -1,0 +1,103 @@
+//! `maxmemory` in simulated clusters: who refuses, what is evicted, and that all replicas agree on it.
+
+use std::sync::Arc;
+
+use ringkv::config::{AppendFsync, MaxmemoryPolicy};
+
+use crate::support::cluster::{ClientReply, Setup, TestCluster, write};
+use crate::support::equality;
+
+/// Room for some 230 of the values here.
+const LIMIT: usize = 300_000;
+
+async fn start(nodes: u16, policy: MaxmemoryPolicy) -> Arc<TestCluster> {
+    let setup = Setup::new(nodes, (nodes, nodes / 2 + 1, 1)).with(|config| config.maxmemory_policy = policy);
+    let cluster = Setup { disks: Some(AppendFsync::EverySec), ..setup }.start().await;
+    cluster.indices().for_each(|node| cluster.node(node).replica().set_maxmemory(LIMIT as u64));
+    cluster
+}
+
+fn used(cluster: &TestCluster, node: usize) -> usize {
+    cluster.node(node).replica().store.used_bytes()
+}
+
+/// Writes ten keys and returns them.
+async fn fill(cluster: &TestCluster, round: usize) -> Vec<String> {
+    let (keys, value): (Vec<_>, _) = ((0..10).map(|number| format!("k{round}-{number}")).collect(), "v".repeat(1_100));
+    let replies = cluster.batch(0, keys.iter().map(|key| write(key, Some(&value))).collect()).await;
+    assert!(replies.iter().all(ClientReply::is_done));
+    cluster.sleep_ms(50).await;
+    keys
+}
+
+#[tokio::test(start_paused = true)]
+async fn lru_keeps_what_is_read_and_leaves_equal_replicas_without_tombstones() {
+    for nodes in [1, 3] {
+        let cluster = start(nodes, MaxmemoryPolicy::AllKeysLru).await;
+        let (mut keys, last) = (fill(&cluster, 0).await, usize::from(nodes) - 1);
+        for round in 1..60 {
+            assert_ne!(cluster.get(last, "k0-0").await, ClientReply::nil(), "{nodes} nodes, round {round}");
+            keys.extend(fill(&cluster, round).await);
+            assert!(used(&cluster, last) <= LIMIT && (round < 25 || used(&cluster, last) > LIMIT * 9 / 10));
+        }
+        assert_eq!(equality::difference(&cluster, &keys), None);
+        assert_eq!(cluster.node(last).replica().store.counts().tombstones, 0);
+        assert!(cluster.value_at(last, "k0-1").is_none() && cluster.value_at(last, "k59-0").is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_evicted_key_does_not_return_older_from_a_node_that_was_away() {
+    let cluster = start(3, MaxmemoryPolicy::AllKeysRandom).await;
+    assert!(cluster.set(2, "k", "old").await.is_done());
+    cluster.stop(2);
+    assert!(cluster.set(0, "k", "new").await.is_done());
+    for round in 0..30 {
+        fill(&cluster, round).await;
+    }
+    assert_eq!(cluster.get(0, "k").await, ClientReply::nil());
+    cluster.indices().for_each(|node| cluster.start(node));
+    cluster.until_in_sync().await;
+    assert!(
+        cluster
+            .indices()
+            .all(|node| cluster.value_at(node, "k").is_none() && cluster.value_at(node, "k29-0").is_some())
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn volatile_policies_evict_only_keys_with_an_expiry_and_then_the_node_is_full() {
+    for policy in [MaxmemoryPolicy::VolatileTtl, MaxmemoryPolicy::VolatileLru, MaxmemoryPolicy::VolatileRandom] {
+        let cluster = start(3, policy).await;
+        let (mut lasting, volatile) = (Vec::new(), [fill(&cluster, 100).await, fill(&cluster, 101).await].concat());
+        for (number, key) in volatile.iter().enumerate() {
+            cluster.update(0, &format!("EXPIRE {key} {}", 9_000 - number)).await;
+        }
+        for round in 0..25 {
+            lasting.extend(fill(&cluster, round).await);
+            let is_gone = volatile.iter().map(|key| cluster.value_at(1, key).is_none());
+            assert!(policy != MaxmemoryPolicy::VolatileTtl || is_gone.is_sorted());
+        }
+        for node in cluster.indices() {
+            assert!(volatile.iter().all(|key| cluster.value_at(node, key).is_none()));
+            assert!(lasting.iter().all(|key| cluster.value_at(node, key).is_some()));
+            assert!(cluster.node(node).replica().is_full());
+        }
+        assert!(cluster.flush(0).await.is_done());
+        assert_eq!((used(&cluster, 1), cluster.node(1).replica().is_full()), (0, false));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn peers_refuse_writes_for_a_full_node_until_it_has_room_or_is_gone() {
+    let cluster = start(3, MaxmemoryPolicy::NoEviction).await;
+    fill(&cluster, 0).await;
+    for (limit, refuses) in [(5_000, true), (0, false), (5_000, true)] {
+        cluster.node(2).replica().set_maxmemory(limit);
+        cluster.sleep_ms(1_100).await;
+        assert_eq!(cluster.node(0).replica().refuses_writes(), refuses);
+    }
+    cluster.crash(2);
+    cluster.until_unlinked(2).await;
+    assert!(!cluster.node(0).replica().refuses_writes());
+}

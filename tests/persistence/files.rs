@@ -1,0 +1,256 @@
+//! The files of a single node: power cuts and errors at every step, and damage at every byte.
+
+use std::collections::BTreeMap;
+
+use ringkv::config::{AppendFsync, ClusterConfig, DiskConfig};
+use ringkv::disk::{Disk, OpenError, SimulatedDirectory, Writer};
+use ringkv::replica::Replica;
+use ringkv::ring::NodeNumber;
+use ringkv::store::{KeyEditor, NewValue, ascending_slots};
+use ringkv::time::{SimulatedClock, UnixMs, WallClock};
+use ringkv::value::{Hash, Value};
+use ringkv::version::Version;
+use tokio::time::Instant;
+
+use crate::support::cluster::disks::disk_config;
+use crate::support::cluster::{Setup, slot};
+
+/// Keys of slots that a snapshot reaches in different steps.
+const KEYS: [&str; 3] = ["a", "b", "c"];
+
+struct Node {
+    replica: Replica,
+    writer: Writer,
+}
+
+impl Node {
+    fn open(directory: &SimulatedDirectory) -> Result<Self, OpenError> {
+        Self::open_with(directory, Setup::new(1, (1, 1, 1)).config, true)
+    }
+
+    fn open_with(directory: &SimulatedDirectory, cluster: ClusterConfig, appendonly: bool) -> Result<Self, OpenError> {
+        let clock = WallClock::Simulated(SimulatedClock::new(UnixMs(1_700_000_000_000), Instant::now()));
+        let mut replica = Replica::new(cluster, NodeNumber(0), clock);
+        let config = DiskConfig { appendonly, ..disk_config(AppendFsync::Always) };
+        Ok(Self { writer: replica.open_disk(Box::new(directory.clone()), config)?, replica })
+    }
+
+    fn disk(&self) -> &Disk {
+        self.writer.disk()
+    }
+
+    fn step(&mut self) -> bool {
+        self.replica.write_to_disk(&mut self.writer)
+    }
+
+    fn save(&mut self) {
+        self.disk().request_snapshot();
+        while self.step() {}
+    }
+
+    fn stop(self) {
+        self.replica.close_disk(self.writer).unwrap();
+    }
+
+    /// Gives all keys one value, in one transaction.
+    fn set(&self, value: &Value) {
+        set(&self.replica, value);
+    }
+
+    /// The value of all keys, which has to be the same.
+    fn get(&self) -> Option<Value> {
+        let [first, others @ ..] = self.values();
+        assert!(others.iter().all(|other| *other == first), "a transaction is there in part");
+        first
+    }
+
+    fn values(&self) -> [Option<Value>; 3] {
+        KEYS.map(|key| self.replica.store.read(slot(key), key.as_bytes(), UnixMs(0), |found| found.live()?.to_value()))
+    }
+}
+
+fn set(replica: &Replica, value: &Value) {
+    let now = replica.wall.now();
+    let stamp = |above: Version| {
+        Version::new(replica.clock.tick_above(above.hlc(), now), replica.number, replica.incarnation())
+    };
+    replica.store.edit_all(&ascending_slots(KEYS.into_iter().map(slot)), now, |editor| {
+        editor.atomically(|editor| {
+            for key in KEYS {
+                editor.stamp_and_write(key.as_bytes(), Some(NewValue::from(value)), None, stamp);
+            }
+        });
+    });
+}
+
+fn text(text: &str) -> Value {
+    text.to_owned().into()
+}
+
+/// A large hash, and `count` later versions of it.
+fn versions_of_a_hash(count: usize) -> Vec<Value> {
+    let mut versions: Vec<Value> = Vec::new();
+    for number in 0..=count {
+        let mut hash = Hash::open(versions.last().map(Value::as_ref)).unwrap();
+        for field in 0..if number == 0 { 200 } else { 1 } {
+            hash.insert(format!("{number}-{field}").as_bytes(), &[b'v'; 100]);
+        }
+        let next = hash.into_value().unwrap();
+        versions.push(next);
+    }
+    versions
+}
+
+fn size(directory: &SimulatedDirectory) -> usize {
+    directory.files().values().map(Vec::len).sum()
+}
+
+/// The disk fails at each of its operations in turn, amid deltas and snapshots. It may recover before the power is cut.
+#[test]
+fn after_any_error_and_power_cut_the_state_is_whole_and_no_older_than_what_was_synced() {
+    let versions = versions_of_a_hash(19);
+    for seed in 0..240 {
+        let (directory, appendonly) = (SimulatedDirectory::default(), seed % 3 != 0);
+        let mut node = Node::open_with(&directory, Setup::new(1, (1, 1, 1)).config, appendonly).unwrap();
+        directory.fail_after(Some(seed / 3));
+        for (number, value) in versions.iter().enumerate().take(if seed % 2 == 0 { 20 } else { 12 + seed % 7 }) {
+            if number == 11 && seed % 5 < 3 {
+                directory.fail_after(None);
+            }
+            if number % 10 == 1 {
+                node.disk().request_snapshot();
+            }
+            node.set(value);
+            node.step();
+        }
+        let synced = usize::try_from(node.disk().synced()).unwrap() / KEYS.len();
+        directory.cut_power(seed as u64);
+        directory.fail_after(None);
+
+        let loaded = Node::open(&directory).unwrap_or_else(|error| panic!("seed {seed}: {error}")).get();
+        let count = loaded.as_ref().map_or(0, |loaded| 1 + versions.iter().position(|value| value == loaded).unwrap());
+        assert!(count >= synced, "seed {seed}: {count} of {synced} transactions");
+        directory.cut_power(seed as u64);
+        assert!(Node::open(&directory).unwrap().get() == loaded, "seed {seed}: the second start differs");
+    }
+}
+
+#[test]
+fn the_writer_never_takes_a_part_of_a_transaction() {
+    let directory = SimulatedDirectory::default();
+    let Node { replica, mut writer } = Node::open(&directory).unwrap();
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| (0..20_000).for_each(|number| set(&replica, &text(&number.to_string()))));
+        while !client.is_finished() {
+            replica.write_to_disk(&mut writer);
+            assert_eq!(writer.disk().synced() % KEYS.len() as u64, 0);
+        }
+    });
+}
+
+#[test]
+fn small_changes_of_large_values_take_little_room() {
+    let strings = (0..=20).map(|more| text(&"s".repeat(100_000 + more))).collect();
+    for versions in [versions_of_a_hash(20), strings] {
+        let directory = SimulatedDirectory::default();
+        let mut node = Node::open(&directory).unwrap();
+        node.set(&versions[0]);
+        node.save();
+        let before = size(&directory);
+        versions[1..].iter().for_each(|value| node.set(value));
+        node.stop();
+        assert!(size(&directory) - before < 20 * KEYS.len() * 300, "{}", size(&directory) - before);
+        assert!(Node::open(&directory).unwrap().get().as_ref() == versions.last());
+    }
+}
+
+/// A snapshot with `1`, a log with `2`, and the last log with `3`.
+fn small_directory() -> BTreeMap<String, Vec<u8>> {
+    let directory = SimulatedDirectory::default();
+    let mut node = Node::open(&directory).unwrap();
+    node.set(&text("1"));
+    node.save();
+    node.set(&text("2"));
+    node.stop();
+    let node = Node::open(&directory).unwrap();
+    node.set(&text("3"));
+    node.stop();
+    assert!(directory.files().keys().eq(["log-00000002", "log-00000003", "snapshot-00000002"]));
+    directory.files()
+}
+
+#[test]
+fn any_flipped_or_missing_byte_is_told_or_harmless_except_a_cut_of_the_last_log() {
+    let files = small_directory();
+    for (name, bytes) in &files {
+        for at in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 1 << (at % 8);
+            for (changed, is_torn) in [(flipped, false), (bytes[..at].to_vec(), name == "log-00000003")] {
+                let mut files = files.clone();
+                files.insert(name.clone(), changed);
+                let directory = SimulatedDirectory::with_files(files.clone());
+                match Node::open(&directory).map(|node| node.get().unwrap()) {
+                    Ok(value) => assert!(value == text("3") || is_torn && value == text("2"), "{name} {at}"),
+                    Err(OpenError::Damaged(_)) => assert!(directory.files() == files, "{name} {at}"),
+                    Err(error) => panic!("{name} {at}: {error}"),
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_missing_file_is_told_and_once_that_is_accepted_the_rest_is_loaded_and_kept() {
+    for missing in ["log-00000002", "snapshot-00000002"] {
+        let mut files = small_directory();
+        files.remove(missing);
+        assert!(matches!(Node::open(&SimulatedDirectory::with_files(files.clone())), Err(OpenError::Damaged(_))));
+
+        let accepted = files.clone().into_iter().chain([("accept-damage".to_owned(), Vec::new())]);
+        let directory = SimulatedDirectory::with_files(accepted.collect());
+        let mut node = Node::open(&directory).unwrap();
+        while node.step() {}
+        let aside =
+            directory.files().into_iter().filter_map(|(name, bytes)| Some((name.split_once('/')?.1.to_owned(), bytes)));
+        assert!(aside.eq(files) && !directory.files().contains_key("accept-damage"));
+        assert_eq!(Node::open(&directory).unwrap().get(), Some(text("3")));
+    }
+}
+
+#[test]
+fn a_directory_of_another_cluster_is_refused_and_left_alone() {
+    let files = small_directory();
+    let renamed = Setup::new(1, (1, 1, 1)).with(|config| "other".clone_into(&mut config.name));
+    for (setup, differs) in [(renamed, "cluster"), (Setup::new(2, (1, 1, 1)), "members")] {
+        let directory = SimulatedDirectory::with_files(files.clone());
+        let opened = Node::open_with(&directory, setup.config, true);
+        assert!(matches!(opened, Err(OpenError::Foreign { name, .. }) if name == differs));
+        assert!(directory.files() == files);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn incarnations_rise_although_the_clock_stands_and_many_logs_are_replaced() {
+    let directory = SimulatedDirectory::default();
+    let start = |seed| {
+        let mut node = Node::open(&directory).unwrap();
+        while node.step() {}
+        directory.cut_power(seed);
+        node.replica.incarnation()
+    };
+    assert!((0..40).map(start).is_sorted_by(|earlier, later| earlier < later));
+    assert!(directory.files().len() < 12);
+}
+
+#[test]
+fn a_long_log_is_replaced_by_a_snapshot() {
+    let directory = SimulatedDirectory::default();
+    let mut node = Node::open(&directory).unwrap();
+    for number in 0..24 {
+        node.set(&vec![number; 1 << 20].into());
+        while node.step() {}
+    }
+    assert!(size(&directory) < 10 << 20, "{}", size(&directory));
+    assert!(Node::open(&directory).unwrap().get() == Some(vec![23; 1 << 20].into()));
+}

@@ -1,0 +1,108 @@
+//! The simulated disks of a test cluster, and the tasks that stand for their threads.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ringkv::config::{AppendFsync, DiskConfig, SaveRules};
+use ringkv::disk::{SimulatedDirectory, Writer};
+use ringkv::replica::Replica;
+use tokio::time::Instant;
+
+use super::{ClusterNode, TestCluster};
+
+/// How long a step of a disk takes.
+const STEP: Duration = Duration::from_millis(7);
+
+/// The disk of one machine.
+#[derive(Default)]
+pub(super) struct TestDisk {
+    /// `None` if the node runs without one from its next start on.
+    directory: Mutex<Option<SimulatedDirectory>>,
+    writer: Mutex<Option<Writer>>,
+    hangs: AtomicBool,
+}
+
+impl TestDisk {
+    pub(super) fn new(has_directory: bool) -> Arc<Self> {
+        Arc::new(Self { directory: Mutex::new(has_directory.then(SimulatedDirectory::default)), ..Self::default() })
+    }
+
+    pub(super) fn open(&self, replica: &mut Replica, appendfsync: AppendFsync) {
+        let open = |directory| replica.open_disk(Box::new(directory), disk_config(appendfsync)).unwrap();
+        *self.writer.lock().unwrap() = self.directory.lock().unwrap().clone().map(open);
+    }
+
+    /// Drives the writer until the process ends.
+    pub(super) async fn run(self: Arc<Self>, node: ClusterNode) {
+        while node.replica().disk.is_some() && !node.died.is_cancelled() {
+            if !self.hangs.load(Ordering::Relaxed) {
+                node.replica().write_to_disk(self.writer.lock().unwrap().as_mut().unwrap());
+            }
+            tokio::time::sleep(STEP).await;
+        }
+    }
+}
+
+/// The settings of a node with a log.
+pub(crate) fn disk_config(appendfsync: AppendFsync) -> DiskConfig {
+    DiskConfig { dir: PathBuf::new(), appendonly: true, appendfsync, save: SaveRules(Vec::new()) }
+}
+
+impl ClusterNode {
+    /// Does `work` and waits for the disk, as a session does. `None` if the client gets no reply.
+    pub(super) async fn serve<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let began = Instant::now();
+        let served = async {
+            let reply = work.await;
+            match self.replica().hold_replies(began) {
+                Some(hold) => hold.await.then_some(reply),
+                None => Some(reply),
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.died.cancelled() => None,
+            reply = served => reply,
+        }
+    }
+}
+
+impl TestCluster {
+    pub(crate) fn directory(&self, node: usize) -> SimulatedDirectory {
+        self.disks[node].directory.lock().unwrap().clone().expect("the node has a disk")
+    }
+
+    /// Gives `node` another directory, or none, from its next start on.
+    pub(crate) fn set_directory(&self, node: usize, directory: Option<SimulatedDirectory>) {
+        *self.disks[node].directory.lock().unwrap() = directory;
+    }
+
+    pub(crate) fn set_disk_hangs(&self, node: usize, hangs: bool) {
+        self.disks[node].hangs.store(hangs, Ordering::Relaxed);
+    }
+
+    /// Ends the process of `node`, and loses some of what it has not synced.
+    pub(crate) fn cut_power(&self, node: usize, seed: u64) {
+        self.crash(node);
+        self.directory(node).cut_power(seed);
+    }
+
+    /// Ends the process of `node`, if it runs, with all its data on disk.
+    pub(crate) fn stop(&self, node: usize) {
+        let Some(stopped) = self.find(node) else { return };
+        self.crash(node);
+        stopped.replica().close_disk(self.disks[node].writer.lock().unwrap().take().unwrap()).unwrap();
+    }
+
+    /// Ends all faults of disks, and waits until the running nodes count for writes.
+    pub(crate) async fn repair_disks(&self) {
+        for node in self.indices() {
+            self.set_disk_hangs(node, false);
+            self.directory(node).fail_after(None);
+        }
+        let is_well = |node| self.node(node).replica().is_disk_well();
+        self.wait_until("all disks are well", |cluster| cluster.running().into_iter().all(is_well)).await;
+    }
+}
