@@ -79,7 +79,7 @@ build_earlier() {
 # start_earlier DIR BASE_PORT: starts a cluster of the earlier release in which every read returns the last acknowledged write. The
 # long request timeout keeps nodes from being considered dead when a busy machine does not run them for a second.
 start_earlier() {
-    printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\nread_quorum = 2\nrequest_timeout_ms = %d\n%s\n' \
+    printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\nread_quorum = 2\nrequest_timeout_ms = %d\nsecret = "upgrade"\n%s\n' \
         "$REQUEST_TIMEOUT_MS" "$(node_tables "$2" "$NODES")" >"$1.toml"
     run_interruptible env RINGKV_BIN="$EARLIER" "$ROOT/scripts/start_cluster.sh" --config "$1.toml" --dir "$1"
 }
