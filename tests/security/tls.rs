@@ -112,10 +112,11 @@ fn nodes_without_a_plain_port_replicate_values_larger_than_any_buffer() {
 #[test]
 fn clients_need_a_valid_certificate_as_far_as_the_setting_says() {
     let (files, foreign) = (Certificates::new(), Certificates::new());
-    files.openssl("x509 -in node.crt -CA ca.crt -CAkey ca.key -days -1 -out expired.crt");
+    files.openssl("x509 -req -in node.csr -copy_extensions copy -CA ca.crt -CAkey ca.key -days 0 -out expired.crt");
     fs::copy(files.path("node.key"), files.path("expired.key")).unwrap();
     let (cluster, ports) = start(files.configure(1, ""));
     let (port, foreign_node, foreign_ca) = (ports.numbers[0], foreign.path("node"), foreign.path("ca"));
+    wait_until("the expiry", || files.cli(port, Some("expired"), "PING") != "PONG");
     let identities = [Some("node"), Some("ca"), None, Some("expired"), Some(&foreign_node), Some(&foreign_ca)];
     for (setting, admitted) in [("yes", 2), ("optional", 3), ("no", 6)] {
         assert_eq!(cluster.node(0).client().ask(&["CONFIG", "SET", "tls-auth-clients", setting]), Reply::ok());
@@ -131,12 +132,12 @@ fn clients_need_a_valid_certificate_as_far_as_the_setting_says() {
 fn a_self_signed_certificate_is_trusted_only_until_it_expires() {
     let files = Certificates::new();
     let (cluster, ports) = start(files.configure(1, "tls_auth_clients = \"no\""));
-    for (days, is_trusted) in [(1, true), (-1, false)] {
+    for (days, is_trusted) in [(1, true), (0, false)] {
         files.openssl(&format!("x509 -in ca.crt -key ca.key -days {days} -out own.crt"));
         fs::copy(files.path("own.crt"), files.path("ca.crt")).unwrap();
         let request = ["CONFIG", "SET", "tls-cert-file", &files.path("ca.crt"), "tls-key-file", &files.path("ca.key")];
         assert_eq!(cluster.node(0).client().ask(&request), Reply::ok());
-        assert_eq!(files.connect(ports.numbers[0], "127.0.0.1").is_ok(), is_trusted);
+        wait_until("the verdict", || files.connect(ports.numbers[0], "127.0.0.1").is_ok() == is_trusted);
     }
 }
 
