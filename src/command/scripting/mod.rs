@@ -58,7 +58,8 @@ impl Context<'_> {
             }
         };
         let is_read_only = matches!(spec.id, CommandId::EvalRo | CommandId::EvalShaRo);
-        let options = run::options(is_read_only, self.state.login.limits());
+        let options =
+            run::options(is_read_only, self.server.store.replica.is_any_node_full(), self.state.login.limits());
         let words = (3..request.len()).map(|argument| request.bytes(argument));
         let mut update = run::build_update(
             source,

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use crate::codec::{Protocol, reply};
 use crate::command::acl::{Denial, Permissions};
 use crate::command::errors::CommandError;
+use crate::command::persistence::limits::OUT_OF_MEMORY;
 use crate::command::spec::{CommandId, CommandSpec, Flags};
 use crate::command::transaction::context::{MissingKeys, TransactionContext, is_executable};
 use crate::command::{databases, table, updates};
@@ -26,6 +27,8 @@ use crate::time::UnixMs;
 const NAME: Bytes = Bytes::from_static(b"REVAL");
 const READ_ONLY: Bytes = Bytes::from_static(b"RO");
 const READ_WRITE: Bytes = Bytes::from_static(b"RW");
+/// Memory is full: the script's first write must not add data.
+const FULL: Bytes = Bytes::from_static(b"FULL");
 /// The words before the keys.
 const HEADER_WORDS: usize = 5;
 
@@ -33,8 +36,14 @@ const HEADER_WORDS: usize = 5;
 const RUN_MAX: Duration = Duration::from_secs(1);
 
 /// The word `options`: `RO` or `RW`, and behind a tab the permissions of the client's user if they are limited.
-pub(super) fn options(is_read_only: bool, limits: Option<&Permissions>) -> Bytes {
-    let mode = if is_read_only { READ_ONLY } else { READ_WRITE };
+pub(super) fn options(is_read_only: bool, is_full: bool, limits: Option<&Permissions>) -> Bytes {
+    let mode = if is_read_only {
+        READ_ONLY
+    } else if is_full {
+        FULL
+    } else {
+        READ_WRITE
+    };
     match limits {
         Some(limits) => [&*mode, &limits.encode()].join(&b'\t').into(),
         None => mode,
@@ -136,10 +145,17 @@ pub(in crate::command) fn apply(update: &mut UpdateContext<'_>) -> Result<(), Co
     let script = Script { source: update.args[3], keys: &names, args, random_seed: seed.ok_or(CommandError::Syntax)? };
     let flags = script::check(script.source).map_err(CommandError::Script)?;
     let mut options = update.args[1].splitn(2, |&byte| byte == b'\t');
-    let is_read_only = options.next() == Some(&READ_ONLY) || flags.no_writes;
+    let mode = options.next();
+    let is_full = mode == Some(&FULL) && !flags.allow_oom;
+    let is_read_only = mode == Some(&READ_ONLY) || flags.no_writes;
     let limits = options.next().map(|text| Permissions::decode(text).ok_or(CommandError::Syntax)).transpose()?;
-    let mut host =
-        ScriptHost { context: TransactionContext::new(update), database: counts.database, is_read_only, limits };
+    let mut host = ScriptHost {
+        context: TransactionContext::new(update),
+        database: counts.database,
+        is_read_only,
+        is_full,
+        limits,
+    };
     let reply_at = update.out.len();
     match script::run(&script, update.protocol, TimeLimit(RUN_MAX), &mut host, update.out) {
         ScriptOutcome::Replied => {}
@@ -156,6 +172,8 @@ struct ScriptHost<'a> {
     context: TransactionContext<'a>,
     database: Database,
     is_read_only: bool,
+    /// Whether memory is full and the script has not written yet. Once it has, it may finish.
+    is_full: bool,
     /// What the client's user may do; `None` if that is everything.
     limits: Option<Rc<Permissions>>,
 }
@@ -174,6 +192,9 @@ impl ScriptHost<'_> {
         if let Some(limits) = &self.limits {
             limits.check(spec, args, name_of).map_err(Denial::script_error)?;
         }
+        if self.is_full && spec.flags.contains(Flags::DENYOOM) {
+            return Err(OUT_OF_MEMORY.to_owned());
+        }
         if self.is_read_only && spec.flags.contains(Flags::WRITE) {
             return Err("ERR Write commands are not allowed from read-only scripts.".to_owned());
         }
@@ -190,9 +211,12 @@ impl CommandHost for ScriptHost<'_> {
         let qualified = spec.and_then(|spec| databases::qualify(self.database, spec, args));
         let qualified: Option<Vec<&[u8]>> = qualified.as_ref().map(|requests| requests.first().args().collect());
         let args = qualified.as_deref().unwrap_or(args);
-        if let Err(refusal) = self.refusal(args) {
-            reply::error(out, &refusal);
-            return Ok(());
+        match self.refusal(args) {
+            Ok(spec) => self.is_full &= !spec.flags.contains(Flags::WRITE),
+            Err(refusal) => {
+                reply::error(out, &refusal);
+                return Ok(());
+            }
         }
         if spec.is_some_and(|spec| spec.id == CommandId::Select) {
             match databases::parse_database(args[1]) {
