@@ -9,6 +9,8 @@
 #   ringkv          a copy of the binary that the nodes run, made when one restarts after the file in `binary` was rebuilt
 #   nodes           one line per node: id, process id, host, port, separated by tabs; exists while the cluster runs
 #   ID.log          the log of the node ID
+#   data/           the nodes' directories
+#   data-directory  the path of the one in use
 #   generated.toml  the configuration file, if start_cluster.sh generated it (--nodes)
 #   lock            locked while a script changes this directory
 

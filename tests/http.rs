@@ -176,6 +176,18 @@ fn a_lost_quorum_shows_everywhere() {
 }
 
 #[test]
+fn a_full_node_shows_everywhere() {
+    let cluster = start(1);
+    let (http, write) = (Http::of(cluster.node(0)), r#"{"key":"k","value":"v"}"#);
+    assert_eq!(cluster.node(0).client().ask(&["CONFIG", "SET", "maxmemory", "1"]), Reply::ok());
+    wait_until("writes are refused", || http.request("POST /kv/set", write).1.contains("OOM"));
+    assert_eq!(http.overview()["verdict"], "degraded");
+    assert!(http.get("/metrics").1.contains("\nredis_memory_used_dataset_bytes "));
+    let status = ringkv_command(None).args(["status", "--timeout", "20000", "--config"]).arg(&cluster.config).output();
+    assert!(String::from_utf8_lossy(&status.unwrap().stdout).contains("node-1 is at its maxmemory"));
+}
+
+#[test]
 fn silent_connections_keep_neither_requests_nor_the_stop_waiting() {
     let mut cluster = start(1);
     let http = Http::of(cluster.node(0));

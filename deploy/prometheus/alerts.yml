@@ -67,7 +67,7 @@ groups:
           description: "The log of the node says why."
 
       - alert: RingkvMemoryNearLimit
-        expr: redis_memory_used_bytes{job="ringkv"} / (redis_memory_max_bytes > 0) > 0.9 and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
+        expr: redis_memory_used_dataset_bytes{job="ringkv"} / (redis_memory_max_bytes > 0) > 0.9 and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -6,6 +6,7 @@
 
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::codec::reply;
@@ -38,6 +39,7 @@ pub(super) fn get(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 /// CONFIG RESETSTAT: resets the counters of INFO.
 pub(super) fn reset_statistics(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.server.metrics.reset(&context.server.statistics);
+    context.server.store.replica.memory.evicted_keys.store(0, Ordering::Relaxed);
     Ok(context.ok())
 }
 
@@ -89,8 +91,8 @@ pub(super) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("appendonly", yes_or_no(disk.appendonly)),
         ("appendfsync", disk.appendfsync.to_string()),
         ("dir", std::path::absolute(&disk.dir).unwrap_or(disk.dir).display().to_string()),
-        ("maxmemory", "0".to_owned()),
-        ("maxmemory-policy", "noeviction".to_owned()),
+        ("maxmemory", replica.memory.limit().to_string()),
+        ("maxmemory-policy", replica.memory.policy().to_string()),
         ("databases", server_config.databases.to_string()),
         ("maxclients", runtime_config.max_clients().to_string()),
         ("proto-max-bulk-len", runtime_config.max_value_bytes().to_string()),

@@ -6,8 +6,8 @@
 //! `CONFIG SET save ""`.
 
 use crate::config::{
-    AppendFsync, MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE,
-    TIMEOUT, parse_bytes,
+    AppendFsync, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SECRET_BYTES_MAX, SaveRules, Secret,
+    TCP_KEEPALIVE, TIMEOUT, parse_bytes,
 };
 
 use super::config_get;
@@ -24,6 +24,7 @@ const IMMUTABLE: &str = "can't set immutable config";
 const NO_DIRECTORY: &str = "this node keeps its data in memory alone: restart it with a directory (dir, --dir)";
 const DUPLICATE: &str = "duplicate parameter";
 const TOO_MANY_CLIENTS: &str = "The operating system is not able to handle the specified number of clients";
+const NOT_MEMORY: &str = "argument must be a memory value";
 const NOT_AN_INTEGER: &str = "argument couldn't be parsed into an integer";
 
 /// A change of one setting, by the component that holds the setting.
@@ -33,6 +34,8 @@ enum SettingChange {
     SlowerThan(i64),
     SlowLogLen(u64),
     Disk(DiskChange),
+    Maxmemory(u64),
+    MaxmemoryPolicy(MaxmemoryPolicy),
 }
 
 /// A change of how a node with a directory keeps its data.
@@ -69,6 +72,8 @@ pub(super) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             SettingChange::SlowerThan(micros) => server.metrics.slow_log.set_slower_than(micros),
             SettingChange::SlowLogLen(commands) => server.metrics.slow_log.set_len_max(commands),
             SettingChange::Disk(change) => change_disk(server, change),
+            SettingChange::Maxmemory(bytes) => server.store.replica.set_maxmemory(bytes),
+            SettingChange::MaxmemoryPolicy(policy) => server.store.replica.memory.set_policy(policy),
         }
     }
     Ok(context.ok())
@@ -114,6 +119,10 @@ fn parse_change(
                 .ok_or_else(|| NO_DIRECTORY.to_owned());
         }
         "appendonly" | "appendfsync" => Ok(RuntimeChange::None),
+        "maxmemory" => return Ok(SettingChange::Maxmemory(parse_bytes(text).ok_or(NOT_MEMORY)?)),
+        "maxmemory-policy" => {
+            return text.parse().map(SettingChange::MaxmemoryPolicy).map_err(|_| one_of(MaxmemoryPolicy::ALL));
+        }
         "maxclients" => {
             let count = parse_in_range(value, &MAX_CLIENTS).map(to_usize)?;
             let peers = server.store.replica.topology.members().len() - 1;
@@ -125,7 +134,7 @@ fn parse_change(
         "timeout" => parse_in_range(value, &TIMEOUT).map(RuntimeChange::TimeoutSeconds),
         "tcp-keepalive" => parse_in_range(value, &TCP_KEEPALIVE).map(RuntimeChange::TcpKeepaliveSeconds),
         "proto-max-bulk-len" => {
-            let bytes = parse_bytes(text).ok_or("argument must be a memory value")?;
+            let bytes = parse_bytes(text).ok_or(NOT_MEMORY)?;
             check_range(bytes, &MAX_VALUE_BYTES).map(|bytes| RuntimeChange::MaxValueBytes(to_usize(bytes)))
         }
         "cluster-enabled" => yes_or_no(text).map(RuntimeChange::ClusterEnabled),
@@ -232,6 +241,8 @@ mod tests {
             ("proto-max-bulk-len", "1mb", "1048576"),
             ("protected-mode", "NO", "no"),
             ("cluster-enabled", "yes", "yes"),
+            ("maxmemory", "1gb", "1073741824"),
+            ("maxmemory-policy", "ALLKEYS-LRU", "allkeys-lru"),
             (
                 "client-output-buffer-limit",
                 "\"normal 1mb 1kb 5\"",

@@ -162,8 +162,14 @@ impl<'a> Report<'a> {
         let hundredths = (10_000 * memory.resident).checked_div(memory.resident_peak).unwrap_or(0);
         self.field("used_memory_peak_perc", format_args!("{}.{:02}%", hundredths / 100, hundredths % 100));
         self.bytes("total_system_memory", memory.system);
-        self.bytes("maxmemory", 0);
-        self.field("maxmemory_policy", "noeviction");
+        let replica = &self.server.store.replica;
+        // The size of the data, which the limit applies to, is counted only while there is a limit.
+        if replica.memory.limit() > 0 {
+            self.field("used_memory_dataset", replica.store.used_bytes());
+            self.field("maxmemory_reached", u8::from(replica.is_full()));
+        }
+        self.bytes("maxmemory", replica.memory.limit() as u64);
+        self.field("maxmemory_policy", replica.memory.policy());
     }
 
     fn add_stats(&mut self) {
@@ -180,7 +186,7 @@ impl<'a> Report<'a> {
         self.counter("protocol_errors", &statistics.protocol_errors);
         let expired_keys = self.server.store.replica.store.expired_keys();
         self.field("expired_keys", lookups.expired_since_reset(expired_keys));
-        self.field("evicted_keys", 0);
+        self.counter("evicted_keys", &self.server.store.replica.memory.evicted_keys);
         self.field("keyspace_hits", lookups.hits());
         self.field("keyspace_misses", lookups.misses());
         let subscriptions = &self.server.store.replica.subscriptions;

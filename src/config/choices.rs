@@ -60,16 +60,12 @@ choice! {
     MaxmemoryPolicy {
         /// It evicts the least recently used keys that have an expiry.
         VolatileLru = "volatile-lru",
-        /// It evicts the least frequently used keys that have an expiry.
-        VolatileLfu = "volatile-lfu",
         /// It evicts random keys that have an expiry.
         VolatileRandom = "volatile-random",
         /// It evicts the keys that expire first.
         VolatileTtl = "volatile-ttl",
         /// It evicts the least recently used keys.
         AllKeysLru = "allkeys-lru",
-        /// It evicts the least frequently used keys.
-        AllKeysLfu = "allkeys-lfu",
         /// It evicts random keys.
         AllKeysRandom = "allkeys-random",
         /// Commands that add data are refused.

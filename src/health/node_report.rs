@@ -49,6 +49,8 @@ pub(crate) struct NodeReport {
     pub(crate) clock: ReportedClock,
     /// What is wrong with its disk, if that keeps it from counting for writes.
     pub(crate) disk_trouble: Option<String>,
+    /// Whether it is at its `maxmemory` and cannot evict.
+    pub(crate) is_full: bool,
     /// The other nodes by their ids.
     pub(crate) peers: BTreeMap<String, PeerView>,
 }
@@ -125,6 +127,7 @@ impl NodeReport {
             clock: ReportedClock::of(&fields),
             disk_trouble: (number(&fields, "disk_unwell") == Some(1))
                 .then(|| sanitize(fields.get("disk_error").unwrap_or(&"too slow"))),
+            is_full: number(&fields, "maxmemory_reached") == Some(1),
             peers: peers(&fields),
         })
     }

@@ -278,7 +278,7 @@ fn verdict(first: &NodeReport, reports: &[&NodeReport], rows: &[Row], availabili
         troubles.extend(repairs);
         let counting = rows.iter().filter(|row| matches!(row.state, NodeState::Alive | NodeState::Suspect)).count();
         let nodes = rows.len();
-        let is_refused = reports.iter().any(|report| matches!(report.clock, ReportedClock::Ahead(_)));
+        let is_refused = reports.iter().any(|report| report.is_full || matches!(report.clock, ReportedClock::Ahead(_)));
         let what = if is_refused { "reads" } else { "writes and reads" };
         let silent = rows.iter().filter(|row| row.error.is_some() && row.state != NodeState::Down);
         let silent: Vec<&str> = silent.map(|row| row.id.as_str()).collect();
@@ -325,7 +325,8 @@ fn troubles(reports: &[&NodeReport], rows: &[Row]) -> Vec<String> {
             troubles.push(format!("{} {verb} not reach {}", cut_off.join(", "), row.id));
         }
     }
-    for NodeReport { id, disk_trouble, .. } in reports {
+    for NodeReport { id, disk_trouble, is_full, .. } in reports {
+        troubles.extend(is_full.then(|| format!("{id} is at its maxmemory, so nothing can be added to its keys")));
         troubles
             .extend(disk_trouble.as_ref().map(|why| format!("{id} counts for no write because of its disk ({why})")));
     }

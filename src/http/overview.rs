@@ -27,11 +27,12 @@ use crate::peer::{PeerMessage, PeerReply};
 const SECTIONS: [&str; 8] =
     ["server", "clients", "memory", "persistence", "commandstats", "latencystats", "ring", "convergence"];
 /// The numbers of INFO that are passed on as they are.
-const NUMBERS: [&str; 9] = [
+const NUMBERS: [&str; 10] = [
     "server_time_usec",
     "uptime_in_seconds",
     "connected_clients",
     "used_memory",
+    "used_memory_dataset",
     "maxmemory",
     "tombstones",
     "repairs_by_hint",

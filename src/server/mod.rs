@@ -160,6 +160,7 @@ impl Node {
         let writer = writer.transpose()?;
         // The users are read only from a directory that has been locked and accepted.
         runtime_config.users.load(&replica.config, settings.disk().map(|disk| disk.dir).as_deref())?;
+        replica.set_maxmemory(settings.maxmemory);
         let replica = Arc::new(replica);
         let link_tls = tls.clone().filter(|_| settings.tls_replication);
         let peers = Arc::new(communicator(&replica, link_tls, Arc::clone(&runtime_config.users)));

@@ -15,8 +15,9 @@ use crate::config::NODES_MAX;
 use crate::health::Survey;
 use crate::health::node_report::NodeReport;
 
-/// INFO ring convergence.
-const REQUEST: &[u8] = b"*3\r\n$4\r\nINFO\r\n$4\r\nring\r\n$11\r\nconvergence\r\n";
+/// INFO ring convergence persistence memory.
+const REQUEST: &[u8] =
+    b"*5\r\n$4\r\nINFO\r\n$4\r\nring\r\n$11\r\nconvergence\r\n$11\r\npersistence\r\n$6\r\nmemory\r\n";
 /// Limit of a reply, which has a line of some hundred bytes for each of a thousand nodes.
 const REPLY_BYTES_MAX: usize = 4 << 20;
 

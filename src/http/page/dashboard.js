@@ -128,7 +128,8 @@ function describeNode(node, index) {
   const values = facts({
     Share: share(node.primary),
     Keys: count(node.keys),
-    [node.maxmemory ? `Memory, ${count((100 * node.used_memory) / node.maxmemory)}%` : "Memory"]: bytes(node.used_memory),
+    Memory: bytes(node.used_memory),
+    ...(node.maxmemory > 0 && { "Of the limit": `${count((100 * node.used_memory_dataset) / node.maxmemory)}%` }),
     Clients: count(node.connected_clients),
     "Commands/s": count(throughput(node.rates)),
     Latency: duration(latency(node.rates)),
