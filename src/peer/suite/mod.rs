@@ -324,7 +324,8 @@ async fn a_peer_of_another_cluster_stays_down_with_the_reason<H: Harness>() {
     let other_cluster = TestNode::new_in_cluster("live", "b", 1);
     harness.start_peer(&other_cluster).await;
     let reason = || harness.communicator().status(B).map(|status| status.last_error).unwrap_or_default();
-    eventually("the reason is known", || reason().contains("cluster differs: 'live' here, 'test' there")).await;
+    // Over TCP the proof of the secret fails first, and names neither cluster, since it may have been relayed.
+    eventually("the reason is known", || reason().contains("cluster differs")).await;
     assert_eq!(harness.request(&[echo(b"k")]).await.fault, Some(LinkFault::Down));
     assert_eq!(other_cluster.log(), Vec::<String>::new());
 
