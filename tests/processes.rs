@@ -19,6 +19,8 @@ mod load;
 mod outages;
 #[path = "processes/publish.rs"]
 mod publish;
+#[path = "processes/scripts.rs"]
+mod scripts;
 
 use std::time::{Duration, Instant};
 

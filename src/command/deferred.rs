@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::codec::reply;
-use crate::coordinator::{ConsistentHashingKvStore, QuorumError, UpdateCommand};
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::ring::Slot;
 use crate::topology::Quorum;
 
@@ -24,10 +24,9 @@ use super::lcs::{self, LcsOptions};
 use super::pubsub::{self, PubSubQuery, PublishRequest};
 use super::rename::{self, Move};
 use super::scan::{self, Pattern, ScanRequest};
-use super::scripting::{self, CacheChange};
+use super::scripting::{self, CacheChange, ScriptCall};
 use super::server::Server;
-use super::transaction::{self, Execution};
-use super::updates;
+use super::transaction::{self, Execution, ScriptedExecution};
 
 /// A command that is served on its own, after the rest of its batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,8 +67,12 @@ pub(crate) enum DeferredCommand {
     Watch(Vec<Bytes>),
     /// EXEC.
     Exec(Box<Execution>),
-    /// A script of keys in several slots.
-    Update(Box<UpdateCommand>),
+    /// EXEC of a transaction with scripts.
+    ExecScripts(Box<ScriptedExecution>),
+    /// A script that cannot share a batch.
+    Script(Box<ScriptCall>),
+    /// SCRIPT EXISTS of these digests, some of which this node does not know.
+    FindScripts(Vec<Bytes>),
     /// SCRIPT LOAD and SCRIPT FLUSH.
     ChangeScripts(CacheChange),
     /// A command that may wait for other clients.
@@ -114,7 +117,6 @@ impl DeferredCommand {
         match self {
             Self::Rename(task) => task.slots().into(),
             Self::Exec(execution) => execution.slots(),
-            Self::Update(update) => update.slots().into_iter().collect(),
             _ => SmallVec::new(),
         }
     }
@@ -158,9 +160,10 @@ pub(crate) async fn run_deferred(
             Ok(())
         }
         DeferredCommand::Watch(keys) => transaction::watch(store, state, keys).await.map(|()| reply::ok(out)),
-        DeferredCommand::Update(update) => {
-            out.extend_from_slice(&updates::run(server, *update).await);
-            Ok(())
+        DeferredCommand::Script(call) => return scripting::run_alone(server, state, *call, batch).await,
+        DeferredCommand::FindScripts(digests) => return scripting::find(server, &digests, out).await,
+        DeferredCommand::ExecScripts(execution) => {
+            return transaction::run_scripted(server, client, state, *execution, batch).await;
         }
         DeferredCommand::ChangeScripts(change) => {
             scripting::change_caches(server, change, out).await;

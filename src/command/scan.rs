@@ -30,11 +30,18 @@ pub(super) const KEYS_BYTES_MAX: usize = 256 << 20;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ScanRequest {
     /// The range that is left to scan; `None` if no further key can match.
-    range: Option<ScanRange>,
-    count: usize,
-    pattern: Pattern,
+    pub(super) range: Option<ScanRange>,
+    pub(super) count: usize,
+    pub(super) pattern: Pattern,
     /// The name of the type of the keys to return, if not any.
-    kind: Option<Bytes>,
+    pub(super) kind: Option<Bytes>,
+}
+
+impl ScanRequest {
+    /// The request for all keys that match, at once.
+    pub(super) fn all(pattern: Pattern) -> Self {
+        Self { range: Some(pattern.range()), count: usize::MAX, pattern, kind: None }
+    }
 }
 
 /// Which keys are returned.
@@ -58,7 +65,11 @@ pub(super) fn keys(context: &mut Context<'_>) -> Flow {
 }
 
 /// Parses the arguments after the command's name; `owned` copies one of them.
-fn parse(args: &[&[u8]], cursors: CursorFormat, owned: impl Fn(usize) -> Bytes) -> Result<ScanRequest, CommandError> {
+pub(super) fn parse(
+    args: &[&[u8]],
+    cursors: CursorFormat,
+    owned: impl Fn(usize) -> Bytes,
+) -> Result<ScanRequest, CommandError> {
     let cursor = parse_cursor(args[0]).ok_or(CommandError::InvalidCursor)?;
     let (mut count, mut pattern, mut kind) = (COUNT_DEFAULT, Pattern::Any, None);
     for index in (1..args.len()).step_by(2) {
@@ -91,11 +102,11 @@ pub(super) fn parse_cursor(text: &[u8]) -> Option<u64> {
 }
 
 impl Pattern {
-    fn new(glob: Bytes) -> Self {
+    pub(super) fn new(glob: Bytes) -> Self {
         if glob == b"*".as_slice() { Self::Any } else { Self::Glob(glob) }
     }
 
-    fn matches(&self, key: &[u8]) -> bool {
+    pub(super) fn matches(&self, key: &[u8]) -> bool {
         match self {
             Self::Any => true,
             Self::Glob(glob) => matches(glob, key, Case::Sensitive),

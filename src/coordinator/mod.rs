@@ -59,6 +59,7 @@ pub use scan_pages::{ScanRange, ScannedKeys};
 pub use speculative_retry::SpeculativeRetry;
 pub use transaction::TransactionError;
 pub use update::{Change, Changes, CurrentValue, UpdateCommand, UpdateContext, UpdateFn, UpdateRef};
+pub use update::{Interruption, KeyListing, KeyListings, OPEN_UPDATE, RunScope};
 pub use update::{ParseUpdate, run as run_updates};
 
 pub use write::ReplacedRecord;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{ConsistentHashingKvStore, WrittenSlots};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::peer::{Exchange, Feature, Health, LinkState, PeerMessage, PeerReply, PeerRequest};
-use crate::pubsub::{IDLE_PROMISE, Message, SubscriberCount, SubscriptionQuery};
+use crate::pubsub::{IDLE_PROMISE, Message, OwnedMessage, SubscriberCount, SubscriptionQuery};
 use crate::ring::{NodeNumber, Slot};
 
 /// How long to wait for other nodes' subscribers to be counted, as a fraction of `request_timeout`.
@@ -104,6 +104,14 @@ impl ConsistentHashingKvStore {
         }
         pending.here = self.replica.subscriptions.deliver(message);
         pending
+    }
+
+    /// Publishes the messages of an update that this node has carried out. They follow its writes on the same links.
+    #[inline]
+    pub(super) fn publish_all(&self, messages: &[OwnedMessage]) {
+        for message in messages {
+            drop(self.start_publish(message.as_message()));
+        }
     }
 
     /// Waits until the replicas that can be reached have what updates have written to `slots`, but not for long. An

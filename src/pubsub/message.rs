@@ -17,6 +17,28 @@ pub struct Message<'a> {
     pub payload: &'a [u8],
 }
 
+/// A [`Message`] that waits for its update to take effect.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OwnedMessage {
+    is_sharded: bool,
+    channel: Vec<u8>,
+    payload: Vec<u8>,
+}
+
+impl OwnedMessage {
+    /// The message to publish.
+    #[must_use]
+    pub fn as_message(&self) -> Message<'_> {
+        Message { is_sharded: self.is_sharded, channel: &self.channel, payload: &self.payload }
+    }
+}
+
+impl From<Message<'_>> for OwnedMessage {
+    fn from(Message { is_sharded, channel, payload }: Message<'_>) -> Self {
+        Self { is_sharded, channel: channel.to_vec(), payload: payload.to_vec() }
+    }
+}
+
 /// A message for the subscribers of a channel, or for those of a pattern. It is encoded for a protocol when the first
 /// subscriber that uses it needs it.
 pub(super) struct EncodedMessage<'a> {

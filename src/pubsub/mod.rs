@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use crate::glob::{Case, matches};
 
 pub use feed::{MessageFeed, OutputLimitExceeded};
-pub use message::Message;
+pub use message::{Message, OwnedMessage};
 pub use query::{NAMES_BYTES_MAX, NameFilter, SubscriberCount, SubscriptionQuery};
 
 use message::EncodedMessage;
@@ -101,6 +101,12 @@ impl Subscriptions {
         if self.count.load(Ordering::Acquire) == 0 { 0 } else { self.registry.lock().deliver(message) }
     }
 
+    /// What [`Self::deliver`] would return now.
+    #[must_use]
+    pub fn receiver_count(&self, message: Message<'_>) -> usize {
+        self.registry.lock().receivers(message).map(|(_, feeds)| feeds.len()).sum()
+    }
+
     /// Delivers a message that another node has sent. `None`: there are no subscribers at all, and there will be none
     /// for [`IDLE_PROMISE`].
     pub fn deliver_from_peer(&self, message: Message<'_>) -> Option<u64> {
@@ -165,14 +171,19 @@ impl Registry {
     }
 
     fn deliver(&self, message: Message<'_>) -> u64 {
+        self.receivers(message).map(|(pattern, feeds)| push_to_all(message, pattern, feeds)).sum()
+    }
+
+    /// The subscribers of a message's channel, and those of each pattern that matches it.
+    fn receivers(&self, message: Message<'_>) -> impl Iterator<Item = (Option<&[u8]>, &Vec<Arc<MessageFeed>>)> {
         let (direct, patterns) = match message.is_sharded {
             true => (&self.shard_channels, None),
             false => (&self.channels, Some(&self.patterns)),
         };
-        let to_channel = direct.get(message.channel).map_or(0, |feeds| push_to_all(message, None, feeds));
-        let is_match = |(pattern, _): &(&Bytes, _)| matches(pattern, message.channel, Case::Sensitive);
+        let to_channel = direct.get(message.channel).map(|feeds| (None, feeds));
+        let is_match = move |(pattern, _): &(&Bytes, _)| matches(pattern, message.channel, Case::Sensitive);
         let matching = patterns.into_iter().flatten().filter(is_match);
-        to_channel + matching.map(|(pattern, feeds)| push_to_all(message, Some(pattern), feeds)).sum::<u64>()
+        to_channel.into_iter().chain(matching.map(|(pattern, feeds)| (Some(&**pattern), feeds)))
     }
 }
 

@@ -98,6 +98,15 @@ pub fn run(
     vm::with_vm(|vm| vm.run(script, protocol, limit, host, out))
 }
 
+/// The flags in the first line of a script.
+///
+/// # Errors
+///
+/// The text of Redis' error reply, with its code.
+pub fn flags(source: &[u8]) -> Result<ScriptFlags, String> {
+    shebang::parse(source).map(|(flags, _)| flags)
+}
+
 /// Compiles a script without running it.
 ///
 /// # Errors

@@ -33,6 +33,7 @@ mod intents;
 mod journal;
 mod max_hlc;
 mod outcome;
+mod peek;
 mod pending;
 mod prefetch;
 mod promise;

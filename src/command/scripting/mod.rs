@@ -2,31 +2,38 @@
 //!
 //! A script is an update: the engine (`crate::script`) runs it where its keys are updated, and its commands work on a
 //! [`TransactionContext`](super::transaction::context::TransactionContext), like those of a transaction. So all of its
-//! changes take effect at once, and only they are replicated. If it uses a key that it was not given, it runs again with
-//! that key (`run.rs`).
+//! changes take effect at once, and only they are replicated. It shares a batch with other commands only if its
+//! text shows that it keeps to its declared keys (`declared.rs`); any other runs alone (`open.rs`).
 //!
-//! EVALSHA finds a script by its SHA1 in this node's cache. SCRIPT LOAD puts it into those of all nodes that can be
-//! reached; a client whose script is not there gets NOSCRIPT, and sends the text.
+//! EVALSHA finds a script by its SHA1 in this node's cache, or else in that of another node. SCRIPT LOAD puts it into
+//! those of all nodes that can be reached.
 
+mod declared;
+pub(super) mod open;
 mod run;
+
+use std::collections::HashSet;
 
 use bytes::Bytes;
 
 use crate::codec::reply;
-use crate::peer::{Feature, LinkState, PeerMessage, PeerReply};
+use crate::database::Database;
+use crate::peer::{Exchange, Feature, Health, LinkState, PeerMessage, PeerReply};
+use crate::ring::NodeNumber;
 use crate::script::{self, ScriptDigest};
 
+use super::batch::RequestBatch;
+use super::connection::SessionState;
 use super::dispatch::{Context, DeferredCommand, Flow};
 use super::errors::CommandError;
 use super::integer::parse_i64;
 use super::server::Server;
 use super::spec::{CommandId, CommandSpec};
 use super::transaction::check_nodes;
-use super::updates;
 
-pub(super) use run::{apply, parse_update};
+pub(super) use run::{apply, declared_keys, execute, parse_update};
 
-/// Between nodes: a script for the receiver's cache, or none to empty it.
+/// Between nodes: a script for the receiver's cache, none to empty it, or `GET` and the SHA1 of one to return.
 const CACHE_COMMAND: &[u8] = b"RSCRIPT";
 
 /// What all nodes are to do with their caches.
@@ -38,60 +45,41 @@ pub(crate) enum CacheChange {
     Clear,
 }
 
+/// A call of a script that runs on its own.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum ScriptCall {
+    /// The words of its update.
+    Prepared(Vec<Bytes>),
+    /// The client's command and words, with a SHA1 that this node does not know.
+    Unknown(CommandId, Vec<Bytes>),
+}
+
 impl Context<'_> {
     /// EVAL, EVALSHA, `EVAL_RO` and `EVALSHA_RO`.
     pub(super) fn eval(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
-        let request = self.request;
-        let key_count = parse_i64(request.arg(2)).ok_or(CommandError::NotAnInteger)?;
-        let key_count = usize::try_from(key_count).map_err(|_| CommandError::NegativeKeyCount)?;
-        if key_count > request.len() - 3 {
-            return Err(CommandError::TooFewKeys);
+        let Self { server, request, now, .. } = *self;
+        let alone = |call| Ok(Flow::defer(DeferredCommand::Script(Box::new(call))));
+        let is_single_node = server.store.replica.topology.members().len() == 1;
+        let mut words: Vec<Bytes> = (0..request.len()).map(|argument| request.bytes(argument)).collect();
+        match prepare(server, self.state, (spec.id, self.state.database), &mut words) {
+            Err(CommandError::NoScript) if !is_single_node => return alone(ScriptCall::Unknown(spec.id, words)),
+            prepared => prepared?,
         }
-        let source = match spec.id {
-            CommandId::Eval | CommandId::EvalRo => {
-                self.server.scripts.insert(request.arg(1));
-                request.bytes(1)
-            }
-            _ => {
-                let known = ScriptDigest::parse(request.arg(1)).and_then(|digest| self.server.scripts.get(digest));
-                known.ok_or(CommandError::NoScript)?
-            }
-        };
-        let is_read_only = matches!(spec.id, CommandId::EvalRo | CommandId::EvalShaRo);
-        let options =
-            run::options(is_read_only, self.server.store.replica.is_any_node_full(), self.state.login.limits());
-        let words = (3..request.len()).map(|argument| request.bytes(argument));
-        let mut update = run::build_update(
-            source,
-            options,
-            self.new_seed(),
-            (self.state.database, key_count),
-            words,
-            self.state.protocol,
-        );
-        if update.keys.is_empty() && run::run_without_keys(&mut update, self.now, &mut self.batch.out) {
-            return Ok(Flow::Next);
+        let update = parse_update(words, self.state.protocol)?;
+        let has_one_slot = || !update.keys.is_empty() && update.slots().len() == 1;
+        if !(is_single_node || has_one_slot() && declared::uses_only_declared_keys(run::source_of(&update))) {
+            return alone(ScriptCall::Prepared(update.args));
         }
-        let slots = update.slots();
-        if !self.batch.may_update_all(&slots) {
+        if !self.batch.may_update(update.slot) {
             return Ok(Flow::Barrier);
         }
-        if updates::run_now(self.server, &update, self.now, &mut self.batch.out) {
-            return Ok(Flow::Next);
+        if !server.store.is_only_replica(update.slot) {
+            check_nodes(server)?;
+            self.batch.push_update_with_reply(update);
+        } else if !update.with_ref(|update| server.store.update_local(update, now, &mut self.batch.out)) {
+            return alone(ScriptCall::Prepared(update.args));
         }
-        check_nodes(self.server)?;
-        if slots.len() > 1 {
-            return Ok(Flow::defer(DeferredCommand::Update(Box::new(update))));
-        }
-        self.batch.push_update_with_reply(update);
         Ok(Flow::Next)
-    }
-
-    /// A seed for `math.random`, different for each request.
-    fn new_seed(&self) -> u32 {
-        let replica = &self.server.store.replica;
-        let drawn = replica.clock.tick(self.now).0 ^ u64::from(replica.number.0) << 16;
-        u32::try_from((drawn ^ drawn >> 32) & u64::from(u32::MAX)).expect("32 bits were kept")
     }
 
     /// SCRIPT LOAD.
@@ -102,14 +90,14 @@ impl Context<'_> {
         Ok(Flow::defer(DeferredCommand::ChangeScripts(CacheChange::Add(Bytes::copy_from_slice(source)))))
     }
 
-    /// SCRIPT EXISTS: which of these scripts this node has.
+    /// SCRIPT EXISTS.
     pub(super) fn script_exists(&mut self) -> Flow {
-        let digests = self.request.args().skip(2);
-        reply::array(&mut self.batch.out, digests.len());
-        for digest in digests {
-            let is_known = ScriptDigest::parse(digest).is_some_and(|digest| self.server.scripts.contains(digest));
-            reply::integer(&mut self.batch.out, i64::from(is_known));
+        let Self { server, request, .. } = *self;
+        let digests: Vec<Bytes> = (2..request.len()).map(|argument| request.bytes(argument)).collect();
+        if linked_nodes(server).next().is_some() && !unknown_digests(server, request.args().skip(2)).is_empty() {
+            return Flow::defer(DeferredCommand::FindScripts(digests));
         }
+        write_known(server, &digests, &mut self.batch.out);
         Flow::Next
     }
 
@@ -123,33 +111,130 @@ impl Context<'_> {
         Ok(Flow::defer(DeferredCommand::ChangeScripts(CacheChange::Clear)))
     }
 
-    /// SCRIPT KILL: a script ends by itself in a second at most, and holds up no other command but those of its node's
-    /// thread, so there is none to kill.
+    /// SCRIPT KILL: a script ends by itself after a second, and the node is not busy meanwhile.
     pub(super) const SCRIPT_KILL: Result<Flow, CommandError> = Err(CommandError::NoScriptRuns);
+}
+
+/// Turns the words of EVAL or its kin into those of its update. After an error they are as before.
+fn prepare(
+    server: &Server,
+    state: &SessionState,
+    (command, database): (CommandId, Database),
+    words: &mut Vec<Bytes>,
+) -> Result<(), CommandError> {
+    let key_count = parse_i64(&words[2]).ok_or(CommandError::NotAnInteger)?;
+    let key_count = usize::try_from(key_count).map_err(|_| CommandError::NegativeKeyCount)?;
+    if key_count > words.len() - 3 {
+        return Err(CommandError::TooFewKeys);
+    }
+    let source = if matches!(command, CommandId::Eval | CommandId::EvalRo) {
+        script::flags(&words[1]).map_err(CommandError::Script)?;
+        server.scripts.insert(&words[1]);
+        words[1].clone()
+    } else {
+        ScriptDigest::parse(&words[1]).and_then(|digest| server.scripts.get(digest)).ok_or(CommandError::NoScript)?
+    };
+    let is_read_only = matches!(command, CommandId::EvalRo | CommandId::EvalShaRo);
+    let options = run::options(is_read_only, server.store.replica.is_any_node_full(), state.login.limits());
+    words.splice(..3, run::header(source, options, database, key_count));
+    Ok(())
+}
+
+/// As [`prepare`], for any command of a transaction. A script that it loads is known to the commands behind it.
+pub(super) fn prepare_queued(
+    server: &Server,
+    state: &SessionState,
+    (command, database): (CommandId, Database),
+    words: &mut Vec<Bytes>,
+) -> Result<(), CommandError> {
+    use CommandId as Id;
+    match command {
+        Id::Eval | Id::EvalRo | Id::EvalSha | Id::EvalShaRo => prepare(server, state, (command, database), words)?,
+        Id::ScriptLoad => {
+            script::check(&words[2]).map_err(CommandError::Script)?;
+            server.scripts.insert(&words[2]);
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Runs a script on its own, and appends its reply.
+pub(super) async fn run_alone(server: &Server, state: &SessionState, call: ScriptCall, batch: &mut RequestBatch) {
+    let words = match call {
+        ScriptCall::Prepared(words) => Ok(words),
+        ScriptCall::Unknown(command, mut words) => {
+            fetch(server, ScriptDigest::parse(&words[1]).into_iter().collect()).await;
+            prepare(server, state, (command, state.database), &mut words).map(|()| words)
+        }
+    };
+    match words.and_then(|words| parse_update(words, state.protocol)) {
+        Ok(update) => {
+            let reply = open::run(server, update, batch).await;
+            batch.out.extend_from_slice(&reply);
+        }
+        Err(error) => reply::error(&mut batch.out, &error.to_string()),
+    }
+}
+
+/// The digests among these words whose scripts this node lacks.
+pub(super) fn unknown_digests<'a>(server: &Server, words: impl Iterator<Item = &'a [u8]>) -> HashSet<ScriptDigest> {
+    words.filter_map(ScriptDigest::parse).filter(|&digest| !server.scripts.contains(digest)).collect()
+}
+
+/// Copies scripts from the first nodes that have them.
+pub(super) async fn fetch(server: &Server, digests: HashSet<ScriptDigest>) {
+    for digest in digests {
+        let nodes: Vec<_> =
+            linked_nodes(server).filter(|&node| server.store.peers.health(node) == Health::Alive).collect();
+        for node in nodes {
+            let exchange = send(server, node, &[b"GET", digest.to_string().as_bytes()]);
+            if let Some(PeerReply::Text(source)) = exchange.await.replies.first() {
+                server.scripts.insert(source);
+                break;
+            }
+        }
+    }
+}
+
+/// Serves SCRIPT EXISTS with the help of the other nodes.
+pub(super) async fn find(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {
+    let unknown = unknown_digests(server, digests.iter().map(|word| &**word));
+    fetch(server, unknown).await;
+    write_known(server, digests, out);
+}
+
+fn write_known(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {
+    reply::array(out, digests.len());
+    for digest in digests {
+        reply::integer(out, ScriptDigest::parse(digest).is_some_and(|digest| server.scripts.contains(digest)).into());
+    }
+}
+
+/// The other nodes that can be reached and know of scripts.
+fn linked_nodes(server: &Server) -> impl Iterator<Item = NodeNumber> {
+    let (replica, peers) = (&server.store.replica, &server.store.peers);
+    replica.topology.numbers().filter(move |&node| {
+        node != replica.number
+            && peers.link_state(node) == LinkState::Up
+            && replica.peer_supports(node, Feature::Transactions)
+    })
+}
+
+fn send(server: &Server, to: NodeNumber, arguments: &[&[u8]]) -> Exchange {
+    let mut message = PeerMessage::new();
+    message.push_with(|out| {
+        reply::array(out, 1 + arguments.len());
+        std::iter::once(&CACHE_COMMAND).chain(arguments).for_each(|word| reply::bulk(out, word));
+    });
+    server.store.peers.exchange(to, message)
 }
 
 /// Tells all nodes that can be reached, and appends the reply.
 pub(super) async fn change_caches(server: &Server, change: CacheChange, out: &mut Vec<u8>) {
     let replica = &server.store.replica;
-    let others = replica.topology.numbers().filter(|&node| node != replica.number);
-    let is_told = |&node: &_| {
-        server.store.peers.link_state(node) == LinkState::Up && replica.peer_supports(node, Feature::Transactions)
-    };
-    let exchanges: Vec<_> = others
-        .filter(is_told)
-        .map(|node| {
-            let mut message = PeerMessage::new();
-            message.push_with(|out| {
-                let source = if let CacheChange::Add(source) = &change { Some(source) } else { None };
-                reply::array(out, 1 + usize::from(source.is_some()));
-                reply::bulk(out, CACHE_COMMAND);
-                if let Some(source) = source {
-                    reply::bulk(out, source);
-                }
-            });
-            (node, server.store.peers.exchange(node, message))
-        })
-        .collect();
+    let source = if let CacheChange::Add(source) = &change { Some(&**source) } else { None };
+    let exchanges: Vec<_> = linked_nodes(server).map(|node| (node, send(server, node, source.as_slice()))).collect();
     for (node, exchange) in exchanges {
         let replies = exchange.await.replies;
         if replies.first() != Some(&PeerReply::Ok) {
@@ -162,8 +247,14 @@ pub(super) async fn change_caches(server: &Server, change: CacheChange, out: &mu
     }
 }
 
-/// RSCRIPT: does what a peer was told by its client.
+/// RSCRIPT: returns a script to a peer, or does what its client has told it.
 pub(super) fn serve_peer(context: &mut Context<'_>) {
+    if let Some(digest) = context.request.args().nth(2) {
+        return match ScriptDigest::parse(digest).and_then(|digest| context.server.scripts.get(digest)) {
+            Some(source) => reply::bulk(&mut context.batch.out, &source),
+            None => reply::null(&mut context.batch.out, context.state.protocol),
+        };
+    }
     match context.request.args().nth(1) {
         Some(source) => drop(context.server.scripts.insert(source)),
         None => context.server.scripts.clear(),

@@ -1,12 +1,10 @@
-//! A script on its way to the node that runs it: REVAL options seed source counts [key ...] [argument ...] [further key
-//! ...], and its run there.
+//! A script on its way to the node that runs it: REVAL options seed source counts [key ...] [argument ...], and its run
+//! there.
 //!
-//! The counts are those of the keys and of the further keys, which the client has not declared. The text travels with
-//! each call, so that the node needs no cache. The seed makes `math.random` return the same
-//! numbers each time the script runs for one request.
+//! The word `counts` has the number of keys and that of the database. The text travels with each call, so that the node
+//! needs no cache. The seed gives `math.random` and commands such as SPOP the same numbers in each run of one request.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -16,13 +14,13 @@ use crate::command::acl::{Denial, Permissions};
 use crate::command::errors::CommandError;
 use crate::command::persistence::limits::OUT_OF_MEMORY;
 use crate::command::spec::{CommandId, CommandSpec, Flags};
-use crate::command::transaction::context::{MissingKeys, TransactionContext, is_executable};
+use crate::command::transaction::context::{MissingKeys, TransactionContext};
 use crate::command::{databases, table, updates};
 use crate::coordinator::{UpdateCommand, UpdateContext};
 use crate::database::{Database, name_of};
+use crate::pubsub::Message;
 use crate::ring::Slot;
 use crate::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
-use crate::time::UnixMs;
 
 const NAME: Bytes = Bytes::from_static(b"REVAL");
 const READ_ONLY: Bytes = Bytes::from_static(b"RO");
@@ -31,9 +29,6 @@ const READ_WRITE: Bytes = Bytes::from_static(b"RW");
 const FULL: Bytes = Bytes::from_static(b"FULL");
 /// The words before the keys.
 const HEADER_WORDS: usize = 5;
-
-/// The longest that a script may run. Meanwhile its node's thread serves nobody else.
-const RUN_MAX: Duration = Duration::from_secs(1);
 
 /// The word `options`: `RO` or `RW`, and behind a tab the permissions of the client's user if they are limited.
 pub(super) fn options(is_read_only: bool, is_full: bool, limits: Option<&Permissions>) -> Bytes {
@@ -50,126 +45,80 @@ pub(super) fn options(is_read_only: bool, is_full: bool, limits: Option<&Permiss
     }
 }
 
-/// The update that runs a script. `words` are its keys, `key_count` of them, and its arguments.
-pub(super) fn build_update(
-    source: Bytes,
-    options: Bytes,
-    seed: u32,
-    (database, key_count): (Database, usize),
-    words: impl Iterator<Item = Bytes>,
-    protocol: Protocol,
-) -> UpdateCommand {
-    let counts = Counts { keys: key_count, further: 0, database };
-    let header = [NAME, options, seed.to_string().into(), source, counts.to_word()];
-    update_of(header.into_iter().chain(words).collect(), counts, protocol)
+/// The words before the keys and arguments of a script.
+pub(super) fn header(source: Bytes, options: Bytes, database: Database, key_count: usize) -> [Bytes; HEADER_WORDS] {
+    let counts = format!("{key_count} {}", database.number());
+    [NAME, options, fastrand::u32(..).to_string().into(), source, counts.into()]
 }
 
-/// Parses a script that another node has forwarded.
+/// The text of the script in an update.
+pub(super) fn source_of(update: &UpdateCommand) -> &[u8] {
+    &update.args[3]
+}
+
+/// The update with these words.
 ///
 /// # Errors
 /// The words do not fit together.
 pub(in crate::command) fn parse_update(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateCommand, CommandError> {
-    let counts = Counts::parse(&args).ok_or(CommandError::Syntax)?;
-    Ok(update_of(args, counts, protocol))
-}
-
-fn update_of(args: Vec<Bytes>, counts: Counts, protocol: Protocol) -> UpdateCommand {
-    let mut keys: SmallVec<[Bytes; 1]> = SmallVec::new();
-    let further = &args[args.len() - counts.further..];
-    for key in args[HEADER_WORDS..HEADER_WORDS + counts.keys].iter().chain(further) {
-        if !keys.contains(key) {
-            keys.push(key.clone());
-        }
-    }
+    let keys: SmallVec<[Bytes; 1]> = declared_keys(&args).ok_or(CommandError::Syntax)?.into();
     let slot = keys.first().map_or(Slot::FIRST, |key| Slot::of_key(key));
-    UpdateCommand { slot, keys, args, protocol, update_fn: updates::apply_update, propose_locally: false }
+    Ok(UpdateCommand { slot, keys, args, protocol, update_fn: updates::apply_update, propose_locally: false })
 }
 
-/// Runs a script that was given no keys. False: it needs some, which the update has then.
-pub(super) fn run_without_keys(update: &mut UpdateCommand, now: UnixMs, out: &mut Vec<u8>) -> bool {
-    let reply_at = out.len();
-    let more_keys = {
-        let args: SmallVec<[&[u8]; 8]> = update.args.iter().map(|word| &**word).collect();
-        let mut context = UpdateContext::new(&args, &[], &[], now, update.protocol, out);
-        (update.update_fn)(&mut context);
-        context.more_keys
-    };
-    if more_keys.is_empty() {
-        return true;
-    }
-    out.truncate(reply_at);
-    let counts = Counts::parse(&update.args).expect("it has run");
-    let (mut args, counts) = (std::mem::take(&mut update.args), Counts { further: more_keys.len(), ..counts });
-    args[HEADER_WORDS - 1] = counts.to_word();
-    args.extend(more_keys);
-    *update = update_of(args, counts, update.protocol);
-    false
+/// The keys among the words of a script; `None` if these are any other words.
+pub(in crate::command) fn declared_keys<Word: AsRef<[u8]>>(words: &[Word]) -> Option<&[Word]> {
+    parse_counts(words).map(|(key_count, _)| &words[HEADER_WORDS..][..key_count])
 }
 
-/// How many keys a script is given, and how many others it is known to need.
-#[derive(Clone, Copy)]
-struct Counts {
-    keys: usize,
-    further: usize,
-    /// The database of its client.
-    database: Database,
+/// The number of keys, and the database.
+fn parse_counts(words: &[impl AsRef<[u8]>]) -> Option<(usize, Database)> {
+    let counts = words.get(HEADER_WORDS - 1).filter(|_| NAME == words[0].as_ref())?;
+    let (keys, database) = std::str::from_utf8(counts.as_ref()).ok()?.split_once(' ')?;
+    keys.parse().ok().filter(|&keys| keys <= words.len() - HEADER_WORDS).zip(Database::new(database.parse().ok()?))
 }
 
-impl Counts {
-    fn to_word(self) -> Bytes {
-        match self.database {
-            Database::DEFAULT => format!("{} {}", self.keys, self.further).into(),
-            database => format!("{} {} {}", self.keys, self.further, database.number()).into(),
-        }
-    }
-
-    /// Those of these words; `None` if they do not fit together.
-    fn parse(args: &[impl AsRef<[u8]>]) -> Option<Self> {
-        let (keys, further) = std::str::from_utf8(args.get(HEADER_WORDS - 1)?.as_ref()).ok()?.split_once(' ')?;
-        let (further, database) = further.split_once(' ').unwrap_or((further, "0"));
-        let counts = Self {
-            keys: keys.parse().ok()?,
-            further: further.parse().ok()?,
-            database: Database::new(database.parse().ok()?)?,
-        };
-        (counts.keys.checked_add(counts.further)? <= args.len() - HEADER_WORDS).then_some(counts)
-    }
-}
-
-/// REVAL: runs a script. What it has changed before an error stays, as in Redis.
+/// REVAL: runs a script as an update of its own.
 pub(in crate::command) fn apply(update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let counts = Counts::parse(update.args).ok_or(CommandError::Syntax)?;
-    let seed = std::str::from_utf8(update.args[2]).ok().and_then(|seed| seed.parse().ok());
-    let (keys, args) = update.args[HEADER_WORDS..update.args.len() - counts.further].split_at(counts.keys);
+    let mut context = TransactionContext::new(update);
+    execute(&mut context, update.args, update.protocol, update.out)?;
+    context.finish(update)
+}
+
+/// Runs a script and appends its reply, unless `context` is stopped. What it has changed before an error stays, as in
+/// Redis.
+pub(in crate::command) fn execute(
+    context: &mut TransactionContext<'_>,
+    words: &[&[u8]],
+    protocol: Protocol,
+    out: &mut Vec<u8>,
+) -> Result<(), CommandError> {
+    let (key_count, database) = parse_counts(words).ok_or(CommandError::Syntax)?;
+    let seed = std::str::from_utf8(words[2]).ok().and_then(|seed| seed.parse().ok());
+    let (keys, args) = words[HEADER_WORDS..].split_at(key_count);
     let names: SmallVec<[&[u8]; 4]> = keys.iter().map(|key| name_of(key)).collect();
-    let script = Script { source: update.args[3], keys: &names, args, random_seed: seed.ok_or(CommandError::Syntax)? };
-    let flags = script::check(script.source).map_err(CommandError::Script)?;
-    let mut options = update.args[1].splitn(2, |&byte| byte == b'\t');
+    let script = Script { source: words[3], keys: &names, args, random_seed: seed.ok_or(CommandError::Syntax)? };
+    let flags = script::flags(script.source).map_err(CommandError::Script)?;
+    let mut options = words[1].splitn(2, |&byte| byte == b'\t');
     let mode = options.next();
     let is_full = mode == Some(&FULL) && !flags.allow_oom;
     let is_read_only = mode == Some(&READ_ONLY) || flags.no_writes;
     let limits = options.next().map(|text| Permissions::decode(text).ok_or(CommandError::Syntax)).transpose()?;
-    let mut host = ScriptHost {
-        context: TransactionContext::new(update),
-        database: counts.database,
-        is_read_only,
-        is_full,
-        limits,
-    };
-    let reply_at = update.out.len();
-    match script::run(&script, update.protocol, TimeLimit(RUN_MAX), &mut host, update.out) {
-        ScriptOutcome::Replied => {}
-        // It has used a key that the update lacks.
-        ScriptOutcome::Stopped => update.out.truncate(reply_at),
-        ScriptOutcome::TimedOut => return Err(CommandError::ScriptTimedOut),
+    let (time_left, thread_seed) = (context.time_left(), fastrand::get_seed());
+    let mut host = ScriptHost { context, database, is_read_only, is_full, limits };
+    fastrand::seed(script.random_seed.into());
+    if time_left.is_zero()
+        || script::run(&script, protocol, TimeLimit(time_left), &mut host, out) == ScriptOutcome::TimedOut
+    {
+        host.context.time_out();
     }
-    host.context.finish(update);
+    fastrand::seed(thread_seed);
     Ok(())
 }
 
 /// Carries out the commands of a script.
-struct ScriptHost<'a> {
-    context: TransactionContext<'a>,
+struct ScriptHost<'a, 'update> {
+    context: &'a mut TransactionContext<'update>,
     database: Database,
     is_read_only: bool,
     /// Whether memory is full and the script has not written yet. Once it has, it may finish.
@@ -178,7 +127,7 @@ struct ScriptHost<'a> {
     limits: Option<Rc<Permissions>>,
 }
 
-impl ScriptHost<'_> {
+impl ScriptHost<'_, '_> {
     /// Why a script may not use this command, in Redis' words.
     fn refusal(&self, args: &[&[u8]]) -> Result<&'static CommandSpec, String> {
         let spec = table::resolve(args.iter().copied()).map_err(|error| match error {
@@ -195,17 +144,16 @@ impl ScriptHost<'_> {
         if self.is_full && spec.flags.contains(Flags::DENYOOM) {
             return Err(OUT_OF_MEMORY.to_owned());
         }
-        if self.is_read_only && spec.flags.contains(Flags::WRITE) {
+        if self.is_read_only
+            && (spec.flags.contains(Flags::WRITE) || matches!(spec.id, CommandId::Publish | CommandId::SPublish))
+        {
             return Err("ERR Write commands are not allowed from read-only scripts.".to_owned());
         }
-        match is_executable(spec) || spec.id == CommandId::Select {
-            true => Ok(spec),
-            false => Err(CommandError::NotInUpdate(spec.name).to_string()),
-        }
+        Ok(spec)
     }
 }
 
-impl CommandHost for ScriptHost<'_> {
+impl CommandHost for ScriptHost<'_, '_> {
     fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) -> Result<(), Stop> {
         let spec = table::resolve(args.iter().copied()).ok();
         let qualified = spec.and_then(|spec| databases::qualify(self.database, spec, args));
@@ -218,17 +166,23 @@ impl CommandHost for ScriptHost<'_> {
                 return Ok(());
             }
         }
-        if spec.is_some_and(|spec| spec.id == CommandId::Select) {
-            match databases::parse_database(args[1]) {
-                Ok(database) => {
-                    self.database = database;
-                    reply::ok(out);
-                }
-                Err(error) => reply::error(out, &error.to_string()),
+        let result = match spec.map(|spec| spec.id) {
+            Some(CommandId::Select) => databases::parse_database(args[1]).map(|database| {
+                self.database = database;
+                reply::ok(out);
+            }),
+            Some(id @ (CommandId::Publish | CommandId::SPublish)) => self
+                .context
+                .publish(Message { is_sharded: id == CommandId::SPublish, channel: args[1], payload: args[2] }, out),
+            Some(id @ (CommandId::Keys | CommandId::Scan | CommandId::DbSize)) => {
+                self.context.list_keys((id, args), self.database, out)
             }
-            return Ok(());
+            _ => return self.context.execute(args, protocol, out).map_err(|MissingKeys| Stop),
+        };
+        if let Err(error) = result {
+            reply::error(out, &error.to_string());
         }
-        self.context.execute(args, protocol, out).map_err(|MissingKeys| Stop)
+        if self.context.is_stopped() { Err(Stop) } else { Ok(()) }
     }
 
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {

@@ -6,10 +6,14 @@
 //! [`crate::command::updates`] and the replies of [`crate::command::read_query`] serve a single command and a
 //! transaction alike. A copy is made only of a key that changes.
 //!
-//! A command may name a key that the update was not given. It is not carried out, and the update has to start again
-//! with that key ([`TransactionContext::finish`] requests it).
+//! A command may name a key that the update was not given. Then it works on this node's own copy where that is possible,
+//! and otherwise the run stops. In both cases [`TransactionContext::finish`] requests the key.
 
+mod listing;
+
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
@@ -20,41 +24,65 @@ use crate::command::errors::CommandError;
 use crate::command::read_query::{self, ReadQuery};
 use crate::command::spec::{CommandId, CommandSpec};
 use crate::command::{bitfield, config_get, connection, lcs, table, updates};
-use crate::coordinator::{Change, Changes, CurrentValue, UpdateContext};
+use crate::coordinator::{Change, CurrentValue, Interruption, RunScope, UpdateContext};
+use crate::pubsub::{Message, OwnedMessage};
+use crate::ring::Slot;
+use crate::store::Record;
 use crate::time::UnixMs;
 use crate::version::Version;
+
+/// How long the scripts of an update may run on a thread that serves clients, and on any other.
+const QUICK_RUN_MAX: Duration = Duration::from_millis(5);
+const SLOW_RUN_MAX: Duration = Duration::from_secs(1);
+/// The memory of all that the scripts of an update publish.
+const PUBLISHED_BYTES_MAX: usize = 64 << 20;
 
 /// A command names keys that the update was not given. It has had no effect and has no reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::command) struct MissingKeys;
 
 /// The keys of an update while its commands are carried out.
-#[derive(Debug)]
 pub(in crate::command) struct TransactionContext<'a> {
-    /// In the order of [`UpdateContext::keys`]. Of a key that occurs there twice the first is used.
+    /// In the order of [`UpdateContext::keys`], then further ones. Of a key that occurs twice the first is used.
     keys: Vec<WorkingCopy<'a>>,
-    positions: HashMap<&'a [u8], usize, RandomState>,
+    positions: HashMap<Cow<'a, [u8]>, usize, RandomState>,
     missing: BTreeSet<Bytes>,
     now: UnixMs,
+    scope: Option<RunScope<'a>>,
+    /// The positions of the keys that were absent and have been written.
+    created: Vec<usize>,
+    messages: Vec<OwnedMessage>,
+    published_bytes: usize,
+    listed_bytes: usize,
+    /// When the first script began.
+    began: Option<Instant>,
+    interruption: Option<Interruption>,
 }
 
 /// What a key held when the update began, and how the commands so far have changed it.
-#[derive(Debug)]
 struct WorkingCopy<'a> {
-    before: Option<CurrentValue<'a>>,
+    name: Cow<'a, [u8]>,
+    /// The value that the update was given.
+    given: Option<CurrentValue<'a>>,
+    /// This node's own copy of a key that it was not given.
+    peeked: Option<Record>,
     change: Option<Change>,
 }
 
 impl WorkingCopy<'_> {
+    fn before(&self) -> Option<CurrentValue<'_>> {
+        self.given.or_else(|| CurrentValue::of(self.peeked.as_ref()?))
+    }
+
     fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
         match &self.change {
-            None => self.before,
+            None => self.before(),
             Some(Change::Put { value, expires_at }) if expires_at.is_none_or(|at| now < at) => {
-                let version = self.before.map(|before| before.version).unwrap_or_default();
+                let version = self.before().map(|before| before.version).unwrap_or_default();
                 Some(CurrentValue { value: value.as_ref(), expires_at: *expires_at, version })
             }
             &Some(Change::Expire(expires_at)) if expires_at.is_none_or(|at| now < at) => {
-                self.before.map(|before| CurrentValue { expires_at, ..before })
+                self.before().map(|before| CurrentValue { expires_at, ..before })
             }
             Some(_) => None,
         }
@@ -69,7 +97,7 @@ impl WorkingCopy<'_> {
 
     /// The change to carry out. A key that was absent and is absent again does not change.
     fn into_change(self, now: UnixMs) -> Option<Change> {
-        let is_absent = self.before.is_none() && self.current(now).is_none();
+        let is_absent = self.before().is_none() && self.current(now).is_none();
         self.change.filter(|_| !is_absent)
     }
 }
@@ -87,16 +115,61 @@ impl<'a> TransactionContext<'a> {
     pub(in crate::command) fn new(update: &UpdateContext<'a>) -> Self {
         let mut positions = HashMap::with_capacity_and_hasher(update.keys.len(), RandomState::default());
         for (position, key) in update.keys.iter().enumerate() {
-            positions.entry(*key).or_insert(position);
+            positions.entry(Cow::Borrowed(*key)).or_insert(position);
         }
-        let keys = update.current.iter().map(|&before| WorkingCopy { before, change: None }).collect();
-        Self { keys, positions, missing: BTreeSet::new(), now: update.now }
+        let copy = |(&name, &given)| WorkingCopy { name: Cow::Borrowed(name), given, peeked: None, change: None };
+        Self {
+            keys: update.keys.iter().zip(update.current).map(copy).collect(),
+            positions,
+            missing: BTreeSet::new(),
+            now: update.now,
+            scope: update.scope,
+            created: Vec::new(),
+            messages: Vec::new(),
+            published_bytes: 0,
+            listed_bytes: 0,
+            began: None,
+            interruption: None,
+        }
+    }
+
+    fn may_block(&self) -> bool {
+        self.scope.is_none_or(|scope| scope.may_block)
+    }
+
+    /// How long scripts may still run. The time begins with the first call.
+    pub(in crate::command) fn time_left(&mut self) -> Duration {
+        let limit = if self.may_block() { SLOW_RUN_MAX } else { QUICK_RUN_MAX };
+        limit.saturating_sub(self.began.get_or_insert_with(Instant::now).elapsed())
+    }
+
+    /// Stops the run, because no time is left.
+    pub(in crate::command) fn time_out(&mut self) {
+        self.interruption = Some(Interruption::TooSlow);
+    }
+
+    /// Whether the run cannot go on.
+    pub(in crate::command) fn is_stopped(&self) -> bool {
+        self.interruption.is_some() || !self.missing.is_empty()
+    }
+
+    /// Has a message published if the update takes effect, and replies with the number of this node's subscribers.
+    pub(in crate::command) fn publish(&mut self, message: Message<'_>, out: &mut Vec<u8>) -> Result<(), CommandError> {
+        self.published_bytes += size_of::<OwnedMessage>() + message.channel.len() + message.payload.len();
+        if self.published_bytes > PUBLISHED_BYTES_MAX {
+            return Err(CommandError::text(
+                "ERR a script can publish 64 MB at most: divide its work among several calls",
+            ));
+        }
+        self.messages.push(message.into());
+        write_count(self.scope.map_or(0, |scope| scope.replica.subscriptions.receiver_count(message)), out);
+        Ok(())
     }
 
     /// The version of a key's record; `None` if it has no value, or is no key of the update.
     pub(super) fn version_of(&self, key: &[u8]) -> Option<Version> {
         let position = *self.positions.get(key)?;
-        self.keys[position].before.map(|before| before.version)
+        self.keys[position].before().map(|before| before.version)
     }
 
     /// Carries out a command and appends its reply, which may be an error. `args` begin with its name.
@@ -123,23 +196,51 @@ impl<'a> TransactionContext<'a> {
         if self.missing.is_empty() { Ok(()) } else { Err(MissingKeys) }
     }
 
-    /// Ends the update: moves the changes into it, or the keys that it lacks.
-    pub(in crate::command) fn finish(self, update: &mut UpdateContext<'_>) {
-        let Self { keys, missing, now, .. } = self;
-        let changed = keys.into_iter().enumerate();
-        update.changes = match missing.is_empty() {
-            true => changed.filter_map(|(position, key)| Some((position, key.into_change(now)?))).collect(),
-            false => Changes::new(),
-        };
-        update.more_keys = missing.into_iter().collect();
+    /// Ends the run: moves its changes and messages into the update, and the keys that it was not given.
+    ///
+    /// # Errors
+    /// Its scripts have used up all the time that they can get.
+    pub(in crate::command) fn finish(self, update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+        if self.interruption == Some(Interruption::TooSlow) && self.may_block() {
+            return Err(CommandError::ScriptTimedOut);
+        }
+        let is_stopped = self.is_stopped();
+        let Self { keys, missing, now, messages, interruption, .. } = self;
+        let further = &keys[update.keys.len()..];
+        update.peeked = further.iter().map(|key| key.peeked.as_ref().map(Record::version)).collect();
+        update.more_keys = further.iter().map(|key| Bytes::copy_from_slice(&key.name)).chain(missing).collect();
+        update.interruption = interruption;
+        if !is_stopped {
+            let changed = keys.into_iter().enumerate();
+            update.changes = changed.filter_map(|(position, key)| Some((position, key.into_change(now)?))).collect();
+            update.messages = messages;
+        }
+        Ok(())
+    }
+
+    /// Adds this node's own copy of a key and returns its position; `None` if the run has to stop.
+    fn peek(&mut self, key: &[u8]) -> Option<usize> {
+        let (replica, slot) = (self.scope.filter(|scope| !scope.holds_locks)?.replica, Slot::of_key(key));
+        // A key that only others keep is taken for absent, unless no quorum is going to confirm that.
+        (replica.topology.quorum.replicas > 1 || replica.topology.replicas(slot).contains(replica.number)).then(|| {
+            let (name, position) = (Cow::<[u8]>::Owned(key.to_vec()), self.keys.len());
+            self.positions.insert(name.clone(), position);
+            self.keys.push(WorkingCopy {
+                name,
+                given: None,
+                peeked: replica.store.peek(slot, key, self.now),
+                change: None,
+            });
+            position
+        })
     }
 
     /// The positions of a command's keys.
     fn find_keys<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) -> Result<SmallVec<[usize; 4]>, MissingKeys> {
         let mut found = SmallVec::new();
         for key in keys {
-            match self.positions.get(key) {
-                Some(&position) => found.push(position),
+            match self.positions.get(key).copied().or_else(|| self.peek(key)) {
+                Some(position) => found.push(position),
                 None => drop(self.missing.insert(Bytes::copy_from_slice(key))),
             }
         }
@@ -166,9 +267,7 @@ impl<'a> TransactionContext<'a> {
                     self.write_reply(ReadQuery::ValueOrNil, key, protocol, out);
                 }
             }
-            Id::MSet => self.put_all(args, keys, out)?,
             Id::Exists | Id::Touch => write_count(keys.iter().filter(|&&key| self.current(key).is_some()).count(), out),
-            Id::Del | Id::Unlink => write_count(keys.iter().filter(|&&key| self.delete(key)).count(), out),
             Id::BitFieldRo => {
                 let operations = bitfield::parse_operations(args[2..].iter().copied())?;
                 let fields = bitfield::read_only_fields(&operations).ok_or(CommandError::BitfieldReadOnly)?;
@@ -211,7 +310,11 @@ impl<'a> TransactionContext<'a> {
             };
             if more_keys.is_empty() {
                 for (position, change) in changes {
-                    self.keys[keys[position]].apply(change);
+                    let copy = &mut self.keys[keys[position]];
+                    if copy.change.is_none() && copy.before().is_none() {
+                        self.created.push(keys[position]);
+                    }
+                    copy.apply(change);
                 }
                 return Ok(());
             }
@@ -234,25 +337,6 @@ impl<'a> TransactionContext<'a> {
     fn write_reply(&self, query: ReadQuery, key: usize, protocol: Protocol, out: &mut Vec<u8>) {
         let live = self.current(key).map(|current| (current.value, current.expires_at));
         read_query::write_reply(query, live, protocol, out);
-    }
-
-    /// MSET: of a key that is named twice the last value counts.
-    fn put_all(&mut self, args: &[&[u8]], keys: &[usize], out: &mut Vec<u8>) -> Result<(), CommandError> {
-        let (pairs, []) = args[1..].as_chunks::<2>() else { return Err(CommandError::WrongArity("mset")) };
-        for (&key, [_, value]) in keys.iter().zip(pairs) {
-            self.keys[key].change = Some(Change::Put { value: Bytes::copy_from_slice(value).into(), expires_at: None });
-        }
-        reply::ok(out);
-        Ok(())
-    }
-
-    /// Deletes a key. Returns whether it had a value.
-    fn delete(&mut self, key: usize) -> bool {
-        let has_value = self.current(key).is_some();
-        if has_value {
-            self.keys[key].change = Some(Change::Delete);
-        }
-        has_value
     }
 }
 

@@ -29,7 +29,7 @@ use super::{acl, databases, monitor, pubsub, updates};
 use queue::QueuedCommands;
 
 pub(super) use queue::{COMMANDS_MAX, QUEUE_BYTES_MAX};
-pub(super) use run::{Execution, run};
+pub(super) use run::{Execution, ScriptedExecution, run, run_scripted};
 pub(super) use watch::{WATCHED_MAX, Watch, watch};
 pub(super) use words::{REPLY_BYTES_MAX, apply, parse_update};
 
@@ -148,7 +148,7 @@ impl Context<'_> {
             return Err(CommandError::NotInTransaction);
         }
         if !transaction.has_failed {
-            transaction.queue.push(spec, self.request)?;
+            transaction.queue.push(spec, self.request, transaction.database)?;
             // If SELECT is going to fail, the database stays.
             if spec.id == Id::Select
                 && let Ok(database) = databases::parse_database(self.request.arg(1))
@@ -225,6 +225,10 @@ impl Context<'_> {
             return Ok(Flow::Barrier);
         }
         let (transaction, watched) = (self.state.transaction.take().unwrap_or_default(), self.state.unwatch());
+        if transaction.queue.has_scripts {
+            let execution = ScriptedExecution { watched, queue: transaction.queue };
+            return Ok(Flow::defer(DeferredCommand::ExecScripts(Box::new(execution))));
+        }
         let execution = Execution::new(watched, transaction.queue);
         let store = &self.server.store;
         let is_alone = store.quorum().replicas == 1 && store.replica.topology.is_fully_replicated();

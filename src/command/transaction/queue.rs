@@ -12,6 +12,7 @@ use bytes::Bytes;
 use crate::codec::{LARGE_BULK_BYTES, Request};
 use crate::command::errors::CommandError;
 use crate::command::spec::{CommandId, CommandSpec, Flags};
+use crate::database::Database;
 
 use super::context::is_executable;
 
@@ -38,9 +39,7 @@ impl Placement {
             Id::DbSize | Id::Keys | Id::Scan | Id::RandomKey | Id::FlushAll | Id::FlushDb | Id::Hello => {
                 Self::BetweenUpdates
             }
-            // A script is an update of its own.
-            _ if spec.flags.contains(Flags::COUNTED_KEYS) => Self::BetweenUpdates,
-            _ if is_executable(spec) => Self::InUpdate,
+            _ if is_executable(spec) || spec.flags.contains(Flags::COUNTED_KEYS) => Self::InUpdate,
             _ => Self::AfterUpdate,
         }
     }
@@ -53,6 +52,9 @@ pub(super) fn is_in_update(spec: &CommandSpec) -> bool {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct QueuedCommand {
+    id: CommandId,
+    /// The database that is selected when it runs.
+    database: Database,
     words: usize,
     placement: Placement,
 }
@@ -66,6 +68,7 @@ pub(super) struct QueuedCommands {
     bytes: usize,
     /// So many words no longer keep their read buffers alive.
     detached: usize,
+    pub(super) has_scripts: bool,
 }
 
 /// Commands that are one atomic update, and those that are served after it. Each has its place among the replies.
@@ -96,13 +99,24 @@ impl QueuedCommands {
     ///
     /// # Errors
     /// There are too many commands or bytes. Nothing was added.
-    pub(super) fn push(&mut self, spec: &CommandSpec, request: &Request<'_>) -> Result<(), CommandError> {
+    pub(super) fn push(
+        &mut self,
+        spec: &CommandSpec,
+        request: &Request<'_>,
+        database: Database,
+    ) -> Result<(), CommandError> {
         let bytes = self.bytes + request.args().map(|word| size_of::<Bytes>() + word.len()).sum::<usize>();
         if self.commands.len() == COMMANDS_MAX || bytes > QUEUE_BYTES_MAX {
             return Err(CommandError::TransactionTooLarge);
         }
         self.bytes = bytes;
-        self.commands.push(QueuedCommand { words: request.len(), placement: Placement::of(spec) });
+        self.has_scripts |= spec.flags.contains(Flags::COUNTED_KEYS);
+        self.commands.push(QueuedCommand {
+            id: spec.id,
+            database,
+            words: request.len(),
+            placement: Placement::of(spec),
+        });
         self.words.extend((0..request.len()).map(|argument| request.bytes(argument)));
         Ok(())
     }
@@ -118,6 +132,31 @@ impl QueuedCommands {
         let mut copy = Bytes::from(copy);
         for word in added.iter_mut().filter(|word| is_small(word)) {
             *word = copy.split_to(word.len());
+        }
+    }
+
+    /// The SHA1 of each script that is called by it, as the client has sent it.
+    pub(super) fn digests(&self) -> impl Iterator<Item = &[u8]> {
+        let commands = self.commands.iter().zip(self.iter());
+        commands
+            .filter(|(command, _)| matches!(command.id, CommandId::EvalSha | CommandId::EvalShaRo))
+            .map(|(_, words)| words[1])
+    }
+
+    /// Lets `rewrite` change the words of each command. One for which it fails is served on its own, which gives the
+    /// client the error.
+    pub(super) fn rewrite(
+        &mut self,
+        rewrite: impl Fn(CommandId, Database, &mut Vec<Bytes>) -> Result<(), CommandError>,
+    ) {
+        let mut rest = std::mem::take(&mut self.words).into_iter();
+        for command in &mut self.commands {
+            let mut words = rest.by_ref().take(command.words).collect();
+            if rewrite(command.id, command.database, &mut words).is_err() {
+                command.placement = Placement::AfterUpdate;
+            }
+            command.words = words.len();
+            self.words.extend(words);
         }
     }
 
@@ -170,7 +209,7 @@ mod tests {
         for command in commands {
             let requests = request(command);
             let request = requests.first();
-            queue.push(table::resolve(request.args()).unwrap(), &request).unwrap();
+            queue.push(table::resolve(request.args()).unwrap(), &request, Database::DEFAULT).unwrap();
         }
         queue
     }
@@ -195,7 +234,7 @@ mod tests {
         let mut queue = queue(&["SET a 1"]);
         queue.detach();
         let requests = request("APPEND bb ''");
-        queue.push(table::lookup(b"append").unwrap(), &requests.first()).unwrap();
+        queue.push(table::lookup(b"append").unwrap(), &requests.first(), Database::DEFAULT).unwrap();
         let before = queue.words.clone();
         queue.detach();
         assert_eq!(queue.words, before);
@@ -209,8 +248,11 @@ mod tests {
         let mut queue =
             QueuedCommands { bytes: QUEUE_BYTES_MAX - 2 * size_of::<Bytes>() - 4, ..QueuedCommands::default() };
         let get = table::lookup(b"get").unwrap();
-        assert_eq!(queue.push(get, &request("GET kk").first()), Err(CommandError::TransactionTooLarge));
-        assert_eq!(queue.push(get, &request("GET k").first()), Ok(()));
+        assert_eq!(
+            queue.push(get, &request("GET kk").first(), Database::DEFAULT),
+            Err(CommandError::TransactionTooLarge)
+        );
+        assert_eq!(queue.push(get, &request("GET k").first(), Database::DEFAULT), Ok(()));
         assert_eq!(queue.len(), 1);
     }
 }

@@ -16,7 +16,7 @@ use crate::command::dispatch::{Flow, Invocation, dispatch};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::command::spec::CommandId;
-use crate::command::{table, updates, wait};
+use crate::command::{scripting, table, updates, wait};
 use crate::coordinator::{Outcomes, UpdateCommand};
 use crate::ring::Slot;
 
@@ -30,11 +30,19 @@ pub(crate) struct Execution {
     watched: Vec<WatchedKey>,
     commands: usize,
     parts: Vec<Part>,
+    has_scripts: bool,
+}
+
+/// A transaction whose scripts still have to be looked up.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ScriptedExecution {
+    pub(super) watched: Vec<WatchedKey>,
+    pub(super) queue: QueuedCommands,
 }
 
 impl Execution {
     pub(super) fn new(watched: Vec<WatchedKey>, queue: QueuedCommands) -> Self {
-        Self { watched, commands: queue.len(), parts: queue.into_parts() }
+        Self { watched, commands: queue.len(), has_scripts: queue.has_scripts, parts: queue.into_parts() }
     }
 
     /// The number of its commands.
@@ -70,6 +78,21 @@ impl Execution {
     }
 }
 
+/// As [`run`], for a transaction with scripts.
+pub(in crate::command) async fn run_scripted(
+    server: &Server,
+    client: &Arc<Client>,
+    state: &mut SessionState,
+    execution: ScriptedExecution,
+    batch: &mut RequestBatch,
+) {
+    let ScriptedExecution { watched, mut queue } = execution;
+    let unknown = scripting::unknown_digests(server, queue.digests());
+    scripting::fetch(server, unknown).await;
+    queue.rewrite(|command, database, words| scripting::prepare_queued(server, state, (command, database), words));
+    run(server, client, state, Execution::new(watched, queue), batch).await;
+}
+
 /// Carries out a transaction and appends its reply to the batch.
 ///
 /// If the first update fails, nothing was done, and the error is the reply of EXEC. If a later one fails, the error
@@ -81,17 +104,19 @@ pub(in crate::command) async fn run(
     execution: Execution,
     batch: &mut RequestBatch,
 ) {
+    let is_open = execution.has_scripts;
     if execution.is_one_update() {
-        let reply = run_update(server, execution.into_update(state.protocol)).await;
+        let reply = run_update(server, execution.into_update(state.protocol), is_open, batch).await;
         return batch.out.extend_from_slice(&reply);
     }
-    let Execution { mut watched, commands, parts } = execution;
+    let Execution { mut watched, commands, parts, .. } = execution;
     let mut replies = vec![Bytes::new(); commands];
     for (number, part) in parts.into_iter().enumerate() {
         let watched = std::mem::take(&mut watched);
         let Part { places, lengths, words, others } = part;
         if !places.is_empty() || !watched.is_empty() {
-            let reply = run_update(server, build_update(&watched, lengths, words, state.protocol)).await;
+            let reply =
+                run_update(server, build_update(&watched, lengths, words, state.protocol), is_open, batch).await;
             match split_array(&reply) {
                 Some(elements) => {
                     places.iter().zip(elements).for_each(|(&place, element)| replies[place] = reply.slice_ref(element));
@@ -111,8 +136,9 @@ pub(in crate::command) async fn run(
 }
 
 /// Carries out an update and returns its reply.
-async fn run_update(server: &Server, update: UpdateCommand) -> Bytes {
+async fn run_update(server: &Server, update: UpdateCommand, is_open: bool, batch: &mut RequestBatch) -> Bytes {
     match super::check_nodes(server) {
+        Ok(()) if is_open => scripting::open::run(server, update, batch).await,
         Ok(()) => updates::run(server, update).await,
         Err(error) => error_reply(&error),
     }

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
 use crate::command::errors::CommandError;
-use crate::command::{table, updates};
+use crate::command::{scripting, table, updates};
 use crate::coordinator::{UpdateCommand, UpdateContext};
 use crate::ring::Slot;
 use crate::version::Version;
@@ -102,15 +102,15 @@ pub(super) fn build_update(
 /// The words do not fit together.
 pub(in crate::command) fn parse_update(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateCommand, CommandError> {
     let layout = Layout::parse(&args).ok_or(CommandError::Syntax)?;
-    let update = update_of(&layout, args, protocol);
-    // What needs no key needs no other node.
-    if update.keys.is_empty() { Err(CommandError::Syntax) } else { Ok(update) }
+    Ok(update_of(&layout, args, protocol))
 }
 
 fn update_of(layout: &Layout, args: Vec<Bytes>, protocol: Protocol) -> UpdateCommand {
     let mut keys: SmallVec<[Bytes; 1]> = layout.watched(&args).iter().map(|[key, _]| key.clone()).collect();
     for command in layout.commands(&args) {
-        if let Ok(spec) = table::resolve(command.iter().map(|word| &**word)) {
+        if let Some(declared) = scripting::declared_keys(command) {
+            keys.extend(declared.iter().cloned());
+        } else if let Ok(spec) = table::resolve(command.iter().map(|word| &**word)) {
             let named = spec.key_positions(command).into_iter();
             keys.extend(named.map(|argument| command[argument].clone()));
         }
@@ -137,7 +137,13 @@ pub(in crate::command) fn apply(update: &mut UpdateContext<'_>) -> Result<(), Co
     let reply_at = update.out.len();
     reply::array(update.out, layout.commands.len());
     for command in layout.commands(update.args) {
-        if context.execute(command, update.protocol, update.out).is_err() {
+        let is_stopped = if scripting::declared_keys(command).is_some() {
+            scripting::execute(&mut context, command, update.protocol, update.out)?;
+            context.is_stopped()
+        } else {
+            context.execute(command, update.protocol, update.out).is_err()
+        };
+        if is_stopped {
             break;
         }
         if update.out.len() - reply_at > REPLY_BYTES_MAX {
@@ -145,8 +151,7 @@ pub(in crate::command) fn apply(update: &mut UpdateContext<'_>) -> Result<(), Co
             return Err(CommandError::RepliesTooLarge);
         }
     }
-    context.finish(update);
-    Ok(())
+    context.finish(update)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod bits;
 mod counters;
 mod expire;
 mod floats;
+mod keys;
 pub(super) mod moves;
 mod restore;
 mod set;
@@ -18,7 +19,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
-use crate::coordinator::{Change, CurrentValue, UpdateCommand, UpdateContext, UpdateRef};
+use crate::coordinator::{Change, CurrentValue, OPEN_UPDATE, UpdateCommand, UpdateContext, UpdateRef};
 use crate::peer::Feature;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
@@ -61,6 +62,8 @@ pub(super) fn handler_of(spec: &CommandSpec) -> Option<Handler> {
         Id::GetSet => set::get_set,
         Id::GetDel => set::get_del,
         Id::GetEx => set::get_ex,
+        Id::MSet => keys::set_all,
+        Id::Del | Id::Unlink => keys::delete,
         Id::MSetNx => set::mset_nx,
         Id::Append => strings::append,
         Id::IncrByFloat => floats::incr_by_float,
@@ -90,6 +93,7 @@ pub(super) fn apply_update(context: &mut UpdateContext<'_>) {
     if let Err(error) = handler.and_then(|effect| effect(context)).and_then(|()| check_sizes(context)) {
         context.out.truncate(reply_at);
         context.changes.clear();
+        context.messages.clear();
         reply::error(context.out, &error.to_string());
     }
 }
@@ -113,16 +117,27 @@ pub(super) fn deletion(slot: Slot, key: Bytes, protocol: Protocol) -> UpdateComm
 /// # Errors
 /// The text of the error reply to the client.
 pub fn parse_update(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateCommand, String> {
-    let spec = table::resolve(args.iter().map(|word| &**word)).map_err(|error| error.to_string())?;
+    let parsed = match args.first().is_some_and(|name| name == OPEN_UPDATE) {
+        true => scripting::open::parse_update(args, protocol),
+        false => parse_words(args, protocol),
+    };
+    // What needs no key needs no other node.
+    let checked = parsed.and_then(|update| if update.keys.is_empty() { Err(CommandError::Syntax) } else { Ok(update) });
+    checked.map_err(|error| error.to_string())
+}
+
+/// Parses a command, a transaction or a script.
+pub(super) fn parse_words(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateCommand, CommandError> {
+    let spec = table::resolve(args.iter().map(|word| &**word))?;
     if spec.id == CommandId::RExec {
-        return transaction::parse_update(args, protocol).map_err(|error| error.to_string());
+        return transaction::parse_update(args, protocol);
     }
     if spec.id == CommandId::REval {
-        return scripting::parse_update(args, protocol).map_err(|error| error.to_string());
+        return scripting::parse_update(args, protocol);
     }
     let keys: SmallVec<[Bytes; 1]> = spec.key_positions(&args).iter().map(|&position| args[position].clone()).collect();
     if handler_of(spec).is_none() || keys.is_empty() {
-        return Err(CommandError::unknown_command(&args[0], []).to_string());
+        return Err(CommandError::unknown_command(&args[0], []));
     }
     let slot = Slot::of_key(&keys[0]);
     Ok(UpdateCommand { slot, keys, args, protocol, update_fn: apply_update, propose_locally: false })
@@ -131,14 +146,10 @@ pub fn parse_update(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateComman
 /// Carries out an update at once if it has no keys or this node is their only replica, and appends the reply to `out`.
 /// False: nothing has happened.
 pub(super) fn run_now(server: &Server, update: &UpdateCommand, now: UnixMs, out: &mut Vec<u8>) -> bool {
-    let args: SmallVec<[&[u8]; 8]> = update.args.iter().map(|word| &**word).collect();
-    let keys: SmallVec<[&[u8]; 4]> = update.keys.iter().map(|key| &**key).collect();
-    let &UpdateCommand { slot, protocol, update_fn, .. } = update;
-    if keys.is_empty() {
-        update_fn(&mut UpdateContext::new(&args, &keys, &[], now, protocol, out));
-        return true;
+    if update.keys.is_empty() {
+        return update.evaluate(&[], now, out).is_empty();
     }
-    server.store.update_local(&UpdateRef { slot, keys: &keys, args: &args, protocol, update_fn }, now, out)
+    update.with_ref(|update| server.store.update_local(update, now, out))
 }
 
 /// Carries out an update, here if that is possible, and returns its reply.

@@ -3,10 +3,9 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::{Interruption, RunScope};
 use crate::codec::Protocol;
-use crate::database::Database;
-use crate::peer::Feature;
-use crate::replica::Replica;
+use crate::pubsub::OwnedMessage;
 use crate::ring::Slot;
 use crate::store::{Record, ascending_slots};
 use crate::time::UnixMs;
@@ -51,17 +50,6 @@ pub enum Change {
 /// The keys of an update that change, by their positions, and how. All others stay as they are.
 pub type Changes = SmallVec<[(usize, Change); 1]>;
 
-/// Checks that all nodes of the cluster can store these changes of `keys`; otherwise returns the client's error.
-pub(super) fn check_storable(replica: &Replica, keys: &[&[u8]], changes: &Changes) -> Result<(), String> {
-    for (position, change) in changes {
-        if let Change::Put { value: Value::Flat(_) | Value::Tree(_), .. } = change {
-            replica.require(Feature::Collections)?;
-        }
-        replica.use_database(Database::of(keys[*position]))?;
-    }
-    Ok(())
-}
-
 /// The function of an update: reads [`UpdateContext::args`] and [`UpdateContext::current`], fills
 /// [`UpdateContext::changes`] and appends one reply to [`UpdateContext::out`]. It may be called several times, each
 /// time with the current values at that time, and only the last call counts.
@@ -84,6 +72,15 @@ pub struct UpdateContext<'a> {
     /// Keys that the update needs besides its own, because it has found out about them only now. If there are any, this
     /// call has no effect, and the update starts again with them behind its other keys.
     pub more_keys: Vec<Bytes>,
+    /// The versions of this node's own copies of [`Self::more_keys`], as far as the call has gone on with these. If it has
+    /// with all, its changes and its reply are those that follow from these versions.
+    pub peeked: Vec<Option<Version>>,
+    /// What is published once the changes have taken effect.
+    pub messages: Vec<OwnedMessage>,
+    /// Set if the call has no effect and has to be repeated in another scope.
+    pub interruption: Option<Interruption>,
+    /// The node, unless the call only computes a reply.
+    pub scope: Option<RunScope<'a>>,
     /// The buffer for the reply.
     pub out: &'a mut Vec<u8>,
 }
@@ -98,7 +95,26 @@ impl<'a> UpdateContext<'a> {
         protocol: Protocol,
         out: &'a mut Vec<u8>,
     ) -> Self {
-        Self { args, keys, current, now, protocol, changes: Changes::new(), more_keys: Vec::new(), out }
+        Self {
+            args,
+            keys,
+            current,
+            now,
+            protocol,
+            changes: Changes::new(),
+            more_keys: Vec::new(),
+            peeked: Vec::new(),
+            messages: Vec::new(),
+            interruption: None,
+            scope: None,
+            out,
+        }
+    }
+
+    /// The key at a position, counted through [`Self::keys`] and then [`Self::more_keys`].
+    #[must_use]
+    pub fn key(&self, position: usize) -> &[u8] {
+        self.keys.get(position).copied().unwrap_or_else(|| &self.more_keys[position - self.keys.len()])
     }
 }
 

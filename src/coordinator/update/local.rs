@@ -1,89 +1,143 @@
-//! Updates of keys whose only replica is this node: carried out at once, under the locks of their slots.
+//! Updates of keys whose only replica is this node.
+//!
+//! As a rule they run under the locks of their slots. One that is slow, or needs keys that it has not named, runs without
+//! any lock on shared records; then its slots are locked, and it takes effect if no version has changed.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
+use tokio::time::Instant;
 
-use super::{Change, CurrentValue, UpdateContext, UpdateRef};
+use super::forward::{CONTENDED, error_reply};
+use super::run::{KeyListings, RunResult, RunScope};
+use super::{Change, CurrentValue, UpdateRef};
 use crate::codec::reply;
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::replica::DISK_UNWELL;
 use crate::ring::Slot;
 use crate::store::{KeyEditor, NewValue, Record, ascending_slots};
 use crate::time::UnixMs;
 use crate::version::Version;
 
+/// One of this many runs holds the locks, so that writes of other clients cannot keep an update from ending.
+const RUNS_PER_LOCKED_RUN: usize = 3;
+/// After this many runs on a thread that serves clients, an update counts as slow.
+const QUICK_RUNS_MAX: usize = 12;
+
 impl ConsistentHashingKvStore {
-    /// Carries out an update at once if this node is the only replica of its keys, and appends the reply to `out`.
-    /// False: nothing has happened, and the update needs [`Self::update`].
+    /// Carries out an update at once if it is quick and this node is the only replica of its keys, and appends the reply
+    /// to `out`. False: nothing has happened, and the update needs [`Self::update`].
     pub fn update_local(&self, update: &UpdateRef<'_>, now: UnixMs, out: &mut Vec<u8>) -> bool {
-        if self.quorum().replicas > 1 {
-            return false;
-        }
-        let mut more_keys: Vec<Bytes> = Vec::new();
-        loop {
-            let keys = update.keys.iter().copied().chain(more_keys.iter().map(|key| &**key));
-            let keys: SmallVec<[&[u8]; 4]> = keys.collect();
-            let others = keys.iter().skip(1).map(|key| Slot::of_key(key));
-            let slots = ascending_slots(std::iter::once(update.slot).chain(others));
-            if !slots.iter().all(|&slot| self.is_replica(slot)) {
-                if let Err(error) = self.check_transaction(&slots) {
-                    reply::error(out, &error.to_string());
-                    return true;
-                }
-                return false;
-            }
-            let store = &self.replica.store;
-            let missing = match slots[..] {
-                [slot] => store.edit(slot, now, |editor| self.apply(update, &keys, editor, now, out)),
-                _ => store.edit_all(&slots, now, |editor| self.apply(update, &keys, editor, now, out)),
-            };
-            if missing.is_empty() {
-                return true;
-            }
-            drop(keys);
-            more_keys.extend(missing);
-        }
+        self.quorum().replicas == 1 && self.run_local(update, false, now, out)
     }
 
-    /// Calls the update's function and writes what it changes. If it needs more keys, nothing has happened, and they
-    /// are returned.
+    /// As [`Self::update_local`], also for a slow update if the thread `may_block`.
+    pub(super) fn run_local(&self, update: &UpdateRef<'_>, may_block: bool, now: UnixMs, out: &mut Vec<u8>) -> bool {
+        let (listings, reply_at, mut more_keys) = (&KeyListings::default(), out.len(), Vec::<Bytes>::new());
+        let deadline = may_block.then(|| Instant::now() + 2 * self.replica.config.request_timeout());
+        let mut run = usize::from(may_block || update.keys.is_empty());
+        while deadline.map_or(run < QUICK_RUNS_MAX, |deadline| Instant::now() < deadline) {
+            let keys = with_more_keys(update.keys, &more_keys);
+            let first = update.keys.first().map(|_| update.slot);
+            let others = keys.iter().skip(first.iter().len()).map(|key| Slot::of_key(key));
+            let slots = ascending_slots(first.into_iter().chain(others));
+            if !slots.iter().all(|&slot| self.is_replica(slot)) {
+                let Err(error) = self.check_transaction(&slots) else { return false };
+                reply::error(out, &error.to_string());
+                return true;
+            }
+            let (update, store) = (UpdateRef { keys: &keys, ..*update }, &self.replica.store);
+            let holds_locks = run.is_multiple_of(RUNS_PER_LOCKED_RUN);
+            let scope = RunScope { replica: &self.replica, holds_locks, may_block, listings };
+            let dropped = match slots[..] {
+                _ if !holds_locks => self.run_unlocked(&update, scope, now, out),
+                [slot] => store.edit(slot, now, |editor| self.run_locked(&update, scope, editor, now, out)),
+                _ => store.edit_all(&slots, now, |editor| self.run_locked(&update, scope, editor, now, out)),
+            };
+            let Some(dropped) = dropped else { return true };
+            out.truncate(reply_at);
+            if dropped.is_too_slow() {
+                return false;
+            }
+            drop(keys);
+            more_keys.extend(dropped.more_keys);
+            run += 1;
+        }
+        if may_block {
+            out.extend_from_slice(&error_reply(&QuorumError::Reverted {
+                acks: 0,
+                needed: 1,
+                reason: Some(CONTENDED.to_owned()),
+            }));
+        }
+        may_block
+    }
+
+    /// Runs an update under the locks of its slots. Returns the run if it has had no effect.
     #[inline]
-    fn apply(
+    fn run_locked(
         &self,
         update: &UpdateRef<'_>,
-        keys: &[&[u8]],
+        scope: RunScope<'_>,
         editor: &mut impl KeyEditor,
         now: UnixMs,
         out: &mut Vec<u8>,
-    ) -> Vec<Bytes> {
-        let replica = &self.replica;
-        let stamp = |shown: Version| {
-            Version::new(replica.clock.tick_above(shown.hlc(), now), replica.number, replica.incarnation())
-        };
+    ) -> Option<RunResult> {
         let reply_at = out.len();
-        let (changes, more_keys) = {
+        let mut result = {
             let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
-                keys.iter().map(|key| editor.look_up(key).live().and_then(CurrentValue::of)).collect();
-            let mut context = UpdateContext::new(update.args, keys, &current, now, update.protocol, out);
-            (update.update_fn)(&mut context);
-            (context.changes, context.more_keys)
+                update.keys.iter().map(|key| editor.look_up(key).live().and_then(CurrentValue::of)).collect();
+            update.run(&current, scope, now, out)
         };
-        if !more_keys.is_empty() {
-            out.truncate(reply_at);
-            return more_keys;
+        if !result.has_ended() {
+            return Some(result);
         }
-        if let Err(refusal) = super::command::check_storable(replica, keys, &changes) {
-            out.truncate(reply_at);
-            reply::error(out, &refusal);
-            return more_keys;
+        self.commit(update.keys, &mut result, editor, now, (out, reply_at));
+        None
+    }
+
+    /// Runs an update without locks. Returns the run if it has had no effect.
+    fn run_unlocked(
+        &self,
+        update: &UpdateRef<'_>,
+        scope: RunScope<'_>,
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) -> Option<RunResult> {
+        let reply_at = out.len();
+        let (mut result, mut versions) = update.run_on_copies(scope, now, out);
+        if !result.has_ended() {
+            return Some(result);
         }
-        if !replica.is_disk_well() && !changes.is_empty() {
+        versions.extend_from_slice(&result.peeked);
+        let more_keys = result.more_keys.clone();
+        let keys = with_more_keys(update.keys, &more_keys);
+        let slots = ascending_slots(keys.iter().map(|key| Slot::of_key(key)));
+        self.replica.store.edit_all(&slots, now, |editor| {
+            if !keys.iter().map(|key| editor.look_up(key).live().map(Record::version)).eq(versions) {
+                return Some(result);
+            }
+            self.commit(&keys, &mut result, editor, now, (out, reply_at));
+            None
+        })
+    }
+
+    /// Writes the changes of a run. Its messages leave under the locks, so they have the order of the changes.
+    #[inline]
+    fn commit(
+        &self,
+        keys: &[&[u8]],
+        result: &mut RunResult,
+        editor: &mut impl KeyEditor,
+        now: UnixMs,
+        (out, reply_at): (&mut Vec<u8>, usize),
+    ) {
+        if !self.replica.is_disk_well() && !result.changes.is_empty() {
             out.truncate(reply_at);
-            reply::error(out, DISK_UNWELL);
-            return more_keys;
+            return reply::error(out, DISK_UNWELL);
         }
+        let stamp = |newest: Version| self.stamp_above(newest, now);
         editor.atomically(|editor| {
-            for (key, change) in changes {
+            for (key, change) in result.changes.drain(..) {
                 let (value, expires_at) = match change {
                     Change::Put { value, expires_at } => (Some(value), expires_at),
                     Change::Expire(expires_at) => {
@@ -94,6 +148,10 @@ impl ConsistentHashingKvStore {
                 editor.stamp_and_write(keys[key], value.as_ref().map(NewValue::from), expires_at, stamp);
             }
         });
-        more_keys
+        self.publish_all(&result.messages);
     }
+}
+
+fn with_more_keys<'a>(keys: &[&'a [u8]], more_keys: &'a [Bytes]) -> SmallVec<[&'a [u8]; 4]> {
+    keys.iter().copied().chain(more_keys.iter().map(|key| &**key)).collect()
 }

@@ -37,8 +37,11 @@ mod queue;
 mod repair;
 mod replies;
 mod round;
+mod run;
+mod slow;
 
 pub use command::{Change, Changes, CurrentValue, UpdateCommand, UpdateContext, UpdateFn, UpdateRef};
 pub use proposer::{ParseUpdate, run};
+pub use run::{Interruption, KeyListing, KeyListings, OPEN_UPDATE, RunScope};
 
 pub(super) use proposer::UpdateQueue;

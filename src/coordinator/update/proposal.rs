@@ -1,5 +1,7 @@
 //! The updates of one key, or one update of several keys, in the rounds of their proposer: a plain state machine.
 
+mod compute;
+
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -9,15 +11,14 @@ use tokio::time::Instant;
 
 use super::forward::{CONTENDED, error_reply};
 use super::queue::{QueuedUpdate, ReplyTo, UpdateGroup};
-use super::{Change, CurrentValue, UpdateContext};
-use crate::codec::reply;
+use super::{Change, CurrentValue};
 use crate::coordinator::key_write::{KeyContent, KeyWrite};
 use crate::coordinator::operation_state::{Completion, OperationState};
 use crate::coordinator::prepare::{PrepareOptions, PreparedKey};
 use crate::coordinator::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::peer::{Feature, ReadValue};
-use crate::replica::Replica;
+use crate::pubsub::OwnedMessage;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -36,6 +37,14 @@ pub(super) struct Proposal {
     updates: SmallVec<[QueuedUpdate; 1]>,
     /// The replies of all updates, which count once the result is written. Empty until the updates are computed.
     replies: Vec<Bytes>,
+    /// What they publish then.
+    messages: Vec<OwnedMessage>,
+    /// Whether its attempts need a thread that serves no clients.
+    pub(super) is_slow: bool,
+    /// How often keys were added.
+    extensions: usize,
+    /// The time of the last computation, if the next one has to use it again.
+    repeated_time: Option<UnixMs>,
     /// Set if the keys are prepared under one ballot and written together.
     transaction: Option<Arc<TransactionKeys>>,
     settles: bool,
@@ -108,21 +117,17 @@ impl Proposal {
         let first = (updates[0].command.keys.first().cloned(), updates[0].command.slot);
         let key = |name: Bytes| {
             let slot = if first.0.as_ref() == Some(&name) { first.1 } else { Slot::of_key(&name) };
-            ProposalKey {
-                name,
-                slot,
-                state: KeyState::Unknown,
-                options,
-                is_changed: false,
-                is_repaired,
-                tree_misses: 0,
-            }
+            ProposalKey { is_repaired, ..ProposalKey::new(slot, name, options) }
         };
         Self {
             settles,
             keys: keys.into_iter().map(key).collect(),
             updates,
             replies: Vec::new(),
+            messages: Vec::new(),
+            is_slow: false,
+            extensions: 0,
+            repeated_time: None,
             transaction: None,
             awaited: 0,
             began: Instant::now(),
@@ -161,8 +166,10 @@ impl Proposal {
 
     /// Starts an attempt. Returns an operation for each key, which prepares it.
     pub(super) fn start_attempt(&mut self, store: &ConsistentHashingKvStore) -> impl Iterator<Item = OperationState> {
+        self.predict_keys(store);
         self.awaited = self.keys.len();
         self.replies.clear();
+        self.messages.clear();
         // With nodes of an earlier release, keys of one slot are written one by one.
         let is_transaction = self.keys.len() > 1 && store.replica.all_support(Feature::Transactions);
         self.transaction = is_transaction.then(|| {
@@ -238,10 +245,7 @@ impl Proposal {
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
             return Vec::new();
         }
-        let incomplete = self.apply_updates(&store.replica);
-        store.enqueue_incomplete(incomplete);
-        if self.updates.is_empty() {
-            self.keys.iter_mut().for_each(|key| key.state = KeyState::Done);
+        if !self.apply_updates(store) {
             return Vec::new();
         }
         let needed = usize::from(store.quorum().update_quorum());
@@ -296,53 +300,12 @@ impl Proposal {
         keys.iter().any(|(_, is_agreed)| !is_agreed) && keys.iter().any(|(promised, _)| *promised != keys[0].0)
     }
 
-    /// Calls the updates' functions on the current values, one after the other. Removes and returns those that need
-    /// more keys, which they have by then.
-    fn apply_updates(&mut self, replica: &Replica) -> Vec<QueuedUpdate> {
-        let (now, mut incomplete) = (replica.wall.now(), Vec::new());
-        for mut update in std::mem::take(&mut self.updates) {
-            let command = &update.command;
-            let positions: SmallVec<[usize; 2]> = match self.keys.len() {
-                1 => command.keys.iter().map(|_| 0).collect(),
-                _ => command
-                    .keys
-                    .iter()
-                    .filter_map(|name| self.keys.binary_search_by(|key| key.name.cmp(name)).ok())
-                    .collect(),
-            };
-            let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
-                positions.iter().map(|&place| self.keys[place].current_value(now)).collect();
-            let args: SmallVec<[&[u8]; 8]> = command.args.iter().map(|word| &**word).collect();
-            let keys: SmallVec<[&[u8]; 2]> = command.keys.iter().map(|key| &**key).collect();
-            let (mut out, protocol) = (Vec::new(), command.protocol);
-            let mut context = UpdateContext::new(&args, &keys, &current, now, protocol, &mut out);
-            (command.update_fn)(&mut context);
-            let UpdateContext { mut changes, more_keys, .. } = context;
-            if let Err(refusal) = super::command::check_storable(replica, &keys, &changes) {
-                changes.clear();
-                out.clear();
-                reply::error(&mut out, &refusal);
-            }
-            drop((current, keys, args));
-            if !more_keys.is_empty() {
-                update.command.keys.extend(more_keys);
-                incomplete.push(update);
-                continue;
-            }
-            for (position, change) in changes {
-                self.keys[positions[position]].apply(change, now);
-            }
-            self.replies.push(out.into());
-            self.updates.push(update);
-        }
-        incomplete
-    }
-
     /// What follows from the attempt that has ended.
     pub(super) fn finish_attempt(&mut self, store: &ConsistentHashingKvStore) -> AttemptResult {
         let failed =
             self.keys.iter().find_map(|key| if let KeyState::Failed(error) = &key.state { Some(error) } else { None });
         if failed.is_none() && self.keys.iter().all(|key| matches!(key.state, KeyState::Done)) {
+            store.publish_all(&self.messages);
             return AttemptResult::Reply(std::mem::take(&mut self.replies));
         }
         let (failed, needed) = (failed.cloned(), store.quorum().write);
@@ -396,6 +359,10 @@ fn jittered(pause: Duration, version: Version) -> Duration {
 }
 
 impl ProposalKey {
+    fn new(slot: Slot, name: Bytes, options: PrepareOptions) -> Self {
+        Self { name, slot, state: KeyState::Unknown, options, is_changed: false, is_repaired: false, tree_misses: 0 }
+    }
+
     /// Takes a large collection of which replicas have sent a summary from this node's own store. If it is not there,
     /// the attempt ends. Most likely it is on its way here, so only a later attempt asks for all of it.
     fn find_tree(&mut self, store: &ConsistentHashingKvStore) {

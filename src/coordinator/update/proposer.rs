@@ -15,7 +15,7 @@ use super::forward::{REPLY_TIMEOUTS, error_reply, transaction_error_reply};
 use super::proposal::Proposal;
 use super::queue::{KeyQueues, QueuedUpdate, ReplyTo, UpdateGroup};
 use super::replies::{self, UnconfirmedReplies, UpdateReply};
-use super::{Change, UpdateCommand, UpdateContext, UpdateRef, query, repair};
+use super::{Change, UpdateCommand, UpdateContext, query, repair, slow};
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, eviction};
 use crate::peer::ReplyHold;
@@ -53,7 +53,10 @@ pub async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
         let retries = std::mem::take(&mut *store.updates.retries.lock());
         let (at_once, later) = retries.into_iter().partition(|proposal| proposal.pause().is_zero());
         for proposals in [started, at_once, later] {
-            let proposals: Vec<Proposal> = proposals;
+            let mut proposals: Vec<Proposal> = proposals;
+            for proposal in proposals.extract_if(.., |proposal| proposal.is_slow) {
+                tasks.spawn(slow::propose(Arc::clone(&store), proposal));
+            }
             if !proposals.is_empty() {
                 let store = Arc::clone(&store);
                 tasks.spawn(async move { store.run_round(proposals).await });
@@ -112,30 +115,33 @@ impl ConsistentHashingKvStore {
     }
 
     /// What is to be proposed of a group. Updates that have waited so long that their clients were told INDETERMINATE
-    /// are refused. If this node is the only replica, the updates are carried out at once.
+    /// are refused. If this node is the only replica, quick updates are carried out at once.
     fn start_proposal(&self, mut group: UpdateGroup) -> Option<Proposal> {
         let request_timeout = self.replica.config.request_timeout();
         let is_overdue = |update: &QueuedUpdate| update.arrived_at.elapsed() >= request_timeout * REPLY_TIMEOUTS;
         let is_alone = self.quorum().replicas == 1;
-        if is_alone || group.updates.iter().any(is_overdue) {
+        if group.updates.iter().any(is_overdue) {
             let updates = std::mem::take(&mut group.updates);
             for update in updates {
                 if is_overdue(&update) {
                     let reason = Some("it has waited for other updates for too long".to_owned());
                     let error = QuorumError::Reverted { acks: 0, needed: self.quorum().write, reason };
                     self.send_reply(update.reply_to, error_reply(&error));
-                } else if is_alone {
-                    self.send_reply_since(update.reply_to, self.apply_local(&update.command), update.arrived_at);
                 } else {
                     group.updates.push(update);
                 }
             }
         }
+        if is_alone {
+            self.apply_local(&mut group.updates, false);
+        }
         if group.updates.is_empty() {
             self.release_keys(&group.keys, false);
             return None;
         }
-        Some(Proposal::new(group, request_timeout))
+        let mut proposal = Proposal::new(group, request_timeout);
+        proposal.is_slow = is_alone;
+        Some(proposal)
     }
 
     /// Starts to settle the transactions of these keys, unless that is under way. This does not wait for updates of the
@@ -148,16 +154,20 @@ impl ConsistentHashingKvStore {
         Some(Proposal::new(group, self.replica.config.request_timeout()))
     }
 
-    /// Carries out an update of keys whose only replica is this node.
-    fn apply_local(&self, command: &UpdateCommand) -> Bytes {
-        let keys: SmallVec<[&[u8]; 4]> = command.keys.iter().map(|key| &**key).collect();
-        let args: SmallVec<[&[u8]; 8]> = command.args.iter().map(|word| &**word).collect();
-        let UpdateCommand { slot, protocol, update_fn, .. } = *command;
-        let update = UpdateRef { slot, keys: &keys, args: &args, protocol, update_fn };
-        let mut out = Vec::new();
-        match self.update_local(&update, self.replica.wall.now(), &mut out) {
-            true => out.into(),
-            false => error_reply(&QuorumError::TooFewForWrite { reachable: 0, needed: self.quorum().write }),
+    /// Carries out updates of keys whose only replica is this node. Unless the thread `may_block`, a slow one and those
+    /// behind it are left.
+    pub(super) fn apply_local(&self, updates: &mut SmallVec<[QueuedUpdate; 1]>, may_block: bool) {
+        for update in std::mem::take(updates) {
+            let (now, mut out) = (self.replica.wall.now(), Vec::new());
+            if updates.is_empty() && update.command.with_ref(|update| self.run_local(update, may_block, now, &mut out))
+            {
+                self.send_reply_since(update.reply_to, out.into(), update.arrived_at);
+            } else if may_block {
+                let error = QuorumError::TooFewForWrite { reachable: 0, needed: self.quorum().write };
+                self.send_reply(update.reply_to, error_reply(&error));
+            } else {
+                updates.push(update);
+            }
         }
     }
 

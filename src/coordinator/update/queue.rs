@@ -14,7 +14,7 @@ use smallvec::{SmallVec, smallvec};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::UpdateCommand;
+use super::{KeyListings, UpdateCommand};
 use crate::ring::NodeNumber;
 
 /// An update at its proposer.
@@ -24,11 +24,12 @@ pub(super) struct QueuedUpdate {
     pub(super) arrived_at: Instant,
     /// Whether another node is its preferred proposer, which carries it out if other updates are in its way here.
     pub(super) may_forward: bool,
+    pub(super) listings: KeyListings,
 }
 
 impl QueuedUpdate {
     pub(super) fn new(command: UpdateCommand, reply_to: ReplyTo) -> Self {
-        Self { command, reply_to, arrived_at: Instant::now(), may_forward: false }
+        Self { command, reply_to, arrived_at: Instant::now(), may_forward: false, listings: KeyListings::default() }
     }
 }
 
@@ -99,6 +100,16 @@ impl KeyQueues {
             state.advance_key(key);
         }
         std::mem::take(&mut state.ready)
+    }
+
+    /// Takes keys until [`Self::release`] if all are free. It never waits, so a group may hold others meanwhile.
+    pub(super) fn try_acquire(&self, keys: &[Bytes]) -> bool {
+        let busy = &mut self.0.lock().busy;
+        let are_free = !keys.iter().any(|key| busy.contains_key(key));
+        if are_free {
+            busy.extend(keys.iter().map(|key| (key.clone(), VecDeque::new())));
+        }
+        are_free
     }
 
     /// Releases keys. Returns whether a group can start.

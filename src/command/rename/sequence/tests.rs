@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use smallvec::SmallVec;
 
 use super::*;
 use crate::coordinator::{Change, CurrentValue, UpdateContext};
@@ -49,16 +48,7 @@ fn apply(keyspace: &mut Keyspace, update: &UpdateCommand) -> Bytes {
         let args: Vec<&[u8]> = update.args.iter().map(|word| &**word).collect();
         let keys: Vec<&[u8]> = update.keys.iter().map(|key| &**key).collect();
         let protocol = update.protocol;
-        let mut context = UpdateContext {
-            args: &args,
-            keys: &keys,
-            current: &current,
-            now: NOW,
-            protocol,
-            changes: SmallVec::new(),
-            more_keys: Vec::new(),
-            out: &mut out,
-        };
+        let mut context = UpdateContext::new(&args, &keys, &current, NOW, protocol, &mut out);
         (update.update_fn)(&mut context);
         context.changes
     };

@@ -26,7 +26,7 @@ fn run(held: Held<'_>, commands: &[&str]) -> (String, Vec<(String, Change)>, Vec
             break;
         }
     }
-    context.finish(&mut update);
+    context.finish(&mut update).unwrap();
     let changes = update.changes.drain(..).map(|(key, change)| (held[key].0.to_owned(), change)).collect();
     (String::from_utf8_lossy(&replies).into_owned(), changes, update.more_keys)
 }

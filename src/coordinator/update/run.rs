@@ -1,0 +1,148 @@
+//! One run of an update's function: what it may use of its node, and what it leaves.
+//!
+//! A script finds out about its keys while it runs. Where it may, it goes on with this node's own copies of the keys
+//! that it was not given, so that one run discovers them all. Nothing rests on these copies until a quorum has confirmed
+//! them in another run, or the only replica has compared their versions under its locks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+
+use super::{Change, Changes, CurrentValue, UpdateCommand, UpdateContext, UpdateRef};
+use crate::codec::reply;
+use crate::database::Database;
+use crate::peer::Feature;
+use crate::pubsub::OwnedMessage;
+use crate::replica::Replica;
+use crate::ring::Slot;
+use crate::store::Record;
+use crate::time::UnixMs;
+use crate::value::{Kind, Value};
+use crate::version::Version;
+
+/// The first word of an *open* update: one that may use keys that it does not name.
+pub const OPEN_UPDATE: &[u8] = b"ROPEN";
+
+/// The node on which an update runs, and what it may do there.
+#[derive(Clone, Copy)]
+pub struct RunScope<'a> {
+    /// The node.
+    pub replica: &'a Replica,
+    /// Whether slots are locked, so that the store must not be used.
+    pub holds_locks: bool,
+    /// Whether the thread serves no clients, so that the run may take long.
+    pub may_block: bool,
+    /// What earlier runs of the same update have listed.
+    pub listings: &'a KeyListings,
+}
+
+/// The results of an update's KEYS, SCAN and DBSIZE, by database and words. All its runs get the same ones; otherwise
+/// an update that uses each listed key would never have them all while other clients add keys.
+pub type KeyListings = Mutex<BTreeMap<(Database, Vec<Vec<u8>>), Arc<KeyListing>>>;
+
+/// Keys of consecutive slots.
+#[derive(Default)]
+pub struct KeyListing {
+    /// The keys that match, with their types.
+    pub keys: Vec<(Bytes, Kind)>,
+    /// How many keys the slots have.
+    pub count: usize,
+    /// The number of the first slot that is not included.
+    pub end: u16,
+}
+
+/// Why a run was dropped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Interruption {
+    /// It needs [`RunScope::may_block`].
+    TooSlow,
+    /// It cannot go on with [`RunScope::holds_locks`].
+    NeedsStore,
+}
+
+/// What a run leaves beside its reply: the fields of [`UpdateContext`] with the same names.
+pub(super) struct RunResult {
+    pub(super) changes: Changes,
+    pub(super) more_keys: Vec<Bytes>,
+    pub(super) peeked: Vec<Option<Version>>,
+    pub(super) messages: Vec<OwnedMessage>,
+    pub(super) interruption: Option<Interruption>,
+}
+
+impl RunResult {
+    /// Whether the run has reached its end, if only with own copies of further keys.
+    pub(super) fn has_ended(&self) -> bool {
+        self.interruption.is_none() && self.peeked.len() == self.more_keys.len()
+    }
+
+    pub(super) fn is_too_slow(&self) -> bool {
+        self.interruption == Some(Interruption::TooSlow)
+    }
+}
+
+impl UpdateRef<'_> {
+    /// Calls the function. Changes that some node could not store become an error.
+    #[inline]
+    pub(super) fn run(
+        &self,
+        current: &[Option<CurrentValue<'_>>],
+        scope: RunScope<'_>,
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) -> RunResult {
+        let reply_at = out.len();
+        let mut context = UpdateContext::new(self.args, self.keys, current, now, self.protocol, out);
+        context.scope = Some(scope);
+        (self.update_fn)(&mut context);
+        if let Err(refusal) = check_storable(scope.replica, &context) {
+            context.changes.clear();
+            context.messages.clear();
+            context.out.truncate(reply_at);
+            reply::error(context.out, &refusal);
+        }
+        let UpdateContext { changes, more_keys, peeked, messages, interruption, .. } = context;
+        RunResult { changes, more_keys, peeked, messages, interruption }
+    }
+
+    /// Runs on this node's own copies, which do not count as read. Also returns their versions.
+    pub(super) fn run_on_copies(
+        &self,
+        scope: RunScope<'_>,
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) -> (RunResult, Vec<Option<Version>>) {
+        let records: Vec<_> =
+            self.keys.iter().map(|key| scope.replica.store.peek(Slot::of_key(key), key, now)).collect();
+        let current: Vec<_> = records.iter().map(|record| CurrentValue::of(record.as_ref()?)).collect();
+        let versions = records.iter().map(|record| record.as_ref().map(Record::version)).collect();
+        (self.run(&current, scope, now, out), versions)
+    }
+}
+
+impl UpdateCommand {
+    /// Calls `act` with the borrowed form of this update.
+    pub fn with_ref<T>(&self, act: impl FnOnce(&UpdateRef<'_>) -> T) -> T {
+        let keys: SmallVec<[&[u8]; 4]> = self.keys.iter().map(|key| &**key).collect();
+        let args: SmallVec<[&[u8]; 8]> = self.args.iter().map(|word| &**word).collect();
+        let Self { slot, protocol, update_fn, .. } = *self;
+        act(&UpdateRef { slot, keys: &keys, args: &args, protocol, update_fn })
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.args.first().is_some_and(|name| name == OPEN_UPDATE)
+    }
+}
+
+/// Checks that all nodes of the cluster can store the changes; otherwise returns the client's error.
+fn check_storable(replica: &Replica, context: &UpdateContext<'_>) -> Result<(), String> {
+    for (position, change) in &context.changes {
+        if let Change::Put { value: Value::Flat(_) | Value::Tree(_), .. } = change {
+            replica.require(Feature::Collections)?;
+        }
+        replica.use_database(Database::of(context.key(*position)))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! Updates that take too long for a thread that serves clients. Their run is dropped, and repeated on another thread.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::UpdateCommand;
+use super::proposal::Proposal;
+use super::run::{KeyListings, RunResult, RunScope};
+use crate::coordinator::ConsistentHashingKvStore;
+
+/// The slow updates that a process runs at a time. Each may take the memory of a script; further ones wait.
+static THREADS: Semaphore = Semaphore::const_new(8);
+
+/// Does `work` on a thread that serves no clients.
+async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let _permit = THREADS.acquire().await;
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is stopping, and drops this task next.
+        Err(_) => std::future::pending().await,
+    }
+}
+
+/// Carries out one attempt of a slow proposal. It keeps its keys, so only updates of these wait for it.
+pub(super) async fn propose(store: Arc<ConsistentHashingKvStore>, proposal: Proposal) {
+    let (_running, dropped) = oneshot::channel::<()>();
+    off_thread(move || {
+        if store.quorum().replicas == 1 {
+            let (keys, mut updates) = proposal.into_parts();
+            store.apply_local(&mut updates, true);
+            return store.release_keys(&keys, false);
+        }
+        Handle::current().block_on(async {
+            tokio::select! {
+                biased;
+                _ = dropped => {}
+                () = store.run_round(vec![proposal]) => {}
+            }
+        });
+    })
+    .await;
+}
+
+impl ConsistentHashingKvStore {
+    /// Carries out an open update that names no key, and returns its reply.
+    ///
+    /// # Errors
+    /// It needs these keys, as far as this node's own copies show. Nothing was done.
+    pub async fn update_without_keys(self: &Arc<Self>, command: &UpdateCommand) -> Result<Bytes, Vec<Bytes>> {
+        let (mut result, mut out) = self.run_without_keys(command, false);
+        if result.is_too_slow() {
+            let (store, command) = (Arc::clone(self), command.clone());
+            (result, out) = off_thread(move || store.run_without_keys(&command, true)).await;
+        }
+        if !result.more_keys.is_empty() {
+            return Err(result.more_keys);
+        }
+        self.publish_all(&result.messages);
+        Ok(out.into())
+    }
+
+    fn run_without_keys(&self, command: &UpdateCommand, may_block: bool) -> (RunResult, Vec<u8>) {
+        let (listings, mut out) = (&KeyListings::default(), Vec::new());
+        let scope = RunScope { replica: &self.replica, holds_locks: false, may_block, listings };
+        (command.with_ref(|update| update.run(&[], scope, self.replica.wall.now(), &mut out)), out)
+    }
+}

@@ -1,0 +1,85 @@
+//! Scripts with undeclared keys, messages and long runs, on clusters of several shapes.
+
+use super::*;
+
+/// A script as job queues have it: it names a key after a counter, and tells subscribers.
+const ADD_JOB: &str = "local id = redis.call('INCR', KEYS[1]) redis.call('SET', '{q}job' .. id, ARGV[1]) \
+                       redis.call('PUBLISH', 'added', id) return id";
+/// Runs for too long for a thread that serves clients, and then counts.
+const SLOW_COUNT: &str = "for i = 1, 2000000 do end return redis.call('INCR', '{q}count')";
+
+fn start(nodes: usize, copies: usize) -> Cluster {
+    let layout = Layout { replication_factor: copies, write_quorum: copies / 2 + 1, ..Layout::of(nodes) };
+    Cluster::start(&Layout { request_timeout_ms: 5000, ..layout })
+}
+
+#[test]
+fn concurrent_scripts_publish_once_each_and_after_their_writes() {
+    const CLIENTS: usize = 6;
+    const JOBS: usize = 20;
+    for nodes in [1, 3] {
+        let cluster = start(nodes, nodes);
+        let (mut subscriber, mut reader) = (cluster.node(nodes - 1).client(), cluster.node(nodes - 1).client());
+        ask(&mut subscriber, "SUBSCRIBE added");
+        let mut clients: Vec<_> = (0..CLIENTS).map(|index| cluster.node(index % nodes).client()).collect();
+        for client in &mut clients {
+            client.send(command(&["EVAL", ADD_JOB, "1", "{q}id", "data"]).repeat(JOBS));
+        }
+        let mut ids = std::collections::BTreeSet::new();
+        for _ in 0..CLIENTS * JOBS {
+            let Reply::Array(message) = subscriber.reply() else { panic!("no message") };
+            assert_eq!(ask(&mut reader, &format!("GET {{q}}job{}", message[2].text())), Reply::bulk("data"));
+            assert!(ids.insert(message[2].text()), "{message:?} came twice");
+        }
+        for client in &mut clients {
+            assert!((0..JOBS).all(|_| matches!(client.reply(), Reply::Integer(_))));
+        }
+        assert_eq!(ask(&mut reader, "GET {q}id").text(), (CLIENTS * JOBS).to_string());
+    }
+}
+
+#[test]
+fn scripts_keep_their_place_in_a_pipeline_whether_quick_or_slow() {
+    for (nodes, copies) in [(1, 1), (2, 1), (4, 3)] {
+        let cluster = start(nodes, copies);
+        for index in 0..nodes {
+            let mut client = cluster.node(index).client();
+            for script in ["return redis.call('INCR', '{q}count')", SLOW_COUNT] {
+                let calls = [command(&["EVAL", script, "0"]), command(&["EVAL", script, "1", "{q}other"])].concat();
+                client.send([command(&["SET", "{q}count", "5"]), calls, command(&["GET", "{q}count"])].concat());
+                let expected = [Reply::ok(), Reply::Integer(6), Reply::Integer(7), Reply::bulk("7")];
+                assert_eq!([(); 4].map(|()| client.reply()), expected, "node {index} of {nodes}: {script}");
+            }
+        }
+    }
+}
+
+#[test]
+fn others_are_served_while_a_script_never_ends_and_nothing_of_it_is_done() {
+    for nodes in [1, 3] {
+        let cluster = start(nodes, nodes);
+        let [mut slow, mut other, mut subscriber] = [(); 3].map(|()| cluster.node(0).client());
+        ask(&mut subscriber, "SUBSCRIBE c");
+        let script = "redis.call('SET', KEYS[1], 1) redis.call('PUBLISH', 'c', 'lost') while true do end";
+        let running = std::thread::spawn(move || slow.ask(&["EVAL", script, "1", "{a}1"]));
+        while !running.is_finished() {
+            let (reply, took) = other.time(&["INCR", "{a}2"]);
+            assert!(matches!(reply, Reply::Integer(_)) && took < Duration::from_millis(950), "{reply:?} {took:?}");
+        }
+        assert!(running.join().unwrap().is_error("ERR the script was ended"));
+        assert_eq!(ask(&mut other, "GET {a}1"), Reply::Null);
+        ask(&mut other, "PUBLISH c first");
+        assert_eq!(subscriber.reply(), Reply::Array(["message", "c", "first"].map(Reply::bulk).into()));
+    }
+}
+
+#[test]
+fn a_script_in_a_transaction_is_part_of_its_one_update() {
+    let cluster = start(3, 3);
+    let mut client = cluster.node(1).client();
+    ask(&mut client, "MULTI");
+    ask(&mut client, "SET a 1");
+    client.ask(&["EVAL", "while true do end", "0"]);
+    assert!(ask(&mut client, "EXEC").is_error("ERR the script was ended"));
+    assert_eq!(ask(&mut client, "GET a"), Reply::Null);
+}
