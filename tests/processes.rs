@@ -11,6 +11,8 @@ mod blocking;
 mod collections;
 #[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
 mod harness;
+#[path = "processes/key_changes.rs"]
+mod key_changes;
 #[path = "processes/large_values.rs"]
 mod large_values;
 #[path = "processes/load.rs"]

@@ -98,8 +98,8 @@ struct PendingReply {
 /// The requests of one batch: their operations, and the replies as far as they are known.
 #[derive(Debug, Default)]
 pub struct RequestBatch {
-    /// Whether the node refused some writes when the batch began, so that each command has to be checked.
-    pub(crate) refuses_writes: bool,
+    /// Whether the node refused some writes or published events when the batch began, so that each command is checked.
+    pub(crate) checks_writes: bool,
     /// Replies that are known during dispatch; after [`Self::finish`], all replies.
     pub(crate) out: Vec<u8>,
     /// Large values that belong between the bytes of `out`, in order, and their total size.

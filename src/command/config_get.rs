@@ -111,7 +111,7 @@ pub(super) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("cluster-enabled", yes_or_no(runtime_config.cluster_enabled())),
         // A slot without enough nodes does not affect the other slots.
         ("cluster-require-full-coverage", "no".to_owned()),
-        ("notify-keyspace-events", server_config.notify_keyspace_events.to_string()),
+        ("notify-keyspace-events", server.store.replica.subscriptions.events.latest().1.to_string()),
         ("supervised", server_config.supervised.to_string()),
         ("http", server_config.http.clone().unwrap_or_default()),
         ("replication-factor", cluster.replication_factor.to_string()),

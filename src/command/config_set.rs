@@ -6,8 +6,8 @@
 //! `CONFIG SET save ""`.
 
 use crate::config::{
-    AppendFsync, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SECRET_BYTES_MAX, SaveRules, Secret,
-    TCP_KEEPALIVE, TIMEOUT, parse_bytes,
+    AppendFsync, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SECRET_BYTES_MAX,
+    SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes,
 };
 
 use super::config_get;
@@ -16,7 +16,7 @@ use super::errors::CommandError;
 use super::integer::parse_i64;
 use super::runtime_config::RuntimeChange;
 use super::server::Server;
-use super::tls_settings;
+use super::{notifications, tls_settings};
 
 /// Why an existing setting cannot be changed.
 const SHARED: &str = "all nodes have to agree on it: change it in the configuration of each and restart them";
@@ -29,6 +29,7 @@ const NOT_AN_INTEGER: &str = "argument couldn't be parsed into an integer";
 
 /// A change of one setting, by the component that holds the setting.
 enum SettingChange {
+    Events(EventClasses),
     Runtime(RuntimeChange),
     /// In microseconds; a negative number switches the slow log off.
     SlowerThan(i64),
@@ -66,8 +67,10 @@ pub(super) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         changes.push(parse_change(server, name, &current_value, value, text).map_err(failed)?);
     }
     tls_settings::apply(server, pairs)?;
+    let mut waiting = None;
     for change in changes {
         match change {
+            SettingChange::Events(classes) => waiting = Some(notifications::set_classes(context, classes)),
             SettingChange::Runtime(change) => server.runtime_config.apply(change),
             SettingChange::SlowerThan(micros) => server.metrics.slow_log.set_slower_than(micros),
             SettingChange::SlowLogLen(commands) => server.metrics.slow_log.set_len_max(commands),
@@ -76,7 +79,7 @@ pub(super) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             SettingChange::MaxmemoryPolicy(policy) => server.store.replica.memory.set_policy(policy),
         }
     }
-    Ok(context.ok())
+    Ok(waiting.unwrap_or_else(|| context.ok()))
 }
 
 /// CONFIG REWRITE: always refused. cluster.toml is the same for all nodes and written by people, so no node writes it.
@@ -105,6 +108,7 @@ fn parse_change(
 ) -> Result<SettingChange, String> {
     let change = match name {
         "slowlog-log-slower-than" => return parse_at_least(value, -1).map(SettingChange::SlowerThan),
+        "notify-keyspace-events" => return String::from_utf8_lossy(value).parse().map(SettingChange::Events),
         "slowlog-max-len" => {
             return parse_at_least(value, 0).map(|count| SettingChange::SlowLogLen(count.cast_unsigned()));
         }

@@ -1,4 +1,4 @@
-//! Commands that control connections or the node: CLIENT PAUSE, REPLY, TRACKING and UNBLOCK, QUORUM and SHUTDOWN.
+//! Commands that control connections or the node: CLIENT PAUSE, REPLY and UNBLOCK, QUORUM and SHUTDOWN.
 
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
 
@@ -9,7 +9,7 @@ use crate::topology::Quorum;
 use super::blocking::Unblock;
 use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
-use super::frame::{array, bulk, integer, map, set};
+use super::frame::{integer, map};
 use super::integer::parse_i64;
 use super::pause::PauseScope;
 use super::pubsub;
@@ -90,31 +90,6 @@ pub(super) fn unblock(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     Ok(context.integer(context.server.clients.blocked.unblock(client.cast_unsigned(), how).into()))
 }
 
-/// CLIENT TRACKING: accepts only OFF, because tracking is not supported.
-pub(super) fn tracking(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    match context.request.arg(2) {
-        word if word.eq_ignore_ascii_case(b"off") => Ok(context.ok()),
-        word if word.eq_ignore_ascii_case(b"on") => Err(CommandError::NoTracking),
-        _ => Err(CommandError::Syntax),
-    }
-}
-
-/// CLIENT CACHING: always an error, because it requires tracking.
-pub(super) fn caching(_: &mut Context<'_>) -> Result<Flow, CommandError> {
-    Err(CommandError::CachingWithoutTracking)
-}
-
-/// CLIENT TRACKINGINFO: reports that tracking is off.
-pub(super) fn tracking_info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let frame = map([("flags", set([bulk("off")])), ("redirect", integer(-1)), ("prefixes", array([]))]);
-    Ok(context.frame(&frame))
-}
-
-/// CLIENT GETREDIR: -1, because tracking is off.
-pub(super) fn redirection(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    Ok(context.integer(-1))
-}
-
 /// SHUTDOWN: stops the node as SIGTERM does, without a reply. SAVE and NOSAVE say whether it writes a snapshot; a log is
 /// synced in any case. Without FORCE or NOSAVE, a node stays if its data would need a snapshot and the last one failed.
 pub(super) fn shutdown(context: &mut Context<'_>) -> Result<Flow, CommandError> {
@@ -190,10 +165,10 @@ mod tests {
     use super::super::testing::TestBench;
     use super::*;
 
-    // The replies were recorded from redis-server 7.0.15, except those of QUORUM and TRACKING ON.
+    // The replies were recorded from redis-server 7.0.15, except those of QUORUM.
 
     #[test]
-    fn tracking_is_off_and_stays_so() {
+    fn tracking_is_off_at_first() {
         let mut bench = TestBench::single_node();
         let caching = "-ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT \
                        mode enabled\r\n";
@@ -201,10 +176,6 @@ mod tests {
             ("CLIENT TRACKING OFF", "+OK\r\n"),
             ("CLIENT TRACKING off BCAST", "+OK\r\n"),
             ("CLIENT TRACKING FOO", "-ERR syntax error\r\n"),
-            (
-                "CLIENT TRACKING ON",
-                "-ERR CLIENT TRACKING ON is not offered: this server does not tell clients of changes\r\n",
-            ),
             ("CLIENT CACHING YES", caching),
             ("CLIENT CACHING FOO", caching),
             ("CLIENT GETREDIR", ":-1\r\n"),

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::codec::reply;
-use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError, UpdateCommand};
 use crate::ring::Slot;
 use crate::topology::Quorum;
 
@@ -21,6 +21,7 @@ use super::client_registry::Client;
 use super::connection::SessionState;
 use super::errors::CommandError;
 use super::lcs::{self, LcsOptions};
+use super::notifications;
 use super::pubsub::{self, PubSubQuery, PublishRequest};
 use super::rename::{self, Move};
 use super::scan::{self, Pattern, ScanRequest};
@@ -73,6 +74,8 @@ pub(crate) enum DeferredCommand {
     Script(Box<ScriptCall>),
     /// SCRIPT EXISTS of these digests, some of which this node does not know.
     FindScripts(Vec<Bytes>),
+    /// MSET or DEL as an update of each key.
+    UpdateEach(Vec<UpdateCommand>),
     /// SCRIPT LOAD and SCRIPT FLUSH.
     ChangeScripts(CacheChange),
     /// A command that may wait for other clients.
@@ -117,6 +120,7 @@ impl DeferredCommand {
         match self {
             Self::Rename(task) => task.slots().into(),
             Self::Exec(execution) => execution.slots(),
+            Self::UpdateEach(updates) => updates.iter().map(|update| update.slot).collect(),
             _ => SmallVec::new(),
         }
     }
@@ -165,6 +169,7 @@ pub(crate) async fn run_deferred(
         DeferredCommand::ExecScripts(execution) => {
             return transaction::run_scripted(server, client, state, *execution, batch).await;
         }
+        DeferredCommand::UpdateEach(updates) => return notifications::update_each(store, &updates, out).await,
         DeferredCommand::ChangeScripts(change) => {
             scripting::change_caches(server, change, out).await;
             Ok(())

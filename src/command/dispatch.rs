@@ -23,7 +23,7 @@ use super::unsupported::Reason;
 use super::wait::WaitRequest;
 use super::{
     client_commands, cluster, config_get, config_set, connection, control, info, latency, lcs, monitor, peer_commands,
-    pubsub, ready, scan, slowlog, table, wait,
+    pubsub, ready, scan, slowlog, table, tracking, wait,
 };
 
 pub(super) use super::deferred::DeferredCommand;
@@ -90,7 +90,7 @@ pub(crate) fn dispatch(
         Err(error) => return dispatch_unknown(error, server, state, request, batch),
     };
     let is_restricted =
-        state.login.needs_check() | state.transaction.is_some() | state.subscriber.is_some() | batch.refuses_writes;
+        state.login.needs_check() | state.transaction.is_some() | state.subscriber.is_some() | batch.checks_writes;
     let mut context = Context { server, client, state, request, slot, resume_at: from, now, batch };
     if is_restricted | context.state.may_qualify
         && let Some(flow) = dispatch_restricted(spec, &mut context)
@@ -108,8 +108,8 @@ pub(crate) fn dispatch(
     flow
 }
 
-/// Rejects or queues a command of a connection that has not authenticated, has limited permissions or has sent MULTI;
-/// `None` if it is to be served.
+/// Rejects or queues a command of a connection that has not authenticated, has limited permissions or has sent MULTI,
+/// and serves one whose keys are tracked or have events; `None` if it is to be served as usual.
 #[inline(never)]
 fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
     // A transaction may select another database.
@@ -119,6 +119,10 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
         return Some(flow);
     }
     match context.admit(spec) {
+        Ok(Admission::Serve) if context.state.tracking().is_some() && !spec.is_internal() => {
+            Some(tracking::serve(context, spec, |context| dispatch_timed(spec, context)))
+        }
+        Ok(Admission::Serve) if context.is_notified_write(spec) => Some(dispatch_timed(spec, context)),
         Ok(Admission::Serve) => None,
         Ok(Admission::Queued) => Some(Flow::Next),
         Err(refusal) => {
@@ -196,9 +200,9 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
         return reject(&error, Some(spec), server, context.state, request, context.batch);
     }
     let began = Instant::now();
-    let flow = context.serve(spec, |context| match context.run(spec)? {
-        Flow::Next if spec.is_slow() => Ok(Flow::Yield),
-        flow => Ok(flow),
+    let flow = context.serve(spec, |context| {
+        let flow = if context.is_notified_write(spec) { context.write_by_updates(spec) } else { context.run(spec) }?;
+        Ok(if flow == Flow::Next && spec.is_slow() { Flow::Yield } else { flow })
     });
     let batch = &mut *context.batch;
     if is_watched && from == 0 && flow != Flow::Barrier {
@@ -372,12 +376,12 @@ impl Context<'_> {
             Id::ClusterGetKeysInSlot => cluster::get_keys_in_slot(self),
             Id::ClusterLinks => cluster::links(self),
             Id::ClusterReplicas => cluster::replicas(self),
-            Id::ClientCaching => control::caching(self),
-            Id::ClientGetRedir => control::redirection(self),
+            Id::ClientCaching => tracking::caching(self),
+            Id::ClientGetRedir => Ok(tracking::redirection(self)),
             Id::ClientPause => control::pause(self),
             Id::ClientReply => control::reply_mode(self),
-            Id::ClientTracking => control::tracking(self),
-            Id::ClientTrackingInfo => control::tracking_info(self),
+            Id::ClientTracking => tracking::tracking(self),
+            Id::ClientTrackingInfo => Ok(tracking::tracking_info(self)),
             Id::ClientUnblock => control::unblock(self),
             Id::ClientUnpause => control::unpause(self),
             Id::Shutdown => control::shutdown(self),

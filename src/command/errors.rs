@@ -345,7 +345,7 @@ pub enum CommandError {
     #[error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")]
     UnblockReason,
     /// CLIENT TRACKING ON.
-    #[error("ERR CLIENT TRACKING ON is not offered: this server does not tell clients of changes")]
+    #[error("ERR CLIENT TRACKING needs a node that keeps all keys: set replication_factor to the number of nodes")]
     NoTracking,
     /// CLIENT CACHING.
     #[error(

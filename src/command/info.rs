@@ -149,7 +149,7 @@ impl<'a> Report<'a> {
         self.field("cluster_connections", peers);
         self.field("maxclients", server.runtime_config.max_clients());
         self.field("blocked_clients", self.server.clients.blocked.count());
-        self.field("tracking_clients", 0);
+        self.field("tracking_clients", self.server.store.replica.store.observers().tracker_count());
     }
 
     /// Allocated memory is not counted, so `used_memory` is what the operating system counts: the resident pages of the

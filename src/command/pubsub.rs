@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::codec::{LARGE_BULK_BYTES, Protocol, reply};
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::pubsub::{Message, MessageFeed, NameFilter, SubscriptionKind, SubscriptionQuery};
+use crate::pubsub::{INVALIDATION_CHANNEL, Message, MessageFeed, NameFilter, SubscriptionKind, SubscriptionQuery};
 
 use super::client_registry::Client;
 use super::connection::SessionState;
@@ -22,6 +22,7 @@ use super::errors::CommandError;
 use super::recent_updates::UpdatedSlots;
 use super::server::Server;
 use super::spec::{CommandId, CommandSpec};
+use super::tracking::TrackingOptions;
 
 /// How many names a client subscribes to or unsubscribes from before other clients are served.
 const NAMES_PER_BATCH: usize = 1024;
@@ -33,6 +34,8 @@ pub(crate) struct Subscriber {
     channels: BTreeSet<Bytes>,
     patterns: BTreeSet<Bytes>,
     shard_channels: BTreeSet<Bytes>,
+    /// Set while it tracks keys.
+    pub(super) tracking: Option<TrackingOptions>,
 }
 
 /// To how many names of each kind a client is subscribed.
@@ -56,7 +59,13 @@ impl SubscriptionCounts {
 
 impl Subscriber {
     fn new(feed: Arc<MessageFeed>) -> Self {
-        Self { feed, channels: BTreeSet::new(), patterns: BTreeSet::new(), shard_channels: BTreeSet::new() }
+        Self {
+            feed,
+            channels: BTreeSet::new(),
+            patterns: BTreeSet::new(),
+            shard_channels: BTreeSet::new(),
+            tracking: None,
+        }
     }
 
     fn names(&mut self, kind: SubscriptionKind) -> &mut BTreeSet<Bytes> {
@@ -146,10 +155,13 @@ pub(super) fn set_protocol(context: &mut Context<'_>, protocol: Protocol) {
     }
 }
 
-/// Ends all subscriptions of a client.
+/// Ends all subscriptions of a client, and its tracking.
 pub(crate) fn unsubscribe_from_all(server: &Server, client: &Client, state: &mut SessionState) {
     let Some(subscriber) = state.subscriber.take() else { return };
-    let Subscriber { feed, channels, patterns, shard_channels } = *subscriber;
+    let Subscriber { feed, channels, patterns, shard_channels, .. } = *subscriber;
+    let observers = server.store.replica.store.observers();
+    observers.remove_tracker(client.id);
+    observers.tracking.set_receiver(client.id, None);
     let subscriptions = &server.store.replica.subscriptions;
     for (kind, names) in [
         (SubscriptionKind::Channel, channels),
@@ -193,7 +205,7 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
 }
 
 /// What the client is subscribed to, perhaps nothing. The caller puts it back.
-fn take_subscriber(context: &mut Context<'_>) -> Subscriber {
+pub(super) fn take_subscriber(context: &mut Context<'_>) -> Subscriber {
     let Context { server, client, state, .. } = context;
     state.subscriber.take().map_or_else(
         || {
@@ -204,8 +216,16 @@ fn take_subscriber(context: &mut Context<'_>) -> Subscriber {
     )
 }
 
+/// Puts back what a client is subscribed to, and shows it to others.
+fn put_subscriber(context: &mut Context<'_>, subscriber: Subscriber) {
+    let receiver = subscriber.channels.contains(INVALIDATION_CHANNEL).then_some(&subscriber.feed);
+    context.server.store.replica.store.observers().tracking.set_receiver(context.client.id, receiver);
+    context.client.update_info(|client_info| client_info.subscriptions = subscriber.counts());
+    context.state.subscriber = Some(Box::new(subscriber));
+}
+
 fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
-    let Context { server, client, request, .. } = *context;
+    let Context { server, request, .. } = *context;
     let mut subscriber = take_subscriber(context);
     let word = match kind {
         SubscriptionKind::Channel => "subscribe",
@@ -224,8 +244,7 @@ fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
         }
         next += 1;
     }
-    client.update_info(|client_info| client_info.subscriptions = subscriber.counts());
-    context.state.subscriber = Some(Box::new(subscriber));
+    put_subscriber(context, subscriber);
     match spared_until {
         _ if next < request.len() => Flow::Resume(next),
         Some(until) => Flow::defer(DeferredCommand::ConfirmAt(until)),
@@ -234,7 +253,7 @@ fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
 }
 
 fn unsubscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
-    let Context { server, client, request, .. } = *context;
+    let Context { server, request, .. } = *context;
     let word = match kind {
         SubscriptionKind::Channel => "unsubscribe",
         SubscriptionKind::Pattern => "punsubscribe",
@@ -260,8 +279,7 @@ fn unsubscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
     if names.is_empty() && context.resume_at == 0 {
         confirm(context, &subscriber, (kind, word), None);
     }
-    client.update_info(|client_info| client_info.subscriptions = subscriber.counts());
-    context.state.subscriber = Some(Box::new(subscriber));
+    put_subscriber(context, subscriber);
     rest.map_or(Flow::Next, Flow::Resume)
 }
 

@@ -94,7 +94,7 @@ pub enum CommandId {
     RPick,
     RSets, RAgain, RGets, RValue, RTxn, RExec, REval, RScript,
     RPublish, RSubs,
-    RBlock, RUsers, RProof, RDisk, REvict,
+    RBlock, RUsers, RProof, RDisk, REvict, RNotify,
 }
 
 impl CommandId {

@@ -92,7 +92,7 @@ impl ConsistentHashingKvStore {
         let patience = (!is_large).then(|| self.replica.config.request_timeout() / ANSWER_DIVISOR);
         let mut pending = PendingPublish { here: 0, sent_at, exchanges: SmallVec::new(), patience };
         let mut encoded = None;
-        for node in self.nodes_with_feature() {
+        for node in self.publishing_nodes() {
             if self.idle_nodes.contains(node, sent_at) {
                 continue;
             }
@@ -109,7 +109,29 @@ impl ConsistentHashingKvStore {
     /// Publishes the messages of an update that this node has carried out. They follow its writes on the same links.
     #[inline]
     pub(super) fn publish_all(&self, messages: &[OwnedMessage]) {
-        for message in messages {
+        if !messages.is_empty() {
+            self.publish_after_removals(messages);
+        }
+    }
+
+    /// Publishes the events of expired and evicted keys, until it is dropped.
+    pub async fn run_removal_events(&self) {
+        loop {
+            self.replica.store.observers().has_removed.notified().await;
+            self.publish_after_removals(&[]);
+        }
+    }
+
+    /// Publishes the events of expired and evicted keys, and then `messages`, which may tell of new values of these.
+    /// Every replica drops such a key, and the first that is in sync tells of it.
+    fn publish_after_removals(&self, messages: &[OwnedMessage]) {
+        let (classes, mut events) = (self.replica.subscriptions.events.active().unwrap_or_default(), Vec::new());
+        for (key, event) in self.replica.store.observers().take_removed() {
+            if self.first_eligible(Slot::of_key(&key)) == Some(self.replica.number) {
+                event.add_messages(&key, classes, &mut events);
+            }
+        }
+        for message in events.iter().chain(messages) {
             drop(self.start_publish(message.as_message()));
         }
     }
@@ -153,7 +175,7 @@ impl ConsistentHashingKvStore {
         let mut message = PeerMessage::new();
         message.push(&PeerRequest::Subscriptions(query.clone()));
         let send = |node| (node, self.peers.exchange(node, message.clone()));
-        let exchanges: Vec<(NodeNumber, Exchange)> = self.nodes_with_feature().map(send).collect();
+        let exchanges: Vec<(NodeNumber, Exchange)> = self.publishing_nodes().map(send).collect();
         let mut found = BTreeMap::new();
         let mut add = |names: Vec<SubscriberCount>| {
             for (name, count) in names {
@@ -173,7 +195,7 @@ impl ConsistentHashingKvStore {
     }
 
     /// The other nodes that can be reached and know of subscribers.
-    fn nodes_with_feature(&self) -> impl Iterator<Item = NodeNumber> {
+    pub fn publishing_nodes(&self) -> impl Iterator<Item = NodeNumber> {
         let members = u16::try_from(self.replica.topology.members().len()).unwrap_or(u16::MAX);
         (0..members).map(NodeNumber).filter(|&node| {
             node != self.replica.number

@@ -65,6 +65,10 @@ impl MessageFeed {
         Self { client, state: Mutex::new(state), changed: Notify::new() }
     }
 
+    pub(super) fn protocol(&self) -> Protocol {
+        self.state.lock().protocol
+    }
+
     /// Sets the protocol of later messages.
     pub fn set_protocol(&self, protocol: Protocol) {
         self.state.lock().protocol = protocol;
@@ -80,7 +84,7 @@ impl MessageFeed {
         self.push_with(|protocol| message.bytes(protocol))
     }
 
-    fn push_with(&self, encoded: impl FnOnce(Protocol) -> Bytes) -> bool {
+    pub(super) fn push_with(&self, encoded: impl FnOnce(Protocol) -> Bytes) -> bool {
         let mut state = self.state.lock();
         if state.is_closed {
             return false;

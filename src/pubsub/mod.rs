@@ -12,9 +12,11 @@
 //! confirmation reaches it. A publisher counts from when it sent the message, which is before the promise was made, so
 //! no clocks are compared and no announcement can be late.
 
+mod events;
 mod feed;
 mod message;
 mod query;
+mod tracking;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,9 +29,11 @@ use tokio::time::Instant;
 
 use crate::glob::{Case, matches};
 
+pub use events::{EventSetting, KeyEvent};
 pub use feed::{MessageFeed, OutputLimitExceeded};
 pub use message::{Message, OwnedMessage};
 pub use query::{NAMES_BYTES_MAX, NameFilter, SubscriberCount, SubscriptionQuery};
+pub use tracking::{INVALIDATION_CHANNEL, Tracker, Tracking};
 
 use message::EncodedMessage;
 
@@ -56,6 +60,8 @@ pub struct Subscriptions {
     /// The number of names that have subscribers. Without any, publishing takes no lock.
     count: AtomicUsize,
     registry: Mutex<Registry>,
+    /// Which changes of keys are published.
+    pub events: EventSetting,
 }
 
 #[derive(Debug, Default)]

@@ -25,7 +25,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use crate::cli::ServeOptions;
 use crate::command::{
     Clients, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, Users, UsersError,
-    parse_update, replicate_users, wake_clients,
+    parse_update, replicate_users, start_notifications, wake_clients,
 };
 use crate::config::ServerConfig;
 use crate::coordinator::{ConsistentHashingKvStore, run_updates};
@@ -205,6 +205,7 @@ impl Node {
 
     fn start_tasks(&self, listeners: Listeners) {
         let (workers, incoming) = Workers::new(self.server.settings.worker_threads, self.sessions.clone());
+        self.spawn_background(start_notifications(&self.server));
         self.spawn_background(incoming.serve());
         let server = Arc::clone(&self.server);
         let stop = self.stop_sessions.clone();

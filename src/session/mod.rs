@@ -237,7 +237,8 @@ impl Session {
         let began = Instant::now();
         let now = self.server.store.replica.wall.now_at(began);
         self.batch.out = buffers::acquire_output();
-        self.batch.refuses_writes = self.server.store.replica.refuses_writes();
+        let replica = &self.server.store.replica;
+        self.batch.checks_writes = replica.refuses_writes() | replica.subscriptions.events.active().is_some();
         let mut end = self.dispatch_batch(now);
         let quorum = self.batch.quorum(self.state.quorum, self.server.store.quorum(), now);
         if let Some(operation) = self.batch.take_single() {

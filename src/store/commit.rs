@@ -13,6 +13,7 @@ use foldhash::fast::RandomState;
 use super::StoreOptions;
 use super::journal::Journal;
 use super::max_hlc::MaxHlc;
+use super::observers::Observers;
 use super::record::Record;
 use super::watermark::Watermarks;
 use crate::time::{LastClockStep, UnixMs};
@@ -28,6 +29,7 @@ pub(super) struct CommitRules {
     pub(super) watermarks: Watermarks,
     /// Where changes are noted if the node has a disk.
     pub(super) journal: Option<Arc<Journal>>,
+    pub(super) observers: Observers,
     /// The latest time of a version that was committed here without its coordinator's watermark.
     ///
     /// It is raised and read under the lock of the slot whose key it concerns; other slots may see it late.
@@ -54,6 +56,7 @@ impl CommitRules {
             commit_timeout_ms: options.commit_timeout_ms,
             watermarks: Watermarks::new(options.nodes),
             journal: None,
+            observers: Observers::default(),
             locally_committed: AtomicU64::new(0),
         }
     }
@@ -70,11 +73,14 @@ impl CommitRules {
 }
 
 impl SlotContext<'_> {
-    /// Notes for the disk, if there is one, that `record` becomes the newest of its key in place of `before`.
+    /// Tells the observers, if any, that `record` becomes the newest of its key in place of `before`.
     #[inline]
     pub(super) fn note_change(&self, before: Option<&Record>, record: &Record) {
-        if let Some(journal) = &self.commit_rules.journal {
-            journal.record(before, record);
+        if self.commit_rules.observers.any() {
+            let now = self.now;
+            self.commit_rules.report(before, record, move || {
+                before.is_some_and(|before| !before.is_tombstone() && before.is_expired(now))
+            });
         }
     }
 

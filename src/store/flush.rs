@@ -13,6 +13,7 @@ use super::entry::Entry;
 use super::slot_table::{DroppedRecords, SlotTable};
 use crate::flush::FlushMarkers;
 use crate::mutation::{Mutation, is_on};
+use crate::pubsub::KeyEvent;
 use crate::ring::Slot;
 use crate::version::{Hlc, Version};
 
@@ -109,6 +110,7 @@ impl LocalKvStore {
         let mut table = self.slots[slot.as_usize()].lock();
         let (records, live) = (table.records.len(), table.stats.live);
         self.apply_markers(slot, &mut table, &mut dropped);
+        self.observers().note_dropped(&dropped, Some(KeyEvent::EVICTED));
         (records, live - table.stats.live)
     }
 
@@ -125,6 +127,7 @@ impl LocalKvStore {
                 flushed.conflicting_ballot = flushed.conflicting_ballot.max(self.promises.promised_above(slot, marker));
             }
         }
+        self.observers().tracking.invalidate_all();
         if flushed.conflicting_ballot.is_none() {
             let mut state = self.flushes.state.lock();
             state.complete = state.complete.max(marker);

@@ -32,6 +32,7 @@ mod header;
 mod intents;
 mod journal;
 mod max_hlc;
+mod observers;
 mod outcome;
 mod peek;
 mod pending;
@@ -78,6 +79,7 @@ pub use expiry_stats::ExpiryStats;
 pub use external::NewValue;
 pub use flush::FlushResult;
 pub(crate) use journal::{Changes, Journal};
+pub use observers::Observers;
 pub use outcome::{AcceptResult, CopyResult, Lookup, PrepareResult, Prior, RevertResult, WriteResult};
 pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchedKey};
 pub use record::{LARGE_BYTES, Record};
@@ -240,7 +242,7 @@ impl LocalKvStore {
         if !self.commit_rules.replicated {
             let mut table = self.slots[slot.as_usize()].lock();
             if let Some(done) =
-                table.overwrite(self.hashed(key), content, &clock, (now, self.max_hlcs.of(slot)), self.journal())
+                table.overwrite(self.hashed(key), content, &clock, (now, self.max_hlcs.of(slot)), &self.commit_rules)
             {
                 self.expiry_index.update(slot, &table.stats);
                 return done;

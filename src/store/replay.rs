@@ -159,6 +159,7 @@ impl LocalKvStore {
     /// Notes all changes in `journal` from now on.
     pub(crate) fn set_journal(&mut self, journal: Arc<Journal>) {
         self.commit_rules.journal = Some(journal);
+        self.observers().add_journal();
     }
 
     pub(super) fn journal(&self) -> Option<&Journal> {
@@ -174,6 +175,7 @@ impl LocalKvStore {
             }
             table.drop_up_to(up_to, context.max_hlc, context.hash_state, &mut dropped);
         });
+        self.observers().note_dropped(&dropped, None);
         dropped
     }
 }

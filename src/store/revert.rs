@@ -24,6 +24,7 @@ impl SlotTable {
                     (Some(journal), None) => journal.append(&Entry::Removed { key: key.bytes }),
                     (None, _) => {}
                 }
+                context.commit_rules.observers.note_change(key.bytes, None);
                 self.restore(key, below, context.max_hlc);
             }
             // Even if a newer record covers the version, the log may be synced only up to between the two.

@@ -14,6 +14,7 @@ use super::record::Record;
 use super::stats::SlotStats;
 use super::table::HashTable;
 use crate::database::Database;
+use crate::pubsub::KeyEvent;
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -203,6 +204,7 @@ impl SlotTable {
             if record.is_tombstone() || !record.is_expired(context.now) {
                 return true;
             }
+            context.commit_rules.observers.note_removal(record.key(), KeyEvent::EXPIRED);
             stats.remove(record, record.version(), &mut extras);
             if context.commit_rules.replicated {
                 *record = record.to_tombstone(context.now);
@@ -236,6 +238,10 @@ pub struct DroppedRecords {
 }
 
 impl DroppedRecords {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Record> {
+        self.tables.iter().flat_map(HashTable::iter).chain(&self.records)
+    }
+
     /// How many records it holds.
     #[must_use]
     pub fn records(&self) -> usize {

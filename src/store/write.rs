@@ -7,9 +7,8 @@
 //! the outcome is unknown.
 
 use super::LocalKvStore;
-use super::commit::SlotContext;
+use super::commit::{CommitRules, SlotContext};
 use super::copy::CopyOrigin;
-use super::journal::Journal;
 use super::max_hlc::MaxHlc;
 use super::outcome::{Prior, WriteResult};
 use super::record::{Record, RecordContent};
@@ -129,7 +128,7 @@ impl SlotTable {
         content: RecordContent<'_>,
         clock: impl Fn(Version) -> Version,
         (now, max_hlc): (UnixMs, &MaxHlc),
-        journal: Option<&Journal>,
+        rules: &CommitRules,
     ) -> Option<(Version, Prior)> {
         let current = self.records.find_mut(key.hash, |record| record.key() == key.bytes)?;
         let (before, live) = (current.version(), current.is_live(now));
@@ -138,8 +137,8 @@ impl SlotTable {
         if !current.overwrite(content, before, version) {
             return None;
         }
-        if let Some(journal) = journal {
-            journal.record(None, current);
+        if rules.observers.any() {
+            rules.report(None, current, move || !live);
         }
         self.stats.overwrite(before, version, content.expires_at);
         max_hlc.raise(version);

@@ -40,10 +40,10 @@ const REASON: Argument =
         .optional();
 
 pub(super) const SUBCOMMANDS: &[CommandSpec] = &[
-    subcommand(CommandId::ClientCaching, "client|caching", 3, "6.0.0", "Is refused, since there is no tracking.")
+    subcommand(CommandId::ClientCaching, "client|caching", 3, "6.0.0", "Says whether the next keys are tracked.")
         .flags(NOSCRIPT)
         .arguments(&[Argument::one_of("mode", &[Argument::word("yes", "YES"), Argument::word("no", "NO")])]),
-    subcommand(CommandId::ClientGetRedir, "client|getredir", 2, "6.0.0", "Returns -1, since there is no tracking.")
+    subcommand(CommandId::ClientGetRedir, "client|getredir", 2, "6.0.0", "Returns who gets the invalidations.")
         .flags(NOSCRIPT),
     subcommand(CommandId::ClientGetName, "client|getname", 2, "2.6.9", "Returns the connection's name.")
         .flags(NOSCRIPT),
@@ -96,10 +96,18 @@ pub(super) const SUBCOMMANDS: &[CommandSpec] = &[
     subcommand(CommandId::ClientSetName, "client|setname", 3, "2.6.9", "Names the connection.")
         .flags(NOSCRIPT)
         .arguments(&[Argument::new("connection-name", ArgumentKind::String)]),
-    subcommand(CommandId::ClientTracking, "client|tracking", -3, "6.0.0", "Can be switched off, and is.")
+    subcommand(CommandId::ClientTracking, "client|tracking", -3, "6.0.0", "Has the client told when keys change.")
         .flags(NOSCRIPT)
-        .arguments(&[ON_OFF]),
-    subcommand(CommandId::ClientTrackingInfo, "client|trackinginfo", 2, "6.2.0", "Reports that tracking is off.")
+        .arguments(&[
+            ON_OFF,
+            Argument::new("client-id", ArgumentKind::Integer).token("REDIRECT").optional(),
+            Argument::new("prefix", ArgumentKind::String).token("PREFIX").optional().multiple_with_token(),
+            Argument::word("bcast", "BCAST").optional(),
+            Argument::word("optin", "OPTIN").optional(),
+            Argument::word("optout", "OPTOUT").optional(),
+            Argument::word("noloop", "NOLOOP").optional(),
+        ]),
+    subcommand(CommandId::ClientTrackingInfo, "client|trackinginfo", 2, "6.2.0", "Returns the options of tracking.")
         .flags(NOSCRIPT),
     subcommand(CommandId::ClientUnblock, "client|unblock", -3, "5.0.0", "Ends the wait of a blocked client.")
         .flags(ADMIN)

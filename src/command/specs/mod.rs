@@ -55,6 +55,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
         persistence::COMMANDS,
         blocking::COMMANDS,
         databases::COMMANDS,
+        super::notifications::COMMANDS,
         internal::COMMANDS,
     ];
     subjects.into_iter().flatten()

@@ -299,16 +299,18 @@ impl<'a> TransactionContext<'a> {
         let handler = updates::handler_of(spec).ok_or(CommandError::NotInUpdate(spec.name))?;
         let (mut keys, mut further, reply_at) = (SmallVec::<[usize; 4]>::from(keys), Vec::<Bytes>::new(), out.len());
         loop {
-            let (changes, more_keys) = {
+            let (changes, more_keys, messages) = {
                 let names: SmallVec<[&[u8]; 4]> =
                     key_names(spec, args).chain(further.iter().map(|key| &**key)).collect();
                 let current: SmallVec<[Option<CurrentValue<'_>>; 4]> =
                     keys.iter().map(|&key| self.current(key)).collect();
                 let mut context = UpdateContext::new(args, &names, &current, self.now, protocol, out);
-                handler(&mut context)?;
-                (context.changes, context.more_keys)
+                context.scope = self.scope;
+                updates::call(spec, handler, &mut context)?;
+                (context.changes, context.more_keys, context.messages)
             };
             if more_keys.is_empty() {
+                self.messages.extend(messages);
                 for (position, change) in changes {
                     let copy = &mut self.keys[keys[position]];
                     if copy.change.is_none() && copy.before().is_none() {

@@ -78,6 +78,11 @@ impl Transaction {
         *self = Self { has_failed: true, ..Self::default() };
     }
 
+    /// The words of each queued command.
+    pub(super) fn commands(&self) -> impl Iterator<Item = Vec<&[u8]>> {
+        self.queue.iter()
+    }
+
     /// Fails unless each queued command still `is_allowed`.
     pub(super) fn fail_unless(&mut self, is_allowed: impl Fn(&[&[u8]]) -> bool) {
         if !self.queue.iter().all(|args| is_allowed(&args)) {
@@ -133,7 +138,7 @@ impl Context<'_> {
         }
         acl::check(self, spec)?;
         pubsub::check_allowed(self.state, spec)?;
-        if self.batch.refuses_writes {
+        if self.batch.checks_writes {
             super::persistence::check_write(self, spec)?;
         }
         let Some(transaction) = &mut self.state.transaction else { return Ok(Admission::Serve) };

@@ -30,7 +30,7 @@ use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::server::Server;
 use super::spec::{CommandId, CommandSpec, Flags};
-use super::{read_query, scripting, table, transaction};
+use super::{notifications, read_query, scripting, table, transaction};
 
 /// The longest value that a command may produce, which is Redis' own limit.
 const VALUE_BYTES_MAX: usize = 512 << 20;
@@ -87,15 +87,27 @@ pub(super) fn handler_of(spec: &CommandSpec) -> Option<Handler> {
 
 /// The `update_fn` of all updates: runs the command's handler.
 pub(super) fn apply_update(context: &mut UpdateContext<'_>) {
-    let handler = table::resolve(context.args.iter().copied())
-        .and_then(|spec| handler_of(spec).ok_or_else(|| CommandError::unknown_command(context.args[0], [])));
     let reply_at = context.out.len();
-    if let Err(error) = handler.and_then(|effect| effect(context)).and_then(|()| check_sizes(context)) {
+    let result = table::resolve(context.args.iter().copied()).and_then(|spec| {
+        let handler = handler_of(spec).ok_or_else(|| CommandError::unknown_command(context.args[0], []))?;
+        call(spec, handler, context)
+    });
+    if let Err(error) = result.and_then(|()| check_sizes(context)) {
         context.out.truncate(reply_at);
         context.changes.clear();
         context.messages.clear();
         reply::error(context.out, &error.to_string());
     }
+}
+
+/// Calls the handler of a command, and adds the keyspace notifications that are wanted.
+#[inline]
+pub(super) fn call(spec: &CommandSpec, handler: Handler, context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    handler(context)?;
+    if let Some(classes) = context.scope.and_then(|scope| scope.replica.subscriptions.events.active()) {
+        notifications::add_events(spec, classes, context);
+    }
+    Ok(())
 }
 
 /// An update that deletes a key, and replies with the number of deleted values: 1 or 0. PEXPIREAT with a time in the

@@ -1,0 +1,80 @@
+//! Keyspace notifications.
+//!
+//! They are messages of the update that makes the change (`events.rs`), so one node publishes them, once, and only if
+//! the update succeeds. A plain write does not know what it replaces, and has no order among the updates of its key.
+//! While its events are wanted, it is therefore carried out as an update.
+
+mod events;
+mod setting;
+
+use bytes::Bytes;
+
+use crate::codec::reply;
+use crate::coordinator::{ConsistentHashingKvStore, UpdateCommand};
+use crate::ring::Slot;
+
+use super::dispatch::{Context, DeferredCommand, Flow};
+use super::errors::CommandError;
+use super::spec::{CommandId, CommandSpec};
+use super::updates;
+
+pub(super) use events::add_events;
+pub(crate) use setting::start_notifications;
+pub(super) use setting::{COMMANDS, set_classes};
+
+/// How many keys of MSET or DEL are updated at a time.
+const KEYS_AT_ONCE: usize = 1024;
+
+impl Context<'_> {
+    /// Whether this is a plain write that has events to publish.
+    pub(super) fn is_notified_write(&self, spec: &CommandSpec) -> bool {
+        let Some(classes) = self.server.store.replica.subscriptions.events.active() else { return false };
+        let letters = match spec.id {
+            CommandId::Set if self.request.len() > 3 => "$ng",
+            CommandId::Set | CommandId::MSet => "$n",
+            CommandId::SetEx | CommandId::PSetEx => "$ng",
+            CommandId::Del | CommandId::Unlink => "g",
+            _ => "",
+        };
+        self.resume_at == 0 && letters.chars().any(|letter| classes.contains(letter))
+    }
+
+    /// Serves such a write by an update of each key, in words that nodes of every release know.
+    pub(super) fn write_by_updates(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
+        let (request, protocol) = (self.request, self.state.protocol);
+        let set = |key| {
+            updates::parse_words(vec![Bytes::from_static(b"SET"), request.bytes(key), request.bytes(key + 1)], protocol)
+        };
+        // One proposer for all updates of a key keeps their events in order.
+        let delete = |key| UpdateCommand {
+            propose_locally: false,
+            ..updates::deletion(Slot::of_key(request.arg(key)), request.bytes(key), protocol)
+        };
+        let is_single_node = self.server.store.replica.topology.members().len() == 1;
+        let each = match spec.id {
+            CommandId::MSet if request.len().is_multiple_of(2) => return Err(CommandError::WrongArity("mset")),
+            CommandId::MSet if !is_single_node => (1..request.len()).step_by(2).map(set).collect::<Result<_, _>>()?,
+            CommandId::Del | CommandId::Unlink if !is_single_node => (1..request.len()).map(delete).collect(),
+            _ => return self.update(spec).expect("plain writes have handlers"),
+        };
+        Ok(Flow::defer(DeferredCommand::UpdateEach(each)))
+    }
+}
+
+/// Carries out the updates of MSET or DEL. Replies with the first error, or else `OK` or the number of deleted keys.
+pub(super) async fn update_each(store: &ConsistentHashingKvStore, updates: &[UpdateCommand], out: &mut Vec<u8>) {
+    let mut deleted = None;
+    for updates in updates.chunks(KEYS_AT_ONCE) {
+        for reply in store.update(updates.to_vec()).await {
+            match *reply {
+                [b'+', ..] => {}
+                [b':', count, ..] => *deleted.get_or_insert(0) += i64::from(count == b'1'),
+                _ => return out.extend_from_slice(&reply),
+            }
+        }
+    }
+    match deleted {
+        Some(count) => reply::integer(out, count),
+        None => reply::ok(out),
+    }
+}

@@ -1,0 +1,96 @@
+//! Keeps `notify-keyspace-events` equal on all nodes, since any of them may carry out an update.
+//!
+//! CONFIG SET sends its change to the linked nodes (`RNOTIFY time classes`). Every node that knows of a change also offers
+//! it to each process of a peer until that has confirmed it, which covers cut links and restarts.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::codec::reply;
+use crate::command::dispatch::{Context, Flow};
+use crate::command::errors::CommandError;
+use crate::command::server::Server;
+use crate::command::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Flags, Group};
+use crate::config::EventClasses;
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::peer::{PeerMessage, PeerReply};
+use crate::ring::NodeNumber;
+use crate::version::Incarnation;
+
+/// How often a change is offered to peers that have not confirmed it.
+const OFFER_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The process of each peer that has confirmed a change, and that change.
+type Confirmations = HashMap<NodeNumber, (Incarnation, u64, EventClasses)>;
+
+pub(in crate::command) const COMMANDS: &[CommandSpec] =
+    &[CommandSpec::new(CommandId::RNotify, "rnotify", 3, "Merges a change of notify-keyspace-events.")
+        .documented(Group::Internal, "0.2.0", "O(1)")
+        .flags(Flags::INTERNAL)
+        .arguments(&[Argument::new("time", ArgumentKind::Integer), Argument::new("classes", ArgumentKind::String)])
+        .served_by(serve_peer)];
+
+/// CONFIG SET: changes the classes, and replies once the linked nodes have them.
+pub(in crate::command) fn set_classes(context: &Context<'_>, classes: EventClasses) -> Flow {
+    let store = Arc::clone(&context.server.store);
+    let (changed_at, _) = store.replica.subscriptions.events.latest();
+    merge(&store, context.now.0.max(changed_at.saturating_add(1)), classes);
+    Flow::task(async move {
+        offer(&store, &mut Confirmations::new()).await;
+        b"+OK\r\n".to_vec()
+    })
+}
+
+/// Applies the configured classes. The future passes changes on and publishes expiries, until it is dropped.
+pub(crate) fn start_notifications(server: &Server) -> impl Future<Output = ()> + use<> {
+    let store = Arc::clone(&server.store);
+    merge(&store, 0, server.settings.notify_keyspace_events);
+    async move {
+        tokio::join!(keep_offering(&store), store.run_removal_events());
+    }
+}
+
+fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let word = |index| String::from_utf8_lossy(context.request.arg(index));
+    let (changed_at, classes) = word(1).parse().ok().zip(word(2).parse().ok()).ok_or(CommandError::Syntax)?;
+    merge(&context.server.store, changed_at, classes);
+    Ok(context.ok())
+}
+
+fn merge(store: &ConsistentHashingKvStore, changed_at: u64, classes: EventClasses) {
+    store.replica.subscriptions.events.merge(changed_at, classes, |active| {
+        store.replica.store.observers().keep_removed(active.contains('x') || active.contains('e'));
+    });
+}
+
+async fn keep_offering(store: &ConsistentHashingKvStore) {
+    let mut confirmed = Confirmations::new();
+    loop {
+        tokio::time::sleep(OFFER_INTERVAL).await;
+        offer(store, &mut confirmed).await;
+    }
+}
+
+/// Sends the latest change, if any, to the linked nodes that have not confirmed it.
+async fn offer(store: &ConsistentHashingKvStore, confirmed: &mut Confirmations) {
+    let (changed_at @ 1.., classes) = store.replica.subscriptions.events.latest() else { return };
+    let (mut message, mut exchanges) = (PeerMessage::new(), Vec::new());
+    message.push_with(|out| {
+        reply::array(out, 3);
+        for word in ["RNOTIFY", &changed_at.to_string(), &classes.to_string()] {
+            reply::bulk(out, word.as_bytes());
+        }
+    });
+    for node in store.publishing_nodes() {
+        let confirmation = (store.peers.incarnation(node), changed_at, classes);
+        if confirmed.get(&node) != Some(&confirmation) {
+            exchanges.push((node, confirmation, store.peers.exchange(node, message.clone())));
+        }
+    }
+    for (node, confirmation, exchange) in exchanges {
+        if exchange.await.replies.first() == Some(&PeerReply::Ok) {
+            confirmed.insert(node, confirmation);
+        }
+    }
+}
