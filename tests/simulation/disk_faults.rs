@@ -40,6 +40,10 @@ impl FaultInjector {
 
     /// The disk of the first node soon fails, or hangs, or works again.
     pub(crate) fn disturb_disk(&mut self) {
+        // A node whose disk is unwell shows what is not durable, which is safe only beside other replicas.
+        if self.simulation.scenario.nodes == 1 {
+            return;
+        }
         let (changes, hangs) = (self.rng.happens(40).then(|| self.rng.index(20)), self.rng.happens(20));
         self.log(format!("the disk of 0 fails after {changes:?} changes; it hangs: {hangs}"));
         self.cluster().directory(0).fail_after(changes);

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::{ClusterNode, TestCluster};
 
-/// How long a step of a disk takes.
-const STEP: Duration = Duration::from_millis(7);
+/// How long a step of a disk takes: so long that power cuts often meet unsynced writes and unfinished snapshots.
+const STEP: Duration = Duration::from_millis(25);
 
 /// The disk of one machine.
 #[derive(Default)]
