@@ -24,6 +24,10 @@ impl Database {
     pub const COUNT: u8 = 16;
     /// The database of a connection that has selected none.
     pub const DEFAULT: Self = Self(0);
+    /// The keys that nodes keep for themselves. No client can select it.
+    pub const INTERNAL: Self = Self(Self::COUNT);
+    /// How many numbers there are, including that of [`Self::INTERNAL`].
+    pub const NUMBERS: usize = Self::COUNT as usize + 1;
 
     /// The database with this number, if there is one.
     #[must_use]
@@ -100,8 +104,8 @@ fn split(key: &[u8]) -> Option<(Database, &[u8])> {
 #[cold]
 fn split_prefix(key: &[u8]) -> Option<(Database, &[u8])> {
     let (prefix, name) = key.split_first_chunk::<PREFIX_BYTES>()?;
-    let database = Database::new(prefix[MAGIC.len()])?;
-    (*prefix == database.prefix()).then_some((database, name))
+    let database = Database(prefix[MAGIC.len()]);
+    (database <= Database::INTERNAL && *prefix == database.prefix()).then_some((database, name))
 }
 
 #[cfg(test)]

@@ -53,6 +53,10 @@ pub enum Mutation {
     IntentIsIgnored,
     /// A replica applies a delta to whatever version it has.
     DeltaOnAnyBase,
+    /// A distributed transaction is settled without its commit record.
+    CommitRecordIsIgnored,
+    /// It is settled by a commit record, or the lack of one, that a later quorum may not show.
+    DecisionIsNotWritten,
     /// A replica gives away one key of a transaction that is not decided.
     UndecidedIsCopied,
     /// A replica accepts those writes of a transaction that it may accept, without the others.
@@ -73,7 +77,7 @@ pub enum Mutation {
 
 impl Mutation {
     /// All of them.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 32] = [
         Self::NoStaleRule,
         Self::RetryAtFirstStale,
         Self::StaleIsAck,
@@ -96,6 +100,8 @@ impl Mutation {
         Self::PromiseIsForgotten,
         Self::IntentIsIgnored,
         Self::DeltaOnAnyBase,
+        Self::CommitRecordIsIgnored,
+        Self::DecisionIsNotWritten,
         Self::UndecidedIsCopied,
         Self::PartOfTransactionIsAccepted,
         Self::DiskCountsAtOnce,

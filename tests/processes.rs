@@ -23,6 +23,8 @@ mod outages;
 mod publish;
 #[path = "processes/scripts.rs"]
 mod scripts;
+#[path = "processes/transactions.rs"]
+mod transactions;
 
 use std::time::{Duration, Instant};
 

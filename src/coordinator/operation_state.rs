@@ -239,6 +239,12 @@ impl OperationState {
         }
     }
 
+    /// How an operation of an update has ended, if it has.
+    pub(super) fn take_completion(&mut self) -> Option<Completion> {
+        let Progress::Done(completion) = &mut self.progress else { return None };
+        Some(std::mem::replace(completion, Completion::Unstable { contested: None }))
+    }
+
     /// Counts one more ack of a plain write. True if the write has its quorum now.
     pub(super) fn ack(&mut self, needed: u16) -> bool {
         let Progress::CountedWrite(write) = &mut self.progress else { return false };

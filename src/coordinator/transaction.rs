@@ -1,9 +1,10 @@
 //! Transactions: updates of several keys that take effect all or not at all, also if their proposer dies.
 //!
 //! Each key is prepared as for any other update, but all under one ballot, and only after the replicas have noted the
-//! keys. Each replica then accepts the writes of all keys in one step, so they are one write with one set of acks. All
-//! keys must have the same replicas. `store/intents.rs` has the rules.
+//! keys. Each replica then accepts the writes of all keys in one step, so they are one write with one set of acks.
+//! `store/intents.rs` has the rules, and `update/distributed.rs` those for keys with different replicas.
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
@@ -12,13 +13,19 @@ use smallvec::SmallVec;
 use super::ConsistentHashingKvStore;
 use super::key_write::KeyWrite;
 use crate::peer::{Feature, PeerMessage, PeerRequest, TransactionRequest};
-use crate::ring::Slot;
+use crate::ring::{NodeNumber, Slot};
 use crate::version::Version;
+
+/// How large the values of a distributed transaction may be in all. They travel whole, and it has to end before others
+/// take it for abandoned.
+pub(super) const DISTRIBUTED_BYTES_MAX: usize = 8 << 20;
 
 /// The keys of a transaction that is being prepared.
 #[derive(Debug)]
 pub(super) struct TransactionKeys {
     pub(super) keys: SmallVec<[Bytes; 4]>,
+    /// The nodes that keep any of them.
+    pub(super) replicas: SmallVec<[NodeNumber; 5]>,
     /// Whether it settles other transactions of these keys, which their proposers have left.
     pub(super) settles: bool,
     /// The ballot of all keys, drawn when the first of them is prepared.
@@ -34,12 +41,18 @@ pub(super) struct TransactionWrites {
 /// Why several keys cannot be updated at once.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TransactionError {
-    /// The keys are on different nodes.
+    /// The keys are on different nodes, and each has one replica or write quorums do not meet.
     #[error(
         "CROSSSLOT Keys in request don't hash to the same slot, and not all of them are kept by the same nodes: give them a common \
          {{hash tag}}"
     )]
     DifferentReplicas,
+    /// The keys are on different nodes, and their values are too large for that.
+    #[error(
+        "CROSSSLOT Keys in request are kept by different nodes, and their values exceed {} MiB: give them a common {{hash tag}}",
+        DISTRIBUTED_BYTES_MAX >> 20
+    )]
+    TooLarge,
     /// Nodes of an earlier release are left in the cluster.
     #[error("ERR keys of several slots can be updated at once when all nodes run this release; upgrade {0}")]
     EarlierRelease(String),
@@ -51,38 +64,66 @@ impl ConsistentHashingKvStore {
     /// # Errors
     /// The reason why not.
     pub fn check_transaction(&self, slots: &[Slot]) -> Result<(), TransactionError> {
-        let topology = &self.replica.topology;
-        let Some((first, others)) =
-            slots.split_first().filter(|(first, others)| others.iter().any(|slot| slot != *first))
-        else {
+        if slots.iter().all(|slot| *slot == slots[0]) {
             return Ok(());
-        };
-        let replicas = topology.replicas(*first).as_slice();
-        let is_same = |slot: &Slot| topology.replicas(*slot).iter().all(|node| replicas.contains(node));
-        if !topology.is_fully_replicated() && !others.iter().all(is_same) {
-            return Err(TransactionError::DifferentReplicas);
         }
-        match replicas.len() > 1 && !self.replica.all_support(Feature::Transactions) {
-            true => {
-                let names = self.replica.nodes_without(Feature::Transactions).map(|node| self.name(node));
-                Err(TransactionError::EarlierRelease(names.collect::<Vec<_>>().join(", ")))
+        let quorum = self.quorum();
+        let feature = match self.have_same_replicas(slots.iter().copied()) {
+            true if quorum.replicas == 1 => return Ok(()),
+            true => Feature::Transactions,
+            false if quorum.replicas == 1 || 2 * quorum.write <= quorum.replicas => {
+                return Err(TransactionError::DifferentReplicas);
             }
-            false => Ok(()),
+            false => Feature::DistributedTransactions,
+        };
+        if self.replica.all_support(feature) {
+            return Ok(());
         }
+        let names = self.replica.nodes_without(feature).map(|node| self.name(node));
+        Err(TransactionError::EarlierRelease(names.collect::<Vec<_>>().join(", ")))
     }
 
-    /// Whether keys in these slots can be updated at once, all or none of them, even if they share a slot.
+    /// Whether keys in these slots can be updated at once, all or none of them, whatever the size of their values.
     #[must_use]
     pub fn supports_transaction(&self, slots: &[Slot]) -> bool {
         let is_supported = self.quorum().replicas == 1 || self.replica.all_support(Feature::Transactions);
-        is_supported && self.check_transaction(slots).is_ok()
+        is_supported && self.have_same_replicas(slots.iter().copied())
     }
 
-    /// Tells the replicas of `slot` that all or none of a transaction's writes are certain to stay, and whether it has
-    /// settled others.
-    pub(super) fn resolve_transaction(&self, slot: Slot, ballot: Version, has_settled: bool) {
+    /// Whether the same nodes keep all these slots.
+    pub(super) fn have_same_replicas(&self, slots: impl IntoIterator<Item = Slot>) -> bool {
+        let mut replicas = slots.into_iter().map(|slot| self.replicas_of([slot]));
+        self.replica.topology.is_fully_replicated()
+            || replicas.next().is_none_or(|first| replicas.all(|other| other == first))
+    }
+
+    /// The nodes that keep any of these slots, in the order of their numbers.
+    pub(super) fn replicas_of(&self, slots: impl IntoIterator<Item = Slot>) -> SmallVec<[NodeNumber; 5]> {
+        let mut nodes = SmallVec::<[NodeNumber; 5]>::new();
+        for slot in slots {
+            for node in self.replica.topology.replicas(slot).as_slice() {
+                if let Err(place) = nodes.binary_search(node) {
+                    nodes.insert(place, *node);
+                }
+            }
+        }
+        nodes
+    }
+
+    /// Sorts items into groups whose slots have the same replicas.
+    pub(super) fn group_by_replicas<T>(&self, items: impl IntoIterator<Item = T>, slot: fn(&T) -> Slot) -> Vec<Vec<T>> {
+        let mut groups = BTreeMap::<_, Vec<T>>::new();
+        for item in items {
+            groups.entry(self.replicas_of([slot(&item)])).or_default().push(item);
+        }
+        groups.into_values().collect()
+    }
+
+    /// Tells a transaction's replicas that all or none of its writes are certain to stay, and whether it has settled
+    /// others.
+    pub(super) fn resolve_transaction(&self, replicas: &[NodeNumber], ballot: Version, has_settled: bool) {
         self.replica.store.resolve_transaction(ballot, has_settled);
-        for &node in self.replica.topology.replicas(slot).iter().filter(|&&node| node != self.replica.number) {
+        for &node in replicas.iter().filter(|&&node| node != self.replica.number) {
             let mut message = PeerMessage::new();
             message.push(&PeerRequest::Transaction(TransactionRequest::Resolve { ballot, has_settled }));
             // If it does not arrive, the replica has the transaction settled.

@@ -49,6 +49,8 @@ pub enum Feature {
     Collections,
     /// Keys of other databases than 0.
     Databases,
+    /// Transactions whose keys have different replicas, and their commit records.
+    DistributedTransactions,
     /// A node that is syncing shows what it holds, since it may have loaded it from its disk.
     Disk,
     /// Limits of memory, and eviction on all replicas alike.
@@ -69,6 +71,7 @@ impl Feature {
         Self::Publish,
         Self::Collections,
         Self::Databases,
+        Self::DistributedTransactions,
         Self::Disk,
         Self::Eviction,
         Self::Users,
@@ -85,6 +88,7 @@ impl Feature {
             Self::Publish => "publish",
             Self::Collections => "collections",
             Self::Databases => "databases",
+            Self::DistributedTransactions => "distributed-transactions",
             Self::Disk => "disk",
             Self::Eviction => "eviction",
             Self::Users => "users",

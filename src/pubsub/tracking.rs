@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 
 use super::MessageFeed;
 use crate::codec::{Protocol, reply};
-use crate::database::name_of;
+use crate::database::{Database, name_of};
 
 /// The channel to which a client subscribes in order to get the invalidations of others.
 pub const INVALIDATION_CHANNEL: &[u8] = b"__redis__:invalidate";
@@ -134,6 +134,9 @@ impl Tracking {
 
     /// Tells the clients that a key has changed, to `string` if it now holds one.
     pub(crate) fn invalidate(&self, key: &[u8], string: Option<&[u8]>) {
+        if Database::of(key) == Database::INTERNAL {
+            return;
+        }
         let (mut table, name) = (self.0.lock(), name_of(key));
         let mut clients = table.take_readers(name);
         let has_prefix = |client: &u64| table.trackers[client].prefixes.iter().any(|prefix| name.starts_with(prefix));

@@ -20,7 +20,7 @@ impl Replica {
     /// # Errors
     /// The error for the client if a node of the cluster has only one database.
     pub(crate) fn use_database(&self, database: Database) -> Result<(), String> {
-        if database != Database::DEFAULT {
+        if ![Database::DEFAULT, Database::INTERNAL].contains(&database) {
             self.require(Feature::Databases)?;
             self.has_selected_database.store(true, Ordering::SeqCst);
         }

@@ -22,6 +22,14 @@ impl Slot {
         (number < SLOT_COUNT).then_some(Self(number))
     }
 
+    /// The two bytes that bring `name` into this slot when they are appended to it. It must have no brace.
+    #[must_use]
+    pub fn suffix_for(self, name: &[u8]) -> [u8; 2] {
+        // Runs the checksum's shift register backwards through 16 bits.
+        let before = (0..16).fold(self.0, |sum, _| if sum & 1 == 1 { (sum ^ 0x1021) >> 1 | 0x8000 } else { sum >> 1 });
+        (before ^ crc16(name)).to_be_bytes()
+    }
+
     /// The slot of `key`: of its `{hash tag}` if it has one, else of all of it. Keys with the same tag share a slot.
     ///
     /// ```

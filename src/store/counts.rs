@@ -14,7 +14,7 @@ pub struct StoreCounts {
     /// Keys with a value; an expired one counts until the sweep finds it.
     pub live_keys: usize,
     /// The same for each database, by its number.
-    pub live_keys_by_database: [usize; Database::COUNT as usize],
+    pub live_keys_by_database: [usize; Database::NUMBERS],
     /// Those among them that hold collections.
     pub collections: usize,
     /// Keys whose newest record is a tombstone.

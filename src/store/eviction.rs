@@ -12,6 +12,7 @@ use super::LocalKvStore;
 use super::digest::select_page;
 use super::record::Record;
 use super::table::ITEM_BYTES;
+use crate::database::Database;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
@@ -129,7 +130,7 @@ impl LocalKvStore {
                 Selection::Volatile => expires_at.is_some(),
                 Selection::ReadUpTo(limit) => was_read && version <= limit,
             };
-            if is_selected {
+            if is_selected && Database::of(record.key()) != Database::INTERNAL {
                 let key = Bytes::copy_from_slice(record.key());
                 found.push(Candidate { key, version, expires_at, bytes: used_bytes(record), was_read });
             }

@@ -19,7 +19,7 @@ pub(super) struct MinVersions {
 pub(super) struct ExtraCounts {
     pub(super) collections: u32,
     /// By the number of the database; 0 for the default one, which has all other keys.
-    pub(super) keys: [u32; Database::COUNT as usize],
+    pub(super) keys: [u32; Database::NUMBERS],
 }
 
 /// Nothing, until a slot is flushed, loses a tombstone, or gets a collection or a key of another database, or

@@ -73,7 +73,7 @@ pub use awaited_keys::AwaitedKeys;
 pub use counts::StoreCounts;
 pub use digest::{RecordMeta, RecordPage, SlotDigest};
 pub use edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
-pub(crate) use entry::Entry;
+pub(crate) use entry::{Body, Entry};
 pub(crate) use eviction::{Candidate, EvictionCursor, Selection};
 pub use expiry_stats::ExpiryStats;
 pub use external::NewValue;

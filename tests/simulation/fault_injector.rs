@@ -316,7 +316,9 @@ impl FaultInjector {
         let counts_for = |node: usize, key: &str| {
             cluster.find(node).is_some_and(|node| !node.replica().syncing.contains(cluster::slot(key)))
         };
-        self.simulation.keys.iter().all(|key| {
+        let of_transactions = self.simulation.accounts.iter().map(String::as_str).chain(crate::collections::KEYS);
+        let of_transactions = of_transactions.filter(|_| self.simulation.scenario.theme.mix.transfers > 0);
+        self.simulation.keys.iter().map(String::as_str).chain(of_transactions).all(|key| {
             let replicas = cluster.replicas_of(key);
             let lost = replicas.iter().filter(|&&other| other == node || !counts_for(other, key)).count();
             !replicas.contains(&node) || lost <= tolerated

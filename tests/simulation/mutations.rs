@@ -35,6 +35,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         Mutation::HintsOutliveTombstones => &["hints of what was deleted"],
         Mutation::FlushIgnoresPromises => &["updates and flushes that race"],
         Mutation::PromiseIsIgnored => &["updates and writes that race"],
+        Mutation::CommitRecordIsIgnored | Mutation::DecisionIsNotWritten => &["transactions across replicas"],
         Mutation::DeltaOnAnyBase => &["transactions whose proposers hang and die", "transactions that race"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
         Mutation::IntentIsIgnored | Mutation::UndecidedIsCopied | Mutation::PartOfTransactionIsAccepted => {

@@ -31,7 +31,7 @@ const WRONG_CLOCKS: &[FaultAction] = &[
     FaultInjector::set_clocks_right,
 ];
 
-pub(crate) static THEMES: [Theme; 21] = [
+pub(crate) static THEMES: [Theme; 22] = [
     Theme {
         name: "a bit of everything",
         weight: 1,
@@ -590,6 +590,45 @@ pub(crate) static THEMES: [Theme; 21] = [
         collects_tombstones: false,
         special_node: SpecialNode::None,
         disks: None,
+    },
+    Theme {
+        name: "transactions across replicas",
+        weight: 3,
+        clusters: &[(4, (3, 2, 2)), (5, (3, 2, 2)), (5, (3, 2, 1)), (6, (3, 2, 2)), (3, (2, 2, 1)), (5, (4, 3, 2))],
+        skews_ms: &[1, 1_000],
+        keys: 1..3,
+        clients: 3..8,
+        requests: 15..50,
+        request_intervals_ms: &[2, 20, 100, 300],
+        mix: Mix {
+            reads: 30,
+            flushes: 0,
+            pipelines: 0,
+            short_lived: 0,
+            deletes: 10,
+            hang_ups: 5,
+            updates: 70,
+            transfers: 80,
+        },
+        fault_intervals_ms: &[20, 50, 200, 800],
+        wakeup_percent: 60,
+        delays_ms: &[1, 10, 40],
+        reorder_delays_ms: &[50],
+        fault_groups: &[
+            (70, FREEZES),
+            (60, CRASHES),
+            (50, RESTARTS),
+            (40, ROTATING_OUTAGES),
+            (40, CUTS),
+            (30, ONE_WAY_CUTS),
+            (30, LINK_FAULTS),
+            (40, DELAYS),
+            (30, MESSAGE_LOSS),
+            (20, LATE_MESSAGES),
+        ],
+        collects_tombstones: false,
+        disks: None,
+        special_node: SpecialNode::None,
     },
     Theme {
         name: "transactions that race",

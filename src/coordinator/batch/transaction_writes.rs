@@ -18,7 +18,7 @@ use crate::coordinator::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::write_coalescer::Waiters;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, Outcomes, QuorumError};
 use crate::peer::{PeerReply, PeerRequest, TransactionRequest, TransactionWrite};
-use crate::ring::{NodeNumber, Slot};
+use crate::ring::NodeNumber;
 use crate::store::UpdateWrite;
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -29,7 +29,7 @@ const DECISION_PAUSE: Duration = Duration::from_millis(1);
 /// Has all replicas note the keys of a transaction, in the message in which they are prepared. Returns the ballot.
 pub(super) fn begin_transaction(
     coordinator: &ConsistentHashingKvStore,
-    (operation, slot): (usize, Slot),
+    operation: usize,
     transaction: &TransactionKeys,
     ballot: Version,
     (plan, builder): (&mut ReplicaPlan<'_>, &mut MessageBuilder),
@@ -38,10 +38,10 @@ pub(super) fn begin_transaction(
     let (replica, settles) = (&coordinator.replica, transaction.settles);
     let keys = transaction.keys.iter().map(|key| &**key).collect();
     let request = PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles, keys });
-    for &node in plan.replicas(slot) {
-        if node == replica.number {
-            replica.store.begin_transaction(ballot, transaction.keys.iter().cloned(), settles, now);
-        } else if plan.peer(node).incarnation.is_some() {
+    // Also if this node keeps none of the keys: it may have the intent that is to be settled from a catch-up.
+    replica.store.begin_transaction(ballot, transaction.keys.iter().cloned(), settles, now);
+    for &node in &transaction.replicas {
+        if node != replica.number && plan.peer(node).incarnation.is_some() {
             builder.push(node, &request, ReplyTarget { operation, kind: RequestKind::Preliminary });
         }
     }

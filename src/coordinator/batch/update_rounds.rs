@@ -1,8 +1,12 @@
 //! The rounds of updates as operations of a batch: prepares, and writes under a promised ballot.
 
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
 use super::Batch;
 use super::transaction_writes::begin_transaction;
 use crate::coordinator::convert::{prepare_outcome, prepare_reply, write_reply};
+use crate::coordinator::in_flight_messages::InFlightMessage;
 use crate::coordinator::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
 use crate::coordinator::operation_state::{OperationState, Progress};
 use crate::coordinator::prepare::{PrepareOptions, PrepareReply};
@@ -32,7 +36,7 @@ impl Batch<'_> {
             None => draw(),
             Some(keys) => match keys.ballot.get() {
                 Some(&ballot) => ballot,
-                None => begin_transaction(coordinator, (operation, *slot), keys, draw(), (plan, builder), now),
+                None => begin_transaction(coordinator, operation, keys, draw(), (plan, builder), now),
             },
         };
         progress.stamp(ballot);
@@ -60,6 +64,21 @@ impl Batch<'_> {
             builder.push(node, &PeerRequest::Update(request), target);
         }
         ballot.hlc()
+    }
+
+    /// Handles the responses to a round that have arrived. Ready if there was one.
+    pub(in crate::coordinator) fn poll_round(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let (mut next, mut place) = (Poll::Pending, 0);
+        while place < self.in_flight.len() {
+            let Poll::Ready(response) = Pin::new(&mut self.in_flight[place].exchange).poll(context) else {
+                place += 1;
+                continue;
+            };
+            let InFlightMessage { to, reply_map, .. } = self.in_flight.swap_remove(place);
+            self.handle_response(to, reply_map, response, self.coordinator.replica.wall.now());
+            next = Poll::Ready(());
+        }
+        next
     }
 
     /// Completes the prepares that have enough replies.

@@ -33,6 +33,9 @@ const RETRY_TIMEOUTS: u32 = 2;
 /// The error of an update that gave up because of other writes. Another proposer would meet the same ones.
 pub(super) const CONTENDED: &str = "other writes of the key were in the way all the time";
 
+/// The error of an update that should go to another proposer, whose number follows.
+pub(super) const OTHER_PROPOSER: &str = "its keys were in use by the node with number ";
+
 /// An update that waits for its proposer's reply.
 struct Forwarded<'a> {
     /// The proposer, and the entry that waits for its reply; `None`: it is carried out here.
@@ -122,10 +125,21 @@ impl ConsistentHashingKvStore {
         let in_transactions = ascending_slots(
             commands.iter().map(|command| command.slot).filter(|&slot| store.was_in_transaction(slot, now)),
         );
+        let named = |&position: &usize| Some((commands[position].slot, other_proposer(replies[position].as_ref()?)?));
+        let others: Vec<(Slot, NodeNumber)> = left.iter().filter_map(named).collect();
         for &position in left {
             let command = &commands[position];
-            let is_shared = command.slots().len() > 1 || in_transactions.binary_search(&command.slot).is_ok();
-            let proposer = self.preferred_proposer(command.slot, is_shared, refused_by);
+            let slots = command.slots();
+            let is_shared = slots.len() > 1 || in_transactions.binary_search(&command.slot).is_ok();
+            let other = others.iter().find(|(slot, _)| *slot == command.slot).map(|(_, other)| *other);
+            if let Some(other) = other.filter(|&other| self.is_linked(other) && !refused_by.contains(&other)) {
+                forwarded.push((position, self.forward(command, other, &mut own, &mut batches)));
+                continue;
+            }
+            let proposer = match is_shared {
+                true => slots.iter().filter_map(|&slot| self.preferred_proposer(slot, true, refused_by)).min(),
+                false => self.preferred_proposer(command.slot, false, refused_by),
+            };
             if proposer != Some(self.replica.number) && self.proposes_locally(command.slot, commands, refused_by) {
                 let (sender, reply) = oneshot::channel();
                 let update = QueuedUpdate::new(command.clone(), ReplyTo::Session(sender));
@@ -165,7 +179,7 @@ impl ConsistentHashingKvStore {
                     if is_no_quorum(&reply) {
                         refused.push(position);
                         let proposer = proposer.unwrap_or(self.replica.number);
-                        if !refused_by.contains(&proposer) {
+                        if !refused_by.contains(&proposer) && other_proposer(&reply).is_none() {
                             refused_by.push(proposer);
                         }
                     }
@@ -191,6 +205,12 @@ impl ConsistentHashingKvStore {
     #[must_use]
     pub fn first_eligible(&self, slot: Slot) -> Option<NodeNumber> {
         self.preferred_proposer(slot, false, &[])
+    }
+
+    /// Whether `node` is this one, or a member with a link.
+    pub(super) fn is_linked(&self, node: NodeNumber) -> bool {
+        node == self.replica.number
+            || self.replica.topology.member(node).is_some() && self.peers.link_state(node) == LinkState::Up
     }
 
     /// Whether this node proposes the updates of `slot` although it is not their preferred proposer.
@@ -315,6 +335,12 @@ impl ConsistentHashingKvStore {
 /// Whether an update has had no effect because its proposer could not reach enough replicas: another one may.
 fn is_no_quorum(reply: &[u8]) -> bool {
     reply.starts_with(b"-NOQUORUM ") && memmem::find(reply, CONTENDED.as_bytes()).is_none()
+}
+
+/// The node to which an update's proposer has given way, if that is what its reply says.
+fn other_proposer(reply: &[u8]) -> Option<NodeNumber> {
+    let (_, rest) = std::str::from_utf8(reply).ok()?.split_once(OTHER_PROPOSER)?;
+    rest.split_once(')')?.0.parse().ok().map(NodeNumber)
 }
 
 /// Adds the commands `refused` to those `left` for another proposer, except where a later one of the slot has been

@@ -10,7 +10,7 @@
 //!   in its way.
 //! * At the proposer (`proposer.rs`), the updates of a key wait for one another (`queue.rs`), so that they hardly ever
 //!   conflict at the replicas. Those that wait share a round: they are computed one after the other, and the last
-//!   result is written (`proposal.rs`).
+//!   result is written (`proposal/`).
 //! * The proposer reads the key from the replicas and writes the result (`round.rs`), under a ballot that they have
 //!   promised (`store/promise.rs`). Keys that are updated at the same time share messages, but none waits for another.
 //! * The reply is kept until the node that forwarded the update has it (`replies.rs`): the link to that node may be
@@ -28,6 +28,8 @@
 //! update that changes nothing, under a ballot above all that was promised.
 
 mod command;
+mod commit_record;
+mod distributed;
 mod forward;
 mod local;
 mod proposal;
@@ -38,6 +40,7 @@ mod repair;
 mod replies;
 mod round;
 mod run;
+mod settling;
 mod slow;
 
 pub use command::{Change, Changes, CurrentValue, UpdateCommand, UpdateContext, UpdateFn, UpdateRef};

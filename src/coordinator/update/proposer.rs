@@ -1,11 +1,9 @@
 //! The proposer of updates: carries out what this node's sessions and its peers send it, one round at a time for each
 //! key.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 use smallvec::{SmallVec, smallvec};
 use tokio::task::JoinSet;
@@ -15,6 +13,7 @@ use super::forward::{REPLY_TIMEOUTS, error_reply, transaction_error_reply};
 use super::proposal::Proposal;
 use super::queue::{KeyQueues, QueuedUpdate, ReplyTo, UpdateGroup};
 use super::replies::{self, UnconfirmedReplies, UpdateReply};
+use super::settling::Settling;
 use super::{Change, UpdateCommand, UpdateContext, query, repair, slow};
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, eviction};
@@ -31,8 +30,7 @@ pub(in crate::coordinator) struct UpdateQueue {
     pub(super) queues: KeyQueues,
     /// The proposals that have to start again.
     retries: Mutex<Vec<Proposal>>,
-    /// The keys of the transactions that are being settled.
-    settling: Mutex<HashSet<Vec<Bytes>, RandomState>>,
+    pub(super) settling: Settling,
     pub(super) replies: UnconfirmedReplies,
     /// Replies to peers that wait for the disk, and have no task yet.
     held: Mutex<Vec<(ReplyHold, NodeNumber, Vec<UpdateReply>)>>,
@@ -147,7 +145,7 @@ impl ConsistentHashingKvStore {
     /// Starts to settle the transactions of these keys, unless that is under way. This does not wait for updates of the
     /// keys, since they wait for this.
     fn settle(&self, keys: Vec<Bytes>) -> Option<Proposal> {
-        if !self.updates.settling.lock().insert(keys.clone()) {
+        if !self.updates.settling.begin(&keys) {
             return None;
         }
         let group = UpdateGroup { keys: keys.iter().cloned().collect(), updates: smallvec![refresh(keys)] };
@@ -227,7 +225,7 @@ impl ConsistentHashingKvStore {
     /// Releases keys, so that the next updates of them can start.
     pub(super) fn release_keys(&self, keys: &[Bytes], settles: bool) {
         if settles {
-            self.updates.settling.lock().remove(keys);
+            self.updates.settling.end(keys);
             return;
         }
         if self.updates.queues.release(keys) {

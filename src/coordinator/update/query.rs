@@ -84,7 +84,7 @@ impl ConsistentHashingKvStore {
                 };
                 match self.replica.store.value_at(Slot::of_key(key), key, *version) {
                     Some(own) => *value = ReadValue::Whole(own),
-                    None if self.check_transaction(&query.slots()).is_ok() => return Ok(None),
+                    None if self.supports_transaction(&query.slots()) => return Ok(None),
                     None => *record = Some(self.fetch_whole(key, *version).await?),
                 }
             }

@@ -11,15 +11,15 @@ use std::task::Poll;
 use smallvec::SmallVec;
 use tokio::time::{Instant, sleep};
 
+use super::distributed::DistributedWrites;
 use super::proposal::{AttemptResult, NextWrites, Proposal};
 use super::queue::{QueuedUpdate, ReplyTo};
 use super::replies::UpdateReply;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::hint_collector::HintCollector;
-use crate::coordinator::in_flight_messages::InFlightMessage;
 use crate::coordinator::in_flight_writes::WatermarkGuard;
-use crate::coordinator::operation_state::{Completion, OperationState, Progress};
+use crate::coordinator::operation_state::{Completion, OperationState};
 use crate::ring::NodeNumber;
 
 /// A round of updates of different keys.
@@ -28,6 +28,8 @@ struct Round<'a> {
     /// `None` for those that have ended.
     proposals: Vec<Option<Proposal>>,
     batches: SmallVec<[KeyBatch<'a>; 2]>,
+    /// The proposals that are in the steps of a distributed transaction.
+    distributed: Vec<(usize, Steps<'a>)>,
     /// The proposals that can continue.
     ready: Vec<usize>,
     /// The replies for peers.
@@ -35,6 +37,8 @@ struct Round<'a> {
     /// Keeps the watermark below the round, whose writes may be reverted until it ends.
     guard: Option<WatermarkGuard<'a>>,
 }
+
+type Steps<'a> = Pin<Box<dyn Future<Output = Result<(), Completion>> + Send + 'a>>;
 
 /// A batch of prepares or writes, and the keys that they are for.
 struct KeyBatch<'a> {
@@ -57,6 +61,7 @@ impl ConsistentHashingKvStore {
             store: self,
             proposals: proposals.into_iter().map(Some).collect(),
             batches: SmallVec::new(),
+            distributed: Vec::new(),
             ready: Vec::new(),
             replies: Vec::new(),
             guard: None,
@@ -65,7 +70,7 @@ impl ConsistentHashingKvStore {
         round.prepare_all();
         loop {
             round.advance(began);
-            if round.batches.is_empty() {
+            if round.batches.is_empty() && round.distributed.is_empty() {
                 return;
             }
             round.handle_responses().await;
@@ -111,6 +116,12 @@ impl Round<'_> {
                             keys.push((place, Some(key)));
                             states.push(OperationState::accept(self.store, write, &requesters));
                         }
+                    }
+                    NextWrites::Distributed(writes) => {
+                        let writes =
+                            DistributedWrites::new(self.store, writes, proposal.settles(), &proposal.requesters());
+                        self.distributed.push((place, Box::pin(writes.write(self.store))));
+                        continue;
                     }
                     NextWrites::Together(writes) => {
                         keys.push((place, None));
@@ -162,22 +173,21 @@ impl Round<'_> {
 
     /// Waits for a response, and handles all that have arrived.
     async fn handle_responses(&mut self) {
-        let replica = &self.store.replica;
         poll_fn(|context| {
-            let mut next = Poll::Pending;
+            let mut has_news = false;
             for KeyBatch { batch, .. } in &mut self.batches {
-                let mut place = 0;
-                while place < batch.in_flight.len() {
-                    let Poll::Ready(response) = Pin::new(&mut batch.in_flight[place].exchange).poll(context) else {
-                        place += 1;
-                        continue;
-                    };
-                    let InFlightMessage { to, reply_map, .. } = batch.in_flight.swap_remove(place);
-                    batch.handle_response(to, reply_map, response, replica.wall.now());
-                    next = Poll::Ready(());
-                }
+                has_news |= batch.poll_round(context).is_ready();
             }
-            next
+            self.distributed.retain_mut(|(place, steps)| {
+                let Poll::Ready(result) = steps.as_mut().poll(context) else { return true };
+                if let Some(proposal) = &mut self.proposals[*place] {
+                    proposal.complete_distributed(result);
+                    self.ready.push(*place);
+                }
+                has_news = true;
+                false
+            });
+            if has_news { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
         self.collect_completions();
@@ -187,14 +197,9 @@ impl Round<'_> {
     fn collect_completions(&mut self) {
         for KeyBatch { batch, keys, awaited } in &mut self.batches {
             awaited.retain(|&operation| {
-                let stage = &mut batch.operations[operation].progress;
-                if !matches!(stage, Progress::Done(_)) {
-                    return true;
-                }
-                let placeholder = Progress::Done(Completion::Unstable { contested: None });
+                let Some(completion) = batch.operations[operation].take_completion() else { return true };
                 let (place, key) = keys[operation];
-                if let Progress::Done(completion) = std::mem::replace(stage, placeholder)
-                    && let Some(proposal) = &mut self.proposals[place]
+                if let Some(proposal) = &mut self.proposals[place]
                     && proposal.complete(key, completion)
                 {
                     self.ready.push(place);

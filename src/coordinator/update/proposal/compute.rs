@@ -11,6 +11,7 @@ use super::{KeyState, Proposal, ProposalKey};
 use crate::coordinator::prepare::PrepareOptions;
 use crate::coordinator::update::run::{RunResult, RunScope};
 use crate::coordinator::{ConsistentHashingKvStore, CurrentValue};
+use crate::peer::Feature;
 use crate::replica::Replica;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
@@ -100,7 +101,8 @@ impl Proposal {
         names.dedup();
         names.retain(|name| self.position_of(name).is_none());
         let slots = ascending_slots(names.iter().map(|name| Slot::of_key(name)).chain([self.keys[0].slot]));
-        if !store.supports_transaction(&slots) || !store.updates.queues.try_acquire(&names) {
+        let is_possible = store.replica.all_support(Feature::Transactions) && store.check_transaction(&slots).is_ok();
+        if !is_possible || !store.updates.queues.try_acquire(&names) {
             return false;
         }
         let options = PrepareOptions { force: false, needs_value: true, needs_tree: false };

@@ -1,15 +1,16 @@
 //! The updates of one key, or one update of several keys, in the rounds of their proposer: a plain state machine.
 
 mod compute;
+mod transaction;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::forward::{CONTENDED, error_reply};
+use super::forward::{CONTENDED, OTHER_PROPOSER, error_reply};
 use super::queue::{QueuedUpdate, ReplyTo, UpdateGroup};
 use super::{Change, CurrentValue};
 use crate::coordinator::key_write::{KeyContent, KeyWrite};
@@ -17,7 +18,7 @@ use crate::coordinator::operation_state::{Completion, OperationState};
 use crate::coordinator::prepare::{PrepareOptions, PreparedKey};
 use crate::coordinator::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
-use crate::peer::{Feature, ReadValue};
+use crate::peer::ReadValue;
 use crate::pubsub::OwnedMessage;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
@@ -48,6 +49,8 @@ pub(super) struct Proposal {
     /// Set if the keys are prepared under one ballot and written together.
     transaction: Option<Arc<TransactionKeys>>,
     settles: bool,
+    /// Whether the keys have different replicas.
+    is_distributed: bool,
     /// How many operations of the current step are not done.
     awaited: usize,
     began: Instant,
@@ -95,6 +98,8 @@ pub(super) enum NextWrites {
     Separate(Vec<SeparateWrite>),
     /// These keys are written all at once.
     Together(TransactionWrites),
+    /// These keys, commit records among them, are written in steps.
+    Distributed(TransactionWrites),
 }
 
 /// What follows an attempt.
@@ -129,6 +134,7 @@ impl Proposal {
             extensions: 0,
             repeated_time: None,
             transaction: None,
+            is_distributed: false,
             awaited: 0,
             began: Instant::now(),
             pause: Duration::ZERO,
@@ -167,15 +173,10 @@ impl Proposal {
     /// Starts an attempt. Returns an operation for each key, which prepares it.
     pub(super) fn start_attempt(&mut self, store: &ConsistentHashingKvStore) -> impl Iterator<Item = OperationState> {
         self.predict_keys(store);
+        self.begin_transaction(store);
         self.awaited = self.keys.len();
         self.replies.clear();
         self.messages.clear();
-        // With nodes of an earlier release, keys of one slot are written one by one.
-        let is_transaction = self.keys.len() > 1 && store.replica.all_support(Feature::Transactions);
-        self.transaction = is_transaction.then(|| {
-            let keys = self.keys.iter().map(|key| key.name.clone()).collect();
-            Arc::new(TransactionKeys { keys, settles: self.settles(), ballot: OnceLock::new() })
-        });
         let (transaction, requesters) = (&self.transaction, self.requesters());
         self.keys.iter_mut().map(move |key| {
             (key.state, key.is_changed) = (KeyState::Unknown, false);
@@ -183,39 +184,10 @@ impl Proposal {
         })
     }
 
-    /// Notes the result of the write of all keys.
-    fn complete_together(&mut self, completion: Completion) {
-        let state = KeyState::from(completion);
-        for key in &mut self.keys {
-            key.state = match &state {
-                KeyState::Conflict(above) => KeyState::Conflict(*above),
-                KeyState::Failed(error) => KeyState::Failed(error.clone()),
-                _ => KeyState::Done,
-            };
-        }
-        self.awaited = 0;
-    }
-
-    /// Tells the replicas that the attempt of a transaction is decided, before its keys are used again. If it is not,
-    /// it has to be settled.
-    pub(super) fn resolve(&self, store: &ConsistentHashingKvStore) {
-        let Some((keys, &ballot)) = self.transaction.as_ref().and_then(|keys| Some((keys, keys.ballot.get()?))) else {
-            return;
-        };
-        let is_undecided = |key: &ProposalKey| matches!(key.state, KeyState::Failed(QuorumError::Indeterminate { .. }));
-        match self.keys.iter().any(is_undecided) {
-            true => store.replica.forwarded.refresh(keys.keys.to_vec()),
-            false => {
-                let is_written = self.keys.iter().all(|key| matches!(key.state, KeyState::Done));
-                store.resolve_transaction(self.keys[0].slot, ballot, self.settles && is_written);
-            }
-        }
-    }
-
     /// Notes the result of a key's prepare or write, or of the write of all keys. Returns whether it was the last one.
     pub(super) fn complete(&mut self, key: Option<usize>, completion: Completion) -> bool {
         let Some(key) = key else {
-            self.complete_together(completion);
+            self.complete_together(&completion.into());
             return true;
         };
         let key = &mut self.keys[key];
@@ -237,10 +209,17 @@ impl Proposal {
         };
         let writes = separate.into_iter().map(|(_, write)| write);
         self.awaited = 1;
-        NextWrites::Together(TransactionWrites { ballot, writes: writes.collect() })
+        let writes = TransactionWrites { ballot, writes: writes.collect() };
+        match self.needs_steps(&writes) {
+            true => NextWrites::Distributed(writes),
+            false => NextWrites::Together(writes),
+        }
     }
 
     fn compute_separate_writes(&mut self, store: &ConsistentHashingKvStore) -> Vec<SeparateWrite> {
+        if self.refuse_large_values() {
+            return Vec::new();
+        }
         self.keys.iter_mut().for_each(|key| key.find_tree(store));
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
             return Vec::new();
@@ -249,13 +228,20 @@ impl Proposal {
             return Vec::new();
         }
         let needed = usize::from(store.quorum().update_quorum());
+        if self.refuse_large_values() {
+            return Vec::new();
+        }
+        match self.settles {
+            true => self.apply_commit_records(),
+            false => self.fill_commit_record(store, needed),
+        }
         if let Some(key) = self.keys.iter_mut().find(|key| key.is_above_ballot(needed)) {
             if let KeyState::Seen { prepared, .. } = &key.state {
                 key.state = KeyState::Conflict(prepared.base());
             }
             return Vec::new();
         }
-        if self.settles && self.may_be_part_of_transaction(store, needed) {
+        if self.settles && self.may_show_part(store, needed) {
             for key in &mut self.keys {
                 if let KeyState::Seen { prepared, .. } = &key.state {
                     key.state = KeyState::Conflict(prepared.ballot);
@@ -279,25 +265,6 @@ impl Proposal {
         }
         self.awaited = writes.len();
         writes
-    }
-
-    /// Whether the values may show a part of the transaction that is to be settled: the replicas of one key may have its
-    /// write, and those of another lack it. Each replica has all writes or none, so it is whole if the same replicas have
-    /// promised all keys, or if those of each key agree, since some are among them for every other key as well.
-    fn may_be_part_of_transaction(&self, store: &ConsistentHashingKvStore, needed: usize) -> bool {
-        let prepared = |key: &ProposalKey| match &key.state {
-            KeyState::Seen { prepared, .. } => {
-                let replicas = store.replica.topology.replicas(key.slot);
-                let replicas = replicas.iter().zip(&prepared.promised);
-                let mut promised: SmallVec<[NodeNumber; 5]> =
-                    replicas.filter(|(_, promised)| **promised).map(|(node, _)| *node).collect();
-                promised.sort_unstable();
-                Some((promised, prepared.holder_count() >= needed))
-            }
-            _ => None,
-        };
-        let keys: SmallVec<[_; 4]> = self.keys.iter().filter_map(prepared).collect();
-        keys.iter().any(|(_, is_agreed)| !is_agreed) && keys.iter().any(|(promised, _)| *promised != keys[0].0)
     }
 
     /// What follows from the attempt that has ended.
@@ -328,9 +295,17 @@ impl Proposal {
         if above.is_some() && self.updates.iter().all(|update| update.may_forward) {
             return self.refuse(&QuorumError::Reverted { acks: 0, needed, reason: Some(NOT_PROPOSER.to_owned()) });
         }
+        if let Some(other) = above.map(Version::node).filter(|&other| self.gives_way_to(other, store)) {
+            let reason = Some(format!("{OTHER_PROPOSER}{}", other.0));
+            return self.refuse(&QuorumError::Reverted { acks: 0, needed, reason });
+        }
         if let Some(above) = above {
             // If that version is too far ahead, the next ballot is below it, and time runs out.
             let _ = store.replica.clock.observe(above.hlc(), store.replica.wall.now());
+            if self.settles && self.is_distributed {
+                // All its replicas settle a transaction, and the one that has won needs three more rounds.
+                self.next_pause = self.next_pause.max(6 * self.began.elapsed()).min(request_timeout);
+            }
             self.pause = jittered(self.next_pause, above);
             self.next_pause = (self.next_pause * 2).min(request_timeout / PAUSE_DIVISOR_MIN);
         }
@@ -353,7 +328,7 @@ impl Proposal {
 }
 
 /// Between a half and the whole of `pause`, chosen by the last digits of a version, which are as good as random.
-fn jittered(pause: Duration, version: Version) -> Duration {
+pub(super) fn jittered(pause: Duration, version: Version) -> Duration {
     let share = (version.hlc().0 ^ u64::from(version.node().0) ^ version.incarnation().get()) % 64;
     pause / 2 + pause.mul_f64(f64::from(u32::try_from(share).unwrap_or_default()) / 128.0)
 }
@@ -364,7 +339,7 @@ impl ProposalKey {
     }
 
     /// Takes a large collection of which replicas have sent a summary from this node's own store. If it is not there,
-    /// the attempt ends. Most likely it is on its way here, so only a later attempt asks for all of it.
+    /// the attempt ends. To a replica it is most likely on its way, so that asks for all of it only later.
     fn find_tree(&mut self, store: &ConsistentHashingKvStore) {
         let KeyState::Seen { prepared: PreparedKey { newest: Some(newest), .. }, content } = &mut self.state else {
             return;
@@ -375,6 +350,10 @@ impl ProposalKey {
         content.0 = store.replica.store.value_at(self.slot, &self.name, newest.version);
         match &content.0 {
             Some(value) => newest.value = Some(ReadValue::Whole(value.clone())),
+            None if !store.is_replica(self.slot) => {
+                self.options.needs_tree = true;
+                self.state = KeyState::Unstable { contested: None };
+            }
             None => {
                 self.tree_misses = self.tree_misses.saturating_add(1);
                 self.options.needs_tree = self.tree_misses > 1;

@@ -1,0 +1,119 @@
+//! Distributed transactions: those whose keys have different replicas, so that no replica can accept all their writes.
+//!
+//! Such a transaction has one more key, its *commit record*, which is prepared with the others and is in their intent.
+//! Each of these steps begins when the one before is on its quorums:
+//!
+//! 1. The commit record is written, with all writes as its value. This decides the transaction.
+//! 2. The keys are written.
+//! 3. The commit record is deleted. Only then is the intent resolved, so the record is never applied to keys that later
+//!    updates have deleted.
+//!
+//! A transaction that settles it reads the commit record, since that is among the keys, and takes the same steps. Its
+//! first writes the record again as it was read, or a tombstone, so that all later ones decide alike. Its second gives
+//! each key the recorded value, unless the key has a newer one.
+
+use std::future::poll_fn;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::commit_record;
+use super::proposal::jittered;
+use crate::coordinator::batch::Batch;
+use crate::coordinator::hint_collector::HintCollector;
+use crate::coordinator::key_write::KeyWrite;
+use crate::coordinator::operation_state::{Completion, OperationState, Progress};
+use crate::coordinator::transaction::TransactionWrites;
+use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
+use crate::mutation::{Mutation, is_on};
+use crate::ring::NodeNumber;
+use crate::version::Version;
+
+/// A node that has failed to settle leaves this fraction of `request_timeout` to the others, one of which was probably
+/// in its way.
+const PAUSE_DIVISOR: u32 = 2;
+
+/// The writes of a distributed transaction, by their steps.
+pub(super) struct DistributedWrites {
+    ballot: Version,
+    settles: bool,
+    records: Vec<OperationState>,
+    keys: Vec<OperationState>,
+    deletions: Vec<Operation>,
+}
+
+impl DistributedWrites {
+    pub(super) fn new(
+        store: &ConsistentHashingKvStore,
+        TransactionWrites { ballot, writes }: TransactionWrites,
+        settles: bool,
+        requesters: &[NodeNumber],
+    ) -> Self {
+        let (records, writes): (Vec<_>, Vec<_>) =
+            writes.into_iter().partition(|write| commit_record::is_key(&write.key));
+        let delete = |record: &KeyWrite| Operation {
+            slot: record.slot,
+            key: Bytes::clone(&record.key),
+            kind: OperationKind::Write { value: None, expires_at: None },
+        };
+        let deletions = records.iter().filter(|record| record.local().value.is_some()).map(delete).collect();
+        let accept = |write| OperationState::accept(store, write, requesters);
+        let accept_all = |writes| OperationState::accept_all(store, TransactionWrites { ballot, writes }, requesters);
+        // What is settled may have no commit record, and relies on replicas that accept all its writes or none.
+        let keys = match settles {
+            true => store.group_by_replicas(writes, |write| write.slot).into_iter().map(accept_all).collect(),
+            false => writes.into_iter().map(accept).collect(),
+        };
+        Self { ballot, settles, records: records.into_iter().map(accept).collect(), keys, deletions }
+    }
+
+    /// Takes the steps. Unless the error is INDETERMINATE, nothing was written.
+    pub(super) async fn write(mut self, store: &ConsistentHashingKvStore) -> Result<(), Completion> {
+        if self.settles && is_on(Mutation::DecisionIsNotWritten) {
+            self.records.clear();
+        }
+        let is_done = match accept_all(store, self.records).await {
+            Ok(()) => accept_all(store, self.keys).await.is_ok() && delete_all(store, self.deletions).await,
+            Err(_) if self.settles => false,
+            Err(failure) => return Err(failure),
+        };
+        if !is_done && self.settles {
+            sleep(jittered(store.replica.config.request_timeout() / PAUSE_DIVISOR, self.ballot)).await;
+        }
+        if is_done { Ok(()) } else { Err(unfinished(store)) }
+    }
+}
+
+/// Carries out the writes of one step. The error is how one of them has failed.
+async fn accept_all(store: &ConsistentHashingKvStore, writes: Vec<OperationState>) -> Result<(), Completion> {
+    let began = Instant::now();
+    let mut batch = Batch::start(store, store.quorum(), writes.into(), store.replica.wall.now());
+    while !batch.operations.iter().all(|write| matches!(write.progress, Progress::Done(_))) {
+        poll_fn(|context| batch.poll_round(context)).await;
+    }
+    HintCollector::finish(batch.hints.take(), &store.replica, batch.in_flight.drain(..));
+    let mut completions = batch.operations.iter_mut().filter_map(OperationState::take_completion);
+    match completions.find(|completion| !matches!(completion, Completion::Outcome(Outcome::Written(_)))) {
+        _ if !is_durable(store, began).await => Err(unfinished(store)),
+        failure => failure.map_or(Ok(()), Err),
+    }
+}
+
+async fn delete_all(store: &ConsistentHashingKvStore, deletions: Vec<Operation>) -> bool {
+    let began = Instant::now();
+    let outcomes = store.start(deletions, store.replica.wall.now()).wait().await;
+    outcomes.iter().all(|outcome| matches!(outcome, Outcome::Written(_))) && is_durable(store, began).await
+}
+
+/// Waits until this node's own acks since `began` are on disk, as far as they have to be.
+async fn is_durable(store: &ConsistentHashingKvStore, began: Instant) -> bool {
+    match store.replica.hold_replies(began) {
+        Some(hold) => hold.await,
+        None => true,
+    }
+}
+
+fn unfinished(store: &ConsistentHashingKvStore) -> Completion {
+    let reason = Some("the transaction was interrupted, and takes effect whole or not at all".to_owned());
+    Outcome::Failed(QuorumError::Indeterminate { acks: 0, needed: store.quorum().write, reason }).into()
+}

@@ -1,0 +1,207 @@
+//! What a proposal of several keys does beyond one of a single key: its intent, and its commit record if it is
+//! distributed (`../distributed.rs`).
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::{KeyState, Proposal, ProposalKey};
+use crate::coordinator::operation_state::Completion;
+use crate::coordinator::transaction::{DISTRIBUTED_BYTES_MAX, TransactionKeys, TransactionWrites};
+use crate::coordinator::update::commit_record::{self, RecordedWrite};
+use crate::coordinator::update::forward::transaction_error_reply;
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError, TransactionError};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{Feature, ReadValue};
+use crate::ring::{NodeNumber, Slot};
+use crate::value::Value;
+use crate::version::Version;
+
+/// Updates go to the proposer that is in their way once their pause has grown to this fraction of `request_timeout`.
+const GIVE_WAY_DIVISOR: u32 = 200;
+
+impl Proposal {
+    /// Makes the next attempt a transaction, if it has several keys.
+    pub(super) fn begin_transaction(&mut self, store: &ConsistentHashingKvStore) {
+        let replica = &store.replica;
+        // With nodes of an earlier release, keys of one slot are written one by one.
+        if self.keys.len() == 1 || !replica.all_support(Feature::Transactions) {
+            self.transaction = None;
+            return;
+        }
+        if self.settles {
+            let names = store.updates.settling.next_attempt(self.keys.iter().map(|key| key.name.clone()).collect());
+            for name in &names {
+                self.add_key(name.clone());
+            }
+            self.updates[0].command.keys = names.into();
+        }
+        self.is_distributed = !store.have_same_replicas(self.keys.iter().map(|key| key.slot));
+        if self.is_distributed && !self.settles && !self.keys.iter().any(ProposalKey::is_commit_record) {
+            let neighbour = self.keys.iter().find(|key| store.is_replica(key.slot)).unwrap_or(&self.keys[0]);
+            let id = Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation());
+            self.add_key(commit_record::key(id, neighbour.slot));
+        }
+        self.transaction = Some(Arc::new(TransactionKeys {
+            keys: self.keys.iter().map(|key| key.name.clone()).collect(),
+            replicas: store.replicas_of(self.keys.iter().map(|key| key.slot)),
+            settles: self.settles,
+            ballot: OnceLock::new(),
+        }));
+    }
+
+    fn add_key(&mut self, name: Bytes) {
+        if let Err(place) = self.keys.binary_search_by(|key| key.name.cmp(&name)) {
+            let (slot, options) = (Slot::of_key(&name), self.keys[0].options);
+            self.keys.insert(place, ProposalKey::new(slot, name, options));
+        }
+    }
+
+    /// Ends a distributed transaction with an error if its values are too large. Returns whether it has.
+    pub(super) fn refuse_large_values(&mut self) -> bool {
+        let bytes = |key: &ProposalKey| match &key.state {
+            KeyState::Seen { content: (Some(value), _), .. } => value.as_ref().byte_len(),
+            KeyState::Seen { prepared, .. } => {
+                prepared.newest.as_ref().and_then(|newest| newest.value.as_ref()).map_or(0, ReadValue::byte_len)
+            }
+            _ => 0,
+        };
+        if !self.is_distributed || self.settles || self.keys.iter().map(bytes).sum::<usize>() <= DISTRIBUTED_BYTES_MAX {
+            return false;
+        }
+        self.replies = vec![transaction_error_reply(&TransactionError::TooLarge); self.updates.len()];
+        self.messages.clear();
+        self.complete_together(&KeyState::Done);
+        true
+    }
+
+    /// Puts the writes into the commit record, unless the same replicas can accept them all.
+    pub(super) fn fill_commit_record(&mut self, store: &ConsistentHashingKvStore, needed: usize) {
+        let Some(place) = self.keys.iter().position(ProposalKey::is_commit_record) else { return };
+        let is_written = |key: &&ProposalKey| matches!(&key.state, KeyState::Seen { prepared, .. } if key.must_be_written(prepared, needed));
+        let written = self.keys.iter().filter(|key| !key.is_commit_record()).filter(is_written);
+        if store.have_same_replicas(written.clone().map(|key| key.slot)) {
+            self.keys[place].state = KeyState::Done;
+            return;
+        }
+        let value = commit_record::encode(written.filter_map(|key| match &key.state {
+            KeyState::Seen { prepared, content } => {
+                Some(RecordedWrite { key: &key.name, ballot: prepared.ballot, content: content.clone() })
+            }
+            _ => None,
+        }));
+        if let ProposalKey { state: KeyState::Seen { content, .. }, is_changed, .. } = &mut self.keys[place] {
+            (*content, *is_changed) = ((Some(Value::String(value)), None), true);
+        }
+    }
+
+    /// Gives the keys that are being settled what committed transactions have not written yet.
+    pub(super) fn apply_commit_records(&mut self) {
+        let records = self.keys.iter().filter(|key| key.is_commit_record() && !is_on(Mutation::CommitRecordIsIgnored));
+        let records: Vec<_> = records
+            .filter_map(|key| match &key.state {
+                KeyState::Seen { content: (Some(Value::String(value)), _), .. } => Some(value.clone()),
+                _ => None,
+            })
+            .collect();
+        let mut writes = Vec::new();
+        for record in &records {
+            match commit_record::decode(record) {
+                Some(recorded) => writes.extend(recorded),
+                None => tracing::error!("a commit record is damaged, so its transaction may take effect in part"),
+            }
+        }
+        writes.sort_by_key(|write| write.ballot);
+        for write in writes {
+            if let Ok(place) = self.keys.binary_search_by(|key| key.name[..].cmp(write.key))
+                && let KeyState::Seen { prepared, content } = &mut self.keys[place].state
+                && prepared.base() < write.ballot
+            {
+                *content = write.content;
+            }
+        }
+    }
+
+    /// Whether these writes cannot be accepted at once.
+    pub(super) fn needs_steps(&self, writes: &TransactionWrites) -> bool {
+        self.is_distributed && self.settles || writes.writes.iter().any(|write| commit_record::is_key(&write.key))
+    }
+
+    /// Whether the updates should go to `other`, whose ballot is in their way. Transactions bring keys to other
+    /// proposers than their own, and a busy one would never leave a gap; its queue is fair.
+    pub(super) fn gives_way_to(&self, other: NodeNumber, store: &ConsistentHashingKvStore) -> bool {
+        let (replica, now) = (&store.replica, store.replica.wall.now());
+        !replica.topology.is_fully_replicated()
+            && other != replica.number
+            && self.next_pause >= replica.config.request_timeout() / GIVE_WAY_DIVISOR
+            && self.updates.iter().all(|update| !matches!(update.reply_to, super::ReplyTo::Discard))
+            && self.keys.iter().any(|key| replica.store.was_in_transaction(key.slot, now))
+            && replica.all_support(Feature::DistributedTransactions)
+            && store.is_linked(other)
+    }
+
+    /// Notes the result of the steps of a distributed transaction.
+    pub(in crate::coordinator::update) fn complete_distributed(&mut self, result: Result<(), Completion>) {
+        self.complete_together(&result.map_or_else(KeyState::from, |()| KeyState::Done));
+    }
+
+    /// Notes the result of the write of all keys.
+    pub(super) fn complete_together(&mut self, state: &KeyState) {
+        for key in &mut self.keys {
+            key.state = match state {
+                KeyState::Conflict(above) => KeyState::Conflict(*above),
+                KeyState::Failed(error) => KeyState::Failed(error.clone()),
+                _ => KeyState::Done,
+            };
+        }
+        self.awaited = 0;
+    }
+
+    /// Tells the replicas that the attempt of a transaction is decided, before its keys are used again. If it is not,
+    /// it has to be settled.
+    pub(in crate::coordinator::update) fn resolve(&self, store: &ConsistentHashingKvStore) {
+        let Some((keys, &ballot)) = self.transaction.as_ref().and_then(|keys| Some((keys, keys.ballot.get()?))) else {
+            return;
+        };
+        let is_undecided = |key: &ProposalKey| matches!(key.state, KeyState::Failed(QuorumError::Indeterminate { .. }));
+        match self.keys.iter().any(is_undecided) {
+            true => store.replica.forwarded.refresh(keys.keys.to_vec()),
+            false => {
+                let is_written = self.keys.iter().all(|key| matches!(key.state, KeyState::Done));
+                store.resolve_transaction(&keys.replicas, ballot, self.settles && is_written);
+            }
+        }
+    }
+
+    /// Whether the values may show a part of a transaction that is to be settled and has no commit record.
+    pub(super) fn may_show_part(&self, store: &ConsistentHashingKvStore, needed: usize) -> bool {
+        let groups = store.group_by_replicas(self.keys.iter().filter(|key| !key.is_commit_record()), |key| key.slot);
+        groups.iter().any(|keys| may_be_part_of_transaction(keys, store, needed))
+    }
+}
+
+impl ProposalKey {
+    fn is_commit_record(&self) -> bool {
+        commit_record::is_key(&self.name)
+    }
+}
+
+/// Whether keys with the same replicas may show a part of a transaction: the replicas of one key may have its
+/// write, and those of another lack it. Each replica has all writes or none, so it is whole if the same replicas have
+/// promised all keys, or if those of each key agree, since some are among them for every other key as well.
+fn may_be_part_of_transaction(keys: &[&ProposalKey], store: &ConsistentHashingKvStore, needed: usize) -> bool {
+    let prepared = |key: &ProposalKey| match &key.state {
+        KeyState::Seen { prepared, .. } => {
+            let replicas = store.replica.topology.replicas(key.slot);
+            let replicas = replicas.iter().zip(&prepared.promised);
+            let mut promised: SmallVec<[NodeNumber; 5]> =
+                replicas.filter(|(_, promised)| **promised).map(|(node, _)| *node).collect();
+            promised.sort_unstable();
+            Some((promised, prepared.holder_count() >= needed))
+        }
+        _ => None,
+    };
+    let keys: SmallVec<[_; 4]> = keys.iter().copied().filter_map(prepared).collect();
+    keys.iter().any(|(_, is_agreed)| !is_agreed) && keys.iter().any(|(promised, _)| *promised != keys[0].0)
+}

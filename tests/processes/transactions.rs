@@ -1,0 +1,65 @@
+//! Transactions and scripts over keys that different nodes keep.
+
+use super::*;
+
+const NODES: usize = 5;
+const ACCOUNTS: usize = 8;
+const TRANSFER: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])";
+const TOTAL: &str = "local sum = 0 for n = 0, 7 do sum = sum + (redis.call('GET', 'account' .. n) or 0) end return sum";
+
+#[test]
+fn commands_take_keys_of_any_nodes_up_to_a_size() {
+    let cluster = Cluster::start(&Layout::of(NODES));
+    let mut client = cluster.node(0).client();
+    assert_eq!(ask(&mut client, "MSETNX a 1 b 2 c 3 d 4 e 5 f 6"), Reply::Integer(1));
+    assert_eq!(ask(&mut client, "MSETNX g 7 h 8 i 9 a 0"), Reply::Integer(0));
+    for list in 0..ACCOUNTS {
+        ask(&mut client, &format!("RPUSH list{list}{}", " element".repeat(3000)));
+    }
+    ask(&mut client, "LPUSH list0 job");
+    for list in 0..ACCOUNTS {
+        let mut client = cluster.node(list % NODES).client();
+        assert_eq!(ask(&mut client, &format!("BLMOVE list{list} list{} LEFT LEFT 0", list + 1)), Reply::bulk("job"));
+        assert_eq!(ask(&mut client, &format!("LLEN list{list}")), Reply::Integer(3000));
+    }
+    assert_eq!(client.ask(&["SET", "a", &"x".repeat(9 << 20)]), Reply::ok());
+    let refusal = ask(&mut client, "BITOP OR g a b c d e f");
+    assert!(refusal.is_error("CROSSSLOT") && refusal.text().contains("8 MiB"), "{refusal:?}");
+    assert_eq!(ask(&mut client, "INCR b"), Reply::Integer(3));
+    assert_eq!(ask(&mut client, "DBSIZE"), Reply::Integer(15));
+}
+
+#[test]
+fn transfers_keep_the_total_beside_single_updates_and_when_their_proposer_is_killed() {
+    let mut cluster = Cluster::start(&Layout::of(NODES));
+    for is_killed in [false, true] {
+        let clients: Vec<_> = (0..8).map(|client| cluster.node(1 + client % (NODES - 1)).client()).collect();
+        let (half_done, news) = std::sync::mpsc::sync_channel(clients.len());
+        std::thread::scope(|scope| {
+            for (number, mut client) in clients.into_iter().enumerate() {
+                let half_done = half_done.clone();
+                scope.spawn(move || {
+                    for turn in 0..60 {
+                        let [from, to] = [number + turn, turn * 3].map(|n| format!("account{}", n % ACCOUNTS));
+                        let reply = match number % 4 {
+                            0 => client.ask(&["INCRBY", &from, "0"]),
+                            _ => client.ask(&["EVAL", TRANSFER, "2", &from, &to]),
+                        };
+                        let has_failed = reply.is_error("INDETERMINATE") || reply.is_error("NOQUORUM");
+                        assert!(matches!(reply, Reply::Integer(_)) || is_killed && has_failed, "{reply:?}");
+                        if turn == 30 {
+                            half_done.send(()).unwrap();
+                        }
+                    }
+                });
+            }
+            drop(half_done);
+            if news.recv().is_ok() && is_killed {
+                cluster.kill(0);
+            }
+        });
+        let mut client = cluster.node(1).client();
+        let total = (0..10).map(|_| client.ask(&["EVAL", TOTAL, "0"])).find(|reply| matches!(reply, Reply::Integer(_)));
+        assert_eq!(total, Some(Reply::Integer(0)));
+    }
+}
