@@ -6,8 +6,8 @@
 //! `CONFIG SET save ""`.
 
 use crate::config::{
-    AppendFsync, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SECRET_BYTES_MAX,
-    SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes,
+    AppendFsync, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
+    SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes,
 };
 
 use super::config_get;
@@ -141,6 +141,7 @@ fn parse_change(
             let bytes = parse_bytes(text).ok_or(NOT_MEMORY)?;
             check_range(bytes, &MAX_VALUE_BYTES).map(|bytes| RuntimeChange::MaxValueBytes(to_usize(bytes)))
         }
+        "databases" => parse_in_range(value, &DATABASES).map(to_usize).map(RuntimeChange::Databases),
         "cluster-enabled" => yes_or_no(text).map(RuntimeChange::ClusterEnabled),
         "protected-mode" => yes_or_no(text).map(RuntimeChange::ProtectedMode),
         "client-output-buffer-limit" => {
@@ -245,6 +246,7 @@ mod tests {
             ("proto-max-bulk-len", "1mb", "1048576"),
             ("protected-mode", "NO", "no"),
             ("cluster-enabled", "yes", "yes"),
+            ("databases", "1", "1"),
             ("maxmemory", "1gb", "1073741824"),
             ("maxmemory-policy", "ALLKEYS-LRU", "allkeys-lru"),
             (
@@ -278,7 +280,7 @@ mod tests {
             ("proto-max-bulk-len xx", "argument must be a memory value"),
             ("proto-max-bulk-len 5", "argument must be between 1024 and 536870912 inclusive"),
             ("client-output-buffer-limit x", "Wrong number of arguments in buffer limit configuration."),
-            ("databases 5", "can't set immutable config"),
+            ("port 5", "can't set immutable config"),
             ("appendonly yes", super::NO_DIRECTORY),
             ("appendfsync often", "argument(s) must be one of the following: everysec, always, no"),
             ("save 60", "Invalid save parameters"),

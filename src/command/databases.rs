@@ -91,7 +91,7 @@ pub(super) fn parse_database(word: &[u8]) -> Result<Database, CommandError> {
 
 /// Checks that this node and the cluster have `database`, which is about to be used.
 pub(super) fn admit(server: &Server, database: Database) -> Result<Database, CommandError> {
-    if database.number() >= server.settings.databases {
+    if usize::from(database.number()) >= server.runtime_config.databases() {
         return Err(CommandError::DatabaseOutOfRange);
     }
     server.store.replica.use_database(database).map_err(CommandError::text)?;

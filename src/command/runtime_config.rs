@@ -27,6 +27,7 @@ pub struct RuntimeConfig {
     tcp_keepalive_seconds: AtomicU64,
     protected_mode: AtomicBool,
     cluster_enabled: AtomicBool,
+    databases: AtomicUsize,
     output_limits: Mutex<OutputLimits>,
     /// The users, one of whose passwords is the setting `requirepass`.
     pub users: Arc<Users>,
@@ -43,6 +44,7 @@ pub(super) enum RuntimeChange {
     TcpKeepaliveSeconds(u64),
     ProtectedMode(bool),
     ClusterEnabled(bool),
+    Databases(usize),
     OutputLimits(OutputLimits),
     Password(Option<Secret>),
 }
@@ -60,6 +62,7 @@ impl RuntimeConfig {
             tcp_keepalive_seconds: config.tcp_keepalive.into(),
             protected_mode: config.protected_mode.into(),
             cluster_enabled: config.cluster_enabled.into(),
+            databases: usize::from(config.databases).into(),
             output_limits: Mutex::new(config.client_output_buffer_limit),
             users: Arc::new(Users::new(config.requirepass.as_ref())),
         }
@@ -74,6 +77,11 @@ impl RuntimeConfig {
     /// Lets no more than `count` clients connect from now on.
     fn set_max_clients(&self, count: usize) {
         self.max_clients.store(count, Ordering::Relaxed);
+    }
+
+    /// How many databases clients may select from now on.
+    pub(super) fn databases(&self) -> usize {
+        self.databases.load(Ordering::Relaxed)
     }
 
     /// The maximum size of a value from a client that connects now.
@@ -142,6 +150,7 @@ impl RuntimeConfig {
             RuntimeChange::TimeoutSeconds(seconds) => self.timeout_seconds.store(seconds, Ordering::Relaxed),
             RuntimeChange::TcpKeepaliveSeconds(seconds) => self.tcp_keepalive_seconds.store(seconds, Ordering::Relaxed),
             RuntimeChange::ProtectedMode(on) => self.protected_mode.store(on, Ordering::Relaxed),
+            RuntimeChange::Databases(count) => self.databases.store(count, Ordering::Relaxed),
             RuntimeChange::ClusterEnabled(on) => self.cluster_enabled.store(on, Ordering::Relaxed),
             RuntimeChange::OutputLimits(limits) => *self.output_limits.lock() = limits,
             RuntimeChange::Password(password) => self.users.set_requirepass(password.as_ref()),
