@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::golden::{DISK, PROTOCOL_5, PROTOCOL_6, PUBSUB, bytes_of, lines};
+use super::golden::{COLLECTIONS, DISK, PROTOCOL_5, PROTOCOL_6, PUBSUB, bytes_of, lines};
 use super::testing::{decode_replies, decode_requests};
 use super::values::{ValueOffer, ValueRequest, encode_offer};
 use super::{
@@ -19,11 +19,13 @@ use super::{
     TransactionWrite, UpdateRequest, Watermark,
 };
 use crate::codec::{Protocol, reply};
+use crate::database::Database;
 use crate::flush::FlushMarkers;
-use crate::peer::Payload;
+use crate::peer::{Format, Payload, ReadValue, Summary};
 use crate::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
 use crate::ring::{NodeId, NodeNumber, ScanPosition, Slot};
 use crate::time::UnixMs;
+use crate::value::Kind;
 use crate::version::{Hlc, Incarnation, LogPosition, Version};
 
 /// Checks that each message is encoded as its golden line, and that `read` decodes each line as its message.
@@ -299,6 +301,23 @@ fn intents() -> Vec<(&'static str, PeerReply)> {
     ]
 }
 
+fn collection_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
+    let (key, ballot, base) = (b"k".as_slice(), version(9), version(5));
+    let accept = |format, expires_at| {
+        let value = Some(Payload { format, bytes: b"v".as_slice() });
+        PeerRequest::Update(UpdateRequest::Accept { key, value, ballot, base, expires_at })
+    };
+    let prepare = UpdateRequest::Prepare { key, ballot, force: false, omitted: OmittedValues::Nothing };
+    vec![
+        ("get-whole", PeerRequest::ReadWhole { key }),
+        ("prepare-whole", PeerRequest::Update(prepare)),
+        ("accept-collection", accept(Format::Collection, None)),
+        ("accept-delta", accept(Format::Delta, Some(UnixMs(17)))),
+        ("count-in", PeerRequest::CountIn { alive: vec![NodeNumber(2)], database: Database::DEFAULT }),
+        ("uses-databases", PeerRequest::UsesDatabases(ballot)),
+    ]
+}
+
 fn publish_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
     let publish = |is_sharded| PeerRequest::Publish(Message { is_sharded, channel: b"c\r\n", payload: b"m\xff" });
     let query = |kind, filter| PeerRequest::Subscriptions(SubscriptionQuery { kind, filter });
@@ -335,6 +354,7 @@ fn requests_keep_their_bytes() {
         (PROTOCOL_6, "update:", updates_omitting_values()),
         (PROTOCOL_6, "transaction:", transactions()),
         (PUBSUB, "request:", publish_requests()),
+        (COLLECTIONS, "request:", collection_requests()),
         (DISK, "request:", disk_requests()),
     ];
     for (golden, kind, messages) in messages {
@@ -354,6 +374,9 @@ fn replies_keep_their_bytes() {
     let read = |bytes: &[u8]| PeerReply::from_frame(decode_replies(bytes).remove(0)).expect("a reply");
     assert_golden(PROTOCOL_5, "reply:", &replies(), PeerReply::encode, read);
     assert_golden(PROTOCOL_6, "reply:", &intents(), PeerReply::encode, read);
+    let value = Some(ReadValue::Summary(Summary { kind: Kind::Hash, bytes: 81_920 }));
+    let summary = PeerReply::Record(ReadRecord { value, ..record(None, None) });
+    assert_golden(COLLECTIONS, "reply:", &[("summary", summary)], PeerReply::encode, read);
     let subscribers = PeerReply::Subscribers(vec![(Bytes::from_static(b"a"), 2), (Bytes::from_static(b"b\xff"), 1)]);
     assert_golden(PUBSUB, "reply:", &[("subscribers", subscribers)], PeerReply::encode, read);
 }
