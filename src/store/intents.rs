@@ -23,10 +23,11 @@
 //! There are no more intents than transactions that their proposers have in flight, and those that are about to be
 //! settled.
 
+use std::cell::RefCell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use fnv::FnvHashMap;
+use fnv::{FnvHashMap, FnvHashSet};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
@@ -59,6 +60,10 @@ struct Intent {
     /// Whether the transaction settles others.
     settles: bool,
     begun_at: UnixMs,
+    /// Whether it covers the intents that it has met. Each of its keys asks, and an answer takes a look at all of theirs.
+    covered: RefCell<FnvHashMap<Version, bool>>,
+    /// The sets of intents in its way whose keys were returned to be settled, which for the same reason happens once.
+    reported: RefCell<FnvHashSet<Vec<Version>>>,
 }
 
 impl Intent {
@@ -77,9 +82,9 @@ impl IntentLists {
     fn blocking(&self, hash: u64, ballot: Version) -> impl Iterator<Item = (Version, &Intent)> {
         let own = self.by_ballot.get(&ballot);
         let others = self.by_key.get(&hash).into_iter().flatten().filter(move |&&other| other != ballot);
-        others
-            .filter_map(|other| Some((*other, self.by_ballot.get(other)?)))
-            .filter(move |(_, other)| !own.is_some_and(|own| own.covers(other)))
+        others.filter_map(|other| Some((*other, self.by_ballot.get(other)?))).filter(move |(other, intent)| {
+            !own.is_some_and(|own| *own.covered.borrow_mut().entry(*other).or_insert_with(|| own.covers(intent)))
+        })
     }
 
     fn remove(&mut self, ballot: Version) -> Option<Intent> {
@@ -147,7 +152,10 @@ impl LocalKvStore {
                     keys: keys.iter().map(|(_, key)| &key[..]).collect(),
                 });
             }
-            lists.by_ballot.insert(ballot, Intent { keys, settles, begun_at: now });
+            lists.by_ballot.insert(
+                ballot,
+                Intent { keys, settles, begun_at: now, covered: RefCell::default(), reported: RefCell::default() },
+            );
         });
     }
 
@@ -187,12 +195,16 @@ impl LocalKvStore {
         let own = lists.by_ballot.get(&ballot).filter(|own| own.settles);
         let abandoned = lists.blocking(self.hashed(key).hash, ballot);
         // Two that settle others would keep each other from it.
-        let abandoned = abandoned
-            .filter(|(other, intent)| own.is_some() && intent.settles || is_abandoned(*other, intent.begun_at));
-        let mut keys: Vec<Bytes> = abandoned.flat_map(|(_, intent)| &intent.keys).map(|(_, key)| key.clone()).collect();
-        if keys.is_empty() {
+        let abandoned: Vec<_> = abandoned
+            .filter(|(other, intent)| own.is_some() && intent.settles || is_abandoned(*other, intent.begun_at))
+            .collect();
+        let is_new =
+            |asking: &Intent| asking.reported.borrow_mut().insert(abandoned.iter().map(|(other, _)| *other).collect());
+        if abandoned.is_empty() || !lists.by_ballot.get(&ballot).is_none_or(is_new) {
             return None;
         }
+        let mut keys: Vec<Bytes> =
+            abandoned.iter().flat_map(|(_, intent)| &intent.keys).map(|(_, key)| key.clone()).collect();
         // A transaction that settles others has met one that has more keys: both are settled together.
         keys.extend(own.into_iter().flat_map(|own| &own.keys).map(|(_, key)| key.clone()));
         Some(keys)
