@@ -139,7 +139,12 @@ pub(in crate::command) async fn run(
 async fn run_update(server: &Server, update: UpdateCommand, is_open: bool, batch: &mut RequestBatch) -> Bytes {
     match super::check_nodes(server) {
         Ok(()) if is_open => scripting::open::run(server, update, batch).await,
-        Ok(()) => updates::run(server, update).await,
+        Ok(()) => {
+            let (replica, slots) = (&server.store.replica, (!update.keys.is_empty()).then(|| update.slots()));
+            let reply = updates::run(server, update).await;
+            batch.recent_updates.add(slots.into_iter().flatten(), replica.wall.now(), replica.config.request_timeout());
+            reply
+        }
         Err(error) => error_reply(&error),
     }
 }
@@ -159,6 +164,8 @@ async fn serve_alone(
         return error_reply(&CommandError::MonitorInTransaction);
     }
     let (mut batch, mut resume_at) = (RequestBatch::default(), 0);
+    // A message waits for the updates before it.
+    batch.recent_updates = std::mem::take(&mut session_batch.recent_updates);
     let deferred = loop {
         let (now, slot) = (server.store.replica.wall.now(), Slot::FIRST);
         state.begin_batch(|| true);
@@ -179,9 +186,9 @@ async fn serve_alone(
             Flow::Barrier => unreachable!("no command is before this one in its batch"),
         }
     };
-    let (updates, _) = batch.take_updates();
-    if !updates.is_empty() {
-        let replies = server.store.update(updates).await;
+    if batch.has_pending() {
+        let replies = server.store.update(batch.take_updates().0).await;
+        batch.count_receivers(&server.store).await;
         batch.finish(Outcomes::new(), replies);
     }
     if let Some(command) = deferred {
@@ -189,6 +196,7 @@ async fn serve_alone(
         Box::pin(run_deferred(server, client, state, quorum, *command, &mut batch)).await;
         server.metrics.add_deferred(spec.id, began.elapsed(), &batch.out);
     }
+    session_batch.recent_updates = batch.recent_updates;
     batch.timer.finish(began.elapsed(), &server.metrics);
     batch.out.into()
 }
