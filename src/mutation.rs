@@ -73,11 +73,25 @@ pub enum Mutation {
     OldDirectoryIsBelieved,
     /// Older files are removed when a snapshot begins.
     LogRemovedTooEarly,
+    /// The topology is switched before the last writes are copied.
+    SwitchBeforeLastWrites,
+    /// The last writes are copied while operations are in flight.
+    SwitchWithoutDraining,
+    /// The last writes are copied only if they are known to be committed.
+    UncommittedStaysBehind,
+    /// Replicas that stay copy nothing, even if writes are on too few of the next replicas then.
+    OnlyNewReplicasCopy,
+    /// A replica serves processes that may have another placement.
+    NoFence,
+    /// A process that has missed a switch counts for its new slots at once.
+    MissedSwitchCounts,
+    /// A node keeps the records of slots that it has given away.
+    LeftoversStay,
 }
 
 impl Mutation {
     /// All of them.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 39] = [
         Self::NoStaleRule,
         Self::RetryAtFirstStale,
         Self::StaleIsAck,
@@ -110,6 +124,13 @@ impl Mutation {
         Self::RevertNotSynced,
         Self::OldDirectoryIsBelieved,
         Self::LogRemovedTooEarly,
+        Self::SwitchBeforeLastWrites,
+        Self::SwitchWithoutDraining,
+        Self::UncommittedStaysBehind,
+        Self::OnlyNewReplicasCopy,
+        Self::NoFence,
+        Self::MissedSwitchCounts,
+        Self::LeftoversStay,
     ];
 }
 

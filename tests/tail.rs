@@ -34,7 +34,9 @@ async fn start() -> Node {
     let mut cluster = ClusterConfig::single_node();
     "127.0.0.1:0".clone_into(&mut cluster.nodes[0].addr);
     let server = ServerConfig { worker_threads: 1, ..ServerConfig::default() };
-    Node::start(ServeOptions { cluster, node: NodeNumber(0), server, config_file: None, log: None }).await.unwrap()
+    Node::start(ServeOptions { cluster, node: NodeNumber(0), server, config_file: None, log: None, joined: None })
+        .await
+        .unwrap()
 }
 
 async fn connect(node: &Node) -> TcpStream {

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
+use super::join::JoinArguments;
 use super::log_filter::log_filter;
+use super::membership::{ChangeArguments, setting};
 use super::simulate::SimulateArguments;
 use super::status::StatusArguments;
 use super::transfer::{BackupArguments, ClusterArguments, ImportArguments};
@@ -91,6 +93,36 @@ pub enum Command {
     /// Show running nodes at a glance: who is up, holds how much, and lags how far behind; exits by what it finds
     #[command(after_help = STATUS_EXIT_CODES)]
     Status(StatusArguments),
+    /// Serve as a new member of a running cluster, which gives it a share of the keys; the same command restarts it
+    Join(JoinArguments),
+    /// As `join`, but take exactly the slots of another member, which may be dead and is removed
+    Replace {
+        /// The name of that member
+        member: String,
+        /// The new node.
+        #[command(flatten)]
+        arguments: JoinArguments,
+    },
+    /// Move the keys of members to the others and remove them; their processes end
+    Leave {
+        /// Their names
+        #[arg(value_name = "MEMBER", required = true)]
+        members: Vec<String>,
+        /// The cluster.
+        #[command(flatten)]
+        arguments: ChangeArguments,
+    },
+    /// Change `replication_factor`, `write_quorum`, `read_quorum` or `virtual_nodes` of a running cluster
+    Set {
+        /// The settings with their new values
+        #[arg(value_name = "NAME=VALUE", required = true, value_parser = setting)]
+        settings: Vec<[String; 2]>,
+        /// The cluster.
+        #[command(flatten)]
+        arguments: ChangeArguments,
+    },
+    /// Give up the join, leave, replacement or change of settings that is under way
+    Cancel(ChangeArguments),
     /// Copy keys into a cluster from an RDB file, a backup or a running Redis
     Import(ImportArguments),
     /// Write all keys of a cluster to standard output, as an RDB file that Redis loads
@@ -110,7 +142,7 @@ pub enum Command {
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Serving")]
 pub struct ServeArguments {
-    /// Which node of the file this process is; may be omitted if there is only one
+    /// Which node of the file this process is; may be omitted if there is only one. With `join`, its new name
     #[arg(long, value_name = "ID", env = "RINGKV_NODE")]
     pub node: Option<String>,
     /// The IP address to bind without a file [default: 127.0.0.1]

@@ -43,7 +43,14 @@ pub(super) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
 
 /// Whether the command needs the settings for serving.
 fn needs_serve_arguments(cli: &Cli) -> bool {
-    matches!(cli.command, None | Some(super::Command::Status(StatusArguments { ready: true, .. })))
+    matches!(
+        cli.command,
+        None | Some(
+            super::Command::Join(_)
+                | super::Command::Replace { .. }
+                | super::Command::Status(StatusArguments { ready: true, .. })
+        )
+    )
 }
 
 fn parse_by(command: Command, words: &[OsString]) -> Result<Cli, clap::Error> {

@@ -5,8 +5,10 @@
 
 mod arguments;
 mod environment;
+mod join;
 mod log_filter;
 mod manual;
+mod membership;
 mod redis_conf;
 mod report;
 mod serve;
@@ -25,7 +27,9 @@ use std::time::Duration;
 use crate::config::{ClusterConfig, ConfigError};
 
 pub use arguments::{Cli, Command, ServeArguments};
+pub use join::{JoinArguments, JoinedNode};
 pub use log_filter::{is_foreign_log_filter, log_filter};
+pub use membership::ChangeArguments;
 pub use serve::ServeOptions;
 pub use simulate::{SimulateArguments, Sizes};
 pub use status::StatusArguments;
@@ -59,13 +63,15 @@ pub fn run(serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Ex
 
 fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Error>>) -> Result<u8, Failure> {
     let file = cli.config.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
+    let (config, serve) =
+        (cli.config.as_deref(), |options| serve(options).map_err(|error| Failure::from_error(error.as_ref())));
     match cli.command {
         None => {
             let options = match &cli.redis_conf {
                 Some(file) => cli.serve.options_with_redis_conf(file)?,
                 None => cli.serve.options(cli.config.as_deref())?,
             };
-            serve(options).map_err(|error| Failure::from_error(error.as_ref()))?;
+            serve(options)?;
         }
         Some(_) if cli.redis_conf.is_some() => {
             return Err(Failure::usage_error("a redis.conf is for serving; leave it or the subcommand out".to_owned()));
@@ -75,6 +81,11 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         Some(Command::Check) => print(&report::check(file, &cli.serve)?)?,
         Some(Command::Ring { simulation, .. }) if simulation.simulate => print(&simulate::report(&simulation))?,
         Some(Command::Ring { keys, .. }) => print(&report::ring(&ClusterConfig::load(file)?.cluster, &keys))?,
+        Some(Command::Join(arguments)) => serve(arguments.options(None, config)?)?,
+        Some(Command::Replace { member, arguments }) => serve(arguments.options(Some(member), config)?)?,
+        Some(Command::Leave { members, arguments }) => arguments.run("LEAVE", &members, config)?,
+        Some(Command::Set { settings, arguments }) => arguments.run("SET", settings.as_flattened(), config)?,
+        Some(Command::Cancel(arguments)) => arguments.run("CANCEL", &[], config)?,
         Some(Command::Import(arguments)) => transfer::import(&arguments)?,
         Some(Command::Export(arguments)) => transfer::export(&arguments)?,
         Some(Command::Backup(arguments)) => transfer::backup(&arguments)?,

@@ -11,7 +11,7 @@ use crate::config::{ClusterConfig, ConfigError, LoadedConfig, NodeConfig, Server
 use crate::ring::NodeNumber;
 
 /// The port of a node that runs without a file: the one that every Redis client tries.
-const DEFAULT_PORT: u16 = 6379;
+pub(super) const DEFAULT_PORT: u16 = 6379;
 
 /// What a node needs to serve.
 #[derive(Clone, Debug)]
@@ -26,6 +26,8 @@ pub struct ServeOptions {
     pub config_file: Option<PathBuf>,
     /// The filter of the log, as given; `None` where none was.
     pub log: Option<String>,
+    /// Set for a node that is not among those of `cluster`, because it has joined later.
+    pub joined: Option<super::JoinedNode>,
 }
 
 impl ServeArguments {
@@ -69,7 +71,7 @@ impl ServeArguments {
         self.apply(&mut loaded, node)?;
         let LoadedConfig { cluster, server } = loaded;
         let config_file = config.map(path::absolute).transpose().map_err(|error| Failure::from_error(&error))?;
-        Ok(ServeOptions { cluster, node, server, config_file, log })
+        Ok(ServeOptions { cluster, node, server, config_file, log, joined: None })
     }
 
     /// Lets these arguments outrank the settings of `node`, and checks the result.

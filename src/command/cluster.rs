@@ -133,10 +133,10 @@ fn verbatim(context: &mut Context<'_>, text: &str) -> Flow {
 /// The ring as this node currently sees it.
 fn view(context: &Context<'_>) -> ClusterView {
     let (server, replica) = (context.server, &context.server.store.replica);
-    let member = |&topology::Member { number, ref node }: &topology::Member| {
+    let member = |member: &topology::Member| {
+        let (number, node) = (member.number, &member.node);
         // A client that uses TLS here will use it with the other nodes, too.
-        let tls_address = replica.config.tls_address(number).filter(|_| context.state.handshake.is_over_tls());
-        let (mut host, mut port) = split_address(tls_address.as_deref().unwrap_or(node.announced()));
+        let (mut host, mut port) = split_address(member.address(context.state.handshake.is_over_tls()));
         if number == replica.number {
             // A single node may be bound to a wildcard address and to a free port. The address that this client has
             // used works.
@@ -148,6 +148,7 @@ fn view(context: &Context<'_>) -> ClusterView {
         let (ping_sent, pong_received) =
             server.store.peers.status(number).map_or((0, 0), |link| ping_times(&link, context.now));
         Member {
+            number,
             id: hex_node_id(node.id.as_str()),
             host,
             port,
@@ -156,8 +157,9 @@ fn view(context: &Context<'_>) -> ClusterView {
             pong_received,
         }
     };
-    let members = replica.topology.members().iter().map(member).collect();
-    ClusterView::new(members, replica.number, replica.topology.ring.ranges())
+    let topology = &*replica.topology;
+    let members = topology.members().iter().map(member).collect();
+    ClusterView::new(members, replica.number, topology.ring.ranges()).in_epoch(topology.epoch)
 }
 
 /// How this node sees `node`.

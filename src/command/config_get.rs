@@ -83,7 +83,7 @@ pub(super) fn settings(server: &Server) -> Vec<(&'static str, String)> {
     let (cluster, server_config, runtime_config) = (&replica.config, &server.settings, &server.runtime_config);
     let yes_or_no = |on: bool| if on { "yes" } else { "no" }.to_owned();
     let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs()).to_string();
-    let addr = &cluster.nodes[replica.number.as_usize()].addr;
+    let addr = &server.node.addr;
     let host = addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host);
     let disk = replica.disk.as_ref().map(|disk| disk.config()).unwrap_or_default();
     let mut settings = vec![
@@ -114,10 +114,10 @@ pub(super) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("notify-keyspace-events", server.store.replica.subscriptions.events.latest().1.to_string()),
         ("supervised", server_config.supervised.to_string()),
         ("http", server_config.http.clone().unwrap_or_default()),
-        ("replication-factor", cluster.replication_factor.to_string()),
-        ("write-quorum", cluster.write_quorum.to_string()),
-        ("read-quorum", cluster.read_quorum.to_string()),
-        ("virtual-nodes", cluster.virtual_nodes.to_string()),
+        ("replication-factor", replica.topology.quorum.replicas.to_string()),
+        ("write-quorum", replica.topology.quorum.write.to_string()),
+        ("read-quorum", replica.topology.quorum.read.to_string()),
+        ("virtual-nodes", replica.membership.state().settings.virtual_nodes.to_string()),
         ("request-timeout-ms", cluster.request_timeout_ms.to_string()),
         ("max-clock-drift-ms", cluster.max_clock_drift_ms.to_string()),
         ("sync-timeout-ms", cluster.sync_timeout_ms.to_string()),

@@ -62,6 +62,8 @@ pub struct SessionState {
     pub reply_mode: ReplyMode,
     /// The quorum of the client's reads and writes.
     pub quorum: Quorum,
+    /// The cluster's quorum when the last batch began.
+    configured_quorum: Quorum,
     /// In MONITOR mode: the lines that have not been sent yet.
     pub(crate) monitor_feed: Option<Arc<MonitorFeed>>,
     /// What the client is subscribed to, once it has subscribed to anything.
@@ -89,6 +91,7 @@ impl SessionState {
             watch: None,
             reply_mode: ReplyMode::On,
             quorum,
+            configured_quorum: quorum,
             monitor_feed: None,
             subscriber: None,
             value_transfers: ConnectionValues::default(),
@@ -256,6 +259,21 @@ fn protocol_number(protocol: Protocol) -> i64 {
     match protocol {
         Protocol::Resp2 => 2,
         Protocol::Resp3 => 3,
+    }
+}
+
+impl SessionState {
+    /// Follows a change of the cluster's quorums, except where the client has chosen its own.
+    #[cold]
+    pub(crate) fn follow_quorum(&mut self, configured: Quorum) {
+        let (before, chosen) = (std::mem::replace(&mut self.configured_quorum, configured), self.chosen_quorum());
+        if before != configured {
+            let follow = |of: fn(Quorum) -> u16| {
+                if of(chosen) == of(before) { of(configured) } else { of(chosen).min(configured.replicas) }
+            };
+            let (write, read) = (follow(|quorum| quorum.write), follow(|quorum| quorum.read));
+            self.choose_quorum(Quorum { write, read, ..configured }, configured);
+        }
     }
 }
 

@@ -234,10 +234,14 @@ impl<'a> Report<'a> {
         let config = &replica.config;
         self.field("node_id", replica.topology.name(replica.number));
         self.field("cluster_name", &config.name);
-        self.field("replication_factor", config.replication_factor);
-        self.field("write_quorum", config.write_quorum);
-        self.field("read_quorum", config.read_quorum);
-        self.field("virtual_nodes", config.virtual_nodes);
+        self.field("replication_factor", replica.topology.quorum.replicas);
+        self.field("write_quorum", replica.topology.quorum.write);
+        self.field("read_quorum", replica.topology.quorum.read);
+        let state = replica.membership.state();
+        self.field("virtual_nodes", state.settings.virtual_nodes);
+        self.field("topology_epoch", state.epoch);
+        self.field("topology_changing", u8::from(!state.is_stable()));
+        self.counter("records_moved", &replica.convergence.records_moved);
         self.field("ring_fingerprint", replica.topology.ring.fingerprint());
         self.field("start_number", replica.incarnation().get());
         self.add_record_counts();
@@ -260,7 +264,7 @@ impl<'a> Report<'a> {
 
     fn add_peers(&mut self) {
         let store = &self.server.store;
-        let topology = &store.replica.topology;
+        let topology = &*store.replica.topology;
         let peers: Vec<(NodeNumber, LinkStatus)> = topology
             .numbers()
             .filter(|node| *node != store.replica.number)
@@ -270,14 +274,13 @@ impl<'a> Report<'a> {
         self.field("peers_up", peers.iter().filter(|(_, status)| status.state == LinkState::Up).count());
         for (position, (node, status)) in peers.iter().enumerate() {
             let is_syncing = store.replica.is_peer_syncing(*node);
-            let config = &store.replica.config;
-            let tls_address = config.tls_address(*node);
+            let with_tls = topology.member(*node).filter(|member| member.tls_address.is_some());
             // The link may use the TLS port, but `port` is the one that the node announces.
-            let address =
-                if tls_address.is_some() { config.nodes[node.as_usize()].announced() } else { &status.address };
+            let address = with_tls.map_or(status.address.as_str(), |member| member.address(false));
             let (host, port) = line::host_and_port(address);
-            let tls =
-                tls_address.map(|address| format!(",tls_port={}", line::host_and_port(&address).1)).unwrap_or_default();
+            let tls = with_tls
+                .map(|member| format!(",tls_port={}", line::host_and_port(member.address(true)).1))
+                .unwrap_or_default();
             // The newest protocol version that the peer supports: 5 is that of the first release, 0 means that there
             // was no handshake yet.
             let speaks = store.replica.peer_newest_protocol(*node).unwrap_or_default();
@@ -297,7 +300,7 @@ impl<'a> Report<'a> {
 
 /// The number of slots of which this node is a replica.
 fn slots_owned(replica: &Replica) -> u16 {
-    let share = replica.topology.ring.shares()[replica.number.as_usize()];
+    let share = replica.topology.ring.shares().get(replica.number.as_usize()).copied().unwrap_or_default();
     share.primary_slots + share.replica_slots
 }
 

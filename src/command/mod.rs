@@ -40,6 +40,7 @@ mod large_tests;
 mod latency;
 mod lcs;
 mod long_double;
+mod membership;
 mod metrics;
 mod monitor;
 mod notifications;

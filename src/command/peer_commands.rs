@@ -9,6 +9,7 @@ use bytes::Bytes;
 use crate::codec::{LARGE_BULK_BYTES, reply};
 use crate::peer::{PeerRequest, UpdateRequest};
 use crate::replica::Trees;
+use crate::ring::NodeNumber;
 
 use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
@@ -27,13 +28,34 @@ pub(super) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
     if let Some(serve) = spec.serve {
         return serve(context);
     }
-    if spec.id == CommandId::RValue {
-        value_transfer::dispatch(context, peer);
-        return Ok(Flow::Next);
-    }
+
     if spec.id == CommandId::RScript {
         scripting::serve_peer(context);
         return Ok(Flow::Next);
+    }
+    match context.server.store.replica.membership.is_active() {
+        true => serve_fenced(context, spec, peer),
+        false => serve(context, spec, peer),
+    }
+    Ok(Flow::Next)
+}
+
+/// As [`serve`], in a cluster that has changed.
+#[inline(never)]
+fn serve_fenced(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) {
+    let Context { server, request, .. } = *context;
+    match server.store.replica.membership.fence(peer, || PeerRequest::parse(request).ok()) {
+        Ok(_admission) => serve(context, spec, peer),
+        Err(refusal) => refusal.encode(&mut context.batch.out),
+    }
+}
+
+/// Passes a request to the replica.
+#[expect(clippy::inline_always, reason = "its second caller must not cost the first one a call")]
+#[inline(always)]
+fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) {
+    if spec.id == CommandId::RValue {
+        return value_transfer::dispatch(context, peer);
     }
     let replica = &context.server.store.replica;
     match PeerRequest::parse(context.request) {
@@ -63,7 +85,6 @@ pub(super) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         Ok(request) => replica.serve(peer, request, Some(context.slot), context.now, &mut context.batch.out),
         Err(error) => reply::error(&mut context.batch.out, &format!("ERR {error}")),
     }
-    Ok(Flow::Next)
 }
 
 /// RHELLO: the handshake. It identifies the peer and checks that both nodes belong to the same cluster. If it is

@@ -25,7 +25,8 @@ impl Context<'_> {
             return Flow::Barrier;
         }
         let (store, protocol) = (&self.server.store, self.state.protocol);
-        let is_answered = match (keys.len() > 1 || reads_any_key) && store.replica.topology.members().len() == 1 {
+
+        let is_answered = match (keys.len() > 1 || reads_any_key) && store.replica.topology.is_single_node() {
             // A single node shows all keys as they are at one moment.
             true => {
                 let query = UpdateRef { slot, keys: &keys, args, protocol, update_fn: apply_update };

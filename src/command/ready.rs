@@ -10,10 +10,10 @@
 //! quorums overlap (2 W > N).
 
 use crate::codec::reply;
-use crate::config::ClusterConfig;
 use crate::peer::LinkState;
 use crate::replica::SyncProgress;
 use crate::ring::{NodeNumber, SLOT_COUNT};
+use crate::topology::{Quorum, Role};
 
 use super::dispatch::{Context, Flow};
 use super::server::Server;
@@ -30,20 +30,26 @@ pub(super) fn ready(context: &mut Context<'_>) -> Flow {
 /// Why clients should be sent to other nodes; `None` if this node is ready.
 pub(crate) fn not_ready_reason(server: &Server) -> Option<String> {
     let replica = &server.store.replica;
-    let ClusterConfig { write_quorum, read_quorum, nodes, .. } = &replica.config;
-    let id = &nodes[replica.number.as_usize()].id;
+    let topology = &*replica.topology;
+    let (Quorum { write: write_quorum, read: read_quorum, .. }, id) = (topology.quorum, topology.name(replica.number));
+    match replica.membership.state().member(replica.number).map(|member| member.role) {
+        Some(Role::Active | Role::Leaving) => {}
+        Some(Role::Joining) => return Some(format!("LOADING {id} has not copied its slots yet")),
+        Some(Role::Draining) | None => return Some("ERR this node has left the cluster".to_owned()),
+    }
     let SyncProgress { slots_total, slots_left, .. } = replica.sync_progress();
     if slots_left > 0 {
         let percent = 100 * slots_total.saturating_sub(slots_left) / slots_total.max(1);
         return Some(format!("LOADING {id} has not caught up with the other nodes yet, {percent} %"));
     }
-    let counts: Vec<bool> = replica.topology.numbers().map(|node| counts_toward_quorum(server, node)).collect();
-    let needed = usize::from(*write_quorum.max(read_quorum));
-    let has_quorums = |list: &[NodeNumber]| list.iter().filter(|node| counts[node.as_usize()]).count() >= needed;
-    let ranges = replica.topology.ring.ranges().filter(|(_, _, list)| has_quorums(list.as_slice()));
+    let counting: Vec<NodeNumber> = topology.numbers().filter(|&node| counts_toward_quorum(server, node)).collect();
+    let needed = usize::from(write_quorum.max(read_quorum));
+    let has_quorums =
+        |list: &[NodeNumber]| list.iter().filter(|node| counting.binary_search(node).is_ok()).count() >= needed;
+    let ranges = topology.ring.ranges().filter(|(_, _, list)| has_quorums(list.as_slice()));
     let slots: u16 = ranges.map(|(first, last, _)| last.number() - first.number() + 1).sum();
     (slots <= SLOT_COUNT / 2).then(|| {
-        let (others, counting) = (counts.len() - 1, counts.iter().filter(|&&counts| counts).count() - 1);
+        let (others, counting) = (topology.members().len() - 1, counting.len().saturating_sub(1));
         let percent = 100.0 * f64::from(SLOT_COUNT - slots) / f64::from(SLOT_COUNT);
         format!(
             "NOQUORUM {id} can count on {counting} of {others} other nodes, too few for {percent:.0} % of the keys \

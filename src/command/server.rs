@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio_util::sync::CancellationToken;
 
-use crate::config::ServerConfig;
+use crate::config::{NodeConfig, ServerConfig};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::script::ScriptCache;
 use crate::time::UnixMs;
@@ -54,6 +54,8 @@ impl Statistics {
 pub struct Server {
     /// Reads and writes the keys of the whole cluster.
     pub store: Arc<ConsistentHashingKvStore>,
+    /// Its name and addresses.
+    pub node: NodeConfig,
     /// The settings that each node has for itself.
     pub settings: ServerConfig,
     /// Those of them that can change at run time.

@@ -79,6 +79,7 @@ pub enum CommandId {
     Acl, AclHelp, AclList, AclUsers, AclWhoAmI, ConfigRewrite, ConfigSet, Shutdown, Quorum, Ready,
     ClientCaching, ClientGetRedir, ClientPause, ClientReply, ClientTracking, ClientTrackingInfo, ClientUnblock,
     ClientUnpause, ClusterGetKeysInSlot, ClusterLinks, ClusterReplicas,
+    ClusterCancel, ClusterJoin, ClusterLeave, ClusterProgress, ClusterSet,
     // Publish/subscribe.
     Publish, SPublish, Subscribe, PSubscribe, SSubscribe, Unsubscribe, PUnsubscribe, SUnsubscribe,
     PubSub, PubSubChannels, PubSubHelp, PubSubNumPat, PubSubNumSub, PubSubShardChannels, PubSubShardNumSub,
@@ -94,7 +95,7 @@ pub enum CommandId {
     RPick,
     RSets, RAgain, RGets, RValue, RTxn, RExec, REval, RScript,
     RPublish, RSubs,
-    RBlock, RUsers, RProof, RDisk, REvict, RNotify,
+    RBlock, RUsers, RDisk, REvict, RNotify, RMember,
 }
 
 impl CommandId {

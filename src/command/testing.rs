@@ -107,6 +107,7 @@ impl TestBench {
 
     fn new(cluster: ClusterConfig) -> Self {
         let peers = Arc::new(Links(cluster.nodes.iter().map(|_| AtomicBool::new(false)).collect()));
+        let node = cluster.nodes[0].clone();
         let replica = Arc::new(Replica::new(cluster, NodeNumber(0), WallClock::System));
         let server = Server {
             store: Arc::new(ConsistentHashingKvStore::new(replica, Arc::<Links>::clone(&peers))),
@@ -122,6 +123,7 @@ impl TestBench {
             scripts: crate::script::ScriptCache::default(),
             metrics: super::Metrics::default(),
             started_at: UnixMs(NOW.0 - UPTIME_MS),
+            node,
             run_id: "0123456789".repeat(4),
             port: 7001,
         };

@@ -304,8 +304,7 @@ impl Document<'_> {
     /// The name in `entry`, one that can stand in messages.
     pub(super) fn name(self, key: &str, entry: Spanned<Value>, example: &str) -> Result<String, ConfigError> {
         let name = self.text(key, entry, example)?;
-        let separates = |c: char| c.is_whitespace() || c.is_control() || c == ',';
-        if name.get_ref().contains(separates) || !(1..=NAME_BYTES_MAX).contains(&name.get_ref().len()) {
+        if super::check_name(name.get_ref()).is_err() {
             let message = format!(
                 "`{key}` is {:?}; write 1 to {NAME_BYTES_MAX} bytes without spaces, commas and control characters instead, \
                  such as `{key} = \"{example}\"`",

@@ -42,7 +42,7 @@ pub use output_limits::{OutputLimit, OutputLimits, parse_bytes};
 pub use secret::Secret;
 pub use tls::TlsConfig;
 pub use users::UserConfig;
-pub use values::{parse_http_address, parse_memory};
+pub use values::{check_announced, check_name, parse_http_address, parse_memory};
 
 /// The cluster: the tables `[cluster]` and `[[nodes]]`. Every node has the same.
 #[derive(Clone, Debug)]

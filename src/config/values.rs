@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::NAME_BYTES_MAX;
 use super::{address, parse_bytes};
 
 /// Parses an amount of memory, such as `4gb`.
@@ -40,4 +41,27 @@ pub(super) fn parse_switch(text: &str) -> Result<bool, String> {
         "no" => Ok(false),
         _ => Err("write true or false instead".to_owned()),
     }
+}
+
+/// Checks the name of a node that joins.
+///
+/// # Errors
+/// What to write instead.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let separates = |c: char| c.is_whitespace() || c.is_control() || c == ',';
+    match name.contains(separates) || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+        true => Err(format!("a name has 1 to {NAME_BYTES_MAX} bytes without spaces, commas and control characters")),
+        false => Ok(()),
+    }
+}
+
+/// Checks an address at which other nodes are to reach one.
+///
+/// # Errors
+/// Why they cannot.
+pub fn check_announced(text: &str) -> Result<(), String> {
+    let reason = address::invalid_reason(text).or_else(|| address::is_wildcard(text).then_some("is a wildcard"));
+    reason.map_or(Ok(()), |reason| {
+        Err(format!("the address {text} {reason}; write the host and port that others connect to"))
+    })
 }

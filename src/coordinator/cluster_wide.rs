@@ -38,6 +38,7 @@ impl ConsistentHashingKvStore {
     /// # Errors
     /// [`QuorumError::TooFewForRead`] if some slot has no such replica.
     pub async fn count_keys(&self, database: Database) -> Result<u64, QuorumError> {
+        let _permit = self.permit().await?;
         let mut failed = Vec::new();
         for _ in 0..COUNT_ATTEMPTS_MAX {
             let alive = self.in_sync_nodes(&failed);
@@ -97,6 +98,7 @@ impl ConsistentHashingKvStore {
     }
 
     async fn flush(&self, spares_databases: bool) -> Result<bool, QuorumError> {
+        let _permit = self.permit().await?;
         let nodes = self.all_nodes();
         let total = u16::try_from(nodes.len()).unwrap_or(u16::MAX);
         let needed = total - (self.quorum().replicas - self.quorum().write);
@@ -216,7 +218,7 @@ impl ConsistentHashingKvStore {
     }
 
     fn all_nodes(&self) -> Vec<NodeNumber> {
-        (0..u16::try_from(self.replica.topology.members().len()).unwrap_or(u16::MAX)).map(NodeNumber).collect()
+        self.replica.topology.numbers().collect()
     }
 
     fn is_up(&self, node: NodeNumber) -> bool {

@@ -15,6 +15,7 @@ mod in_flight_writes;
 mod key_write;
 mod message_builder;
 mod operation_state;
+mod paused;
 mod prepare;
 mod publish;
 mod random_key;
@@ -44,7 +45,7 @@ use crate::replica::{HintStatus, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
 use crate::time::UnixMs;
-use crate::topology::Quorum;
+use crate::topology::{JOINS_MAX, Quorum};
 use crate::version::Version;
 
 use in_flight_writes::InFlightWrites;
@@ -178,6 +179,9 @@ pub enum QuorumError {
     /// A transaction of the key was not decided in time, so the key cannot be read from enough replicas.
     #[error("NOQUORUM a transaction of the key is not decided; try again")]
     UndecidedTransaction,
+    /// The node has waited in vain for the next epoch of the topology.
+    #[error("NOQUORUM this node waits for the members to agree on a change of the cluster; nothing was written")]
+    Paused,
     /// Too few replicas replied to a read.
     #[error("NOQUORUM {answers} of {needed} replicas answered{}", because(.reason.as_deref()))]
     TooFewForRead {
@@ -221,7 +225,7 @@ impl ConsistentHashingKvStore {
     #[must_use]
     pub fn new(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) -> Self {
         let config = &replica.config;
-        let is_compared = config.read_quorum == 1 && config.replication_factor > 1;
+        let is_compared = replica.topology.quorum.read == 1 && replica.topology.quorum.replicas > 1;
         let read_repair = ReadRepair::new(if is_compared { config.read_repair_chance } else { 0.0 });
         Self {
             peers,
@@ -229,7 +233,7 @@ impl ConsistentHashingKvStore {
             next_group: Mutex::default(),
             forwarded: AtomicU64::new(0),
             updates: UpdateQueue::default(),
-            idle_nodes: IdleNodes::new(replica.topology.number_limit()),
+            idle_nodes: IdleNodes::new(config.nodes.len() + JOINS_MAX),
             read_repair,
             replica,
         }
@@ -272,9 +276,9 @@ impl ConsistentHashingKvStore {
         if !self.may_read_local(quorum, slot) {
             return None;
         }
-        let alone = self.quorum().replicas == 1;
+
         let result = self.replica.store.read(slot, key, now, |lookup| match lookup {
-            Lookup::Missing if !alone => None,
+            Lookup::Missing if !self.replica.topology.is_unreplicated() => None,
             lookup => Some(found(lookup)),
         });
         if result.is_some() {
@@ -316,14 +320,16 @@ impl ConsistentHashingKvStore {
     #[inline]
     #[must_use]
     pub fn may_read_local(&self, quorum: Quorum, slot: Slot) -> bool {
-        quorum.read <= 1 && self.is_replica(slot) && self.replica.may_serve_reads(slot)
+        quorum.read <= 1
+            && self.replica.topology.may_read_locally(self.replica.number, slot)
+            && self.replica.may_serve_reads(slot)
     }
 
     /// Whether this node is the only replica of the keys of `slot`.
     #[inline]
     #[must_use]
     pub fn is_only_replica(&self, slot: Slot) -> bool {
-        self.quorum().replicas <= 1 && self.is_replica(slot)
+        self.replica.topology.is_unreplicated() && self.is_replica(slot)
     }
 
     /// Stamps a write above this node's newest record of the key and stores it here.

@@ -196,8 +196,7 @@ impl ConsistentHashingKvStore {
 
     /// The other nodes that can be reached and know of subscribers.
     pub fn publishing_nodes(&self) -> impl Iterator<Item = NodeNumber> {
-        let members = u16::try_from(self.replica.topology.members().len()).unwrap_or(u16::MAX);
-        (0..members).map(NodeNumber).filter(|&node| {
+        self.replica.topology.numbers().filter(|&node| {
             node != self.replica.number
                 && self.peers.link_state(node) == LinkState::Up
                 && self.replica.peer_supports(node, Feature::Publish)

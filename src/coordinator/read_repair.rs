@@ -128,11 +128,13 @@ impl ConsistentHashingKvStore {
         let mut at_once = AT_ONCE;
         loop {
             let mut keys = self.read_repair.next_keys(at_once).await;
+            let Some(permit) = self.replica.topology.try_permit() else { continue };
             keys.retain(|(slot, key)| !self.has_large_value(*slot, key));
             let comparisons =
                 keys.into_iter().filter_map(|(slot, key)| OperationState::comparison(self, slot, key)).collect();
             let batch = Batch::start(self, self.quorum(), comparisons, self.replica.wall.now());
             let outcomes = batch.wait(&mut SpeculativeRetry::default(), &mut Waiters::none()).await;
+            drop(permit);
             let pause;
             (at_once, pause) = pace(outcomes.iter().map(value_bytes).sum());
             tokio::time::sleep(pause).await;

@@ -10,6 +10,7 @@ use super::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::LinkState;
 use crate::ring::{NodeNumber, Slot};
+use crate::topology::Topology;
 use crate::version::Incarnation;
 
 /// A peer as it was when the batch first needed it.
@@ -25,6 +26,7 @@ pub(super) struct PlannedPeer {
 /// The nodes that a batch goes to, and which of them count.
 pub(super) struct ReplicaPlan<'a> {
     coordinator: &'a ConsistentHashingKvStore,
+    topology: &'a Topology,
     peers: SmallVec<[PlannedPeer; 4]>,
     has_unreachable: bool,
     /// The last replicas whose eligible peers were counted, and that number: a pipeline mostly asks for the same again.
@@ -33,12 +35,18 @@ pub(super) struct ReplicaPlan<'a> {
 
 impl<'a> ReplicaPlan<'a> {
     pub(super) fn new(coordinator: &'a ConsistentHashingKvStore) -> Self {
-        Self { coordinator, peers: SmallVec::new(), has_unreachable: false, counted: (&[], 0) }
+        Self {
+            coordinator,
+            topology: &coordinator.replica.topology,
+            peers: SmallVec::new(),
+            has_unreachable: false,
+            counted: (&[], 0),
+        }
     }
 
     /// The replicas of `slot`, in the order of its preference list.
     pub(super) fn replicas(&self, slot: Slot) -> &'a [NodeNumber] {
-        self.coordinator.replica.topology.replicas(slot).as_slice()
+        self.topology.replicas(slot).as_slice()
     }
 
     /// The state of `node`, which is not this one.

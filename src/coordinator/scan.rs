@@ -94,6 +94,7 @@ impl ConsistentHashingKvStore {
         if range.is_over() {
             return Ok(ScannedKeys::default());
         }
+        let _permit = self.permit().await?;
         for _ in 0..ATTEMPTS_MAX {
             let nodes = self.in_sync_nodes(&failed);
             self.check_coverage(range.from.slot(), &nodes, reason.as_ref())?;

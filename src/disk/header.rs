@@ -66,18 +66,19 @@ pub(crate) struct Identity {
 
 impl Identity {
     pub(crate) fn new(config: &ClusterConfig, topology: &Topology, node: NodeNumber) -> Self {
+        // Later epochs are in a file of their own.
         let members: Vec<_> =
-            topology.numbers().map(|number| format!("{}={}", number.0, topology.name(number))).collect();
+            config.nodes.iter().enumerate().map(|(number, node)| format!("{number}={}", node.id)).collect();
         let fields = [
             ("cluster", config.name.clone()),
             ("node", topology.name(node).to_owned()),
-            ("epoch", topology.epoch.to_string()),
+            ("epoch", "0".to_owned()),
             ("members", members.join(",")),
             ("replication_factor", config.replication_factor.to_string()),
             ("virtual_nodes", config.virtual_nodes.to_string()),
         ];
         let fields = fields.map(|(name, value)| (name, value.as_bytes().escape_ascii().to_string()));
-        Self { node, is_alone: members.len() == 1, fields }
+        Self { node, is_alone: topology.members().len() == 1, fields }
     }
 }
 

@@ -101,7 +101,8 @@ async fn ask_peers(server: &Server, own_info: &str) -> Vec<Result<String, String
 fn describe(server: &Server, infos: &[Result<String, String>]) -> Result<Value, HttpError> {
     let replica = &server.store.replica;
     let (mut survey, mut fields) = (Survey::default(), BTreeMap::new());
-    for (node, info) in replica.config.nodes.iter().zip(infos) {
+    let topology = &*replica.topology;
+    for (node, info) in topology.members().iter().map(|member| &member.node).zip(infos) {
         let address = node.announced().to_owned();
         match info.as_deref().map_err(String::clone).and_then(NodeReport::parse) {
             Ok(report) => drop(survey.reports.insert(address, report)),
@@ -113,9 +114,9 @@ fn describe(server: &Server, infos: &[Result<String, String>]) -> Result<Value, 
         assess(&survey).ok_or_else(|| HttpError::internal("no node has reported its state"))?;
     let internal = table::everything().filter(|spec| spec.is_internal()).map(|spec| spec.name).collect();
     let nodes: Value = rows.iter().map(|row| describe_node(row, fields.get(row.id.as_str()), &internal)).collect();
-    let ranges = replica.topology.ring.ranges();
+    let (ranges, row) = (topology.ring.ranges(), |node| rows.iter().position(|row| row.id == topology.name(node)));
     let ranges: Value =
-        ranges.map(|(first, last, list)| json!([first.number(), last.number(), list.as_slice()[0].0])).collect();
+        ranges.map(|(first, last, list)| json!([first.number(), last.number(), row(list.primary())])).collect();
     Ok(json!({
         "cluster": cluster,
         "node": replica.topology.name(replica.number),

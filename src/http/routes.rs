@@ -101,8 +101,7 @@ async fn log_in(service: &Service, endpoints: Endpoints, headers: &HeaderMap) ->
     }
     let credentials = headers.get(AUTHORIZATION).map(|header| Credentials::parse(header.as_bytes())).transpose()?;
     if !server.runtime_config.has_password() {
-        let replica = &server.store.replica;
-        let node = &replica.config.nodes[replica.number.as_usize()];
+        let node = &server.node;
         guards::check_host(
             headers,
             &[&node.addr, node.announced(), server.settings.http.as_deref().unwrap_or_default()],

@@ -59,6 +59,8 @@ pub enum Feature {
     Users,
     /// Nodes prove that they know the secret without sending it.
     SecretProof,
+    /// Members and quorums that change: `RMEMBER`.
+    Membership,
 }
 
 impl Feature {
@@ -76,6 +78,7 @@ impl Feature {
         Self::Eviction,
         Self::Users,
         Self::SecretProof,
+        Self::Membership,
     ];
 
     /// Its name in a [`Hello`](super::Hello): lower case and without commas.
@@ -93,6 +96,7 @@ impl Feature {
             Self::Eviction => "eviction",
             Self::Users => "users",
             Self::SecretProof => "secret-proof",
+            Self::Membership => "membership",
         }
     }
 

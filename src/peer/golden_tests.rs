@@ -216,6 +216,7 @@ fn replies() -> Vec<(&'static str, PeerReply)> {
 
 fn hellos() -> Vec<(&'static str, Hello)> {
     let plain = Hello {
+        topology: None,
         cluster: "test".into(),
         node: NodeId::from("node-1"),
         protocol_version: 5,

@@ -57,6 +57,11 @@ pub enum HandshakeError {
     /// The other node is not in the configuration.
     #[error("node '{0}' is not in this node's configuration")]
     UnknownNode(NodeId),
+    /// The other node was a member once.
+    #[error(
+        "node '{0}' was removed from the cluster; stop it, and use `ringkv join` with an empty directory to add it again"
+    )]
+    Removed(NodeId),
     /// The node that replied is not the one that the configuration expects at this address.
     #[error("'{expected}' was expected at this address, '{found}' answered")]
     WrongNode {

@@ -28,7 +28,7 @@ const SETTING_PREFIX: &str = "setting.";
 const FIELDS_MAX: usize = 256;
 
 /// The first message of a connecting node: `RHELLO protocol n cluster name node id start n fingerprint hex state
-/// blank|syncing|caught-up flushed version decided version [speaks n features name,..] [secret s] [setting.name value
+/// blank|syncing|caught-up flushed version decided version [speaks n features name,..] [secret s] [topology json] [setting.name value
 /// ..]`. Unknown fields are ignored.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Hello {
@@ -52,13 +52,20 @@ pub struct Hello {
     pub flush_markers: FlushMarkers,
     /// The cluster's secret, if one is configured.
     pub secret: Option<Vec<u8>>,
+    /// The sender's [`ClusterState`](crate::topology::ClusterState) as JSON, unless its epoch is 0. Fingerprint and settings
+    /// stay those of epoch 0.
+    pub topology: Option<Vec<u8>>,
 }
 
 impl Hello {
     /// Appends the message as a command to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let capability_fields = if self.capabilities.exceed_protocol_5() { 2 } else { 0 };
-        let fields = 8 + capability_fields + usize::from(self.secret.is_some()) + self.settings.len();
+        let fields = 8
+            + capability_fields
+            + usize::from(self.secret.is_some())
+            + usize::from(self.topology.is_some())
+            + self.settings.len();
         reply::array(out, 1 + 2 * fields);
         reply::bulk(out, HELLO_COMMAND.as_bytes());
         reply::bulk(out, b"protocol");
@@ -86,6 +93,10 @@ impl Hello {
         if let Some(secret) = &self.secret {
             reply::bulk(out, b"secret");
             reply::bulk(out, secret);
+        }
+        if let Some(topology) = &self.topology {
+            reply::bulk(out, b"topology");
+            reply::bulk(out, topology);
         }
         for (name, value) in &self.settings {
             reply::bulk(out, format!("{SETTING_PREFIX}{name}").as_bytes());
@@ -129,6 +140,7 @@ impl Hello {
                 committed: Version::parse(needed("decided")?).ok_or_else(|| malformed("decided"))?,
             },
             secret: field("secret").map(|[_, secret]| secret.to_vec()),
+            topology: field("topology").map(|[_, json]| json.to_vec()),
             settings: parse_settings(pairs)?,
         })
     }
@@ -151,6 +163,7 @@ impl fmt::Debug for Hello {
             .field("start", &self.incarnation)
             .field("catch_up", &self.sync_state)
             .field("flush_marks", &self.flush_markers)
+            .field("topology", &self.topology.as_deref().map(String::from_utf8_lossy))
             .field("secret", &self.secret.as_ref().map(|_| "(hidden)"))
             .finish()
     }
@@ -194,33 +207,34 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn a_hello_survives_a_round_trip(
-            cluster in ".*",
-            node in ".*",
-            protocol_version in any::<u32>(),
-            newest_protocol in BASE_PROTOCOL..,
-            fingerprint in any::<u64>(),
-            settings in prop::collection::vec((".*", ".*"), 0..5),
-            incarnation in any::<u64>(),
-            secret in any::<Option<Vec<u8>>>(),
-        ) {
-            let (node, incarnation) = (NodeId::from(node.as_str()), Incarnation::new(incarnation));
-            let marker = |hlc| Version::new(crate::version::Hlc(hlc), NodeNumber(1), incarnation);
-            let flush_markers = FlushMarkers { started: marker(3), committed: marker(2) };
-            let capabilities = match newest_protocol {
-                BASE_PROTOCOL => Capabilities::PROTOCOL_5,
-                newest_protocol => Capabilities { newest_protocol, features: Features::all() },
-            };
-            let sync_state = SyncState::Syncing;
-            let sent = Hello {
-                cluster, node, protocol_version, capabilities, fingerprint, settings, incarnation, sync_state, flush_markers, secret,
-            };
-            let mut bytes = Vec::new();
-            sent.encode(&mut bytes);
-            prop_assert_eq!(parse(&bytes), Ok(sent));
+            #[test]
+            fn a_hello_survives_a_round_trip(
+                cluster in ".*",
+                node in ".*",
+                protocol_version in any::<u32>(),
+                newest_protocol in BASE_PROTOCOL..,
+                fingerprint in any::<u64>(),
+                settings in prop::collection::vec((".*", ".*"), 0..5),
+                incarnation in any::<u64>(),
+                secret in any::<Option<Vec<u8>>>(),
+            ) {
+                let (node, incarnation) = (NodeId::from(node.as_str()), Incarnation::new(incarnation));
+                let marker = |hlc| Version::new(crate::version::Hlc(hlc), NodeNumber(1), incarnation);
+                let flush_markers = FlushMarkers { started: marker(3), committed: marker(2) };
+                let capabilities = match newest_protocol {
+                    BASE_PROTOCOL => Capabilities::PROTOCOL_5,
+                    newest_protocol => Capabilities { newest_protocol, features: Features::all() },
+                };
+                let sync_state = SyncState::Syncing;
+                let sent = Hello {
+                    topology: Some(b"{}".to_vec()),
+                    cluster, node, protocol_version, capabilities, fingerprint, settings, incarnation, sync_state, flush_markers, secret,
+                };
+                let mut bytes = Vec::new();
+                sent.encode(&mut bytes);
+                prop_assert_eq!(parse(&bytes), Ok(sent));
+            }
         }
-    }
 
     #[test]
     fn a_hello_of_absurdly_many_fields_is_malformed() {

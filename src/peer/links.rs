@@ -1,8 +1,10 @@
 //! All links of one node, over TCP or in memory. Each call goes to the link to the peer that it names.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -13,6 +15,7 @@ use super::{
     PeerResponse,
 };
 use crate::ring::NodeNumber;
+use crate::topology::{Member, Versioned};
 use crate::version::Incarnation;
 
 /// From this size on, queued bytes attract no further requests: spreading these over the replicas is then worth more
@@ -58,11 +61,31 @@ pub trait PeerLink: Send + Sync + 'static {
 pub struct PeerLinks<L> {
     /// By node index; `None` for the node itself and for indices without a node.
     by_node: Vec<Option<Arc<L>>>,
+    /// The same for the nodes that have joined since this one started, whose numbers are all larger.
+    joined: Versioned<Vec<Option<Arc<L>>>>,
+    new_link: Box<dyn Fn(&Member) -> L + Send + Sync>,
+    tasks: Mutex<LinkTasks>,
+}
+
+/// The tasks that keep links up.
+#[derive(Default)]
+struct LinkTasks {
+    tracker: TaskTracker,
+    cancel_all: CancellationToken,
+    cancel_one: BTreeMap<NodeNumber, CancellationToken>,
+}
+
+impl LinkTasks {
+    fn spawn(&mut self, link: Arc<impl PeerLink>) {
+        let cancel = self.cancel_all.child_token();
+        self.cancel_one.insert(link.status_cell().peer(), cancel.clone());
+        self.tracker.spawn(async move { link.run(cancel).await });
+    }
 }
 
 impl<L: PeerLink> PeerLinks<L> {
     /// All links are down until [`start`](Self::start).
-    pub(super) fn of(links: impl Iterator<Item = L>) -> Self {
+    pub(super) fn of(links: impl Iterator<Item = L>, new_link: impl Fn(&Member) -> L + Send + Sync + 'static) -> Self {
         let mut by_node = Vec::new();
         for link in links {
             let peer = link.status_cell().peer().as_usize();
@@ -71,19 +94,23 @@ impl<L: PeerLink> PeerLinks<L> {
             }
             by_node[peer] = Some(Arc::new(link));
         }
-        Self { by_node }
+        Self { by_node, joined: Versioned::new(Vec::new()), new_link: Box::new(new_link), tasks: Mutex::default() }
     }
 
     /// Keeps all links up, in tasks of `tracker` that end with `cancel` or when this node crashes. To be called once.
     pub fn start(&self, tracker: &TaskTracker, cancel: &CancellationToken) {
-        for link in self.by_node.iter().flatten() {
-            let (link, cancel) = (Arc::clone(link), cancel.clone());
-            tracker.spawn(async move { link.run(cancel).await });
-        }
+        let tasks = &mut *self.tasks.lock();
+        (tasks.tracker, tasks.cancel_all) = (tracker.clone(), cancel.clone());
+        self.by_node.iter().flatten().for_each(|link| tasks.spawn(Arc::clone(link)));
     }
 
     fn find(&self, node: NodeNumber) -> Option<&L> {
-        self.by_node.get(node.as_usize())?.as_deref()
+        self.by_node.get(node.as_usize()).map_or_else(|| self.find_joined(node), Option::as_deref)
+    }
+
+    #[cold]
+    fn find_joined(&self, node: NodeNumber) -> Option<&L> {
+        self.joined.get(node.as_usize())?.as_deref()
     }
 }
 
@@ -114,6 +141,22 @@ impl<L: PeerLink> NodeCommunicator for PeerLinks<L> {
         }
     }
 
+    fn set_members(&self, local: NodeNumber, members: &[Member]) {
+        let mut tasks = self.tasks.lock();
+        for (_, cancel) in
+            tasks.cancel_one.iter().filter(|(node, _)| members.iter().all(|member| member.number != **node))
+        {
+            cancel.cancel();
+        }
+        for member in members.iter().filter(|member| member.number != local && self.find(member.number).is_none()) {
+            let (link, mut joined) = (Arc::new((self.new_link)(member)), self.joined.to_vec());
+            joined.resize(member.number.as_usize(), None);
+            joined.push(Some(Arc::clone(&link)));
+            self.joined.replace(joined);
+            tasks.spawn(link);
+        }
+    }
+
     fn peer_accepted(&self, peer: AcceptedPeer) {
         if let Some(link) = self.find(peer.number) {
             link.status_cell().set_needs_secret(peer.needs_secret);
@@ -133,6 +176,7 @@ impl<L: PeerLink> NodeCommunicator for PeerLinks<L> {
 
     fn send_now(&self) {
         self.by_node.iter().flatten().for_each(|link| link.send_now());
+        self.joined.iter().flatten().for_each(|link| link.send_now());
     }
 
     fn incarnation(&self, to: NodeNumber) -> Incarnation {

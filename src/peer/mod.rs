@@ -106,6 +106,7 @@ pub use values::{
 pub use wire::ParseError;
 
 use crate::ring::{NodeId, NodeNumber};
+use crate::topology::Member;
 use crate::version::{Hlc, Incarnation};
 
 /// A node's watermark: all its versions of this incarnation below `lowest_uncommitted` are committed. Also its sync
@@ -234,6 +235,11 @@ pub trait NodeCommunicator: Send + Sync + 'static {
     /// restarted a moment ago, and the next attempt may be far off.
     fn dial_now(&self, to: NodeNumber) {
         let _ = to;
+    }
+
+    /// From now on keeps links to these members, of which this node is `local`, and to no others. One task calls this.
+    fn set_members(&self, local: NodeNumber, members: &[Member]) {
+        let _ = (local, members);
     }
 
     /// Notes that a peer has connected to this node, which decides whether it may be sent the secret itself.

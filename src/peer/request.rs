@@ -88,6 +88,8 @@ pub enum PeerRequest<'a> {
     },
     /// A request about what the receiver holds: see [`DiskRequest`].
     Disk(DiskRequest),
+    /// A step in a change of the members: `RMEMBER json`, see `replica/membership/messages.rs`.
+    Membership(&'a [u8]),
     /// Eviction: as a committed [`Flush`](Self::Flush), but the receiver drops the records bit by bit, after it has
     /// replied: `RFLUSH version EVICTED`.
     Evict {
@@ -171,10 +173,10 @@ pub enum PeerRequest<'a> {
 }
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 28] = [
+pub(super) const NAMES: [&str; 29] = [
     "RSET", "RSETS", "RAGAIN", "RDEL", "RCOPY", "RREVERT", "RGET", "RMARK", "RKEYS", "RDIGEST", "RCOUNT", "RCLOCK",
     "RBEAT", "RFLUSH", "RHELLO", "RSCAN", "RSUMS", "RPICK", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE", "RGETS",
-    "RPUBLISH", "RSUBS", "RTXN", "RDISK",
+    "RPUBLISH", "RSUBS", "RTXN", "RDISK", "RMEMBER",
 ];
 /// The commands of [`UpdateRequest`].
 const UPDATE_NAMES: [&str; 5] = ["RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE"];
@@ -239,6 +241,10 @@ impl<'a> PeerRequest<'a> {
                 reply::bulk(out, b"EVICTED");
             }
             Self::Disk(request) => request.encode(out),
+            Self::Membership(json) => {
+                out.extend_from_slice(b"*2\r\n$7\r\nRMEMBER\r\n");
+                reply::bulk(out, json);
+            }
             Self::ReadMany(keys) => encode_reads(keys, out),
             Self::Watermark(Watermark { incarnation, lowest_uncommitted, sync_state }) => {
                 out.extend_from_slice(b"*4\r\n$5\r\nRMARK\r\n");
@@ -343,6 +349,7 @@ impl<'a> PeerRequest<'a> {
             (b"RPICK", [slot, key, nodes]) => scan::parse_random_key([slot, key], nodes),
             (b"RGET", [key, b"HELD"]) => Ok(Self::ReadHeld { key }),
             (b"RFLUSH", [horizon, b"EVICTED"]) => Ok(Self::Evict { horizon: parse_version(horizon)? }),
+            (b"RMEMBER", [json]) => Ok(Self::Membership(json)),
             (b"RDISK", args) => DiskRequest::parse(args).map(Self::Disk),
             (b"RTXN", args) => TransactionRequest::parse(args).map(Self::Transaction),
             (b"RPUBLISH", [kind, channel, payload]) => publish::parse_message(kind, channel, payload),

@@ -21,6 +21,15 @@ impl RespCommunicator {
         node: &Arc<dyn LocalNode>,
     ) -> Self {
         let others = peers.into_iter().filter(|(peer, _)| *peer != local);
-        Self::of(others.map(|(peer, address)| TcpLink::new(peer, address, options.clone(), Arc::clone(node))))
+        let links = others.map(|(peer, address)| TcpLink::new(peer, address, options.clone(), Arc::clone(node)));
+        let (options, node) = (options.clone(), Arc::clone(node));
+        Self::of(links, move |member| {
+            TcpLink::new(
+                member.number,
+                member.address(options.tls.is_some()).to_owned(),
+                options.clone(),
+                Arc::clone(&node),
+            )
+        })
     }
 }

@@ -63,6 +63,16 @@ struct Table {
 }
 
 impl Tracking {
+    /// The clients that track keys, and those that receive their invalidations.
+    pub fn clients(&self) -> BTreeSet<u64> {
+        self.0
+            .lock()
+            .trackers
+            .iter()
+            .flat_map(|(&client, tracker)| [client, tracker.redirect.unwrap_or(client)])
+            .collect()
+    }
+
     /// Returns whether the client is new.
     pub(crate) fn insert(&self, client: u64, tracker: Tracker) -> bool {
         let mut table = self.0.lock();

@@ -20,6 +20,7 @@ use super::Replica;
 use super::compare::{CompareResult, MismatchHistory, PeerAgreement, compare};
 use super::fetch::{FetchResult, Fetcher, Purpose};
 use super::tombstone_gc::{TombstoneGc, in_flight_ms};
+use crate::config::ClusterConfig;
 use crate::peer::{
     Digest, DigestScope, DiskReport, DiskRequest, Feature, LinkState, LogState, NodeCommunicator, PeerMessage,
     PeerReply, PeerRequest, PeerResponse,
@@ -104,7 +105,7 @@ impl AntiEntropy {
         Self {
             tombstone_gc: TombstoneGc::new(
                 comparisons.iter().map(|other| replica.shared_with(other.node)),
-                &replica.config,
+                &ClusterConfig { replication_factor: replica.topology.quorum.replicas, ..replica.config.clone() },
             ),
             comparisons,
             fetcher: Fetcher::new(Arc::clone(replica), Arc::clone(&peers), Purpose::Repair),
@@ -124,7 +125,10 @@ impl AntiEntropy {
                 self.exchange(other, &findings.due, Instant::now() + interval).await;
             }
         }
-        self.gc_tombstones().await;
+        // A node that copies slots may have a value whose tombstone it has yet to fetch.
+        if self.replica.membership.state().change.is_none() {
+            self.gc_tombstones().await;
+        }
     }
 
     /// Compares with one peer; `None` if the comparison could not be finished.

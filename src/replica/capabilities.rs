@@ -111,7 +111,7 @@ impl Replica {
 
     /// The other nodes that are known not to support `feature`.
     pub fn nodes_without(&self, feature: Feature) -> impl Iterator<Item = NodeNumber> {
-        let peers = (0_u16..).map(NodeNumber).take(self.peers.len()).filter(|&node| node != self.number);
+        let peers = self.topology.numbers().filter(|&node| node != self.number);
         let is_known = |peer: &NodeNumber| self.peers[peer.as_usize()].capabilities.is_known.load(Ordering::Acquire);
         peers.filter(is_known).filter(move |&peer| !self.peer_supports(peer, feature))
     }
@@ -126,7 +126,8 @@ impl Replica {
         if theirs.features == self.capabilities.features {
             return Ok(());
         }
-        match self.features_in_use().find(|&feature| !theirs.features.contains(feature)) {
+        let changes = self.membership.is_active().then_some(Feature::Membership);
+        match self.features_in_use().chain(changes).find(|&feature| !theirs.features.contains(feature)) {
             Some(feature) => {
                 Err(HandshakeError::LacksFeature { node: self.topology.name(peer).into(), feature: feature.name() })
             }

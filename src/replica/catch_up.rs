@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Runs until every slot of this node is in sync.
 pub async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) {
     if replica.syncing.count() == 0 {
-        replica.sync_metrics.end(replica.wall.now());
+        replica.sync_metrics.end(replica.sync_progress().ended.unwrap_or_else(|| replica.wall.now()));
         return;
     }
     let began = Instant::now();
@@ -35,7 +35,8 @@ pub async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) {
     let mut progress_at = began;
     while replica.syncing.count() > 0 {
         let changed = state.round().await;
-        if changed {
+        // A node that waits to be registered is refused by replicas that are there.
+        if changed || replica.topology.is_paused() {
             progress_at = Instant::now();
         } else if timeout.is_some_and(|timeout| progress_at.elapsed() >= timeout) {
             state.give_up_waiting();
@@ -127,7 +128,8 @@ impl CatchUpState {
             self.sources.fill(SourceState::Unfetched);
             self.fetcher.list_everything();
         }
-        let (mut changed, topology) = (false, Arc::clone(&self.replica.topology));
+        let (mut changed, replica) = (false, Arc::clone(&self.replica));
+        let topology = &*replica.topology;
         for node in topology.numbers() {
             if node == self.replica.number
                 || self.peers.link_state(node) == LinkState::Down

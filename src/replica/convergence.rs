@@ -10,6 +10,8 @@ use std::sync::atomic::AtomicU64;
 pub struct Convergence {
     /// Writes that a replica had missed and that were delivered to it later.
     pub repairs_by_hint: AtomicU64,
+    /// Records that were copied here for changes of the cluster.
+    pub records_moved: AtomicU64,
     /// Records that a read found missing or old at a replica and that were written back to it.
     pub repairs_by_read: AtomicU64,
     /// Records that this node fetched because digests differed.

@@ -50,6 +50,8 @@ pub(super) enum Purpose {
     /// Two replicas differ. A tombstone is fetched only if it replaces something here: digests do not count tombstones,
     /// and replicas would pass useless ones to each other for ever instead of dropping them.
     Repair,
+    /// This node is about to keep the slot, or to count for more in it. Each record has to be here in the end.
+    Move,
 }
 
 /// The result of fetching a slot.
@@ -89,6 +91,7 @@ pub(super) struct Fetcher {
     slots: AdaptiveBatchSize,
     records: AdaptiveBatchSize,
     limiter: RateLimiter,
+    is_limited: bool,
     began: Instant,
 }
 
@@ -99,7 +102,17 @@ impl Fetcher {
         let (slots, records) = (AdaptiveBatchSize::new(slots_max), AdaptiveBatchSize::new(RECORDS_PER_REQUEST_MAX));
         let loaded_at = loaded.unwrap_or_default().hlc().wall();
         let since = Hlc::first_of(UnixMs(loaded_at.0.saturating_sub(replica.config.request_timeout_ms)));
-        Self { replica, peers, purpose, since, slots, records, limiter: RateLimiter::default(), began: Instant::now() }
+        Self {
+            replica,
+            peers,
+            purpose,
+            since,
+            slots,
+            records,
+            limiter: RateLimiter::default(),
+            is_limited: true,
+            began: Instant::now(),
+        }
     }
 
     /// How many slots to pass to [`Self::fetch_slots`] at once.
@@ -245,7 +258,27 @@ impl Fetcher {
         let is_wanted = |record: &ListedRecord| {
             self.is_lacking(slot, record, now) || may_revive && !record.is_gone && has_expired(record)
         };
-        let mut wanted: Vec<_> = listed.into_iter().filter(is_wanted).collect();
+        let wanted = listed.into_iter().filter(is_wanted).collect();
+        self.fetch_all(source, wanted).await
+    }
+
+    /// Fetches those records of any slots that are missing here, from the process that has listed them, and within the rate
+    /// limit if it `is_limited`. Returns whether all are here.
+    pub(super) async fn fetch_listed(
+        &mut self,
+        (node, incarnation): (NodeNumber, Incarnation),
+        mut listed: Vec<ListedRecord>,
+        is_limited: bool,
+    ) -> bool {
+        let now = self.replica.wall.now();
+        listed.retain(|record| self.is_lacking(Slot::of_key(&record.key), record, now));
+        self.is_limited = is_limited;
+        self.fetch_all(Source { node, incarnation, is_syncing: false }, listed)
+            .await
+            .is_some_and(|page| page.is_complete)
+    }
+
+    async fn fetch_all(&mut self, source: Source, mut wanted: Vec<ListedRecord>) -> Option<MergedPage> {
         wanted.sort_unstable_by(|one, other| one.key.cmp(&other.key));
         let mut merged = MergedPage { lacking: wanted.len(), is_complete: true };
         let mut rest = wanted.as_slice();
@@ -262,7 +295,7 @@ impl Fetcher {
         let store = &self.replica.store;
         match self.purpose {
             Purpose::Repair if *is_gone => store.is_superseded_by(slot, key, *version),
-            Purpose::Repair | Purpose::CatchUp => store.needs_copy(slot, key, *version, now),
+            Purpose::Repair | Purpose::CatchUp | Purpose::Move => store.needs_copy(slot, key, *version, now),
         }
     }
 
@@ -281,7 +314,7 @@ impl Fetcher {
         }
         let PeerResponse { incarnation, replies, .. } = self.peers.exchange(source.node, batch).await;
         // A later process may have lost what was listed, or have loaded an outdated directory.
-        if source.is_syncing && incarnation != source.incarnation {
+        if (source.is_syncing || self.purpose == Purpose::Move) && incarnation != source.incarnation {
             return None;
         }
         let is_answered = replies.len() == wanted.len();
@@ -296,7 +329,7 @@ impl Fetcher {
     /// Stores what the reply to a read shows of `key`. Returns whether nothing of it is missing any more.
     fn store_record(&self, key: &[u8], reply: &PeerReply, now: UnixMs) -> bool {
         match reply {
-            PeerReply::Record(record) => match self.replica.copy_fetched(key, record, now) {
+            PeerReply::Record(record) => match self.replica.copy_fetched(key, record, self.purpose, now) {
                 PeerReply::Ok => {
                     self.count(key, record);
                     true
@@ -314,6 +347,7 @@ impl Fetcher {
 
     fn count(&self, key: &[u8], record: &ReadRecord) {
         match self.purpose {
+            Purpose::Move => _ = self.replica.convergence.records_moved.fetch_add(1, Ordering::Relaxed),
             Purpose::CatchUp => {
                 let value_bytes = record.value.as_ref().map_or(0, ReadValue::byte_len);
                 self.replica.sync_metrics.add(1, key.len() + VERSION_TEXT_BYTES + value_bytes);
@@ -331,7 +365,9 @@ impl Fetcher {
             reply => listed(reply).len() / LISTED_PER_RECORD,
         });
         let bytes = listed_bytes(replies) + value_bytes(replies);
-        if let Some(until) = self.limiter.spend(records.sum(), bytes, self.began.elapsed()) {
+        if self.is_limited
+            && let Some(until) = self.limiter.spend(records.sum(), bytes, self.began.elapsed())
+        {
             sleep_until(self.began + until).await;
         }
     }
@@ -339,7 +375,7 @@ impl Fetcher {
 
 impl Replica {
     /// Stores a record that this node has requested from another replica.
-    fn copy_fetched(&self, key: &[u8], record: &ReadRecord, now: UnixMs) -> PeerReply {
+    fn copy_fetched(&self, key: &[u8], record: &ReadRecord, purpose: Purpose, now: UnixMs) -> PeerReply {
         let ReadRecord { version, expires_at, value } = record;
         if let Err(refusal) = self.observe_version(*version, *expires_at, now) {
             return refusal;
@@ -351,7 +387,13 @@ impl Replica {
             Some(ReadValue::Whole(value)) => Some(value.into()),
             Some(ReadValue::Summary(_)) => return PeerReply::Refused("ERR a summary cannot be stored".to_owned()),
         };
-        match self.store.copy_fetched(Slot::of_key(key), key, value, *expires_at, *version, now) {
+        let slot = Slot::of_key(key);
+        let copied = match purpose == Purpose::Move && !self.topology.replicas(slot).contains(self.number) {
+            true => self.store.copy_moved(slot, key, value, *expires_at, *version, now),
+            false => self.store.copy_fetched(slot, key, value, *expires_at, *version, now),
+        };
+        match copied {
+            CopyResult::Conflict(ballot) if purpose == Purpose::Move => PeerReply::Promised(ballot),
             CopyResult::NeedsRefresh(limit) => {
                 self.forwarded.refresh(vec![Bytes::copy_from_slice(key)]);
                 PeerReply::Promised(limit)

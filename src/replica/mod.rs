@@ -18,6 +18,7 @@ mod flush;
 mod forwarded;
 pub mod hints;
 pub mod janitor;
+pub mod membership;
 mod memory;
 mod node;
 mod payloads;
@@ -53,7 +54,7 @@ use crate::store::{
     CopyResult, LocalKvStore, PREFETCH_KEYS_MAX, Prior, RecordMeta, RecordPage, RevertResult, StoreOptions, WriteResult,
 };
 use crate::time::{UnixMs, WallClock};
-use crate::topology::Topology;
+use crate::topology::{CurrentTopology, JOINS_MAX, Topology, Versioned};
 use crate::version::{Hlc, Incarnation, LogPosition, Version};
 
 pub use clocks::{ClockState, ClockStatus};
@@ -111,12 +112,14 @@ struct PeerInfo {
 
 /// This node as a replica: its store, clocks and ring, and what it knows about its peers.
 pub struct Replica {
-    /// The configuration that all nodes share.
+    /// The configuration that all nodes share. Its nodes and quorums are those of epoch 0: see [`Self::topology`].
     pub config: ClusterConfig,
-    /// This node's position among the sorted ids.
+    /// This node's number.
     pub number: NodeNumber,
     /// Who is in the cluster and who keeps what.
-    pub topology: Arc<Topology>,
+    pub topology: CurrentTopology,
+    /// The epochs that the topology follows from.
+    pub membership: membership::Membership,
     /// The records of this node.
     pub store: LocalKvStore,
     /// This node's files, if it has a directory.
@@ -149,7 +152,7 @@ pub struct Replica {
     peers: Box<[PeerInfo]>,
     capabilities: Capabilities,
     /// The slots shared with each peer.
-    shared: SharedSlots,
+    shared: Versioned<SharedSlots>,
     sync_metrics: SyncMetrics,
     /// Whether a client of this node has ever named another database than 0.
     has_selected_database: AtomicBool,
@@ -160,12 +163,13 @@ impl Replica {
     /// whose keys have no other replica counts at once.
     #[must_use]
     pub fn new(config: ClusterConfig, index: NodeNumber, machine: WallClock) -> Self {
-        let topology = Arc::new(Topology::from_config(&config));
-        let clocks = Clocks::new(machine, topology.number_limit(), config.max_clock_drift_ms);
+        let topology = CurrentTopology::new(Topology::from_config(&config));
+        let numbers = config.nodes.len() + JOINS_MAX;
+        let clocks = Clocks::new(machine, numbers, config.max_clock_drift_ms);
         let wall = clocks.wall();
         let replicated = config.replication_factor > 1;
         let store = LocalKvStore::new(StoreOptions {
-            nodes: topology.number_limit(),
+            nodes: numbers,
             replicated,
             commit_timeout_ms: 2 * config.request_timeout_ms,
             uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
@@ -182,16 +186,17 @@ impl Replica {
             syncing,
             clock: HybridClock::default(),
             convergence: Convergence::default(),
-            hints: Hints::new(topology.number_limit()),
+            hints: Hints::new(numbers),
             forwarded: ForwardedUpdates::new(incarnation),
             subscriptions: Subscriptions::default(),
             promise_pauses: PromisePauses::new(&config, clocks.last_step().clone()),
             cluster_changed: Notify::new(),
             incarnation: AtomicU64::new(incarnation.get()),
             lowest_uncommitted: AtomicU64::new(0),
-            peers: (0..topology.number_limit()).map(|_| PeerInfo::default()).collect(),
+            peers: (0..numbers).map(|_| PeerInfo::default()).collect(),
             capabilities: Capabilities::of_this_release(),
-            shared: SharedSlots::new(&topology.ring, index),
+            shared: Versioned::new(SharedSlots::new(&topology.ring, index)),
+            membership: membership::Membership::new(&config),
             sync_metrics: SyncMetrics::new(wall.now()),
             has_selected_database: AtomicBool::new(false),
             topology,
@@ -308,6 +313,12 @@ impl Replica {
                 let (flush_markers, digests) = (self.store.flush_markers(), self.digests(from, scope, now));
                 PeerReply::Digests { flush_markers, digests }.encode(out);
             }
+            PeerRequest::Membership(json) => self.serve_membership(from, json).encode(out),
+            PeerRequest::Count { .. } | PeerRequest::CountIn { .. } | PeerRequest::Scan(_)
+                if self.membership.is_switching() =>
+            {
+                membership::other_epoch().encode(out);
+            }
             PeerRequest::Count { alive } => PeerReply::Integer(self.count_keys(&alive)).encode(out),
             PeerRequest::CountIn { alive, database } => {
                 PeerReply::Integer(self.count_keys_in(&alive, database)).encode(out);
@@ -331,9 +342,15 @@ impl Replica {
         }
     }
 
+    /// Whether a node that is not in cluster.toml may have this number, perhaps in an epoch that is not installed here yet.
+    #[cold]
+    fn may_have_joined(&self, node: NodeNumber) -> bool {
+        self.membership.is_active() && node.as_usize() < self.peers.len()
+    }
+
     /// Refuses a version or expiry that no record of this cluster can have; otherwise the clock follows the version.
     fn observe_version(&self, version: Version, expires_at: Option<UnixMs>, now: UnixMs) -> Result<(), PeerReply> {
-        if version.node().as_usize() >= self.topology.number_limit() {
+        if version.node().as_usize() >= self.config.nodes.len() && !self.may_have_joined(version.node()) {
             return Err(PeerReply::Refused(format!("ERR version {version} is of no node of this cluster")));
         }
         if expires_at.is_some_and(|at| i64::try_from(at.0).is_err()) {

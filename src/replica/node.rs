@@ -23,7 +23,8 @@ impl LocalNode for Replica {
             node: self.topology.name(self.number).into(),
             protocol_version: BASE_PROTOCOL,
             capabilities: self.capabilities,
-            fingerprint: self.topology.ring.fingerprint().0,
+            fingerprint: self.topology.initial().ring.fingerprint().0,
+            topology: self.state_for_hello(),
             settings: settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
             incarnation: self.incarnation(),
             sync_state: self.syncing.state(),
@@ -34,14 +35,14 @@ impl LocalNode for Replica {
 
     fn handshake(&self, theirs: &Hello) -> Result<(NodeNumber, HelloReply), HandshakeError> {
         crate::peer::check_compatible(&self.hello(), theirs)?;
-        let peer =
-            self.topology.number_of(&theirs.node).ok_or_else(|| HandshakeError::UnknownNode(theirs.node.clone()))?;
+
         let now = self.wall.now();
         // A restarted peer must exceed the highest incarnation that it ever had: the largest number of all would lock
         // it out.
         if UnixMs(theirs.incarnation.get()) > latest_possible(now) {
             return Err(HandshakeError::FutureIncarnation(theirs.node.clone()));
         }
+        let peer = self.identify(theirs)?;
         self.check_features(peer, theirs.capabilities)?;
         let remembered =
             self.peers[peer.as_usize()].latest_incarnation.fetch_max(theirs.incarnation.get(), Ordering::AcqRel);
@@ -115,7 +116,11 @@ impl LocalNode for Replica {
     }
 
     fn handle(&self, from: NodeNumber, request: PeerRequest<'_>, out: &mut Vec<u8>) {
-        self.serve(from, request, None, self.wall.now(), out);
+        let is_fenced = self.membership.is_active() && !matches!(request, PeerRequest::Membership(_));
+        match is_fenced.then(|| self.membership.fence(from, || Some(request.clone()))).transpose() {
+            Ok(_admission) => self.serve(from, request, None, self.wall.now(), out),
+            Err(refusal) => refusal.encode(out),
+        }
     }
 
     fn message_unacked(&self, peer: NodeNumber, response: PeerResponse) {

@@ -27,7 +27,7 @@ impl SharedSlots {
 
     /// The slots shared with `peer`; none if `peer` is this node.
     pub(super) fn with(&self, peer: NodeNumber) -> &[Slot] {
-        &self.0[peer.as_usize()]
+        self.0.get(peer.as_usize()).map_or(&[], |slots| slots)
     }
 
     /// The shared slots in one group.

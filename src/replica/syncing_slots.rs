@@ -4,7 +4,7 @@
 //! them. So each slot counts for nothing (not toward W or R, not as a reply, not for reverts) until this node has
 //! merged the records of so many other replicas that no acknowledged write can be missing.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use crate::peer::SyncState;
 use crate::ring::{SLOT_COUNT, Slot};
@@ -64,7 +64,9 @@ pub struct SyncingSlots {
     words: Box<[AtomicU64]>,
     count: AtomicUsize,
     /// How many slots were syncing at the start.
-    count_at_start: usize,
+    count_at_start: AtomicUsize,
+    /// Whether it has started again with other slots, so that some may have counted before.
+    has_restarted: AtomicBool,
     /// Whether the node started with data from its disk.
     is_loaded: bool,
 }
@@ -78,9 +80,21 @@ impl SyncingSlots {
         Self {
             words: words.into_iter().map(AtomicU64::new).collect(),
             count: AtomicUsize::new(count),
-            count_at_start: count,
+            count_at_start: AtomicUsize::new(count),
+            has_restarted: AtomicBool::new(false),
             is_loaded: false,
         }
+    }
+
+    /// Starts again with `slots` syncing. Nothing may be served meanwhile.
+    pub(super) fn restart(&self, slots: impl Iterator<Item = Slot>) {
+        let next = Self::new(slots);
+        self.has_restarted.store(true, Ordering::Release);
+        for (word, next) in self.words.iter().zip(&next.words) {
+            word.store(next.load(Ordering::Relaxed), Ordering::Release);
+        }
+        self.count_at_start.store(next.count(), Ordering::Release);
+        self.count.store(next.count(), Ordering::Release);
     }
 
     /// Whether `slot` is still syncing and so counts for nothing.
@@ -95,7 +109,7 @@ impl SyncingSlots {
     }
 
     pub(super) fn count_at_start(&self) -> usize {
-        self.count_at_start
+        self.count_at_start.load(Ordering::Acquire)
     }
 
     /// Notes that the node starts with data, so it is never [`SyncState::Empty`].
@@ -111,7 +125,11 @@ impl SyncingSlots {
     pub fn state(&self) -> SyncState {
         match self.count() {
             0 => SyncState::InSync,
-            count if count == self.count_at_start && !self.is_loaded => SyncState::Empty,
+            count
+                if count == self.count_at_start() && !self.is_loaded && !self.has_restarted.load(Ordering::Acquire) =>
+            {
+                SyncState::Empty
+            }
             _ => SyncState::Syncing,
         }
     }

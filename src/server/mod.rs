@@ -2,6 +2,7 @@
 
 mod accept;
 mod log;
+mod membership;
 mod memory;
 mod rates;
 mod rebalance;
@@ -32,7 +33,7 @@ use crate::coordinator::{ConsistentHashingKvStore, run_updates};
 use crate::disk::OpenError;
 use crate::http;
 use crate::peer::{LinkOptions, LocalNode, RespCommunicator};
-use crate::replica::{DiskThread, Replica, anti_entropy, catch_up, hints, janitor};
+use crate::replica::{self, DiskThread, Replica, janitor};
 use crate::ring::NodeNumber;
 use crate::script::ScriptCache;
 use crate::time::WallClock;
@@ -78,6 +79,9 @@ pub enum ServeError {
         /// Why not.
         source: Box<OpenError>,
     },
+    /// The topology in the node's directory cannot be used.
+    #[error("{0}")]
+    Topology(String),
     /// The node has stopped without the snapshot that it should have written.
     #[error("stopped without saving: {0}")]
     NotSaved(String),
@@ -113,6 +117,7 @@ pub fn run(options: ServeOptions) -> Result<(), ServeError> {
         tokio::select! {
             () = stop.received() => {}
             () = supervisor.report(&node.server) => {}
+            () = membership::until_left(&node.server) => {}
             () = node.server.shutdown.cancelled() => tracing::info!("stopping"),
         }
         supervisor.report_stop();
@@ -145,14 +150,21 @@ impl Node {
     /// # Errors
     /// [`ServeError::Bind`] if the address cannot be bound.
     pub async fn start(options: ServeOptions) -> Result<Self, ServeError> {
-        let ServeOptions { cluster, node: index, server: mut settings, config_file, .. } = options;
+        let ServeOptions { cluster, node: index, server: mut settings, config_file, joined, .. } = options;
+        let (own, state) = match joined {
+            Some(joined) => (joined.node, Some(joined.topology.state)),
+            None => (cluster.nodes[index.as_usize()].clone(), membership::saved_state(&cluster, index, &settings)?),
+        };
         let tls = settings.tls().map(Tls::new).transpose()?.map(Arc::new);
         let runtime_config = RuntimeConfig::new(&settings);
-        let listeners = Listeners::of_node(&cluster.nodes[index.as_usize()], settings.tls_port).await?;
+        let listeners = Listeners::of_node(&own, settings.tls_port).await?;
         let address = listeners.local_addr()?;
         let http_listener = bind_http(&mut settings).await?;
         let wall = WallClock::System;
         let mut replica = Replica::new(cluster, index, wall.clone()).with_hint_bytes_max(settings.hint_bytes_max);
+        if let Some(state) = state {
+            replica = replica.with_state(state);
+        }
         let writer = settings.disk().map(|disk| {
             let dir = disk.dir.clone();
             replica.load_directory(disk).map_err(|source| ServeError::Directory { dir, source: Box::new(source) })
@@ -167,6 +179,7 @@ impl Node {
         let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&replica), writer)).transpose()?;
         let server = Arc::new(Server {
             store: Arc::new(ConsistentHashingKvStore::new(Arc::clone(&replica), peers.clone())),
+            node: own,
             started_at: wall.now(),
             run_id: run_id(&replica),
             port: address.port(),
@@ -211,20 +224,26 @@ impl Node {
         let stop = self.stop_sessions.clone();
         self.sessions.spawn(accept::run(server, listeners, self.sessions.clone(), stop));
         let store = &self.server.store;
-        self.spawn_background(catch_up::run(Arc::clone(&store.replica), Arc::clone(&store.peers)));
-        self.spawn_background(hints::run(Arc::clone(&store.replica), Arc::clone(&store.peers)));
+
         self.spawn_background(janitor::run(Arc::clone(&store.replica)));
         self.spawn_background(wake_clients(Arc::clone(&self.server)));
         self.spawn_background(run_updates(Arc::clone(store), parse_update));
         let server = Arc::clone(&self.server);
         self.spawn_background(async move { server.store.run_read_repair().await });
         let interval = self.server.settings.anti_entropy_interval();
-        self.spawn_background(anti_entropy::run(Arc::clone(&store.replica), Arc::clone(&store.peers), interval));
+        let directory = self.server.settings.disk().map(|disk| disk.dir);
+        self.spawn_background(replica::membership::run(
+            Arc::clone(&store.replica),
+            Arc::clone(&store.peers),
+            interval,
+            directory,
+        ));
         self.spawn_background(rates::sample(Arc::clone(&self.server), workers));
         if let Some(tls) = &self.server.tls {
             self.spawn_background(Arc::clone(tls).watch_files());
         }
         self.spawn_background(replicate_users(Arc::clone(&self.server)));
+        self.spawn_background(membership::close_trackers(Arc::clone(&self.server)));
         self.spawn_background(accept::close_idle(Arc::clone(&self.server)));
     }
 
@@ -307,11 +326,10 @@ fn communicator(replica: &Arc<Replica>, tls: Option<Arc<Tls>>, users: Arc<Users>
         users: Some(users),
         ..LinkOptions::new(replica.config.request_timeout(), replica.wall.clone())
     };
-    let tls_address = |node| replica.config.tls_address(node).filter(|_| options.tls.is_some());
+
     let others = replica.topology.members().iter().filter(|member| member.number != replica.number);
-    let dialled: Vec<(NodeNumber, String)> = others
-        .map(|member| (member.number, tls_address(member.number).unwrap_or_else(|| member.node.announced().to_owned())))
-        .collect();
+    let dialled: Vec<(NodeNumber, String)> =
+        others.map(|member| (member.number, member.address(options.tls.is_some()).to_owned())).collect();
     let node: Arc<dyn LocalNode> = replica.clone();
     RespCommunicator::new(replica.number, dialled, &options, &node)
 }

@@ -239,6 +239,9 @@ impl Session {
         self.batch.out = buffers::acquire_output();
         let replica = &self.server.store.replica;
         self.batch.checks_writes = replica.refuses_writes() | replica.subscriptions.events.active().is_some();
+        if replica.topology.has_changed() {
+            self.state.follow_quorum(replica.topology.quorum);
+        }
         let mut end = self.dispatch_batch(now);
         let quorum = self.batch.quorum(self.state.quorum, self.server.store.quorum(), now);
         if let Some(operation) = self.batch.take_single() {

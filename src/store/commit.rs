@@ -6,7 +6,7 @@
 
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use foldhash::fast::RandomState;
 
@@ -22,7 +22,7 @@ use crate::version::{Hlc, Version};
 /// What determines whether a version is committed, shared by all slots.
 pub(super) struct CommitRules {
     /// False if each key has one replica: then every write is committed at once, and deletes leave no tombstone.
-    pub(super) replicated: bool,
+    pub(super) replicated: AtomicBool,
     pub(super) commit_timeout_ms: u64,
     /// When the node's clock was last set.
     pub(super) monotonic_since: LastClockStep,
@@ -52,13 +52,18 @@ impl CommitRules {
     pub(super) fn new(options: &StoreOptions) -> Self {
         Self {
             monotonic_since: LastClockStep::default(),
-            replicated: options.replicated,
+            replicated: options.replicated.into(),
             commit_timeout_ms: options.commit_timeout_ms,
             watermarks: Watermarks::new(options.nodes),
             journal: None,
             observers: Observers::default(),
             locally_committed: AtomicU64::new(0),
         }
+    }
+
+    #[inline]
+    pub(super) fn is_replicated(&self) -> bool {
+        self.replicated.load(Ordering::Relaxed)
     }
 
     /// Notes that a version loses its undo entry although its coordinator's watermark has not committed it.
@@ -91,12 +96,12 @@ impl SlotContext<'_> {
 
     /// Whether the table keeps such a record: without replicas, no tombstones.
     pub(super) fn keeps(&self, record: &Record) -> bool {
-        self.commit_rules.replicated || !record.is_tombstone()
+        self.commit_rules.is_replicated() || !record.is_tombstone()
     }
 
     /// Whether a new write with this version may still be reverted when it arrives.
     pub(super) fn arrives_uncommitted(&self, version: Version) -> bool {
-        self.commit_rules.replicated && !self.is_committed(version)
+        self.commit_rules.is_replicated() && !self.is_committed(version)
     }
 
     /// Whether the coordinator's watermark has committed `version`.

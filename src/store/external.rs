@@ -93,7 +93,8 @@ impl LocalKvStore {
         clock: impl Fn(Version) -> Version,
     ) -> (Version, Prior) {
         let content = RecordContent { key, value: None, expires_at };
-        let record = Record::unstamped(content, self.commit_rules.replicated).with_external_value(Value::String(value));
+        let record =
+            Record::unstamped(content, self.commit_rules.is_replicated()).with_external_value(Value::String(value));
         self.stamp_and_insert(slot, self.hashed(key), record, now, clock)
     }
 }

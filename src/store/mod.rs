@@ -27,6 +27,7 @@ mod expiry_index;
 mod expiry_stats;
 mod external;
 mod extras;
+mod feed;
 mod flush;
 mod header;
 mod intents;
@@ -77,6 +78,7 @@ pub(crate) use entry::{Body, Entry};
 pub(crate) use eviction::{Candidate, EvictionCursor, Selection};
 pub use expiry_stats::ExpiryStats;
 pub use external::NewValue;
+pub(crate) use feed::Feed;
 pub use flush::FlushResult;
 pub(crate) use journal::{Changes, Journal};
 pub use observers::Observers;
@@ -239,7 +241,7 @@ impl LocalKvStore {
         clock: impl Fn(Version) -> Version,
     ) -> (Version, Prior) {
         let content = RecordContent::new(key, value, expires_at, now);
-        if !self.commit_rules.replicated {
+        if !self.commit_rules.is_replicated() {
             let mut table = self.slots[slot.as_usize()].lock();
             if let Some(done) =
                 table.overwrite(self.hashed(key), content, &clock, (now, self.max_hlcs.of(slot)), &self.commit_rules)
@@ -248,7 +250,7 @@ impl LocalKvStore {
                 return done;
             }
         }
-        let record = Record::unstamped(content, self.commit_rules.replicated);
+        let record = Record::unstamped(content, self.commit_rules.is_replicated());
         self.stamp_and_insert(slot, self.hashed(key), record, now, clock)
     }
 
@@ -264,7 +266,7 @@ impl LocalKvStore {
     ) -> (Version, Prior) {
         let (version, prior) =
             self.change(slot, now, |table, context| table.stamp_and_write(key, record, context, clock));
-        if self.commit_rules.replicated {
+        if self.commit_rules.is_replicated() {
             self.uncommitted.push(version, slot, now);
         }
         (version, prior)
@@ -299,6 +301,21 @@ impl LocalKvStore {
     ) -> CopyResult {
         let record = build_record(key, value, expires_at, now, |content| Record::committed(content, version));
         self.copy_record(CopyOrigin::Fetched, slot, (self.hashed(key), record), now)
+    }
+
+    /// As [`Self::copy_fetched`], for a slot that this node is about to keep. What it has promised when it kept the slot
+    /// at some earlier time does not count.
+    pub(crate) fn copy_moved(
+        &self,
+        slot: Slot,
+        key: &[u8],
+        value: Option<NewValue<'_>>,
+        expires_at: Option<UnixMs>,
+        version: Version,
+        now: UnixMs,
+    ) -> CopyResult {
+        let record = build_record(key, value, expires_at, now, |content| Record::committed(content, version));
+        self.change(slot, now, |table, context| table.copy(self.hashed(key), record, CopyOrigin::Fetched, context))
     }
 
     /// As [`Self::copy`], for the record that the update under `ballot` has read, so that replicas without it get it

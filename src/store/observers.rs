@@ -1,26 +1,32 @@
-//! Who learns of changes of keys: the journal, clients that track keys, and subscribers to expiries and evictions.
+//! Who learns of changes of keys: the journal, feeds, clients that track keys, and subscribers to expiries and evictions.
 //!
 //! One word says whether there is any of them, so a write without observers costs one branch.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use super::commit::CommitRules;
+use super::feed::ChangedKeys;
 use super::{DroppedRecords, LocalKvStore, Record};
 use crate::pubsub::{KeyEvent, Tracker, Tracking};
+use crate::ring::Slot;
 
 /// The bits of [`Observers::present`]. The number of tracking clients is above the others.
 const JOURNAL: usize = 1;
 const REMOVALS: usize = 2;
-const TRACKER: usize = 4;
+const FEEDS: usize = 4;
+const TRACKER: usize = 8;
 
 /// The observers of a store.
 #[derive(Default)]
 pub struct Observers {
     present: AtomicUsize,
+    /// Where changes are noted for nodes that copy slots.
+    feeds: RwLock<Vec<Arc<ChangedKeys>>>,
     /// The clients that track keys.
     pub tracking: Tracking,
     /// Keys that have expired or were evicted, until they are published: each is smaller than the record it replaces.
@@ -37,6 +43,22 @@ impl Observers {
 
     pub(super) fn add_journal(&self) {
         self.present.fetch_or(JOURNAL, Ordering::Relaxed);
+    }
+
+    /// Adds or removes feeds. The lock of each slot that they list afterwards makes writers see this.
+    pub(super) fn change_feeds(&self, change: impl FnOnce(&mut Vec<Arc<ChangedKeys>>)) {
+        let mut feeds = self.feeds.write();
+        change(&mut feeds);
+        match feeds.is_empty() {
+            true => self.present.fetch_and(!FEEDS, Ordering::SeqCst),
+            false => self.present.fetch_or(FEEDS, Ordering::SeqCst),
+        };
+    }
+
+    #[cold]
+    fn note_for_feeds(&self, key: &[u8]) {
+        let slot = Slot::of_key(key);
+        self.feeds.read().iter().for_each(|feed| feed.note(slot, key));
     }
 
     /// Starts tracking for a client, or changes its options. The lock of each slot that it reads afterwards makes
@@ -109,6 +131,9 @@ impl CommitRules {
             journal.record(before, record);
         }
         if self.observers.present.load(Ordering::Relaxed) > JOURNAL {
+            if self.observers.present.load(Ordering::Relaxed) & FEEDS != 0 {
+                self.observers.note_for_feeds(record.key());
+            }
             match replaces_expired() {
                 true => self.observers.note_removal(record.key(), KeyEvent::EXPIRED),
                 false => self.observers.note_change(record.key(), record.string()),

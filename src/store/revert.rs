@@ -78,7 +78,7 @@ impl SlotTable {
         if self.pending.is_aborted(key.hash, version, context) {
             return true;
         }
-        if !context.commit_rules.replicated || self.pending.undo_of(key.bytes, version).is_some() {
+        if !context.commit_rules.is_replicated() || self.pending.undo_of(key.bytes, version).is_some() {
             return false;
         }
         let Some(newest) = self.newest(key).map(Record::version) else { return !context.is_committed(version) };

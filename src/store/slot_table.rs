@@ -206,10 +206,10 @@ impl SlotTable {
             }
             context.commit_rules.observers.note_removal(record.key(), KeyEvent::EXPIRED);
             stats.remove(record, record.version(), &mut extras);
-            if context.commit_rules.replicated {
+            if context.commit_rules.is_replicated() {
                 *record = record.to_tombstone(context.now);
             }
-            context.commit_rules.replicated
+            context.commit_rules.is_replicated()
         });
         stats.set_earliest_expiry(self.records.iter().filter_map(Record::expires_at));
         (self.stats, self.extras) = (stats, extras);

@@ -1,14 +1,26 @@
 //! The cluster as one immutable value: its members, which of them keep which slots, and how many replicas an operation needs.
 //!
 //! A node that needs several of these facts takes them from one snapshot, so that they fit together whatever changes meanwhile. A
-//! change of the cluster makes another `Topology` with a larger epoch.
+//! change of the cluster makes another `Topology`, from the [`ClusterState`] that the members have agreed on.
 
+mod agreement;
+mod change;
+mod current;
+mod file;
 mod quorum;
+mod state;
+mod versioned;
 
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::ring::{HashRing, NodeId, NodeNumber, PreferenceList, Slot};
 
+pub use agreement::{Acceptor, Attempt, Ballot, Votes};
+pub use change::{ChangeRequest, NewMember};
+pub use current::{CurrentTopology, Permit};
+pub use file::TopologyFile;
 pub use quorum::Quorum;
+pub use state::{Change, ClusterState, JOINS_MAX, MemberState, Role, Settings};
+pub use versioned::Versioned;
 
 /// A node of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,12 +29,22 @@ pub struct Member {
     pub number: NodeNumber,
     /// Its name and addresses.
     pub node: NodeConfig,
+    /// Where it is reached with TLS.
+    pub tls_address: Option<String>,
+}
+
+impl Member {
+    /// Where it is reached by those that use TLS, or by those that do not.
+    #[must_use]
+    pub fn address(&self, uses_tls: bool) -> &str {
+        self.tls_address.as_deref().filter(|_| uses_tls).unwrap_or(self.node.announced())
+    }
 }
 
 /// Who is in the cluster and who keeps what.
 #[derive(Clone, Debug)]
 pub struct Topology {
-    /// 0 for what cluster.toml says.
+    /// The epoch since which ring and quorums are as they are; 0 for what cluster.toml says.
     pub epoch: u64,
     /// The replicas of each slot.
     pub ring: HashRing,
@@ -38,23 +60,7 @@ impl Topology {
     /// The topology that cluster.toml describes: its nodes are numbered in the order of their ids.
     #[must_use]
     pub fn from_config(config: &ClusterConfig) -> Self {
-        let members =
-            config.node_numbers().zip(&config.nodes).map(|(number, node)| Member { number, node: node.clone() });
-        let quorum =
-            Quorum { replicas: config.replication_factor, write: config.write_quorum, read: config.read_quorum };
-        Self::new(0, members.collect(), config.virtual_nodes, quorum)
-    }
-
-    /// The topology of these members, sorted by number.
-    fn new(epoch: u64, members: Box<[Member]>, virtual_nodes: u32, quorum: Quorum) -> Self {
-        let numbered: Vec<(NodeNumber, NodeId)> =
-            members.iter().map(|member| (member.number, member.node.id.clone())).collect();
-        let mut places = vec![None; members.last().map_or(0, |member| member.number.as_usize() + 1)];
-        for (place, member) in (0..).zip(&members) {
-            places[member.number.as_usize()] = Some(place);
-        }
-        let ring = HashRing::with_numbers(&numbered, virtual_nodes, quorum.replicas);
-        Self { epoch, ring, quorum, members, places: places.into() }
+        ClusterState::initial(config).topology(config)
     }
 
     /// The nodes that keep `slot`.
@@ -113,19 +119,23 @@ mod tests {
     use super::*;
     use crate::ring::Slot;
 
-    fn member(number: u16, id: &str) -> Member {
-        let node = NodeConfig { id: NodeId::from(id), addr: format!("127.0.0.1:{}", 7000 + number), announce: None };
-        Member { number: NodeNumber(number), node }
+    fn node(id: &str) -> NodeConfig {
+        NodeConfig { id: NodeId::from(id), addr: format!("{id}:1"), announce: None }
     }
 
     fn topology(members: &[(u16, &str)]) -> Topology {
-        let members = members.iter().map(|&(number, id)| member(number, id)).collect();
-        Topology::new(1, members, 64, Quorum { replicas: 2, write: 2, read: 1 })
+        let nodes = members.iter().map(|(_, id)| node(id)).collect();
+        let config = ClusterConfig { nodes, replication_factor: 2, ..ClusterConfig::single_node() };
+        let mut state = ClusterState::initial(&config);
+        for (member, &(number, _)) in state.members.iter_mut().zip(members) {
+            (member.number, state.next_number) = (number, number + 1);
+        }
+        state.topology(&ClusterConfig { nodes: Vec::new(), ..config })
     }
 
     #[test]
     fn a_file_numbers_its_nodes_in_the_order_of_their_ids() {
-        let nodes = ["a", "b", "c"].map(|id| member(0, id).node);
+        let nodes = ["a", "b", "c"].map(node);
         let config = ClusterConfig { nodes: nodes.into(), ..ClusterConfig::single_node() };
         let topology = Topology::from_config(&config);
         assert_eq!(topology.epoch, 0);

@@ -34,15 +34,15 @@ pub struct AccessArguments {
 
 /// What a connection to a node needs.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Access {
-    pub(super) user: Option<String>,
-    pub(super) password: Option<Secret>,
-    pub(super) tls: Option<Connector>,
+pub(in crate::cli) struct Access {
+    pub(in crate::cli) user: Option<String>,
+    pub(in crate::cli) password: Option<Secret>,
+    pub(in crate::cli) tls: Option<Connector>,
 }
 
 impl AccessArguments {
     /// Combines these arguments with the file at `config`, if there is one.
-    pub(super) fn resolve(&self, password: Option<Secret>, config: Option<&Path>) -> Result<Access, Failure> {
+    pub(in crate::cli) fn resolve(&self, password: Option<Secret>, config: Option<&Path>) -> Result<Access, Failure> {
         let mut options = ClientOptions {
             ca_cert_file: self.cacert.clone(),
             cert_file: self.cert.clone(),
@@ -71,7 +71,7 @@ impl AccessArguments {
     }
 
     /// The cluster in `file`, with the TLS ports in its nodes' addresses if TLS is asked for.
-    pub(super) fn cluster(&self, file: &Path) -> Result<ClusterConfig, Failure> {
+    pub(in crate::cli) fn cluster(&self, file: &Path) -> Result<ClusterConfig, Failure> {
         let mut config = ClusterConfig::load(file)?;
         config.select_node(NodeNumber(0));
         let mut cluster = config.cluster;

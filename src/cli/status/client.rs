@@ -22,7 +22,7 @@ const REQUEST: &[u8] =
 const REPLY_BYTES_MAX: usize = 4 << 20;
 
 /// Asks `seeds`, and then all nodes that these know.
-pub(super) async fn survey(seeds: &[String], access: &Access, timeout: Duration) -> Survey {
+pub(in crate::cli) async fn survey(seeds: &[String], access: &Access, timeout: Duration) -> Survey {
     let mut survey = Survey::default();
     survey.query(seeds.to_vec(), access, timeout).await;
     survey.query(survey.discovered(), access, timeout).await;
@@ -84,7 +84,7 @@ async fn info(address: &str, access: &Access) -> Result<String, String> {
 
 /// The reply to `command`, or to AUTH if the password is wrong. Other errors of AUTH are ignored: a node without a
 /// password refuses it and serves all the same.
-pub(super) async fn send_request(address: &str, access: &Access, command: &[u8]) -> io::Result<ReplyFrame> {
+pub(in crate::cli) async fn send_request(address: &str, access: &Access, command: &[u8]) -> io::Result<ReplyFrame> {
     let stream = TcpStream::connect(address).await?;
     match &access.tls {
         Some(tls) => exchange(tls.connect(address, stream).await?, access, command).await,

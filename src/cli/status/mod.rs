@@ -20,15 +20,16 @@ use tokio::time::MissedTickBehavior;
 
 use super::Failure;
 use super::arguments::password;
+use super::membership;
 use crate::config::{ClusterConfig, Secret};
 use crate::health::UNAVAILABLE;
 use crate::health::verdict::assess;
 
-use access::{Access, AccessArguments};
-use client::survey;
+pub(super) use access::{Access, AccessArguments};
+pub(super) use client::{send_request, survey};
 
 /// The address that is asked by default: that of a node without a file.
-const DEFAULT_ADDRESS: &str = "127.0.0.1:6379";
+pub(super) const DEFAULT_ADDRESS: &str = "127.0.0.1:6379";
 
 /// Arguments of `ringkv status`.
 #[derive(Args, Debug)]
@@ -45,7 +46,8 @@ pub struct StatusArguments {
           value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub watch: Option<u64>,
     /// Wait until every node has caught up and every key has its quorums, for so many seconds at most [default: 300],
-    /// and exit with 0, or with 1 when the time is up: for use between the restarts of two nodes
+    /// and exit with 0, or with 1 when the time is up: for use between the restarts of two nodes. With `stable` in place
+    /// of `ready`: until no join, leave or change of settings is under way
     #[arg(long, value_names = ["ready", "SECONDS"], num_args = 1..=2, conflicts_with_all = ["watch", "json"])]
     pub wait: Option<Vec<String>>,
     /// Ask the node of this machine alone whether clients should be sent to it, and exit with 0 if so, else with 1 and the
@@ -86,6 +88,10 @@ pub(super) fn run(arguments: &StatusArguments, config: Option<&Path>) -> Result<
     runtime.block_on(async {
         if arguments.ready {
             return ready::check(&seeds[0], access, timeout).await;
+        }
+        if arguments.wait.as_ref().is_some_and(|words| words[0] == "stable") {
+            let members = membership::members(seeds, access).await;
+            return membership::wait_until_stable(members, access, limit).await.map(|()| 0);
         }
         if let Some(limit) = limit {
             return wait::wait_ready(seeds, access, timeout, limit).await;

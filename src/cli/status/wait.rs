@@ -38,15 +38,17 @@ const AUTH_ERRORS: [&str; 4] = ["NOAUTH", "WRONGPASS", "NOPERM", "DENIED"];
 /// Parses the words after `--wait`.
 pub(super) fn parse_limit(words: &[String]) -> Result<Duration, Failure> {
     let seconds = match words {
-        [goal] if goal == "ready" => Some(DEFAULT_SECONDS),
-        [goal, seconds] if goal == "ready" => seconds.parse().ok().filter(|seconds| SECONDS_RANGE.contains(seconds)),
+        [goal] if goal == "ready" || goal == "stable" => Some(DEFAULT_SECONDS),
+        [goal, seconds] if goal == "ready" || goal == "stable" => {
+            seconds.parse().ok().filter(|seconds| SECONDS_RANGE.contains(seconds))
+        }
         _ => None,
     };
     seconds.map(Duration::from_secs).ok_or_else(|| {
         let (least, most) = SECONDS_RANGE.into_inner();
         let words = words.join(" ");
         Failure::usage_error(format!(
-            "'--wait {words}' is not known; write --wait ready [SECONDS], from {least} to {most}"
+            "'--wait {words}' is not known; write --wait ready [SECONDS], from {least} to {most}, or `stable` for `ready`"
         ))
     })
 }

@@ -33,6 +33,7 @@ impl MemberHealth {
 /// A node as it is reported to clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Member {
+    pub(super) number: NodeNumber,
     /// [`super::hex_node_id`] of its name.
     pub(super) id: String,
     /// Without the brackets of an IPv6 address.
@@ -48,6 +49,7 @@ pub(super) struct Member {
 pub(super) struct ClusterView {
     members: Vec<Member>,
     me: NodeNumber,
+    epoch: u64,
     /// Ranges of slots with the same replicas, reachable ones first.
     ranges: Vec<(u16, u16, Vec<NodeNumber>)>,
 }
@@ -58,7 +60,7 @@ impl ClusterView {
         me: NodeNumber,
         ring: impl Iterator<Item = (Slot, Slot, PreferenceList<'r>)>,
     ) -> Self {
-        let is_failed = |node: &NodeNumber| members[node.as_usize()].health == MemberHealth::Failed;
+        let is_failed = |node: &NodeNumber| members[position(&members, *node)].health == MemberHealth::Failed;
         let mut ranges: Vec<(u16, u16, Vec<NodeNumber>)> = Vec::new();
         for (first, last, list) in ring {
             let mut nodes = list.to_vec();
@@ -68,18 +70,22 @@ impl ClusterView {
                 _ => ranges.push((first.number(), last.number(), nodes)),
             }
         }
-        Self { members, me, ranges }
+        Self { members, me, epoch: 0, ranges }
+    }
+
+    pub(super) fn in_epoch(self, epoch: u64) -> Self {
+        Self { epoch, ..self }
     }
 
     fn member(&self, node: NodeNumber) -> &Member {
-        &self.members[node.as_usize()]
+        &self.members[position(&self.members, node)]
     }
 
     /// For each node, the slot ranges that it is reported as the master of.
     fn primary_ranges(&self) -> Vec<Vec<(u16, u16)>> {
         let mut of_nodes = vec![Vec::new(); self.members.len()];
         for (first, last, nodes) in &self.ranges {
-            let ranges: &mut Vec<(u16, u16)> = &mut of_nodes[nodes[0].as_usize()];
+            let ranges: &mut Vec<(u16, u16)> = &mut of_nodes[position(&self.members, nodes[0])];
             match ranges.last_mut() {
                 Some((_, end)) if *end + 1 == *first => *end = *last,
                 _ => ranges.push((*first, *last)),
@@ -89,6 +95,7 @@ impl ClusterView {
     }
 
     pub(super) fn info(&self, write_quorum: u16) -> String {
+        let epoch = self.epoch;
         let slots_ok = self.slots_with(write_quorum, &[MemberHealth::Online]);
         let slots_not_failed = self.slots_with(write_quorum, &[MemberHealth::Online, MemberHealth::Suspect]);
         let state = if slots_not_failed == SLOT_COUNT { "ok" } else { "fail" };
@@ -101,7 +108,7 @@ impl ClusterView {
              cluster_slots_fail:{}\r\n\
              cluster_known_nodes:{}\r\n\
              cluster_size:{size}\r\n\
-             cluster_current_epoch:0\r\n\
+             cluster_current_epoch:{epoch}\r\n\
              cluster_my_epoch:0\r\n\
              cluster_stats_messages_sent:0\r\n\
              cluster_stats_messages_received:0\r\n\
@@ -122,9 +129,9 @@ impl ClusterView {
     /// CLUSTER NODES. Nodes use the clients' port, so that is the bus port behind the `@`, too.
     pub(super) fn nodes(&self) -> String {
         let mut text = String::new();
-        for (position, (member, ranges)) in self.members.iter().zip(self.primary_ranges()).enumerate() {
-            let Member { id, host, port, health, ping_sent, pong_received } = member;
-            let myself = if position == self.me.as_usize() { "myself," } else { "" };
+        for (member, ranges) in self.members.iter().zip(self.primary_ranges()) {
+            let Member { id, host, port, health, ping_sent, pong_received, .. } = member;
+            let myself = if member.number == self.me { "myself," } else { "" };
             let (flags, link) = match health {
                 MemberHealth::Online => ("master", "connected"),
                 // No flag of Redis, and ignored by its clients: the node is up, but its copies do not count yet.
@@ -207,6 +214,11 @@ fn integer_field(out: &mut Vec<u8>, name: &str, value: i64) {
     reply::integer(out, value);
 }
 
+/// Where a replica stands among the members, which are sorted by number.
+fn position(members: &[Member], node: NodeNumber) -> usize {
+    members.partition_point(|member| member.number < node)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -215,7 +227,7 @@ mod tests {
     /// A node with a short id: `n0` at h0:7000 and so on.
     fn member(number: u16, health: MemberHealth) -> Member {
         let (id, host) = (format!("n{number}"), format!("h{number}"));
-        Member { id, host, port: 7000 + number, health, ping_sent: 0, pong_received: 0 }
+        Member { number: NodeNumber(number), id, host, port: 7000 + number, health, ping_sent: 0, pong_received: 0 }
     }
 
     fn ring(nodes: u16, replicas: u16) -> HashRing {

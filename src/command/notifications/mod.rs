@@ -50,7 +50,7 @@ impl Context<'_> {
             propose_locally: false,
             ..updates::deletion(Slot::of_key(request.arg(key)), request.bytes(key), protocol)
         };
-        let is_single_node = self.server.store.replica.topology.members().len() == 1;
+        let is_single_node = self.server.store.replica.topology.is_single_node();
         let each = match spec.id {
             CommandId::MSet if request.len().is_multiple_of(2) => return Err(CommandError::WrongArity("mset")),
             CommandId::MSet if !is_single_node => (1..request.len()).step_by(2).map(set).collect::<Result<_, _>>()?,

@@ -59,7 +59,7 @@ impl Context<'_> {
     pub(super) fn eval(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
         let Self { server, request, now, .. } = *self;
         let alone = |call| Ok(Flow::defer(DeferredCommand::Script(Box::new(call))));
-        let is_single_node = server.store.replica.topology.members().len() == 1;
+        let is_single_node = server.store.replica.topology.is_single_node();
         let mut words: Vec<Bytes> = (0..request.len()).map(|argument| request.bytes(argument)).collect();
         match prepare(server, self.state, (spec.id, self.state.database), &mut words) {
             Err(CommandError::NoScript) if !is_single_node => return alone(ScriptCall::Unknown(spec.id, words)),

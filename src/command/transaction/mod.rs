@@ -236,7 +236,7 @@ impl Context<'_> {
         }
         let execution = Execution::new(watched, transaction.queue);
         let store = &self.server.store;
-        let is_alone = store.quorum().replicas == 1 && store.replica.topology.is_fully_replicated();
+        let is_alone = store.replica.topology.is_single_node();
         if slots == KeySlots::Several && !is_alone || !execution.is_one_update() {
             return Ok(Flow::defer(DeferredCommand::Exec(Box::new(execution))));
         }

@@ -28,6 +28,7 @@ use super::in_flight_messages::{InFlightMessage, InFlightMessages, ReplyMap, nex
 use super::in_flight_writes::{InFlightWrites, WatermarkGuard};
 use super::message_builder::{MessageBuilder, OutgoingMessage, ReplyTarget, RequestKind};
 use super::operation_state::{Completion, OperationState, Progress};
+use super::paused::PausedBatch;
 use super::replica_plan::ReplicaPlan;
 use super::speculative_retry::SpeculativeRetry;
 use super::write_coalescer::Waiters;
@@ -36,7 +37,7 @@ use crate::peer::{LinkFault, PeerReply, PeerResponse};
 use crate::replica::MissedWrites;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
-use crate::topology::Quorum;
+use crate::topology::{Permit, Quorum};
 use crate::version::{Hlc, Incarnation};
 
 use counted_reads::SingleReply;
@@ -46,12 +47,13 @@ use single_read::SingleRead;
 pub(super) use counted_reads::CountedRead;
 
 /// A batch in progress; [`PendingBatch::wait`] returns its outcomes.
-pub struct PendingBatch<'a>(BatchKind<'a>);
+pub struct PendingBatch<'a>(BatchKind<'a>, Option<Permit<'a>>);
 
 enum BatchKind<'a> {
     SingleRead(Box<SingleRead<'a>>),
     Any(Box<Batch<'a>>),
     Large(Box<LargeValueBatch<'a>>),
+    Paused(Box<PausedBatch<'a>>),
 }
 
 impl<'a> PendingBatch<'a> {
@@ -59,27 +61,43 @@ impl<'a> PendingBatch<'a> {
     pub(super) fn new(
         coordinator: &'a ConsistentHashingKvStore,
         quorum: Quorum,
+        operations: Operations,
+        now: UnixMs,
+    ) -> Self {
+        match coordinator.replica.topology.try_permit() {
+            Some(permit) => Self::with_permit(coordinator, permit, quorum, operations, now),
+            None => Self(BatchKind::Paused(Box::new(PausedBatch { coordinator, quorum, operations })), None),
+        }
+    }
+
+    #[inline]
+    pub(super) fn with_permit(
+        coordinator: &'a ConsistentHashingKvStore,
+        permit: Permit<'a>,
+        quorum: Quorum,
         mut operations: Operations,
         now: UnixMs,
     ) -> Self {
-        if let Some(read) = SingleRead::try_start(coordinator, quorum, &mut operations, now) {
-            return Self(BatchKind::SingleRead(read));
-        }
-        if operations.iter().any(Operation::is_large) {
-            return Self(BatchKind::Large(Box::new(LargeValueBatch::new(coordinator, quorum, operations))));
-        }
-        Self::after_transfer(coordinator, quorum, operations, now)
+        let quorum = permit.fit(quorum);
+        let kind = if let Some(read) = SingleRead::try_start(coordinator, quorum, &mut operations, now) {
+            BatchKind::SingleRead(read)
+        } else if operations.iter().any(Operation::is_large) {
+            BatchKind::Large(Box::new(LargeValueBatch::new(coordinator, quorum, operations)))
+        } else {
+            Self::within_permit(coordinator, quorum, operations, now).0
+        };
+        Self(kind, Some(permit))
     }
 
-    /// As [`Self::new`], once the replicas have the large values.
-    fn after_transfer(
+    /// As [`Self::new`], for a caller that holds a permit, and has sent the replicas any large values.
+    pub(super) fn within_permit(
         coordinator: &'a ConsistentHashingKvStore,
         quorum: Quorum,
         operations: Operations,
         now: UnixMs,
     ) -> Self {
         let states = OperationState::of_client(coordinator, operations);
-        Self(BatchKind::Any(Batch::start(coordinator, quorum, states, now)))
+        Self(BatchKind::Any(Batch::start(coordinator, quorum, states, now)), None)
     }
 
     /// Waits until every operation has its outcome, and returns them in order.
@@ -93,6 +111,7 @@ impl<'a> PendingBatch<'a> {
             BatchKind::SingleRead(read) => smallvec![read.wait(timer).await],
             BatchKind::Any(batch) => batch.wait(timer, &mut Waiters::none()).await,
             BatchKind::Large(batch) => batch.wait(timer).await,
+            BatchKind::Paused(batch) => Box::pin(batch.wait(timer)).await,
         }
     }
 
@@ -100,7 +119,7 @@ impl<'a> PendingBatch<'a> {
     pub(crate) async fn wait_one(self, timer: &mut SpeculativeRetry) -> Outcome {
         match self.0 {
             BatchKind::SingleRead(read) => read.wait(timer).await,
-            other => Self(other).wait_with(timer).await.pop().expect("each operation has an outcome"),
+            other => Self(other, self.1).wait_with(timer).await.pop().expect("each operation has an outcome"),
         }
     }
 
@@ -108,7 +127,7 @@ impl<'a> PendingBatch<'a> {
     pub(super) async fn wait_notifying(self, timer: &mut SpeculativeRetry, waiters: &mut Waiters) {
         let outcomes = match self.0 {
             BatchKind::Any(batch) => batch.wait(timer, waiters).await,
-            other => Self(other).wait_with(timer).await,
+            other => Self(other, self.1).wait_with(timer).await,
         };
         for (operation, outcome) in outcomes.into_iter().enumerate() {
             waiters.notify(operation, || outcome);

@@ -24,7 +24,7 @@ use crate::coordinator::hint_collector::HintCollector;
 use crate::coordinator::key_write::KeyWrite;
 use crate::coordinator::operation_state::{Completion, OperationState, Progress};
 use crate::coordinator::transaction::TransactionWrites;
-use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
+use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, PendingBatch, QuorumError};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::version::Version;
@@ -101,7 +101,8 @@ async fn accept_all(store: &ConsistentHashingKvStore, writes: Vec<OperationState
 
 async fn delete_all(store: &ConsistentHashingKvStore, deletions: Vec<Operation>) -> bool {
     let began = Instant::now();
-    let outcomes = store.start(deletions, store.replica.wall.now()).wait().await;
+    let outcomes =
+        PendingBatch::within_permit(store, store.quorum(), deletions.into(), store.replica.wall.now()).wait().await;
     outcomes.iter().all(|outcome| matches!(outcome, Outcome::Written(_))) && is_durable(store, began).await
 }
 

@@ -27,7 +27,7 @@ impl ConsistentHashingKvStore {
     /// Carries out an update at once if it is quick and this node is the only replica of its keys, and appends the reply
     /// to `out`. False: nothing has happened, and the update needs [`Self::update`].
     pub fn update_local(&self, update: &UpdateRef<'_>, now: UnixMs, out: &mut Vec<u8>) -> bool {
-        self.quorum().replicas == 1 && self.run_local(update, false, now, out)
+        self.replica.topology.is_unreplicated() && self.run_local(update, false, now, out)
     }
 
     /// As [`Self::update_local`], also for a slow update if the thread `may_block`.
@@ -55,7 +55,7 @@ impl ConsistentHashingKvStore {
             };
             let Some(dropped) = dropped else { return true };
             out.truncate(reply_at);
-            if dropped.is_too_slow() {
+            if dropped.is_too_slow() || !self.replica.topology.is_unreplicated() {
                 return false;
             }
             drop(keys);
@@ -88,7 +88,8 @@ impl ConsistentHashingKvStore {
                 update.keys.iter().map(|key| editor.look_up(key).live().and_then(CurrentValue::of)).collect();
             update.run(&current, scope, now, out)
         };
-        if !result.has_ended() {
+        // Once a change of the cluster has begun, a round may have read the keys.
+        if !result.has_ended() || !self.replica.topology.is_unreplicated() {
             return Some(result);
         }
         self.commit(update.keys, &mut result, editor, now, (out, reply_at));
@@ -113,7 +114,9 @@ impl ConsistentHashingKvStore {
         let keys = with_more_keys(update.keys, &more_keys);
         let slots = ascending_slots(keys.iter().map(|key| Slot::of_key(key)));
         self.replica.store.edit_all(&slots, now, |editor| {
-            if !keys.iter().map(|key| editor.look_up(key).live().map(Record::version)).eq(versions) {
+            if !keys.iter().map(|key| editor.look_up(key).live().map(Record::version)).eq(versions)
+                || !self.replica.topology.is_unreplicated()
+            {
                 return Some(result);
             }
             self.commit(&keys, &mut result, editor, now, (out, reply_at));

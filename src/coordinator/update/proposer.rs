@@ -117,7 +117,7 @@ impl ConsistentHashingKvStore {
     fn start_proposal(&self, mut group: UpdateGroup) -> Option<Proposal> {
         let request_timeout = self.replica.config.request_timeout();
         let is_overdue = |update: &QueuedUpdate| update.arrived_at.elapsed() >= request_timeout * REPLY_TIMEOUTS;
-        let is_alone = self.quorum().replicas == 1;
+        let is_alone = self.replica.topology.is_unreplicated();
         if group.updates.iter().any(is_overdue) {
             let updates = std::mem::take(&mut group.updates);
             for update in updates {
@@ -166,6 +166,18 @@ impl ConsistentHashingKvStore {
             } else {
                 updates.push(update);
             }
+        }
+    }
+
+    /// Ends proposals whose round cannot begin.
+    pub(super) fn refuse_all(&self, proposals: Vec<Proposal>, error: &QuorumError) {
+        for proposal in proposals {
+            let settles = proposal.settles();
+            let (keys, updates) = proposal.into_parts();
+            for update in updates {
+                self.send_reply(update.reply_to, error_reply(error));
+            }
+            self.release_keys(&keys, settles);
         }
     }
 

@@ -57,6 +57,10 @@ impl ConsistentHashingKvStore {
         if !pause.is_zero() {
             sleep(pause).await;
         }
+        let _permit = match self.permit().await {
+            Ok(permit) => permit,
+            Err(error) => return self.refuse_all(proposals, &error),
+        };
         let mut round = Round {
             store: self,
             proposals: proposals.into_iter().map(Some).collect(),

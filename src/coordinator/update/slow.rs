@@ -29,7 +29,7 @@ async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static
 pub(super) async fn propose(store: Arc<ConsistentHashingKvStore>, proposal: Proposal) {
     let (_running, dropped) = oneshot::channel::<()>();
     off_thread(move || {
-        if store.quorum().replicas == 1 {
+        if store.replica.topology.is_unreplicated() {
             let (keys, mut updates) = proposal.into_parts();
             store.apply_local(&mut updates, true);
             return store.release_keys(&keys, false);

@@ -39,9 +39,13 @@ impl InMemoryCommunicator {
         node: &Arc<dyn LocalNode>,
     ) -> Self {
         let local_process = network.join(local, Arc::clone(node));
-        Self::of(peers.iter().filter(|&&peer| peer != local).map(|&peer| {
-            let status_cell = LinkStatusCell::new(peer, format!("in-memory:{}", peer.0), Arc::clone(node));
+        let (network, options, node) = (network.clone(), options.clone(), Arc::clone(node));
+        let link = move |peer: NodeNumber| {
+            let status_cell = LinkStatusCell::new(peer, format!("in-memory:{}", peer.0), Arc::clone(&node));
             MemoryLink::new(network.clone(), (local, local_process), status_cell, options.clone())
-        }))
+        };
+        Self::of(peers.iter().copied().filter(|&peer| peer != local).map(link.clone()), move |member| {
+            link(member.number)
+        })
     }
 }

@@ -22,7 +22,7 @@ const EXPIRE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Delivers this node's hints until it is dropped.
 pub async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) {
-    if replica.config.replication_factor == 1 || !replica.hints.is_enabled() {
+    if replica.topology.quorum.replicas == 1 || !replica.hints.is_enabled() {
         return;
     }
     // One task for each peer: one that hangs must not delay the others.

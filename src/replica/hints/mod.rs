@@ -118,6 +118,11 @@ impl Hints {
         }
     }
 
+    /// Drops the hints for a peer that is no member any more.
+    pub(super) fn clear(&self, peer: NodeNumber) {
+        self.change(&self.peers[peer.as_usize()], |queue, _| *queue = HintQueue::default());
+    }
+
     /// Drops the hints for `peer` that are too old.
     fn expire(&self, peer: NodeNumber, validity: Validity) {
         self.change(&self.peers[peer.as_usize()], |queue, _| queue.expire(validity.now, validity.ttl_ms));

@@ -4,11 +4,12 @@
 //! minute of the cluster takes milliseconds, and nothing depends on the speed of the machine.
 
 pub(crate) mod disks;
+pub(crate) mod members;
 mod reply;
 mod setup;
 mod transfers;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -22,9 +23,10 @@ use ringkv::peer::{
     Capabilities, InMemoryCommunicator, InMemoryNetwork, LinkOptions, LinkState, LocalNode, NodeCommunicator,
     PeerReply, PeerRequest,
 };
-use ringkv::replica::{HintStatus, Replica, anti_entropy, catch_up, hints, janitor};
+use ringkv::replica::{HintStatus, Replica, janitor, membership};
 use ringkv::ring::{NodeNumber, Slot};
 use ringkv::time::{SimulatedClock, UnixMs, WallClock};
+use ringkv::topology::{ClusterState, Topology};
 use ringkv::version::Version;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -70,11 +72,13 @@ pub(crate) struct TestCluster {
     nodes: Mutex<Vec<Option<ClusterNode>>>,
     disks: Vec<Arc<disks::TestDisk>>,
     appendfsync: AppendFsync,
+    /// The last epoch of each ended process that had a disk.
+    saved_states: Mutex<BTreeMap<usize, Arc<ClusterState>>>,
 }
 
 impl TestCluster {
     pub(crate) fn indices(&self) -> std::ops::Range<usize> {
-        0..self.config.nodes.len()
+        0..self.state().next_number.into()
     }
 
     /// Whether all replicas become equal even if no client reads their keys.
@@ -85,6 +89,9 @@ impl TestCluster {
     /// Starts a process of `node` with what its disk holds, in place of the one that ran, if any.
     pub(crate) fn start(&self, node: usize) {
         self.crash(node);
+        if self.has_left(node) {
+            return;
+        }
         let wall = WallClock::Simulated(self.clocks[node].clone());
         let replica = Replica::new(self.config.clone(), index(node), wall);
         let capabilities = match self.is_old_release(node) {
@@ -92,19 +99,21 @@ impl TestCluster {
             false => Capabilities::of_this_release(),
         };
         let mut replica = replica.with_hint_bytes_max(self.hint_bytes_max).with_capabilities(capabilities);
+        if let Some(state) = self.state_at_start(node) {
+            replica = replica.with_state(Arc::unwrap_or_clone(state));
+        }
         self.disks[node].open(&mut replica, self.appendfsync);
         let replica = Arc::new(replica);
         let options = LinkOptions::new(self.config.request_timeout(), replica.wall.clone());
-        let others: Vec<NodeNumber> = self.indices().map(index).collect();
+        let others: Vec<NodeNumber> = replica.topology.numbers().collect();
         let local: Arc<dyn LocalNode> = replica.clone();
         let peers = Arc::new(InMemoryCommunicator::new(&self.network, index(node), &others, &options, &local));
         let died = CancellationToken::new();
         peers.start(&TaskTracker::new(), &died);
         let peers: Arc<dyn NodeCommunicator> = peers;
-        spawn_until(&died, catch_up::run(Arc::clone(&replica), Arc::clone(&peers)));
-        spawn_until(&died, hints::run(Arc::clone(&replica), Arc::clone(&peers)));
+
         spawn_until(&died, janitor::run(Arc::clone(&replica)));
-        spawn_until(&died, anti_entropy::run(Arc::clone(&replica), Arc::clone(&peers), self.anti_entropy));
+        spawn_until(&died, membership::run(Arc::clone(&replica), Arc::clone(&peers), self.anti_entropy, None));
         let store = Arc::new(ConsistentHashingKvStore::new(replica, peers));
         spawn_until(&died, run_updates(Arc::clone(&store), transfers::parse));
         let reads = Arc::clone(&store);
@@ -118,6 +127,9 @@ impl TestCluster {
         if let Some(gone) = self.nodes.lock().expect("no test panics with it")[node].take() {
             self.network.crash(index(node));
             gone.died.cancel();
+            if gone.replica().disk.is_some() {
+                self.saved_states.lock().unwrap().insert(node, gone.replica().membership.state());
+            }
         }
     }
 
@@ -278,7 +290,11 @@ impl TestCluster {
 
     /// The replicas of a key, in order.
     pub(crate) fn replicas_of(&self, key: &str) -> Vec<usize> {
-        self.config.ring().preference_list(slot(key)).iter().map(|node| node.as_usize()).collect()
+        let of = |topology: &Topology| topology.replicas(slot(key)).iter().map(|node| node.as_usize()).collect();
+        match self.running().first() {
+            Some(&node) => of(&self.node(node).replica().topology),
+            None => of(&Topology::from_config(&self.config)),
+        }
     }
 
     /// A key whose replicas are these, in order.

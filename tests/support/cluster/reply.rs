@@ -62,7 +62,7 @@ impl From<QuorumError> for ClientReply {
         let words = error.to_string();
         match error {
             QuorumError::UndecidedTransaction => Self::ReadFailed(error.to_string()),
-            QuorumError::TooFewForWrite { .. } => Self::NotWritten(words),
+            QuorumError::TooFewForWrite { .. } | QuorumError::Paused => Self::NotWritten(words),
             QuorumError::Reverted { .. } => Self::Reverted(words),
             QuorumError::Indeterminate { .. } => Self::Indeterminate(words),
             QuorumError::TooFewForRead { .. } | QuorumError::NotWrittenBack { .. } => Self::ReadFailed(words),

@@ -11,6 +11,7 @@ use ringkv::time::SimulatedClock;
 use tokio::time::Instant;
 
 use super::disks::TestDisk;
+use super::members::SPARE_MACHINES;
 use super::{TestCluster, epoch};
 
 #[derive(Clone, Debug)]
@@ -91,12 +92,14 @@ impl Setup {
     }
 
     /// The cluster with no node started.
-    pub(crate) fn build(self) -> Arc<TestCluster> {
-        let nodes = self.config.nodes.iter().map(|_| None).collect();
+    pub(crate) fn build(mut self) -> Arc<TestCluster> {
+        self.skews_ms.extend([0; SPARE_MACHINES]);
+        let nodes = self.skews_ms.iter().map(|_| None).collect();
         let origin = Instant::now();
         Arc::new(TestCluster {
             network: InMemoryNetwork::new(self.seed),
-            disks: self.config.nodes.iter().map(|_| TestDisk::new(self.disks.is_some())).collect(),
+            saved_states: Mutex::default(),
+            disks: self.skews_ms.iter().map(|_| TestDisk::new(self.disks.is_some())).collect(),
             appendfsync: self.disks.unwrap_or_default(),
             config: self.config,
             hint_bytes_max: self.hint_bytes_max,

@@ -1,0 +1,152 @@
+//! `ringkv join` and `ringkv replace`: a node becomes a member of a running cluster, and serves.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::path::{self, Path};
+
+use clap::Args;
+
+use super::arguments::password;
+use super::membership::{ask, block_on};
+use super::serve::DEFAULT_PORT;
+use super::status::Access;
+use super::{FAILURE, Failure, ServeArguments, ServeOptions};
+use crate::config::{ClusterConfig, LoadedConfig, NodeConfig, Secret, ServerConfig, check_announced, check_name};
+use crate::disk::{Directory, LockedDirectory};
+use crate::ring::NodeNumber;
+use crate::tls::Connector;
+use crate::topology::TopologyFile;
+
+/// The node in a configuration that describes it alone.
+const ALONE: NodeNumber = NodeNumber(0);
+
+/// Arguments of a node that joins.
+#[derive(Args, Debug)]
+pub struct JoinArguments {
+    /// Any member, at its TLS port with --tls-replication; may be repeated
+    #[arg(long = "seed", value_name = "HOST:PORT", env = "RINGKV_SEED", value_delimiter = ',', required = true)]
+    seeds: Vec<String>,
+    /// Where nodes and clients reach this node [default: what it binds, or its address on the way to the seed]
+    #[arg(long, value_name = "HOST:PORT", env = "RINGKV_ANNOUNCE")]
+    announce: Option<String>,
+    /// The user to log in as at the seed, who needs CLUSTER JOIN
+    #[arg(long, value_name = "NAME", requires = "password")]
+    user: Option<String>,
+    /// The password at the seed [default: this node's `requirepass`]
+    #[arg(long, value_name = "PASSWORD", env = "RINGKV_PASSWORD", hide_env_values = true, value_parser = password)]
+    password: Option<Secret>,
+    /// The settings of the node.
+    #[command(flatten)]
+    serve: ServeArguments,
+}
+
+/// What a node that is not in cluster.toml knows of itself.
+#[derive(Clone, Debug)]
+pub struct JoinedNode {
+    /// Its name and addresses.
+    pub node: NodeConfig,
+    /// Its place in the cluster.
+    pub topology: TopologyFile,
+}
+
+impl JoinArguments {
+    /// Has the cluster admit this node, unless its directory says that it is a member. Of the file at `config`, the
+    /// settings of the server, the secret and the users count.
+    pub(super) fn options(self, replaces: Option<String>, config: Option<&Path>) -> Result<ServeOptions, Failure> {
+        let own = self.own_config(config)?;
+        let node = own.cluster.nodes[0].clone();
+        let saved = own.server.disk().map(|disk| TopologyFile::load(&disk.dir)).transpose().map_err(failure)?.flatten();
+        let topology = match saved {
+            Some(saved) => saved,
+            None => self.ask_seeds(own.clone(), replaces, config.is_some())?,
+        };
+        if let Some(other) = topology.state.member(topology.node()).filter(|member| member.name != node.id.as_str()) {
+            return Err(failure(format!("the directory is that of {}; choose an empty one", other.name)));
+        }
+        Ok(ServeOptions {
+            cluster: topology.config(own.cluster),
+            node: topology.node(),
+            server: own.server,
+            config_file: config.map(path::absolute).transpose().map_err(failure)?,
+            log: self.serve.log,
+            joined: Some(JoinedNode { node, topology }),
+        })
+    }
+
+    /// The configuration of this node, as if it were alone.
+    fn own_config(&self, config: Option<&Path>) -> Result<LoadedConfig, Failure> {
+        let ServeArguments { node, bind, port, tls_port, .. } = &self.serve;
+        let name =
+            node.as_deref().ok_or_else(|| Failure::usage_error("give the new node a name with --node".to_owned()))?;
+        check_name(name).map_err(Failure::usage_error)?;
+        let port = port.map_or(DEFAULT_PORT, |port| if port == 0 { tls_port.unwrap_or(0) } else { port });
+        let addr = SocketAddr::new(bind.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)), port).to_string();
+        let mut own = match config {
+            Some(file) => ClusterConfig::load(file)?,
+            None => LoadedConfig { cluster: ClusterConfig::single_node(), server: ServerConfig::default() },
+        };
+        own.cluster.nodes = vec![NodeConfig { id: name.into(), addr, announce: self.announce.clone() }];
+        own.select_node(ALONE);
+        self.serve.clone().apply(&mut own, ALONE)?;
+        Ok(own)
+    }
+
+    fn ask_seeds(
+        &self,
+        mut own: LoadedConfig,
+        replaces: Option<String>,
+        has_file: bool,
+    ) -> Result<TopologyFile, Failure> {
+        // What keeps the node from starting must show before it is a member.
+        let bound = TcpListener::bind(&own.cluster.nodes[0].addr).and_then(|listener| listener.local_addr());
+        let bound =
+            bound.map_err(|error| failure(format!("cannot listen on {}: {error}", own.cluster.nodes[0].addr)))?;
+        own.server.disk().map(|disk| check_unused(&disk.dir)).transpose()?;
+        let node = &mut own.cluster.nodes[0];
+        if node.announce.is_none() {
+            let host = self.seeds.iter().find_map(|seed| host_toward(seed, bound.ip()));
+            let host = host.ok_or_else(|| {
+                failure(format!("no seed can be reached from {}; check --seed and --bind", bound.ip()))
+            })?;
+            node.announce = Some(SocketAddr::new(host, node.port()).to_string());
+        }
+        check_announced(node.announced()).map_err(Failure::usage_error)?;
+        let mut words = vec![node.id.to_string(), node.announced().to_owned()];
+        for (option, value) in [("TLS", own.cluster.tls_address(ALONE)), ("REPLACE", replaces)] {
+            words.extend(value.into_iter().flat_map(|value| [option.to_owned(), value]));
+        }
+        words.extend(has_file.then(|| "CONFIGURED".to_owned()));
+        let tls = own.server.tls().filter(|tls| tls.replication).map(|tls| Connector::of_node(&tls));
+        let password = self.password.clone().or(own.server.requirepass);
+        let access = Access { user: self.user.clone(), password, tls: tls.transpose().map_err(failure)? };
+        let mut errors = Vec::new();
+        for seed in &self.seeds {
+            match block_on(ask(seed, &access, "JOIN", &words)) {
+                Ok(json) => return TopologyFile::parse(json.as_bytes()).map_err(failure),
+                Err(error) => errors.push(error.message),
+            }
+        }
+        Err(Failure { exit_code: FAILURE, message: errors.join("\n") })
+    }
+}
+
+/// The address from which a socket on `bound` reaches `seed`. Connecting a UDP socket sends nothing.
+fn host_toward(seed: &str, bound: IpAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind((bound, 0)).ok()?;
+    seed.to_socket_addrs().ok()?.find(|seed| socket.connect(seed).is_ok())?;
+    Some(socket.local_addr().ok()?.ip().to_canonical())
+}
+
+fn check_unused(directory: &Path) -> Result<(), Failure> {
+    let refuse =
+        |reason: &dyn std::fmt::Display| failure(format!("cannot use the directory {}: {reason}", directory.display()));
+    let names =
+        LockedDirectory::open(directory).map_err(|error| refuse(&error))?.list().map_err(|error| refuse(&error))?;
+    match names.iter().any(|name| name.starts_with("log-") || name.starts_with("snapshot-")) {
+        true => Err(refuse(&"it holds the data of another node; choose an empty one")),
+        false => Ok(()),
+    }
+}
+
+fn failure(reason: impl std::fmt::Display) -> Failure {
+    Failure { exit_code: FAILURE, message: format!("ringkv: {reason}") }
+}

@@ -1,0 +1,221 @@
+//! A next replica's part in a change: it copies its slots from all their registered replicas, and follows their writes
+//! until the switch. Afterwards each node drops the slots that it does not keep.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::driver::POLL_INTERVAL;
+use super::feeds::Pull;
+use super::messages::Request;
+use super::progress::Stage;
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{Exchange, NodeCommunicator, PeerReply, PeerRequest, PeerResponse};
+use crate::replica::Replica;
+use crate::replica::fetch::{Fetcher, Purpose};
+use crate::replica::tombstone_gc::{grace_ms, in_flight_ms};
+use crate::ring::{NodeNumber, Slot};
+use crate::store::GcPolicy;
+use crate::topology::ClusterState;
+use crate::version::Version;
+
+/// How often a feed with nothing left is asked again, as a fraction of `request_timeout`.
+const IDLE_DIVISOR: u32 = 32;
+/// If writes come faster than they are copied, a switch is tried all the same after so many `request_timeout`s: during
+/// its pause the copies gain on them.
+const FOLLOWING_TIMEOUTS: u32 = 4;
+/// Records that are dropped before other tasks run.
+const DROPPED_AT_ONCE: usize = 2000;
+
+/// A replica from which this node copies.
+struct Source {
+    node: NodeNumber,
+    incarnation: u64,
+    /// The number of the next batch.
+    batch: u64,
+    /// The epoch in whose pause that batch is first asked for. Otherwise it may have been made before the last write.
+    final_in: Option<u64>,
+    /// Whether that batch was asked for.
+    is_asked: bool,
+    /// How many slots it has not listed yet; `None` if the last batch has left nothing at all.
+    slots_left: Option<usize>,
+    /// The epoch whose last writes were copied from it.
+    finished_in: Option<u64>,
+}
+
+struct Copier<'a> {
+    replica: &'a Replica,
+    peers: &'a dyn NodeCommunicator,
+    fetcher: Fetcher,
+    /// The epochs in which the change and this copier began.
+    began: (u64, u64),
+}
+
+/// Does what `state` asks of this node, until it is dropped.
+pub(super) async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>, state: Arc<ClusterState>) {
+    let Some(change) = state.change else {
+        sleep(replica.config.request_timeout()).await;
+        // Hints and late messages may bring further records.
+        loop {
+            replica.drop_unneeded(true).await;
+            sleep(Duration::from_millis(in_flight_ms(&replica.config))).await;
+        }
+    };
+    // The switch may have been decided, and then what was loaded from the disk is needed.
+    if !state.is_registered(replica.number, replica.incarnation().get()) {
+        return;
+    }
+    if replica.membership.view.lock().prepared_for != Some(change.began) {
+        // Requests that were begun in epoch 0, without a fence, are over by then.
+        sleep(replica.config.request_timeout()).await;
+        replica.drop_unneeded(false).await;
+        replica.change_view(|view| view.prepared_for = Some(change.began));
+    }
+    let fetcher = Fetcher::new(Arc::clone(&replica), Arc::clone(&peers), Purpose::Move);
+    let copier = Copier { replica: &replica, peers: &*peers, fetcher, began: (change.began, state.epoch) };
+    copier.run(sources(&replica, &state)).await;
+}
+
+fn sources(replica: &Replica, state: &ClusterState) -> Vec<Source> {
+    let (now, next) = (&*replica.topology, state.switched(0).topology(&replica.config));
+    let mut slots = BTreeMap::<NodeNumber, usize>::new();
+    for slot in Slot::all().filter(|&slot| now.must_copy(&next, replica.number, slot)) {
+        now.replicas(slot).iter().for_each(|&node| *slots.entry(node).or_default() += 1);
+    }
+    slots.remove(&replica.number);
+    let source = |(node, slots)| {
+        let incarnation = state.member(node)?.process?;
+        Some(Source {
+            node,
+            incarnation,
+            batch: 1,
+            final_in: None,
+            is_asked: false,
+            slots_left: Some(slots),
+            finished_in: None,
+        })
+    };
+    slots.into_iter().filter_map(source).collect()
+}
+
+impl Copier<'_> {
+    async fn run(mut self, mut sources: Vec<Source>) {
+        let (membership, request_timeout) = (&self.replica.membership, self.replica.config.request_timeout());
+        let slots_left = |sources: &[Source]| sources.iter().filter_map(|source| source.slots_left).sum::<usize>();
+        let (slots, mut listed_at, mut is_synced) = (slots_left(&sources), None, false);
+        loop {
+            if !sources.is_empty() && !is_synced && self.replica.is_full() {
+                self.replica.change_view(|view| view.stage = Stage::Full);
+                sleep(request_timeout).await;
+                continue;
+            }
+            let finishing = Some(membership.view.lock()).filter(|view| view.is_finishing).map(|view| view.state.epoch);
+            let is_busy = self.round(&mut sources, finishing).await;
+            let left = slots_left(&sources);
+            let is_near = left == 0 && {
+                let followed = listed_at.get_or_insert_with(Instant::now).elapsed();
+                sources.iter().all(|source| source.slots_left.is_none())
+                    || followed > request_timeout * FOLLOWING_TIMEOUTS
+            };
+            // The bulk goes to the disk before the pause.
+            is_synced = is_synced || is_near && self.sync_log(&sources).await;
+            let is_finished = finishing.is_some()
+                && sources.iter().all(|source| source.finished_in == finishing)
+                && self.replica.store.undecided_transactions().is_empty()
+                && self.sync_log(&sources).await;
+            self.replica.change_view(|view| {
+                view.stage = match is_synced {
+                    _ if is_finished && finishing == Some(view.state.epoch) => Stage::Finished,
+                    true => Stage::Copied,
+                    false => Stage::Copying(99 * slots.saturating_sub(left) / slots.max(1)),
+                };
+            });
+            match finishing {
+                Some(epoch) if is_finished => membership.until(|state| state.epoch > epoch).await,
+                _ if is_busy => {}
+                Some(_) => sleep(POLL_INTERVAL).await,
+                None => {
+                    _ = timeout(
+                        request_timeout / IDLE_DIVISOR,
+                        membership.wait_for(|view| view.is_finishing.then_some(())),
+                    )
+                    .await;
+                }
+            }
+        }
+    }
+
+    /// Copies a batch from each source. Returns whether the next round can follow at once.
+    async fn round(&mut self, sources: &mut [Source], finishing: Option<u64>) -> bool {
+        let due = sources.iter_mut().filter(|source| finishing.is_none() || source.finished_in != finishing);
+        let exchanges: Vec<_> = due.map(|source| (self.pull(source, finishing), source)).collect();
+        let mut is_busy = false;
+        for (exchange, source) in exchanges {
+            is_busy |= self.merge(source, exchange.await).await;
+        }
+        is_busy
+    }
+
+    fn pull(&self, source: &mut Source, finishing: Option<u64>) -> Exchange {
+        if !std::mem::replace(&mut source.is_asked, true) {
+            source.final_in = finishing;
+        }
+        let ((change, feed), is_final) = (self.began, finishing.is_some());
+        let mut message = Request::Pull(Pull { change, feed, batch: source.batch, is_final }).message();
+        // Its reply has the flush markers.
+        message.push(&PeerRequest::SlotDigests { slots: vec![Slot::FIRST] });
+        self.peers.exchange(source.node, message)
+    }
+
+    /// Fetches what is missing here of a batch. Unless all of it is here then, the batch is asked for again. Returns
+    /// whether it had records and more are waiting.
+    async fn merge(&mut self, source: &mut Source, response: PeerResponse) -> bool {
+        let Ok([PeerReply::Keys { records, next }, PeerReply::Digests { flush_markers, .. }]) =
+            <[_; 2]>::try_from(response.replies)
+        else {
+            return false;
+        };
+        self.replica.apply_missed_flushes(flush_markers, self.replica.wall.now());
+        let (has_records, is_listing) = (!records.is_empty(), next.is_some_and(|slots| slots > 0));
+        if response.incarnation.get() != source.incarnation
+            || !self.fetcher.fetch_listed((source.node, response.incarnation), records, is_listing).await
+        {
+            return false;
+        }
+        (source.batch, source.is_asked) = (source.batch + 1, false);
+        source.slots_left = next.map(|slots| slots as usize);
+        source.finished_in = source.final_in.filter(|_| next.is_none());
+        has_records && next.is_some()
+    }
+
+    /// Makes the copies durable if this node has a log, because their sources may drop them. Returns whether they are.
+    async fn sync_log(&self, sources: &[Source]) -> bool {
+        let (replica, deadline) = (self.replica, Instant::now() + self.replica.config.request_timeout());
+        let has_log = replica.disk.as_ref().is_some_and(|disk| disk.status().is_logging);
+        sources.is_empty() || !has_log || !replica.sync_logs(self.peers, &[replica.number], deadline).await.is_empty()
+    }
+}
+
+impl Replica {
+    /// Drops the records of slots that this node does not keep. Tombstones of keys with one replica are dropped by age if
+    /// the cluster `is_stable`, because anti-entropy does not run for them.
+    async fn drop_unneeded(&self, is_stable: bool) {
+        let (topology, mut dropped) = (&*self.topology, 0);
+        for slot in Slot::all().filter(|&slot| self.store.record_count(slot) > 0) {
+            let now = self.wall.now();
+            if !topology.replicas(slot).contains(self.number) && !is_on(Mutation::LeftoversStay) {
+                let above_all = Version::new(self.clock.last().next(), self.number, self.incarnation());
+                dropped += self.store.discard(slot, above_all, now).records();
+            } else if is_stable && topology.quorum.replicas == 1 {
+                let policy = GcPolicy { grace_ms: grace_ms(&self.config), gc_before: now };
+                dropped += self.store.gc_tombstones(slot, policy, now).scanned;
+            }
+            if dropped >= DROPPED_AT_ONCE {
+                dropped = 0;
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! A present replica's part in copying: it keeps a feed of its store for each node that has to copy from it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::other_epoch;
+use crate::peer::PeerReply;
+use crate::replica::{Replica, listed};
+use crate::ring::{NodeNumber, Slot};
+use crate::store::Feed;
+
+/// Asks for a batch of a feed. The reply is [`PeerReply::Keys`], whose `next` is the number of slots that are not listed
+/// yet, or `None` if nothing at all is left for now.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Pull {
+    /// The epoch in which the change began.
+    pub(super) change: u64,
+    /// The epoch in which the reader began. A later one gets a new feed.
+    pub(super) feed: u64,
+    /// The number of the batch, from 1. The latest one may be asked for again.
+    pub(super) batch: u64,
+    /// Whether all members are drained.
+    pub(super) is_final: bool,
+}
+
+/// The feeds by reader.
+pub(super) type Feeds = BTreeMap<NodeNumber, OpenFeed>;
+
+pub(super) struct OpenFeed {
+    feed: Feed,
+    /// The latest request, and the reply to it.
+    latest: (Pull, PeerReply),
+}
+
+impl Replica {
+    pub(super) fn serve_pull(&self, from: NodeNumber, pull: Pull) -> PeerReply {
+        let mut feeds = self.membership.feeds.lock();
+        let (state, prepared_for) = (self.membership.state(), self.membership.view.lock().prepared_for);
+        if prepared_for != Some(pull.change) || state.change.map(|change| change.began) != prepared_for {
+            return other_epoch();
+        }
+        // Deciding a transaction may still change records.
+        if self.syncing.count() > 0 || pull.is_final && !self.store.undecided_transactions().is_empty() {
+            return PeerReply::Syncing;
+        }
+        if feeds.get(&from).is_none_or(|open| open.latest.0.feed < pull.feed) {
+            let (now, next) = (&*self.topology, state.switched(0).topology(&self.config));
+            let is_wanted = |&slot: &Slot| now.replicas(slot).contains(self.number) && now.must_copy(&next, from, slot);
+            let feed = self.store.open_feed(Slot::all().filter(is_wanted));
+            if let Some(former) =
+                feeds.insert(from, OpenFeed { feed, latest: (Pull { batch: 0, ..pull }, other_epoch()) })
+            {
+                self.store.close_feed(&former.feed);
+            }
+        }
+        let Some(OpenFeed { feed, latest }) = feeds.get_mut(&from).filter(|open| open.latest.0.feed == pull.feed)
+        else {
+            return other_epoch();
+        };
+        if pull.batch == latest.0.batch + 1 {
+            let batch = self.store.read_feed(feed, pull.is_final, self.wall.now());
+            let next = batch.has_more.then(|| u32::try_from(feed.slots_left()).unwrap_or(u32::MAX));
+            *latest = (pull, PeerReply::Keys { records: listed(batch.records), next });
+        }
+        if pull.batch == latest.0.batch { latest.1.clone() } else { other_epoch() }
+    }
+
+    pub(super) fn close_feeds(&self) {
+        let feeds = std::mem::take(&mut *self.membership.feeds.lock());
+        for open in feeds.values() {
+            self.store.close_feed(&open.feed);
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Installs each decided epoch, and runs the background work that depends on the topology.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::{Instant, sleep};
+
+use super::driver::POLL_INTERVAL;
+use super::messages::Step;
+use super::progress::{Stage, aims};
+use super::{Proposer, copying};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::NodeCommunicator;
+use crate::replica::shared::SharedSlots;
+use crate::replica::tombstone_gc::in_flight_ms;
+use crate::replica::{Replica, anti_entropy, catch_up, hints};
+use crate::ring::Slot;
+use crate::topology::{ClusterState, MemberState, Topology, TopologyFile};
+use crate::version::Hlc;
+
+/// Runs catch-up, hints, anti-entropy at this interval, and changes of the cluster, until it is dropped. Epochs are kept
+/// in `directory`.
+pub async fn run(
+    replica: Arc<Replica>,
+    peers: Arc<dyn NodeCommunicator>,
+    anti_entropy_interval: Option<Duration>,
+    directory: Option<PathBuf>,
+) {
+    let proposer = Proposer { replica: &replica, peers: &*peers };
+    let installer = Installer {
+        replica: &replica,
+        peers: &peers,
+        anti_entropy_interval,
+        directory: directory.as_deref(),
+        repairs: JoinSet::new(),
+        copying: JoinSet::new(),
+    };
+    tokio::join!(installer.run(), proposer.drive(), proposer.gossip());
+}
+
+struct Installer<'a> {
+    replica: &'a Arc<Replica>,
+    peers: &'a Arc<dyn NodeCommunicator>,
+    anti_entropy_interval: Option<Duration>,
+    directory: Option<&'a Path>,
+    /// They begin anew with each topology.
+    repairs: JoinSet<()>,
+    /// It begins anew when the change gets another aim, or other processes.
+    copying: JoinSet<()>,
+}
+
+impl Installer<'_> {
+    async fn run(mut self) {
+        self.start_repairs();
+        let restored = self.replica.membership.state();
+        if restored.epoch > 0 {
+            self.peers.set_members(self.replica.number, self.replica.topology.members());
+            self.save(&restored).await;
+            self.copying.spawn(copying::run(Arc::clone(self.replica), Arc::clone(self.peers), restored));
+        }
+        loop {
+            tokio::select! {
+                biased;
+                next = self.replica.membership.wait_for(|view| view.offered.clone()) => self.install(next).await,
+                Some(ended) = self.repairs.join_next() => report_panic(ended),
+                Some(ended) = self.copying.join_next() => report_panic(ended),
+            }
+        }
+    }
+
+    fn start_repairs(&mut self) {
+        let (replica, peers) = (|| Arc::clone(self.replica), || Arc::clone(self.peers));
+        self.repairs.spawn(catch_up::run(replica(), peers()));
+        self.repairs.spawn(hints::run(replica(), peers()));
+        self.repairs.spawn(anti_entropy::run(replica(), peers(), self.anti_entropy_interval));
+    }
+
+    async fn install(&mut self, next: Arc<ClusterState>) {
+        let (replica, before) = (self.replica, self.replica.membership.state());
+        let is_switch = next.switched_at != before.switched_at;
+        let has_same_members = next.members.iter().map(MemberState::number).eq(replica.topology.numbers());
+        let is_new_topology =
+            is_switch || !has_same_members || before.epoch == 0 || next.next_number != before.next_number;
+        let is_new_work = is_new_topology || next.change != before.change || next.members != before.members;
+        let topology = is_new_topology.then(|| next.topology(&replica.config));
+        self.save(&next).await;
+        if is_switch {
+            replica.topology.until_drained().await;
+        }
+        if is_new_work {
+            self.copying.shutdown().await;
+        }
+        if let Some(topology) = &topology {
+            self.repairs.shutdown().await;
+            self.peers.set_members(replica.number, topology.members());
+        }
+        let (paused_at, is_announcing) = replica.change_view(|view| {
+            let paused_at = view.paused_at;
+            if let Some(topology) = topology {
+                let has_copied = paused_at.is_some() && next.is_registered(replica.number, replica.incarnation().get());
+                replica.set_topology(topology, Hlc(next.clock), has_copied);
+            }
+            view.install(&next);
+            view.is_announcing = replica.topology.is_paused();
+            if is_new_work {
+                view.stage = Stage::Copying(0);
+            }
+            (paused_at, view.is_announcing)
+        });
+        if next.change != before.change {
+            replica.close_feeds();
+        }
+        if is_new_work {
+            self.copying.spawn(copying::run(Arc::clone(replica), Arc::clone(self.peers), Arc::clone(&next)));
+        }
+        self.announce(&next, is_announcing).await;
+        if is_new_topology {
+            self.start_repairs();
+        }
+        replica.cluster_changed.notify_waiters();
+        let paused_ms = paused_at.map(|at| at.elapsed().as_millis());
+        let (epoch, members, change) = (next.epoch, next.members.len(), aims(&next).join("; "));
+        tracing::info!(epoch, members, change, paused_ms, "the cluster is in a new epoch");
+    }
+
+    /// Tells all members of the epoch. A node that `is_paused` gives them a moment to install it before it sends requests.
+    async fn announce(&self, state: &ClusterState, is_paused: bool) {
+        let proposer = Proposer { replica: self.replica, peers: &**self.peers };
+        let members = || state.members.iter().map(MemberState::number);
+        if !is_paused {
+            return drop(proposer.send(state, Step::Report, members()));
+        }
+        let (deadline, membership) = (Instant::now() + proposer.tick(), &self.replica.membership);
+        let is_behind = |node| membership.view.lock().peers.get(&node).is_some_and(|peer| peer.epoch < state.epoch);
+        loop {
+            proposer.ask(state, Step::Report, deadline, |_| false).await;
+            if Instant::now() >= deadline || !members().any(|node| proposer.is_up(node) && is_behind(node)) {
+                return self.replica.change_view(|view| view.is_announcing = false);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Writes the epoch to the directory. If that fails, the node goes on like one without a directory.
+    async fn save(&self, state: &ClusterState) {
+        let Some(directory) = self.directory.map(Path::to_owned) else { return };
+        let file = TopologyFile::new(&self.replica.config, self.replica.number, state.clone());
+        let saved = tokio::task::spawn_blocking(move || file.save(&directory)).await;
+        if let Err(error) = saved.unwrap_or_else(|panic| Err(panic.into())) {
+            tracing::error!(%error, "cannot save the topology; after a restart this node has to learn it from the others");
+        }
+    }
+}
+
+fn report_panic(ended: Result<(), JoinError>) {
+    if let Err(error) = ended {
+        tracing::error!(%error, "background work has ended, which is a bug; restart this node");
+    }
+}
+
+impl Replica {
+    /// The same node in a later epoch than 0, before it has loaded or served anything.
+    #[must_use]
+    pub fn with_state(self, state: ClusterState) -> Self {
+        self.set_topology(state.topology(&self.config), Hlc(state.clock), false);
+        self.change_view(|view| view.install(&Arc::new(state)));
+        self
+    }
+
+    /// Puts a topology in force. Unless this process `has_copied` for its placement, it catches up as after a start.
+    fn set_topology(&self, topology: Topology, clock: Hlc, has_copied: bool) {
+        if topology.epoch != self.topology.epoch {
+            self.restore_promises(clock, self.wall.now());
+            if !has_copied && !is_on(Mutation::MissedSwitchCounts) {
+                let is_shared =
+                    |&slot: &Slot| topology.quorum.replicas > 1 && topology.replicas(slot).contains(self.number);
+                self.syncing.restart(Slot::all().filter(is_shared));
+            }
+        }
+        // That a peer was empty proves something only right after a start.
+        self.peers.iter().for_each(|peer| peer.seen_empty.store(false, Ordering::Release));
+        self.topology.numbers().filter(|&node| topology.member(node).is_none()).for_each(|node| self.hints.clear(node));
+        self.store.set_replicated();
+        self.shared.replace(SharedSlots::new(&topology.ring, self.number));
+        self.topology.replace(topology, self.number, Duration::from_millis(in_flight_ms(&self.config)));
+    }
+}

@@ -1,0 +1,107 @@
+//! What one process knows of the epochs, and the plain rules for whether it may serve, and whom.
+//!
+//! A switch needs a pause of all registered processes, and only processes with the current placement are registered. So
+//! a registered process has that placement or is paused. Any other one may have missed a pause: it does nothing while a
+//! change is under way, and afterwards only with the same placement.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::progress::Stage;
+use crate::mutation::{Mutation, is_on};
+use crate::ring::NodeNumber;
+use crate::topology::{Acceptor, ClusterState};
+
+/// A node and its incarnation.
+type Process = (NodeNumber, u64);
+
+/// What the latest process of a peer has installed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(super) struct PeerEpoch {
+    pub(super) incarnation: u64,
+    pub(super) epoch: u64,
+    pub(super) switched_at: u64,
+}
+
+pub(super) struct View {
+    /// The installed epoch.
+    pub(super) state: Arc<ClusterState>,
+    /// A later one, which is decided and waits to be installed.
+    pub(super) offered: Option<Arc<ClusterState>>,
+    pub(super) peers: BTreeMap<NodeNumber, PeerEpoch>,
+    /// This process's vote on the next epoch.
+    pub(super) acceptor: Acceptor,
+    /// Since when it has been paused for a switch. Only the next epoch ends that.
+    pub(super) paused_at: Option<Instant>,
+    /// Whether all registered processes are drained, so that the last writes can be copied.
+    pub(super) is_finishing: bool,
+    /// Whether it stays paused until its peers have installed the same epoch.
+    pub(super) is_announcing: bool,
+    /// How far it has come with its copies.
+    pub(super) stage: Stage,
+    /// The change for which it has cleared the slots that it does not keep.
+    pub(super) prepared_for: Option<u64>,
+}
+
+impl View {
+    pub(super) fn new(state: ClusterState) -> Self {
+        Self {
+            state: Arc::new(state),
+            offered: None,
+            peers: BTreeMap::new(),
+            acceptor: Acceptor::default(),
+            paused_at: None,
+            is_finishing: false,
+            is_announcing: false,
+            stage: Stage::Copying(0),
+            prepared_for: None,
+        }
+    }
+
+    pub(super) fn newest(&self) -> &ClusterState {
+        self.offered.as_ref().unwrap_or(&self.state)
+    }
+
+    /// Notes an epoch that is decided.
+    pub(super) fn offer(&mut self, state: &ClusterState) {
+        if state.epoch > self.newest().epoch {
+            self.offered = Some(Arc::new(state.clone()));
+        }
+    }
+
+    /// Moves on to `state`. Votes and pauses belong to the epoch before.
+    pub(super) fn install(&mut self, state: &Arc<ClusterState>) {
+        self.offered.take_if(|offered| offered.epoch <= state.epoch);
+        (self.state, self.acceptor) = (Arc::clone(state), Acceptor::default());
+        (self.paused_at, self.is_finishing) = (None, false);
+        self.stage = self.stage.min(Stage::Copied);
+    }
+
+    /// Whether this process must not begin operations.
+    pub(super) fn is_paused(&self, here: Process) -> bool {
+        let must_switch = self.newest().switched_at != self.state.switched_at;
+        self.paused_at.is_some() || self.is_announcing || must_switch || !self.is_current(here)
+    }
+
+    /// The peers whose requests this process serves, sorted. One in a later epoch knows better whether it may ask.
+    pub(super) fn admitted(&self, here: Process) -> Vec<NodeNumber> {
+        let is_current = self.is_current(here);
+        let is_admitted = |&(&node, peer): &(&NodeNumber, &PeerEpoch)| {
+            peer.epoch > self.state.epoch || may_serve(&self.state, (node, peer.incarnation), peer.switched_at)
+        };
+        let admitted = self.peers.iter().filter(|peer| is_current && is_admitted(peer) || is_on(Mutation::NoFence));
+        admitted.map(|(&node, _)| node).collect()
+    }
+
+    fn is_current(&self, here: Process) -> bool {
+        may_serve(self.newest(), here, self.state.switched_at)
+    }
+}
+
+/// Whether `state` lets a process serve whose placement is that of the epoch `switched_at`.
+fn may_serve(state: &ClusterState, (node, incarnation): Process, switched_at: u64) -> bool {
+    state.is_registered(node, incarnation)
+        || state.change.is_none() && state.switched_at == switched_at && state.member(node).is_some()
+}

@@ -1,0 +1,64 @@
+//! The start of a node in a cluster that has changed, and what a change means for its clients.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::ServeError;
+use crate::command::Server;
+use crate::config::{ClusterConfig, ServerConfig};
+use crate::ring::NodeNumber;
+use crate::topology::{ClusterState, TopologyFile};
+
+/// How long a node that keeps no slots any more goes on serving the clients that it has.
+const DRAIN_TIME: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The epoch in the directory of a node of cluster.toml, if the cluster has ever changed.
+pub(super) fn saved_state(
+    cluster: &ClusterConfig,
+    node: NodeNumber,
+    settings: &ServerConfig,
+) -> Result<Option<ClusterState>, ServeError> {
+    let Some(disk) = settings.disk() else { return Ok(None) };
+    match TopologyFile::load(&disk.dir).map_err(ServeError::Topology)? {
+        Some(file) if !file.is_of(cluster, node) => Err(ServeError::Topology(format!(
+            "the directory {} is of another node or cluster; start each node with the command and the file of its first start",
+            disk.dir.display()
+        ))),
+        file => Ok(file.map(|file| file.state)),
+    }
+}
+
+/// Returns when the node has left the cluster, and its clients have gone or have had their time.
+pub(super) async fn until_left(server: &Server) {
+    let replica = &server.store.replica;
+    replica.membership.until(|state| state.has_left(replica.number)).await;
+    tracing::info!(seconds = DRAIN_TIME.as_secs(), "this node has left the cluster, and gives its clients time to go");
+    let deadline = Instant::now() + DRAIN_TIME;
+    // It may be the proposer of updates that were forwarded before the switch.
+    sleep(replica.config.request_timeout()).await;
+    while Instant::now() < deadline && server.clients.all().iter().any(|client| client.info().peer.is_none()) {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Closes the connections that track keys when this node no longer keeps all keys. They would miss invalidations, and
+/// clients empty their caches when such a connection breaks. Runs until it is dropped.
+pub(super) async fn close_trackers(server: Arc<Server>) {
+    let replica = &server.store.replica;
+    loop {
+        let epoch = replica.membership.state().epoch;
+        if !replica.topology.is_fully_replicated() {
+            let trackers = replica.store.observers().tracking.clients();
+            server
+                .clients
+                .all()
+                .iter()
+                .filter(|client| trackers.contains(&client.id))
+                .for_each(|client| client.kill_token.kill());
+        }
+        replica.membership.until(|state| state.epoch > epoch).await;
+    }
+}

@@ -1,0 +1,204 @@
+//! The topology that a node works with, and the permits that keep an operation within one placement.
+//!
+//! Every operation that involves other replicas holds a [`Permit`]. Placement and quorums are replaced only while the
+//! node is paused and no permit is left, so no state machine of the coordinator ever sees them change.
+
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Quorum, Topology, Versioned};
+use crate::ring::{NodeNumber, Slot};
+
+/// The bit beside the count of permits that says that no more are given.
+const PAUSED: u64 = 1 << 63;
+
+/// Derefs to the latest [`Topology`]. What each GET and SET asks has a flag of its own.
+#[derive(Debug)]
+pub struct CurrentTopology {
+    versions: Versioned<Topology>,
+    is_fully_replicated: AtomicBool,
+    /// The same, and the node is not paused.
+    reads_all_locally: AtomicBool,
+    is_unreplicated: AtomicBool,
+    permits: PermitCount,
+    /// Notified when a pause ends, and when the last permit of a paused node is returned.
+    changed: Notify,
+    /// Until then operations may come with the quorums of an earlier topology.
+    has_new_quorum_until: RwLock<Option<Instant>>,
+}
+
+/// In a cache line of its own, because all threads write to it.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct PermitCount(AtomicU64);
+
+/// Keeps placement and quorums as they are. Its holder must not wait for another one.
+#[derive(Debug)]
+pub struct Permit<'a>(&'a CurrentTopology);
+
+impl CurrentTopology {
+    /// Begins with the topology of cluster.toml.
+    #[must_use]
+    pub fn new(initial: Topology) -> Self {
+        Self {
+            is_fully_replicated: initial.is_fully_replicated().into(),
+            reads_all_locally: initial.is_fully_replicated().into(),
+            is_unreplicated: (initial.quorum.replicas == 1).into(),
+            versions: Versioned::new(initial),
+            permits: PermitCount::default(),
+            changed: Notify::new(),
+            has_new_quorum_until: RwLock::default(),
+        }
+    }
+
+    /// The topology of epoch 0.
+    pub fn initial(&self) -> &Topology {
+        self.versions.first()
+    }
+
+    /// Whether a change has ever begun.
+    #[inline]
+    pub fn has_changed(&self) -> bool {
+        self.versions.has_changed()
+    }
+
+    /// Whether this node keeps every key, and so does every other one that keeps any.
+    #[inline]
+    pub fn is_fully_replicated(&self) -> bool {
+        self.is_fully_replicated.load(Ordering::Acquire)
+    }
+
+    /// Whether each key has one replica and no change has ever begun. Only then may a node write without a permit.
+    #[inline]
+    pub fn is_unreplicated(&self) -> bool {
+        self.is_unreplicated.load(Ordering::Acquire)
+    }
+
+    /// Whether this node has always been the only one.
+    #[inline]
+    pub fn is_single_node(&self) -> bool {
+        self.is_unreplicated() && self.is_fully_replicated()
+    }
+
+    /// Whether this node, `here`, keeps `slot` and may read it without a permit.
+    #[inline]
+    pub fn may_read_locally(&self, here: NodeNumber, slot: Slot) -> bool {
+        self.reads_all_locally.load(Ordering::Acquire)
+            || match self.has_changed() {
+                false => self.initial().replicas(slot).contains(here),
+                true => self.keeps_while_running(here, slot),
+            }
+    }
+
+    #[cold]
+    fn keeps_while_running(&self, here: NodeNumber, slot: Slot) -> bool {
+        !self.is_paused() && self.replicas(slot).contains(here)
+    }
+
+    /// A permit, unless the node is paused.
+    #[inline]
+    pub fn try_permit(&self) -> Option<Permit<'_>> {
+        let is_paused = self.permits.0.fetch_add(1, Ordering::SeqCst) >= PAUSED;
+        let permit = Permit(self);
+        (!is_paused).then_some(permit)
+    }
+
+    /// Waits for a permit; `None` if the node stays paused for `limit`.
+    pub async fn permit(&self, limit: Duration) -> Option<Permit<'_>> {
+        let deadline = Instant::now() + limit;
+        loop {
+            let changed = self.changed.notified();
+            if self.is_paused() {
+                timeout_at(deadline, changed).await.ok()?;
+            } else if let Some(permit) = self.try_permit() {
+                return Some(permit);
+            }
+        }
+    }
+
+    /// Whether no permits are given.
+    pub fn is_paused(&self) -> bool {
+        self.permits.0.load(Ordering::SeqCst) >= PAUSED
+    }
+
+    /// Whether the node is paused and all its operations have ended.
+    pub fn is_drained(&self) -> bool {
+        self.permits.0.load(Ordering::SeqCst) == PAUSED
+    }
+
+    /// Waits for [`Self::is_drained`].
+    pub async fn until_drained(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.is_drained() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Begins or ends a pause. Calls of this and of [`Self::replace`] must not overlap.
+    pub fn set_paused(&self, is_paused: bool) {
+        self.reads_all_locally.store(!is_paused && self.is_fully_replicated(), Ordering::SeqCst);
+        if is_paused {
+            self.permits.0.fetch_or(PAUSED, Ordering::SeqCst);
+        } else if self.permits.0.fetch_and(!PAUSED, Ordering::SeqCst) >= PAUSED {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Puts `next` in force on the node `here`. If its placement or quorums differ, the node must be drained. Commands that have begun
+    /// earlier end within `command_time`.
+    pub fn replace(&self, next: Topology, here: NodeNumber, command_time: Duration) {
+        if next.quorum != self.quorum {
+            *self.has_new_quorum_until.write() = Some(Instant::now() + command_time);
+        }
+        self.is_unreplicated.store(false, Ordering::SeqCst);
+        let keeps_all = next.ring.node_count() == next.quorum.replicas && next.replicas(Slot::FIRST).contains(here);
+        self.is_fully_replicated.store(keeps_all, Ordering::SeqCst);
+        self.versions.replace(next);
+        self.set_paused(self.is_paused());
+    }
+
+    #[cold]
+    fn fit_changed(&self, chosen: Quorum) -> Quorum {
+        let Quorum { replicas, write, read } = self.quorum;
+        let may_be_outdated =
+            chosen != self.quorum && self.has_new_quorum_until.read().is_some_and(|until| Instant::now() < until);
+        let fit = |chosen: u16, configured| chosen.clamp(if may_be_outdated { configured } else { 1 }, replicas);
+        Quorum { replicas, write: fit(chosen.write, write), read: fit(chosen.read, read) }
+    }
+}
+
+impl Deref for CurrentTopology {
+    type Target = Topology;
+
+    #[inline]
+    fn deref(&self) -> &Topology {
+        &self.versions
+    }
+}
+
+impl Permit<'_> {
+    /// The quorum for an operation whose session has `chosen` one, perhaps under an earlier topology. Right after a
+    /// change of quorums, a smaller one cannot be told from the former default, so it is raised.
+    #[inline]
+    #[must_use]
+    pub fn fit(&self, chosen: Quorum) -> Quorum {
+        if self.0.has_changed() { self.0.fit_changed(chosen) } else { chosen }
+    }
+}
+
+impl Drop for Permit<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0.permits.0.fetch_sub(1, Ordering::SeqCst) == PAUSED + 1 {
+            self.0.changed.notify_waiters();
+        }
+    }
+}

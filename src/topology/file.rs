@@ -1,0 +1,149 @@
+//! What a node must know to be a member of a cluster that has changed. A node that joins is told it, and every node
+//! keeps it in its directory.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::ClusterState;
+use crate::config::{ClusterConfig, NODES_MAX, NodeConfig};
+use crate::ring::NodeNumber;
+
+/// The name of the file in a node's directory.
+const FILE: &str = "topology.json";
+
+/// A node's place in its cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TopologyFile {
+    node: u16,
+    initial: InitialCluster,
+    /// The latest epoch that the node knows.
+    pub state: ClusterState,
+}
+
+/// What cluster.toml said. Handshakes compare it for as long as the cluster lives.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct InitialCluster {
+    name: String,
+    nodes: Vec<String>,
+    replication_factor: u16,
+    write_quorum: u16,
+    read_quorum: u16,
+    virtual_nodes: u32,
+    request_timeout_ms: u64,
+    max_clock_drift_ms: u64,
+    sync_timeout_ms: u64,
+    hint_ttl_ms: u64,
+}
+
+impl TopologyFile {
+    /// The file of `node` in the cluster that began as `config`.
+    #[must_use]
+    pub fn new(config: &ClusterConfig, node: NodeNumber, state: ClusterState) -> Self {
+        let initial = InitialCluster {
+            name: config.name.clone(),
+            nodes: config.nodes.iter().map(|node| node.id.to_string()).collect(),
+            replication_factor: config.replication_factor,
+            write_quorum: config.write_quorum,
+            read_quorum: config.read_quorum,
+            virtual_nodes: config.virtual_nodes,
+            request_timeout_ms: config.request_timeout_ms,
+            max_clock_drift_ms: config.max_clock_drift_ms,
+            sync_timeout_ms: config.sync_timeout_ms,
+            hint_ttl_ms: config.hint_ttl_ms,
+        };
+        Self { node: node.0, initial, state }
+    }
+
+    /// The node that it belongs to.
+    #[must_use]
+    pub fn node(&self) -> NodeNumber {
+        NodeNumber(self.node)
+    }
+
+    /// Whether it belongs to this node of the cluster that began as `config`.
+    #[must_use]
+    pub fn is_of(&self, config: &ClusterConfig, node: NodeNumber) -> bool {
+        let names = config.nodes.iter().map(|node| node.id.as_str());
+        self.node() == node && self.initial.name == config.name && names.eq(&self.initial.nodes)
+    }
+
+    /// The configuration that the cluster began with. What nodes do not tell each other is taken from `own`.
+    #[must_use]
+    pub fn config(&self, own: ClusterConfig) -> ClusterConfig {
+        let initial = &self.initial;
+        let node = |(name, number): (&String, u16)| {
+            let addr = self.state.member(NodeNumber(number)).map(|member| member.address.clone());
+            NodeConfig { id: name.as_str().into(), addr: addr.unwrap_or_default(), announce: None }
+        };
+        ClusterConfig {
+            name: initial.name.clone(),
+            nodes: initial.nodes.iter().zip(0..).map(node).collect(),
+            ports: [].into(),
+            replication_factor: initial.replication_factor,
+            write_quorum: initial.write_quorum,
+            read_quorum: initial.read_quorum,
+            virtual_nodes: initial.virtual_nodes,
+            request_timeout_ms: initial.request_timeout_ms,
+            max_clock_drift_ms: initial.max_clock_drift_ms,
+            sync_timeout_ms: initial.sync_timeout_ms,
+            hint_ttl_ms: initial.hint_ttl_ms,
+            ..own
+        }
+    }
+
+    /// Reads its JSON.
+    ///
+    /// # Errors
+    ///
+    /// Why it is invalid.
+    pub fn parse(json: &[u8]) -> Result<Self, String> {
+        let file: Self = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        let nodes = file.initial.nodes.len();
+        if nodes > NODES_MAX || file.node >= file.state.next_number {
+            return Err("the numbers of the members are invalid".to_owned());
+        }
+        ClusterState::initial(&file.config(ClusterConfig::single_node())).check(nodes)?;
+        file.state.check(nodes).map(|()| file)
+    }
+
+    /// Reads the file in `directory`, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be read, or its node is no member any more.
+    pub fn load(directory: &Path) -> Result<Option<Self>, String> {
+        let path = directory.join(FILE);
+        let file = match fs::read(&path) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                return Ok(None);
+            }
+            json => json.map_err(|error| error.to_string()).and_then(|json| Self::parse(&json)),
+        };
+        let file = file.map_err(|reason| format!("cannot read {}: {reason}", path.display()))?;
+        match file.state.has_left(file.node()) {
+            true => Err(format!(
+                "the node of {} has left its cluster; use `ringkv join` with an empty directory",
+                directory.display()
+            )),
+            false => Ok(Some(file)),
+        }
+    }
+
+    /// Replaces the file in `directory`, durably. It blocks.
+    ///
+    /// # Errors
+    ///
+    /// Those of the file system.
+    pub fn save(&self, directory: &Path) -> io::Result<()> {
+        let partial = directory.join(FILE).with_extension("new");
+        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
+        file.write_all(&serde_json::to_vec_pretty(self)?)?;
+        file.sync_all()?;
+        fs::rename(partial, directory.join(FILE))?;
+        File::open(directory)?.sync_all()
+    }
+}

@@ -1,0 +1,87 @@
+//! Members that join and leave a test cluster. A node's index is its number, so a new node takes the next machine.
+
+use std::sync::Arc;
+
+use ringkv::replica::membership::Proposer;
+use ringkv::topology::{ChangeRequest, ClusterState, NewMember};
+
+use super::{ClusterNode, TestCluster, index};
+
+/// Machines on which nodes can join.
+pub(crate) const SPARE_MACHINES: usize = 8;
+
+fn name(node: usize) -> String {
+    format!("node-{}", node + 1)
+}
+
+/// The request that `node` joins, perhaps in place of another one.
+pub(crate) fn join(node: usize, replaces: Option<usize>) -> ChangeRequest {
+    ChangeRequest::Join(NewMember {
+        name: name(node),
+        address: name(node),
+        tls_address: None,
+        replaces: replaces.map(name),
+    })
+}
+
+pub(crate) fn leave(node: usize) -> ChangeRequest {
+    ChangeRequest::Leave(vec![name(node)])
+}
+
+pub(crate) fn set_quorum((n, w, r): (u16, u16, u16)) -> ChangeRequest {
+    ChangeRequest::Set(vec![("replication_factor".into(), n), ("write_quorum".into(), w), ("read_quorum".into(), r)])
+}
+
+impl TestCluster {
+    /// The latest epoch that a running node has installed, or that is on a disk.
+    pub(crate) fn state(&self) -> Arc<ClusterState> {
+        let (nodes, saved) = (self.nodes.lock().unwrap(), self.saved_states.lock().unwrap());
+        let installed = nodes.iter().flatten().map(|node| node.replica().membership.state());
+        let latest = saved.values().cloned().chain(installed).max_by_key(|state| state.epoch);
+        latest.unwrap_or_else(|| Arc::new(ClusterState::initial(&self.config)))
+    }
+
+    /// What a process of `node` starts with: the epoch on its disk, or that of a seed if it has joined.
+    pub(super) fn state_at_start(&self, node: usize) -> Option<Arc<ClusterState>> {
+        let saved = self.saved_states.lock().unwrap().get(&node).cloned();
+        saved.or_else(|| (node >= self.config.nodes.len()).then(|| self.state())).filter(|state| state.epoch > 0)
+    }
+
+    pub(crate) fn has_left(&self, node: usize) -> bool {
+        self.state().has_left(index(node))
+    }
+
+    /// Asks `node` for a change, and starts the node that joins by it.
+    pub(crate) async fn request(&self, node: usize, request: &ChangeRequest) -> Result<(), String> {
+        let ClusterNode { store, died } = self.find(node).ok_or("it is down")?;
+        let asked = Proposer { replica: &store.replica, peers: &*store.peers }.request(request, None);
+        let state = died.run_until_cancelled(asked).await.ok_or("it has died")??;
+        if let ChangeRequest::Join(new) = request {
+            let new = state.named(&new.name).unwrap().number().as_usize();
+            if !self.is_running(new) {
+                self.start(new);
+            }
+        }
+        Ok(())
+    }
+
+    /// CLUSTER PROGRESS.
+    pub(crate) async fn progress(&self, node: usize) -> String {
+        let store = self.node(node).store;
+        Proposer { replica: &store.replica, peers: &*store.peers }.describe().await
+    }
+
+    /// Waits until all running nodes are in one stable epoch. Nodes that have left are stopped meanwhile.
+    pub(crate) async fn until_stable(&self) {
+        self.wait_until("the cluster is stable", |cluster| {
+            let state = cluster.state();
+            let is_there = |&node: &usize| cluster.node(node).replica().membership.state() == state;
+            let (left, staying): (Vec<_>, Vec<_>) =
+                cluster.running().into_iter().partition(|&node| cluster.has_left(node));
+            let have_all_arrived = staying.iter().all(is_there);
+            left.into_iter().filter(|_| have_all_arrived).for_each(|node| cluster.crash(node));
+            have_all_arrived && state.is_stable()
+        })
+        .await;
+    }
+}
