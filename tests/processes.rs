@@ -17,6 +17,8 @@ mod key_changes;
 mod large_values;
 #[path = "processes/load.rs"]
 mod load;
+#[path = "processes/members.rs"]
+mod members;
 #[path = "processes/outages.rs"]
 mod outages;
 #[path = "processes/publish.rs"]

@@ -22,6 +22,8 @@ mod health;
 mod hints;
 #[path = "quorum/large_values.rs"]
 mod large_values;
+#[path = "quorum/members.rs"]
+mod members;
 #[path = "quorum/read_repair.rs"]
 mod read_repair;
 #[path = "quorum/reads.rs"]

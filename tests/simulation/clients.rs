@@ -43,7 +43,7 @@ impl SimClient {
     fn node(&mut self) -> usize {
         match self.simulation.scenario.special_node {
             Some(special_node) if self.rng.happens(self.simulation.scenario.special_node_percent) => special_node,
-            _ => self.rng.index(usize::from(self.simulation.scenario.nodes)),
+            _ => self.rng.index(self.simulation.cluster.indices().len()),
         }
     }
 

@@ -2,6 +2,8 @@
 
 mod disk_faults;
 
+mod member_faults;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -22,6 +24,8 @@ pub(crate) type FaultAction = fn(&mut FaultInjector);
 pub(crate) struct FaultInjector {
     simulation: Arc<Simulation>,
     rng: SeededRng,
+    /// Faults that wait for their moment. They end with the injector.
+    tasks: tokio::task::JoinSet<()>,
     /// The node that [`Self::rotate_outage`] has isolated last.
     isolated: Option<usize>,
     /// The node that [`Self::strand_replica`] has cut off, or is about to.
@@ -41,6 +45,7 @@ impl FaultInjector {
         Self {
             simulation,
             rng,
+            tasks: tokio::task::JoinSet::new(),
             isolated: None,
             stranded: None,
             phase: 0,
@@ -310,6 +315,9 @@ impl FaultInjector {
     /// Whether all acknowledged writes survive a crash of `node`. Of each key N-W replicas may not count at a time, or one where
     /// all are required, since the others have the write as well.
     fn can_lose(&self, node: usize) -> bool {
+        if self.simulation.scenario.theme.changes_members() {
+            return self.are_all_others_sound(node);
+        }
         let cluster = self.cluster();
         let (n, w) = (cluster.config.replication_factor, cluster.config.write_quorum);
         let tolerated = usize::from((n - w).max(1).min(w - 1));
@@ -388,7 +396,7 @@ impl FaultInjector {
     }
 
     fn any_node(&mut self) -> usize {
-        self.rng.index(self.cluster().config.nodes.len())
+        self.rng.index(self.cluster().indices().len())
     }
 
     fn cluster(&self) -> &TestCluster {

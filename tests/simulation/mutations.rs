@@ -28,6 +28,12 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::AbortMarkerIsIgnored => &["writes taken back, and late messages"],
         Mutation::DiskCountsAtOnce | Mutation::SyncingHoldNothing => &["disks that lose their last second"],
         Mutation::ReplyBeforeSync | Mutation::LogRemovedTooEarly => &["disks that always sync"],
+        Mutation::SwitchBeforeLastWrites | Mutation::SwitchWithoutDraining | Mutation::UncommittedStaysBehind => {
+            &["members with few copies"]
+        }
+        Mutation::NoFence | Mutation::OnlyNewReplicasCopy | Mutation::MissedSwitchCounts | Mutation::LeftoversStay => {
+            &["members"]
+        }
         Mutation::RevertNotSynced => &["disks that hold reverted writes"],
         Mutation::OldDirectoryIsBelieved => &["disks that are replaced by old copies"],
         Mutation::NoIncarnation => &["a coordinator that forgets"],

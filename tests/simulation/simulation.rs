@@ -107,6 +107,9 @@ impl Simulation {
         if self.scenario.theme.disks.is_some() {
             cluster.repair_disks().await;
         }
+        if self.scenario.theme.changes_members() {
+            self.finish_changes().await;
+        }
         // Some links will still be found dead because of earlier losses.
         cluster.sleep_ms(cluster.config.request_timeout_ms).await;
         cluster.until_in_sync().await;
@@ -119,9 +122,18 @@ impl Simulation {
         }
     }
 
+    /// Waits for the last requests of operators and for what they have begun.
+    async fn finish_changes(&self) {
+        let cluster = &self.cluster;
+        cluster.sleep_ms(7 * cluster.config.request_timeout_ms).await;
+        cluster.indices().filter(|&node| !cluster.is_running(node)).for_each(|node| cluster.start(node));
+        self.history.log(format!("{:?}", cluster.state()));
+        cluster.until_stable().await;
+    }
+
     /// Checks that every node takes writes and updates after the last fault, of keys that no client uses.
     async fn check_writes(&self) -> Result<(), Violation> {
-        for node in self.cluster.indices() {
+        for node in self.cluster.running() {
             for number in 0..PROBES {
                 let key = format!("probe-{node}-{number}");
                 let written = self.cluster.set(node, &key, "v").await;
@@ -165,7 +177,7 @@ impl Simulation {
 
     /// Reads every key from every node.
     async fn check_reads(&self) -> Result<(), Violation> {
-        for node in self.cluster.indices() {
+        for node in self.cluster.running() {
             for key in &self.keys {
                 self.history.record((FINAL_READER, node), key, Action::Read, self.cluster.get(node, key)).await;
             }

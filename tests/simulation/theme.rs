@@ -5,6 +5,7 @@
 //! theme, which has few kinds of faults, few keys and a rhythm in which they coincide.
 
 mod disk_themes;
+mod member_themes;
 mod themes;
 
 use std::cell::Cell;
@@ -14,6 +15,7 @@ use ringkv::config::AppendFsync;
 use crate::fault_injector::FaultAction;
 
 use disk_themes::DISK_THEMES;
+use member_themes::MEMBER_THEMES;
 use themes::THEMES;
 
 /// N, W and R.
@@ -53,6 +55,12 @@ pub(crate) struct Theme {
     pub(crate) special_node: SpecialNode,
     /// When the nodes sync their logs; `None` if they have no disks.
     pub(crate) disks: Option<AppendFsync>,
+}
+
+impl Theme {
+    pub(crate) fn changes_members(&self) -> bool {
+        self.name.starts_with("members")
+    }
 }
 
 /// How the special node differs from the others.
@@ -99,7 +107,7 @@ thread_local! {
 pub(crate) fn select_themes(words: &'static [&'static str]) {
     for word in words {
         assert!(
-            THEMES.iter().chain(&DISK_THEMES).any(|theme| theme.name.contains(word)),
+            THEMES.iter().chain(&DISK_THEMES).chain(&MEMBER_THEMES).any(|theme| theme.name.contains(word)),
             "no theme's name contains '{word}'"
         );
     }
@@ -110,5 +118,5 @@ pub(crate) fn select_themes(words: &'static [&'static str]) {
 pub(crate) fn themes() -> impl Iterator<Item = &'static Theme> {
     let wanted = WANTED.get();
     let is_wanted = move |theme: &&Theme| wanted.is_empty() || wanted.iter().any(|word| theme.name.contains(word));
-    THEMES.iter().chain(&DISK_THEMES).filter(is_wanted)
+    THEMES.iter().chain(&DISK_THEMES).chain(&MEMBER_THEMES).filter(is_wanted)
 }

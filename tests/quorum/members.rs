@@ -1,0 +1,204 @@
+//! Members that join, leave and are replaced, and quorums that change.
+
+use ringkv::topology::ChangeRequest;
+use tokio_util::sync::CancellationToken;
+
+use super::support::cluster::members::{join, leave, set_quorum};
+use super::support::cluster::{TOTAL, TRANSFER};
+use super::*;
+
+fn keys() -> impl Iterator<Item = String> {
+    (0..40).map(|number| format!("k{number}"))
+}
+
+async fn set_all(cluster: &TestCluster, node: usize, value: Option<&str>) {
+    let replies = cluster.batch(node, keys().map(|key| write(&key, value)).collect()).await;
+    assert!(replies.iter().all(ClientReply::is_done), "{replies:?}");
+}
+
+/// Checks that the replicas of each key have `value`, and that no other node has anything.
+fn assert_placed(cluster: &TestCluster, value: Option<&str>) {
+    for key in keys() {
+        for node in cluster.running() {
+            let expected = value.filter(|_| cluster.node(node).store.is_replica(slot(&key)));
+            assert_eq!(cluster.value_at(node, &key).as_deref(), expected, "{key} at {node}");
+        }
+    }
+}
+
+/// A cluster with keys, in which nothing but a change copies them.
+async fn filled(nodes: u16, quorum: (u16, u16, u16)) -> Arc<TestCluster> {
+    let cluster = Setup::new(nodes, quorum).without_anti_entropy().hint_bytes_max(0).start().await;
+    set_all(&cluster, 0, Some("v")).await;
+    cluster
+}
+
+/// Carries out a change, and gives the nodes time to drop what they do not keep.
+async fn change(cluster: &TestCluster, request: ChangeRequest) {
+    cluster.request(0, &request).await.unwrap();
+    cluster.wait_until("the switch", |cluster| cluster.state().change.is_none()).await;
+    cluster.sleep_ms(50).await;
+    cluster.until_stable().await;
+    cluster.sleep_ms(300).await;
+}
+
+/// Counts, writes, reads and transfers at node 0 until `stop`. No request may fail.
+async fn load(cluster: Arc<TestCluster>, accounts: &'static str, stop: CancellationToken) {
+    for count in (1..u64::MAX).take_while(|_| !stop.is_cancelled()) {
+        assert_eq!(cluster.update(0, "INCR counter").await, ClientReply::value(&format!(":{count}")));
+        assert!(cluster.set(0, "last", &count.to_string()).await.is_done());
+        assert_eq!(cluster.get(0, "last").await, ClientReply::value(&count.to_string()));
+        for command in [format!("{TRANSFER} {accounts} 1"), format!("{TOTAL} {accounts}")] {
+            assert_eq!(cluster.update(0, &command).await, ClientReply::value(":0"));
+        }
+        cluster.sleep_ms(2).await;
+    }
+}
+
+async fn change_under_load(
+    cluster: &Arc<TestCluster>,
+    accounts: &'static str,
+    requests: impl IntoIterator<Item = ChangeRequest>,
+) {
+    let stop = CancellationToken::new();
+    let load = tokio::spawn(load(Arc::clone(cluster), accounts, stop.clone()));
+    for request in requests {
+        change(cluster, request).await;
+        assert_placed(cluster, Some("v"));
+        assert_eq!(cluster.count(0).await, Ok(44));
+    }
+    stop.cancel();
+    load.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_and_quorums_change_without_a_failed_request() {
+    let cluster = filled(3, (3, 2, 2)).await;
+    let requests = [join(3, None), set_quorum((4, 3, 2)), set_quorum((3, 2, 2)), leave(1), join(4, Some(2))];
+    change_under_load(&cluster, "a b", requests).await;
+    assert_eq!(cluster.running(), [0, 3, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_node_grows_into_a_cluster_and_back() {
+    let cluster = filled(1, (1, 1, 1)).await;
+    change_under_load(&cluster, "{t}a {t}b", [join(1, None), join(2, None), set_quorum((1, 1, 1)), leave(1), leave(2)])
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_node_is_replaced_and_transactions_go_on() {
+    let cluster = filled(3, (3, 2, 1)).await;
+    cluster.crash(2);
+    let refusal = cluster.request(0, &join(3, None)).await.unwrap_err();
+    assert!(refusal.starts_with("NOQUORUM") && refusal.contains("node-3 does not answer"), "{refusal}");
+    change(&cluster, join(3, Some(2))).await;
+    assert_placed(&cluster, Some("v"));
+    cluster.crash(0);
+    cluster.until_unlinked(0).await;
+    assert_eq!(cluster.update(3, &format!("{TRANSFER} a b 1")).await, ClientReply::value(":0"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_larger_write_quorum_holds_for_earlier_writes() {
+    let cluster = filled(3, (3, 2, 1)).await;
+    cluster.isolate(2);
+    set_all(&cluster, 0, Some("w")).await;
+    cluster.until_unlinked(2).await;
+    cluster.network.heal_all();
+    cluster.until_linked().await;
+    assert_eq!(cluster.value_at(2, "k0").as_deref(), Some("v"));
+    change(&cluster, set_quorum((3, 3, 1))).await;
+    assert_placed(&cluster, Some("w"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_says_what_it_waits_for_and_can_be_cancelled() {
+    let cluster = filled(3, (3, 2, 1)).await;
+    cluster.request(1, &join(3, None)).await.unwrap();
+    cluster.crash(3);
+    cluster.sleep_ms(1000).await;
+    assert!(cluster.progress(2).await.ends_with("; node-4 does not answer"));
+    set_all(&cluster, 2, Some("w")).await;
+    change(&cluster, ChangeRequest::Cancel).await;
+    assert!(cluster.progress(2).await.ends_with("nodes = 3, N=3, W=2, R=1"));
+    assert_placed(&cluster, Some("w"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_waits_for_room_at_the_new_node() {
+    let cluster = filled(3, (3, 2, 1)).await;
+    cluster.request(0, &join(3, None)).await.unwrap();
+    cluster.node(3).replica().set_maxmemory(1);
+    cluster.sleep_ms(1500).await;
+    assert!(cluster.progress(0).await.ends_with("node-4 has reached its maxmemory"));
+    cluster.node(3).replica().set_maxmemory(0);
+    cluster.until_stable().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletes_and_flushes_reach_what_was_copied_already() {
+    for flushes in [false, true] {
+        let cluster = filled(3, (3, 2, 1)).await;
+        for node in [3, 4] {
+            cluster.request(0, &join(node, None)).await.unwrap();
+        }
+        cluster.isolate(4);
+        cluster.wait_until("keys are copied", |cluster| keys().any(|key| cluster.version_at(3, &key).is_some())).await;
+        match flushes {
+            true => assert!(cluster.flush(0).await.is_done()),
+            false => set_all(&cluster, 0, None).await,
+        }
+        cluster.network.heal_all();
+        cluster.until_stable().await;
+        assert_placed(&cluster, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_restarts_with_cluster_toml_catches_up_on_its_present_slots() {
+    let cluster = filled(4, (3, 2, 1)).await;
+    change(&cluster, leave(3)).await;
+    cluster.start(1);
+    cluster.until_stable().await;
+    cluster.until_in_sync().await;
+    assert_placed(&cluster, Some("v"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_was_replaced_while_it_was_cut_off_is_refused_and_told() {
+    let cluster = filled(3, (3, 2, 1)).await;
+    change(&cluster, set_quorum((3, 2, 2))).await;
+    cluster.isolate(2);
+    cluster.network.cut(index(2), index(3));
+    cluster.request(0, &join(3, Some(2))).await.unwrap();
+    cluster.wait_until("it is removed", |cluster| cluster.state().is_stable()).await;
+    let (version, mut reply) = (next_version(&cluster, 2), Vec::new());
+    let late = PeerRequest::Write { key: b"k0", value: Some(b"late"), version, expires_at: None };
+    cluster.node(0).replica().handle(index(2), late, &mut reply);
+    assert!(reply.starts_with(b"-ERR the nodes are in different epochs"));
+    assert_eq!(cluster.value_at(0, "k0").as_deref(), Some("v"));
+    cluster.network.heal_all();
+    cluster.wait_until("it knows", |cluster| cluster.node(2).replica().membership.state().has_left(index(2))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_ends_although_its_driver_has_died() {
+    let cluster = filled(3, (3, 2, 2)).await;
+    cluster.network.set_delay(index(1), index(0), Duration::from_millis(10));
+    cluster.request(0, &join(3, None)).await.unwrap();
+    cluster.wait_until("the pause", |cluster| cluster.node(1).replica().topology.is_paused()).await;
+    cluster.crash(0);
+    set_all(&cluster, 1, Some("w")).await;
+    cluster.start(0);
+    cluster.until_stable().await;
+    cluster.sleep_ms(300).await;
+    assert_placed(&cluster, Some("w"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_names_the_nodes_of_an_earlier_release() {
+    let cluster = three().old_release(&[1]).start().await;
+    assert!(cluster.request(0, &join(3, None)).await.unwrap_err().ends_with("upgrade node-2"));
+    assert!(cluster.indices().all(|node| !cluster.node(node).replica().membership.is_active()));
+}
