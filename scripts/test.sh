@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # The gate: runs all checks that a change has to pass, locally and in CI. The stages are format, lints, documentation, every Rust test,
 # the release build, the smoke test with redis-cli, redis-benchmark and redis-py (scripts/smoke.sh), upgrades of running clusters from
-# earlier releases (scripts/upgrade.sh), client libraries (scripts/clients.sh), and the budget of instructions per operation
-# (scripts/budget.sh). Stops at the first stage that fails.
+# earlier releases (scripts/upgrade.sh), client libraries (scripts/clients.sh), the dashboard in a browser (scripts/dashboard.sh), and the
+# budget of instructions per operation (scripts/budget.sh). Stops at the first stage that fails.
 #
 # Usage: scripts/test.sh [--help]
 #
-# Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm and valgrind. As root on
-# Debian, the script installs missing tools. Elsewhere it names the first missing tool and fails before the first stage. redis-py is
-# installed into target/venv, ioredis and node-redis into target/clients; earlier releases are built once, in target/upgrade. The
-# script can run from any directory, without standard input, and several times at once.
+# Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm, openssl, chromium and
+# valgrind. As root on Debian, the script installs missing tools. Elsewhere it names the first missing tool and fails before the first
+# stage. redis-py is installed into target/venv, ioredis and node-redis into target/clients; earlier releases are built once, in
+# target/upgrade. The script can run from any directory, without standard input, and several times at once.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -42,6 +42,16 @@ require_components() {
     cargo clippy --version >/dev/null 2>&1 || die "clippy is missing: rustup component add clippy"
 }
 
+# Reads the test dumps of redis/librdb, which are not part of this repository.
+test_rdb_samples() {
+    export RINGKV_RDB_SAMPLES=${RINGKV_RDB_SAMPLES:-$ROOT/../shared/rdb}
+    if [[ -d $RINGKV_RDB_SAMPLES ]]; then
+        stage 'RDB samples' cargo test --locked --lib rdb::tests::files -- --ignored
+    else
+        TIMES+=('not run  RDB samples: set RINGKV_RDB_SAMPLES to the directory test/dumps of redis/librdb')
+    fi
+}
+
 main() {
     read_options -- "$@"
     clean_up_at_exit
@@ -49,6 +59,7 @@ main() {
     require_components
     require_redis
     require_valgrind
+    require_tool openssl openssl
     require_redis_py
     require_node_clients
     stage format cargo fmt --check
@@ -57,12 +68,14 @@ main() {
     stage 'lints of scripts' "$ROOT/scripts/lint.sh"
     stage documentation env RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked
     stage tests cargo test --locked
+    test_rdb_samples
     stage release cargo build --release --locked
     RINGKV_BIN=$(release_binary)
     export RINGKV_BIN
     stage smoke "$ROOT/scripts/smoke.sh"
     stage upgrade "$ROOT/scripts/upgrade.sh"
     stage clients "$ROOT/scripts/clients.sh"
+    stage dashboard "$ROOT/scripts/dashboard.sh"
     stage budget "$ROOT/scripts/budget.sh"
     printf '\n==== all stages passed\n'
     printf '%s\n' "${TIMES[@]}"
