@@ -3,7 +3,7 @@
 //! A request passes the layers in this order, and a file imports only from its own layer and those further right:
 //!
 //! ```text
-//! server → session → command → script → coordinator → replica → store, peer → topology → ring, codec, version, time, config
+//! server → http → session → command → script → coordinator → replica → disk → store, peer → topology → codec, value, ring
 //! ```
 
 pub mod cli;
