@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::golden::{COLLECTIONS, DISK, PROTOCOL_5, PROTOCOL_6, PUBSUB, bytes_of, lines};
+use super::golden::{COLLECTIONS, DISK, MEMBERSHIP, PROTOCOL_5, PROTOCOL_6, PUBSUB, bytes_of, lines};
 use super::testing::{decode_replies, decode_requests};
 use super::values::{ValueOffer, ValueRequest, encode_offer};
 use super::{
@@ -355,6 +355,7 @@ fn requests_keep_their_bytes() {
         (PROTOCOL_6, "update:", updates_omitting_values()),
         (PROTOCOL_6, "transaction:", transactions()),
         (PUBSUB, "request:", publish_requests()),
+        (MEMBERSHIP, "request:", vec![("member", PeerRequest::Membership(b"{}"))]),
         (COLLECTIONS, "request:", collection_requests()),
         (DISK, "request:", disk_requests()),
     ];
@@ -433,7 +434,7 @@ fn what_this_release_adds_keeps_its_bytes() {
 fn every_command_is_in_a_golden_file() {
     for name in super::request::NAMES {
         let is_in = |golden: &str| golden.contains(&format!("\\n{name}\\r"));
-        assert!([PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB].into_iter().any(is_in), "{name}");
+        assert!([PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB, MEMBERSHIP].into_iter().any(is_in), "{name}");
     }
 }
 

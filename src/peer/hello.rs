@@ -207,34 +207,34 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn a_hello_survives_a_round_trip(
-                cluster in ".*",
-                node in ".*",
-                protocol_version in any::<u32>(),
-                newest_protocol in BASE_PROTOCOL..,
-                fingerprint in any::<u64>(),
-                settings in prop::collection::vec((".*", ".*"), 0..5),
-                incarnation in any::<u64>(),
-                secret in any::<Option<Vec<u8>>>(),
-            ) {
-                let (node, incarnation) = (NodeId::from(node.as_str()), Incarnation::new(incarnation));
-                let marker = |hlc| Version::new(crate::version::Hlc(hlc), NodeNumber(1), incarnation);
-                let flush_markers = FlushMarkers { started: marker(3), committed: marker(2) };
-                let capabilities = match newest_protocol {
-                    BASE_PROTOCOL => Capabilities::PROTOCOL_5,
-                    newest_protocol => Capabilities { newest_protocol, features: Features::all() },
-                };
-                let sync_state = SyncState::Syncing;
-                let sent = Hello {
-                    topology: Some(b"{}".to_vec()),
-                    cluster, node, protocol_version, capabilities, fingerprint, settings, incarnation, sync_state, flush_markers, secret,
-                };
-                let mut bytes = Vec::new();
-                sent.encode(&mut bytes);
-                prop_assert_eq!(parse(&bytes), Ok(sent));
-            }
+        #[test]
+        fn a_hello_survives_a_round_trip(
+            cluster in ".*",
+            node in ".*",
+            protocol_version in any::<u32>(),
+            newest_protocol in BASE_PROTOCOL..,
+            fingerprint in any::<u64>(),
+            settings in prop::collection::vec((".*", ".*"), 0..5),
+            incarnation in any::<u64>(),
+            secret in any::<Option<Vec<u8>>>(),
+        ) {
+            let (node, incarnation) = (NodeId::from(node.as_str()), Incarnation::new(incarnation));
+            let marker = |hlc| Version::new(crate::version::Hlc(hlc), NodeNumber(1), incarnation);
+            let flush_markers = FlushMarkers { started: marker(3), committed: marker(2) };
+            let capabilities = match newest_protocol {
+                BASE_PROTOCOL => Capabilities::PROTOCOL_5,
+                newest_protocol => Capabilities { newest_protocol, features: Features::all() },
+            };
+            let sync_state = SyncState::Syncing;
+            let sent = Hello {
+                topology: Some(b"{}".to_vec()),
+                cluster, node, protocol_version, capabilities, fingerprint, settings, incarnation, sync_state, flush_markers, secret,
+            };
+            let mut bytes = Vec::new();
+            sent.encode(&mut bytes);
+            prop_assert_eq!(parse(&bytes), Ok(sent));
         }
+    }
 
     #[test]
     fn a_hello_of_absurdly_many_fields_is_malformed() {
