@@ -47,7 +47,7 @@ impl SlotUsage {
 /// The memory of a record with a value, rounded as the allocator does: to one of four sizes between two powers of two.
 fn used_bytes(record: &Record) -> usize {
     let Some(value) = record.value() else { return 0 };
-    let bytes = Record::footprint(record.key().len(), value.byte_len(), record.expires_at().is_some());
+    let bytes = Record::footprint(record.key().len(), value.memory_len(), record.expires_at().is_some());
     if matches!(value, ValueRef::Tree(_)) {
         return bytes;
     }

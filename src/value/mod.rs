@@ -179,6 +179,15 @@ impl<'a> ValueRef<'a> {
         })
     }
 
+    /// About how much memory it takes, in constant time.
+    #[must_use]
+    pub fn memory_len(self) -> usize {
+        match self {
+            Self::String(bytes) | Self::Flat(bytes) => bytes.len(),
+            Self::Tree(value) => value.trees.iter().map(Tree::memory_len).sum(),
+        }
+    }
+
     /// About the size of the encoded value, in constant time. Equal values have equal sizes.
     #[must_use]
     #[inline]

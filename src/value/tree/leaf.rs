@@ -32,6 +32,12 @@ pub(super) fn prefix(key: &[u8]) -> u64 {
     }))
 }
 
+/// The memory of entries with `bytes` in all, in leaves that are two thirds full.
+pub(super) fn memory_len(entries: usize, bytes: usize) -> usize {
+    let unused = bytes.min(entries * MAX_SHORT) / 2;
+    (bytes + unused).max((entries * 3 / 2).div_ceil(MAX_ENTRIES) * size_of::<Leaf>())
+}
+
 /// The header of an entry, if it is short.
 fn short_header((key, value): Entry<'_>) -> Option<[u8; HEADER]> {
     let header = [u8::try_from(key.len()).ok()?, u8::try_from(value.len()).ok()?];

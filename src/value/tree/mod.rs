@@ -54,6 +54,12 @@ impl Tree {
         self.root.as_ref().map_or(0, |root| root.byte_len)
     }
 
+    /// About how much memory the entries take. Equal trees give equal figures, whatever their shapes.
+    #[must_use]
+    pub fn memory_len(&self) -> usize {
+        leaf::memory_len(self.len(), self.byte_len())
+    }
+
     /// The number of keys below `key`, and the value of `key` if it is there.
     #[must_use]
     pub fn search(&self, key: &[u8]) -> (usize, Option<&[u8]>) {
