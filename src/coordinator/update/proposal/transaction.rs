@@ -20,6 +20,8 @@ use crate::version::Version;
 
 /// Updates go to the proposer that is in their way once their pause has grown to this fraction of `request_timeout`.
 const GIVE_WAY_DIVISOR: u32 = 200;
+/// To one with a higher number they go only after this fraction of it, or two proposers would keep swapping updates.
+const STARVED_DIVISOR: u32 = 4;
 
 impl Proposal {
     /// Makes the next attempt a transaction, if it has several keys.
@@ -132,8 +134,9 @@ impl Proposal {
     /// proposers than their own, and a busy one would never leave a gap; its queue is fair.
     pub(super) fn gives_way_to(&self, other: NodeNumber, store: &ConsistentHashingKvStore) -> bool {
         let (replica, now) = (&store.replica, store.replica.wall.now());
+        let is_starved = self.began.elapsed() >= replica.config.request_timeout() / STARVED_DIVISOR;
         !replica.topology.is_fully_replicated()
-            && other != replica.number
+            && (other < replica.number || other > replica.number && is_starved)
             && self.next_pause >= replica.config.request_timeout() / GIVE_WAY_DIVISOR
             && self.updates.iter().all(|update| !matches!(update.reply_to, super::ReplyTo::Discard))
             && self.keys.iter().any(|key| replica.store.was_in_transaction(key.slot, now))
