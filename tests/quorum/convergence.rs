@@ -151,7 +151,7 @@ async fn equal_replicas_exchange_one_message_per_peer_and_round() {
 
     let _ = tokio::time::timeout(Duration::from_millis(9_500), comparing).await;
 
-    assert_eq!(counting.requests(), 10 * 2);
+    assert_eq!(counting.requests(), 10 * 2 * 2, "each message asks for the digest and the state of the disk");
 }
 
 #[tokio::test(start_paused = true)]
