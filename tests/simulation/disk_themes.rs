@@ -36,7 +36,7 @@ pub(super) static DISK_THEMES: [Theme; 5] = [
     ALWAYS,
     Theme {
         name: "disks and transfers across power cuts",
-        clusters: &[(1, (1, 1, 1)), (3, (3, 2, 2)), (3, (3, 2, 2)), (3, (3, 2, 1))],
+        clusters: &[(1, (1, 1, 1)), (3, (3, 2, 2)), (3, (3, 2, 2)), (3, (3, 2, 1)), (5, (3, 2, 2))],
         mix: Mix { flushes: 0, updates: 70, transfers: 80, ..MIX },
         ..ALWAYS
     },
