@@ -20,6 +20,10 @@ use crate::version::Version;
 /// take it for abandoned.
 pub(super) const DISTRIBUTED_BYTES_MAX: usize = 8 << 20;
 
+/// How many keys a replicated transaction may have for each millisecond of `request_timeout`. Each of its rounds has to
+/// end within that time, and one that never does could not be settled either.
+const KEYS_PER_TIMEOUT_MS: usize = 25;
+
 /// The keys of a transaction that is being prepared.
 #[derive(Debug)]
 pub(super) struct TransactionKeys {
@@ -53,6 +57,11 @@ pub enum TransactionError {
         DISTRIBUTED_BYTES_MAX >> 20
     )]
     TooLarge,
+    /// There are more keys than this.
+    #[error(
+        "ERR not done: more than {0} keys in one transaction or script; divide it, or use a pipeline without MULTI"
+    )]
+    TooManyKeys(usize),
     /// Nodes of an earlier release are left in the cluster.
     #[error("ERR keys of several slots can be updated at once when all nodes run this release; upgrade {0}")]
     EarlierRelease(String),
@@ -88,6 +97,13 @@ impl ConsistentHashingKvStore {
     pub fn supports_transaction(&self, slots: &[Slot]) -> bool {
         let is_supported = self.quorum().replicas == 1 || self.replica.all_support(Feature::Transactions);
         is_supported && self.have_same_replicas(slots.iter().copied())
+    }
+
+    /// Checks that rounds can update so many keys at once.
+    pub(super) fn check_key_count(&self, keys: usize) -> Result<(), TransactionError> {
+        let timeout_ms = usize::try_from(self.replica.config.request_timeout_ms).unwrap_or(usize::MAX);
+        let keys_max = timeout_ms.saturating_mul(KEYS_PER_TIMEOUT_MS);
+        if keys > keys_max { Err(TransactionError::TooManyKeys(keys_max)) } else { Ok(()) }
     }
 
     /// Whether the same nodes keep all these slots.

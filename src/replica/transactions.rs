@@ -17,6 +17,8 @@ use crate::version::Version;
 /// A transaction that keeps others waiting is settled once it has taken this fraction of `request_timeout`, or at once
 /// if its proposer has restarted. One that is merely slow starts again.
 const SETTLE_DIVISOR: u64 = 4;
+/// It has a millisecond more for each so many keys.
+const KEYS_PER_MS: u64 = 16;
 
 impl Replica {
     /// Serves one request of a peer's transaction. Arguments that lie in `values` are stored without a copy.
@@ -96,7 +98,7 @@ impl Replica {
 
     /// Has the transactions settled that keep an update under `ballot` from `key` and whose proposers have left them.
     pub(super) fn settle_conflicts(&self, key: &[u8], ballot: Version, now: UnixMs) {
-        let is_abandoned = |other, begun_at| self.is_abandoned(other, begun_at, SETTLE_DIVISOR, now);
+        let is_abandoned = |other, begun_at, keys| self.is_abandoned((other, begun_at, keys), SETTLE_DIVISOR, now);
         if let Some(keys) = self.store.keys_to_settle(key, ballot, is_abandoned) {
             self.forwarded.refresh(keys);
         }
@@ -104,13 +106,13 @@ impl Replica {
 
     /// Has all transactions settled that their proposers have left.
     pub(super) fn settle_abandoned(&self, now: UnixMs) {
-        let is_abandoned = |ballot, begun_at| self.is_abandoned(ballot, begun_at, 1, now);
+        let is_abandoned = |ballot, begun_at, keys| self.is_abandoned((ballot, begun_at, keys), 1, now);
         self.store.abandoned_transactions(is_abandoned).into_iter().for_each(|keys| self.forwarded.refresh(keys));
     }
 
     /// Whether the proposer of a transaction has restarted, or it has taken `1 / divisor` of `request_timeout`.
-    fn is_abandoned(&self, ballot: Version, begun_at: UnixMs, divisor: u64, now: UnixMs) -> bool {
+    fn is_abandoned(&self, (ballot, begun_at, keys): (Version, UnixMs, usize), divisor: u64, now: UnixMs) -> bool {
         self.check_incarnation(ballot).is_err()
-            || now.0.abs_diff(begun_at.0) >= self.config.request_timeout_ms / divisor
+            || now.0.abs_diff(begun_at.0) >= self.config.request_timeout_ms / divisor + keys as u64 / KEYS_PER_MS
     }
 }

@@ -75,6 +75,11 @@ impl Intent {
     fn covers(&self, other: &Self) -> bool {
         self.settles && other.keys.iter().all(|(hash, _)| self.has(*hash))
     }
+
+    /// The same, remembered by the ballot of `other`.
+    fn covers_cached(&self, ballot: Version, other: &Self) -> bool {
+        *self.covered.borrow_mut().entry(ballot).or_insert_with(|| self.covers(other))
+    }
 }
 
 impl IntentLists {
@@ -82,9 +87,20 @@ impl IntentLists {
     fn blocking(&self, hash: u64, ballot: Version) -> impl Iterator<Item = (Version, &Intent)> {
         let own = self.by_ballot.get(&ballot);
         let others = self.by_key.get(&hash).into_iter().flatten().filter(move |&&other| other != ballot);
-        others.filter_map(|other| Some((*other, self.by_ballot.get(other)?))).filter(move |(other, intent)| {
-            !own.is_some_and(|own| *own.covered.borrow_mut().entry(*other).or_insert_with(|| own.covers(intent)))
-        })
+        others
+            .filter_map(|other| Some((*other, self.by_ballot.get(other)?)))
+            .filter(move |(other, intent)| !own.is_some_and(|own| own.covers_cached(*other, intent)))
+    }
+
+    /// Whether a transaction is abandoned, and so are all that have begun to settle it. A further one would only
+    /// interrupt these.
+    fn needs_settling(&self, ballot: Version, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) -> bool {
+        let intent = &self.by_ballot[&ballot];
+        let is_left = |ballot, intent: &Intent| is_abandoned(ballot, intent.begun_at, intent.keys.len());
+        let others = intent.keys.first().and_then(|(hash, _)| self.by_key.get(hash)).into_iter().flatten();
+        let mut later = others.filter(|&&other| other > ballot).filter_map(|other| self.by_ballot.get_key_value(other));
+        is_left(ballot, intent)
+            && later.all(|(&later, other)| is_left(later, other) || !other.covers_cached(ballot, intent))
     }
 
     fn remove(&mut self, ballot: Version) -> Option<Intent> {
@@ -180,13 +196,13 @@ impl LocalKvStore {
     }
 
     /// The keys that have to be settled before an update under `ballot` may have this one: those of all transactions in
-    /// its way that `is_abandoned` names, by their ballots and by when they began here.
+    /// its way that `is_abandoned` names, by ballot, beginning and number of keys.
     #[must_use]
     pub fn keys_to_settle(
         &self,
         key: &[u8],
         ballot: Version,
-        is_abandoned: impl Fn(Version, UnixMs) -> bool,
+        is_abandoned: impl Fn(Version, UnixMs, usize) -> bool,
     ) -> Option<Vec<Bytes>> {
         if !self.intents.may_exist() {
             return None;
@@ -196,7 +212,7 @@ impl LocalKvStore {
         let abandoned = lists.blocking(self.hashed(key).hash, ballot);
         // Two that settle others would keep each other from it.
         let abandoned: Vec<_> = abandoned
-            .filter(|(other, intent)| own.is_some() && intent.settles || is_abandoned(*other, intent.begun_at))
+            .filter(|(other, intent)| own.is_some() && intent.settles || lists.needs_settling(*other, &is_abandoned))
             .collect();
         let is_new =
             |asking: &Intent| asking.reported.borrow_mut().insert(abandoned.iter().map(|(other, _)| *other).collect());
@@ -218,14 +234,14 @@ impl LocalKvStore {
         lists.by_ballot.iter().map(|(ballot, intent)| (*ballot, intent.settles, keys(intent))).collect()
     }
 
-    /// The keys of all transactions that `is_abandoned` names, by their ballots and by when they began here.
+    /// The keys of all transactions that `is_abandoned` names, by ballot, beginning and number of keys.
     #[must_use]
-    pub fn abandoned_transactions(&self, is_abandoned: impl Fn(Version, UnixMs) -> bool) -> Vec<Vec<Bytes>> {
+    pub fn abandoned_transactions(&self, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) -> Vec<Vec<Bytes>> {
         if !self.intents.may_exist() {
             return Vec::new();
         }
         let lists = self.intents.lists.lock();
-        let abandoned = lists.by_ballot.iter().filter(|(ballot, intent)| is_abandoned(**ballot, intent.begun_at));
+        let abandoned = lists.by_ballot.iter().filter(|(ballot, _)| lists.needs_settling(**ballot, &is_abandoned));
         abandoned.map(|(_, intent)| intent.keys.iter().map(|(_, key)| key.clone()).collect()).collect()
     }
 

@@ -132,6 +132,10 @@ impl ConsistentHashingKvStore {
         }
         if is_alone {
             self.apply_local(&mut group.updates, false);
+        } else if let Err(error) = self.check_key_count(group.keys.len()) {
+            for update in group.updates.drain(..) {
+                self.send_reply(update.reply_to, transaction_error_reply(&error));
+            }
         }
         if group.updates.is_empty() {
             self.release_keys(&group.keys, false);

@@ -88,9 +88,9 @@ fn only_a_transaction_that_settles_all_of_its_keys_may_override_it() {
     begin(&store, v(10), &KEYS, false);
     begin(&store, v(20), &KEYS[..1], true);
     assert!(!is_promised(&store, KEYS[0], v(20)), "it lacks a key");
-    let wanted = store.keys_to_settle(KEYS[0], v(20), |_, _| true).unwrap();
+    let wanted = store.keys_to_settle(KEYS[0], v(20), |_, _, _| true).unwrap();
     assert!(KEYS.iter().all(|key| wanted.iter().any(|wanted| wanted == *key)));
-    assert_eq!(store.keys_to_settle(KEYS[0], v(20), |_, _| false), None, "its proposer may be at work");
+    assert_eq!(store.keys_to_settle(KEYS[0], v(20), |_, _, _| false), None, "its proposer may be at work");
 
     store.resolve_transaction(v(20), false);
     begin(&store, v(30), &KEYS, true);
@@ -115,4 +115,14 @@ fn what_an_undecided_transaction_has_written_is_not_given_away() {
     assert_eq!(revert(&store, v(10)), RevertResult::Confirmed, "so it was not read");
     store.resolve_transaction(v(10), false);
     assert_eq!(read(), Ok(None));
+}
+
+#[test]
+fn a_transaction_is_left_to_the_one_that_is_settling_it() {
+    let store = store();
+    let to_settle = |up_to| store.abandoned_transactions(|ballot, _, _| ballot <= v(up_to)).len();
+    begin(&store, v(10), &KEYS, false);
+    assert_eq!(to_settle(10), 1);
+    begin(&store, v(20), &KEYS, true);
+    assert_eq!((to_settle(10), to_settle(20)), (0, 2));
 }

@@ -101,7 +101,8 @@ impl Proposal {
         names.dedup();
         names.retain(|name| self.position_of(name).is_none());
         let slots = ascending_slots(names.iter().map(|name| Slot::of_key(name)).chain([self.keys[0].slot]));
-        let is_possible = store.replica.all_support(Feature::Transactions) && store.check_transaction(&slots).is_ok();
+        let is_possible = store.replica.all_support(Feature::Transactions)
+            && store.check_transaction(&slots).and(store.check_key_count(self.keys.len() + names.len())).is_ok();
         if !is_possible || !store.updates.queues.try_acquire(&names) {
             return false;
         }
