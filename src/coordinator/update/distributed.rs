@@ -78,7 +78,8 @@ impl DistributedWrites {
             Err(failure) => return Err(failure),
         };
         if !is_done && self.settles {
-            sleep(jittered(store.replica.config.request_timeout() / PAUSE_DIVISOR, self.ballot)).await;
+            sleep(jittered(store.replica.config.request_timeout() / PAUSE_DIVISOR, self.ballot, store.replica.number))
+                .await;
         }
         if is_done { Ok(()) } else { Err(unfinished(store)) }
     }

@@ -309,7 +309,7 @@ impl Proposal {
                     return self.refuse(&QuorumError::Reverted { acks: 0, needed, reason: Some(CONTENDED.to_owned()) });
                 }
             }
-            self.pause = jittered(self.next_pause, above);
+            self.pause = jittered(self.next_pause, above, store.replica.number);
             self.next_pause = (self.next_pause * 2).min(request_timeout / PAUSE_DIVISOR_MIN);
         }
         AttemptResult::Retry
@@ -330,10 +330,10 @@ impl Proposal {
     }
 }
 
-/// Between a half and the whole of `pause`, chosen by the last digits of a version, which are as good as random.
-pub(super) fn jittered(pause: Duration, version: Version) -> Duration {
-    let share = (version.hlc().0 ^ u64::from(version.node().0) ^ version.incarnation().get()) % 64;
-    pause / 2 + pause.mul_f64(f64::from(u32::try_from(share).unwrap_or_default()) / 128.0)
+/// Between a half and the whole of `pause`, chosen by a hash. It differs between nodes that have met the same version.
+pub(super) fn jittered(pause: Duration, version: Version, node: NodeNumber) -> Duration {
+    let share = fastrand::Rng::with_seed(version.hash64() ^ u64::from(node.0)).u8(..64);
+    pause / 2 + pause.mul_f64(f64::from(share) / 128.0)
 }
 
 impl ProposalKey {
@@ -424,5 +424,20 @@ impl From<Completion> for KeyState {
             Completion::Outcome(Outcome::Failed(error)) => Self::Failed(error),
             Completion::Outcome(Outcome::Read(_)) => unreachable!("a write ends as a write"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::version::{Hlc, Incarnation};
+
+    #[test]
+    fn proposers_that_meet_in_one_millisecond_mostly_go_on_in_different_ones() {
+        let pause = |ms, here, other| {
+            let ballot = Version::new(Hlc::first_of(UnixMs(ms)), NodeNumber(other), Incarnation::new(7));
+            jittered(Duration::from_millis(10), ballot, NodeNumber(here)).as_millis()
+        };
+        assert!((0..100).filter(|&ms| pause(ms, 1, 2) != pause(ms, 2, 1)).count() > 50);
     }
 }
