@@ -23,6 +23,8 @@ const PROBES: usize = 3;
 
 /// Accounts between which clients transfer amounts.
 const ACCOUNTS: usize = 4;
+/// For how many `request_timeout`s after the last fault distributed transactions may stay undecided.
+const SETTLE_TIMEOUTS: usize = 5;
 
 pub(crate) struct Simulation {
     pub(crate) scenario: Scenario,
@@ -151,6 +153,17 @@ impl Simulation {
 
     /// Checks that `node` carries out transfers after the last fault, and that the total is what it was.
     async fn check_transfers(&self, node: usize) -> Result<(), Violation> {
+        let cluster = &self.cluster;
+        // A distributed transaction that the last fault has interrupted may take several attempts to settle.
+        let is_undecided = |node| !cluster.node(node).replica().store.undecided_transactions().is_empty();
+        for _ in 0..SETTLE_TIMEOUTS {
+            if self.scenario.nodes > cluster.config.replication_factor
+                && node == 0
+                && cluster.indices().filter(|&node| cluster.is_running(node)).any(is_undecided)
+            {
+                cluster.sleep_ms(cluster.config.request_timeout_ms).await;
+            }
+        }
         let accounts = &self.accounts;
         let commands =
             [format!("{TRANSFER} {} {} 1", accounts[0], accounts[1]), format!("{TOTAL} {}", accounts.join(" "))];
