@@ -34,6 +34,8 @@ pub async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) {
 }
 
 async fn deliver(peer: NodeNumber, replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) {
+    // A change of members may have ended the last delivery while it waited for its replies.
+    replica.hints.acknowledge(peer, &[]);
     loop {
         replica.hints.wait_for_any(peer).await;
         let changed = replica.cluster_changed.notified();
