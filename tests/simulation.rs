@@ -84,6 +84,15 @@ fn replay(seed: u64) {
 }
 
 #[test]
+fn seeds_that_have_found_bugs_pass() {
+    let seeds: [(&[&str], u64); 3] = [(&["transactions"], 185), (&["members"], 91), (&["members"], 266)];
+    for (themes, seed) in seeds {
+        theme::select_themes(themes);
+        assert_eq!(runner::run(seed).verdict, Ok(()), "seed {seed} of {themes:?}");
+    }
+}
+
+#[test]
 fn a_seed_is_reproducible() {
     for seed in 0..8 {
         let (once, again) = (runner::run(seed), runner::run(seed));

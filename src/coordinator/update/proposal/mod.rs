@@ -316,6 +316,7 @@ impl Proposal {
     }
 
     fn refuse(&self, error: &QuorumError) -> AttemptResult {
+        tracing::debug!(%error, keys = self.keys.len(), "an update has failed");
         AttemptResult::Reply(vec![error_reply(error); self.updates.len()])
     }
 

@@ -80,7 +80,9 @@ impl Proposal {
 
     /// Puts the writes into the commit record, unless the same replicas can accept them all.
     pub(super) fn fill_commit_record(&mut self, store: &ConsistentHashingKvStore, needed: usize) {
-        let Some(place) = self.keys.iter().position(ProposalKey::is_commit_record) else { return };
+        // A commit record alone is refreshed like any other key.
+        let place = self.keys.iter().position(ProposalKey::is_commit_record).filter(|_| self.transaction.is_some());
+        let Some(place) = place else { return };
         let is_written = |key: &&ProposalKey| matches!(&key.state, KeyState::Seen { prepared, .. } if key.must_be_written(prepared, needed));
         let written = self.keys.iter().filter(|key| !key.is_commit_record()).filter(is_written);
         if store.have_same_replicas(written.clone().map(|key| key.slot)) {
