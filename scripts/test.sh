@@ -15,7 +15,7 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 # Time limit of a stage, in case it hangs. Far above what a build from scratch takes on two cores.
-STAGE_SECONDS_MAX=1800
+STAGE_SECONDS_MAX=3000
 
 # Without a backtrace, the message of a failed assertion is easier to find.
 export RUST_BACKTRACE=0
@@ -67,9 +67,11 @@ main() {
     stage 'lints of broken rules' cargo clippy --all-targets --features mutations --locked -- -D warnings
     stage 'lints of scripts' "$ROOT/scripts/lint.sh"
     stage documentation env RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked
+    # Most of the release build uses one core, so the tests are built beside it.
+    # shellcheck disable=SC2016
+    stage builds bash -c 'cargo build --release --locked & cargo test --locked --no-run; tests=$?; wait $! && exit $tests'
     stage tests cargo test --locked
     test_rdb_samples
-    stage release cargo build --release --locked
     RINGKV_BIN=$(release_binary)
     export RINGKV_BIN
     stage smoke "$ROOT/scripts/smoke.sh"
