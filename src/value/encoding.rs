@@ -47,9 +47,7 @@ impl Value {
         ensure(count <= MAX_TREES, "the collection has too many trees")?;
         let mut value = TreeValue::new(kind, count);
         for tree in &mut value.trees {
-            for position in 0..reader.number()? {
-                tree.insert_at(position, reader.bytes()?, reader.bytes()?);
-            }
+            *tree = (0..reader.number()?).map(|_| Ok((reader.bytes()?, reader.bytes()?))).collect::<Result<_, _>>()?;
         }
         reader.finish()?;
         ensure(are_valid_trees(&value), INVALID_ENTRIES)?;

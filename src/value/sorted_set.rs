@@ -3,6 +3,7 @@
 //! A flat one holds members and scores in that order. A large one has two trees: the scores by member, and the members
 //! by score.
 
+use std::hash::BuildHasher;
 use std::ops::Range;
 
 use super::flat::{self, Flat};
@@ -233,11 +234,14 @@ pub(super) fn is_valid_flat(flat: &Flat<'_>) -> bool {
         && flat.iter().is_sorted_by_key(|(member, score)| (unpack(score), member))
 }
 
-/// Whether both trees hold the same members with the same scores.
+/// Whether both trees hold the same members with the same scores. Sums of hashes with a random seed tell that several
+/// times faster than a search for each member.
 pub(super) fn trees_agree(by_member: &Tree, by_score: &Tree) -> bool {
-    by_member.len() == by_score.len()
-        && by_member.iter().all(|(key, packed)| {
-            let score = unpack(packed);
-            is_score(packed) && by_score.get(&score_key(members::split_key(key).1, score)) == Some(score_value(score))
-        })
+    let hasher = foldhash::quality::RandomState::default();
+    let add = |sum: u64, entry: Entry<'_>| sum.wrapping_add(hasher.hash_one(entry));
+    let expected = by_member.iter().try_fold(0, |sum, (key, packed)| {
+        let score = unpack(packed);
+        is_score(packed).then(|| add(sum, (&score_key(members::split_key(key).1, score), score_value(score))))
+    });
+    by_member.len() == by_score.len() && expected == Some(by_score.iter().fold(0, add))
 }

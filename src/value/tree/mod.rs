@@ -18,6 +18,8 @@ use self::leaf::Leaf;
 use self::node::{Node, Put, Subtree};
 use self::reclaim::Reclaimer;
 
+static NEXT_ORIGIN: AtomicU64 = AtomicU64::new(1);
+
 /// A key and its value.
 pub type Entry<'a> = (&'a [u8], &'a [u8]);
 
@@ -163,7 +165,6 @@ impl Tree {
     }
 
     fn put(&mut self, position: usize, entry: Entry<'_>, how: Put) {
-        static NEXT_ORIGIN: AtomicU64 = AtomicU64::new(1);
         let Some(root) = &mut self.root else {
             self.root = Some(Subtree::leaf(Leaf::of(entry)));
             self.origin = NEXT_ORIGIN.fetch_add(1, Ordering::Relaxed);
@@ -186,6 +187,28 @@ impl Tree {
                 }
             }
         }
+    }
+}
+
+/// Builds a tree of full leaves from the bottom up. The entries keep their order.
+impl<'a> FromIterator<Entry<'a>> for Tree {
+    fn from_iter<I: IntoIterator<Item = Entry<'a>>>(entries: I) -> Self {
+        let (mut entries, mut level) = (entries.into_iter().peekable(), Vec::new());
+        while let Some(first) = entries.next() {
+            let mut leaf = Leaf::of(first);
+            while let Some(entry) = entries.next_if(|&entry| leaf.has_room_for(entry)) {
+                leaf.insert(leaf.len(), entry);
+            }
+            level.push(Subtree::leaf(leaf));
+        }
+        while level.len() > 1 {
+            let parent = |children: &[Subtree]| Subtree::inner(children.iter().cloned().collect());
+            level = level.chunks(node::MAX_CHILDREN * 3 / 4).map(parent).collect();
+        }
+        level.pop().map_or_else(Self::new, |root| Self {
+            root: Some(root),
+            origin: NEXT_ORIGIN.fetch_add(1, Ordering::Relaxed),
+        })
     }
 }
 
