@@ -61,7 +61,7 @@ check_cli_values() {
         expect "nil with redis-cli $mode" "" "$(cli "$last" "$mode" GET cli:none)"
         expect "INCR with redis-cli $mode" 1 "$(cli "$first" "$mode" INCR "cli:counter:$mode")"
     done
-    expect "a map in RESP3" $'appendonly\nno' "$(cli "$first" -3 CONFIG GET appendonly | tr ' ' '\n')"
+    expect "a map in RESP3" $'appendonly\nyes' "$(cli "$first" -3 CONFIG GET appendonly | tr ' ' '\n')"
     head -c 10485760 /dev/urandom >"$TEMP/large"
     expect "SET of 10 MB" OK "$(timeout 20 redis-cli -p "$first" -x SET cli:large <"$TEMP/large" 2>&1)"
     expect "GET of 10 MB" "$(sha256sum <"$TEMP/large")" "$(timeout 20 redis-cli -p "$last" GET cli:large | head -c 10485760 | sha256sum)"

@@ -64,7 +64,7 @@ async function checkResp3() {
   const three = await plain(ports[0], { RESP: 3 });
   await checkValues(three, last);
   expect("nil and a value", [null, "x"], (await three.set("nr:resp3", "x")) && (await three.mGet(["nr:none", "nr:resp3"])));
-  expect("a map", "no", (await three.configGet("appendonly")).appendonly);
+  expect("a map", "yes", (await three.configGet("appendonly")).appendonly);
   three.destroy();
 }
 

@@ -148,7 +148,7 @@ def check_resp3(ports):
     three.set("py:resp3", "three")
     expect("RESP2 reads what RESP3 wrote", b"three", two.get("py:resp3"))
     expect("nil and a value in RESP3", [None, b"three"], three.mget("py:none", "py:resp3"))
-    expect("a map in RESP3", {"appendonly": "no"}, decoded(three.config_get("appendonly")))
+    expect("a map in RESP3", {"appendonly": "yes"}, decoded(three.config_get("appendonly")))
 
 
 def decoded(mapping):
