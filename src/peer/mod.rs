@@ -100,9 +100,7 @@ pub use scan::{PeerScanReply, PeerScanRequest, PeerTableCursor, ScanStop, Scanne
 pub use secret_proof::{AcceptedPeer, HandshakeResponder};
 pub use transaction_request::{Intent, TransactionRequest, TransactionWrite};
 pub use update_request::{OmittedValues, UpdateRequest};
-pub use values::{
-    ChunkError, ConnectionValues, OfferedRecord, RemoteValueGuard, ValueRequest, ValueTransfer, encode_offer,
-};
+pub use values::*;
 pub use wire::ParseError;
 
 use crate::ring::{NodeId, NodeNumber};
