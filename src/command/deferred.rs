@@ -15,18 +15,18 @@ use crate::ring::Slot;
 use crate::topology::Quorum;
 
 use super::batch::RequestBatch;
-use super::bitfield::{self, Field};
 use super::blocking::BlockingCommand;
-use super::client_registry::Client;
-use super::connection::SessionState;
+use super::client::client_registry::Client;
+use super::client::connection::SessionState;
 use super::errors::CommandError;
-use super::lcs::{self, LcsOptions};
+use super::key::rename::{self, Move};
+use super::key::scan::{self, Pattern, ScanRequest};
 use super::notifications;
 use super::pubsub::{self, PubSubQuery, PublishRequest};
-use super::rename::{self, Move};
-use super::scan::{self, Pattern, ScanRequest};
 use super::scripting::{self, CacheChange, ScriptCall};
 use super::server::Server;
+use super::string::bitfield::{self, Field};
+use super::string::lcs::{self, LcsOptions};
 use super::transaction::{self, Execution, ScriptedExecution};
 
 /// A command that is served on its own, after the rest of its batch.

@@ -9,22 +9,25 @@ use crate::codec::{Request, reply};
 use crate::ring::Slot;
 use crate::time::UnixMs;
 
+use super::admin::{cluster, config_get, config_set, info, latency, ready, slowlog};
 use super::batch::RequestBatch;
-use super::client_registry::Client;
+use super::catalog::spec::{CommandId, CommandSpec, Flags};
+use super::catalog::table;
+use super::catalog::unsupported::Reason;
+use super::client::client_registry::Client;
+use super::client::{client_commands, connection, control, monitor, tracking};
 use super::deferred::Task;
 use super::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
-use super::expiry::ExpiryUnit;
+use super::internal::peer_commands;
+use super::key::expiry::ExpiryUnit;
+use super::key::read_query::ReadQuery;
+use super::key::scan;
+use super::key::wait::{self, WaitRequest};
 use super::metrics::error_code;
-use super::read_query::ReadQuery;
+use super::pubsub;
 use super::server::Server;
-use super::spec::{CommandId, CommandSpec, Flags};
+use super::string::lcs;
 use super::transaction::Admission;
-use super::unsupported::Reason;
-use super::wait::WaitRequest;
-use super::{
-    client_commands, cluster, config_get, config_set, connection, control, info, latency, lcs, monitor, peer_commands,
-    pubsub, ready, scan, slowlog, table, tracking, wait,
-};
 
 pub(super) use super::deferred::DeferredCommand;
 

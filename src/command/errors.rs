@@ -13,13 +13,14 @@ use std::borrow::Cow;
 
 use thiserror::Error;
 
-use crate::command::scan::KEYS_BYTES_MAX;
-use crate::command::spec::CommandSpec;
 use crate::command::transaction::{COMMANDS_MAX, QUEUE_BYTES_MAX, REPLY_BYTES_MAX, WATCHED_MAX};
-use crate::command::unsupported::Reason;
 use crate::coordinator::TransactionError;
 use crate::pubsub::NAMES_BYTES_MAX;
 use crate::value::WrongType;
+
+use super::catalog::spec::CommandSpec;
+use super::catalog::unsupported::Reason;
+use super::key::scan::KEYS_BYTES_MAX;
 
 /// How many bytes of a name, or of all arguments together, an error repeats.
 pub const QUOTE_BYTES_MAX: usize = 128;

@@ -1,7 +1,8 @@
 //! Tests of the exact texts of errors, and of the client's bytes in them.
 
+use crate::command::catalog::table;
+
 use super::*;
-use crate::command::table;
 
 // The texts were recorded from redis-server 7.0.15; those of CLIENT SETINFO, which it lacks, from 7.2.
 

@@ -14,15 +14,15 @@ use crate::codec::{LARGE_BULK_BYTES, Protocol, reply};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::pubsub::{INVALIDATION_CHANNEL, Message, MessageFeed, NameFilter, SubscriptionKind, SubscriptionQuery};
 
-use super::client_registry::Client;
-use super::connection::SessionState;
-use super::control::ReplyMode;
+use super::batch::recent_updates::UpdatedSlots;
+use super::catalog::spec::{CommandId, CommandSpec};
+use super::client::client_registry::Client;
+use super::client::connection::SessionState;
+use super::client::control::ReplyMode;
+use super::client::tracking::TrackingOptions;
 use super::dispatch::{Context, DeferredCommand, Flow};
 use super::errors::CommandError;
-use super::recent_updates::UpdatedSlots;
 use super::server::Server;
-use super::spec::{CommandId, CommandSpec};
-use super::tracking::TrackingOptions;
 
 /// How many names a client subscribes to or unsubscribes from before other clients are served.
 const NAMES_PER_BATCH: usize = 1024;

@@ -9,8 +9,8 @@ use crate::coordinator::{CurrentValue, UpdateContext, UpdateRef};
 use crate::ring::Slot;
 use crate::store::Record;
 
+use super::catalog::spec::{CommandId, CommandSpec};
 use super::dispatch::{Context, Flow};
-use super::spec::{CommandId, CommandSpec};
 use super::updates::apply_update;
 
 impl Context<'_> {

@@ -12,11 +12,11 @@ use crate::script::ScriptCache;
 use crate::time::UnixMs;
 use crate::tls::Tls;
 
-use super::client_registry::Clients;
+use super::admin::runtime_config::RuntimeConfig;
+use super::client::client_registry::Clients;
+use super::client::pause::Pause;
+use super::internal::rejected_peers::RejectedPeers;
 use super::metrics::Metrics;
-use super::pause::Pause;
-use super::rejected_peers::RejectedPeers;
-use super::runtime_config::RuntimeConfig;
 
 /// Counters for INFO. Sessions add to them; otherwise they are only read and reset.
 #[derive(Debug, Default)]

@@ -12,16 +12,18 @@ use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::Service;
-use super::info::Fields;
-use super::local_client::LocalClient;
-use super::response::HttpError;
 use crate::codec::reply;
-use crate::command::{Server, table};
+use crate::command::Server;
+use crate::command::catalog::table;
 use crate::health::Survey;
 use crate::health::node_report::NodeReport;
 use crate::health::verdict::{Assessment, Row, assess};
 use crate::peer::{PeerMessage, PeerReply};
+
+use super::Service;
+use super::info::Fields;
+use super::local_client::LocalClient;
+use super::response::HttpError;
 
 /// The sections of INFO that each node is asked for.
 const SECTIONS: [&str; 8] =

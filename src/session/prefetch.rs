@@ -20,13 +20,14 @@ use std::task::Poll;
 use smallvec::smallvec;
 use tokio::time::Instant;
 
-use super::Session;
-use super::lookahead::first_argument;
-use crate::command::spec::Flags;
+use crate::command::catalog::spec::Flags;
 use crate::coordinator::{ConsistentHashingKvStore, Operation};
 use crate::store::PrefetchedKey;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
+
+use super::Session;
+use super::lookahead::first_argument;
 
 /// Sessions of a thread that can wait for a prefetch. Each holds a buffer of its own in the meantime.
 const WAITING_MAX: usize = 64;

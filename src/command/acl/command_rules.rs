@@ -3,10 +3,11 @@
 //! The rules are kept beside their result, and only they are shown and stored. So `+@read` also covers the commands that a
 //! later release adds to the category.
 
+use crate::command::catalog::spec::{Categories, CommandId, CommandSpec};
+use crate::command::catalog::table;
+use crate::command::catalog::unsupported::Reason;
+
 use super::rule::{Author, RuleError, is_word};
-use crate::command::spec::{Categories, CommandId, CommandSpec};
-use crate::command::table;
-use crate::command::unsupported::Reason;
 
 /// A set of commands, and the rules that have made it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

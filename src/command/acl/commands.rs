@@ -4,19 +4,20 @@
 
 use ring::rand::{SecureRandom, SystemRandom};
 
+use crate::codec::reply;
+use crate::command::catalog::spec::Categories;
+use crate::command::catalog::table;
+use crate::command::dispatch::{Context, Flow};
+use crate::command::errors::CommandError;
+use crate::command::integer::parse_i64;
+use crate::peer::Feature;
+use crate::version::Version;
+
 use super::command_rules::commands_in;
 use super::permissions::Denial;
 use super::rule::{Author, hex, is_word, join_selectors};
 use super::selector::Selector;
 use super::{DEFAULT_USER, replication};
-use crate::codec::reply;
-use crate::command::dispatch::{Context, Flow};
-use crate::command::errors::CommandError;
-use crate::command::integer::parse_i64;
-use crate::command::spec::Categories;
-use crate::command::table;
-use crate::peer::Feature;
-use crate::version::Version;
 
 /// ACL WHOAMI: the user that the connection acts for.
 pub(in crate::command) fn who_am_i(context: &mut Context<'_>) -> Result<Flow, CommandError> {

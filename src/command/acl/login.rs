@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::catalog::table;
+use crate::command::client::client_registry::Client;
+use crate::command::client::connection::SessionState;
+use crate::command::dispatch::Context;
+use crate::command::errors::CommandError;
+use crate::database::name_of;
+
 use super::permissions::{Denial, Permissions};
 use super::user::hash;
 use super::users::{Account, Users};
-use crate::command::client_registry::Client;
-use crate::command::connection::SessionState;
-use crate::command::dispatch::Context;
-use crate::command::errors::CommandError;
-use crate::command::spec::{CommandId, CommandSpec};
-use crate::command::table;
-use crate::database::name_of;
 
 /// The generation of a connection that began before the node had asked its peers for their users.
 const BEFORE_LOADING: u64 = 0;

@@ -3,10 +3,11 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use crate::command::catalog::spec::CommandSpec;
+use crate::command::errors::CommandError;
+
 use super::rule::{Author, RuleError, SEPARATOR};
 use super::selector::Selector;
-use crate::command::errors::CommandError;
-use crate::command::spec::CommandSpec;
 
 /// Why a request is not allowed. Of several selectors, the one that gets furthest in this order gives the reason.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -1,10 +1,11 @@
 //! A selector: commands, keys and channels that may be used together.
 
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
+use crate::glob::{self, Case};
+
 use super::command_rules::CommandRules;
 use super::permissions::Denial;
 use super::rule::{Author, RuleError, is_word};
-use crate::command::spec::{CommandId, CommandSpec, Flags};
-use crate::glob::{self, Case};
 
 /// What is done with the value of a key. A command such as EXISTS does neither, so any matching pattern allows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

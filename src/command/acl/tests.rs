@@ -1,15 +1,16 @@
 //! Tests of rules, of their stored form, and of merging changes. The conformance cases compare the replies with Redis.
 
-use super::change::Change;
-use super::rule::Author;
-use super::user::{User, hash};
-use super::{DEFAULT_USER, Permissions, Users};
-use crate::command::table;
+use crate::command::catalog::table;
 use crate::command::testing::TestBench;
 use crate::config::Secret;
 use crate::peer::UserDirectory;
 use crate::ring::NodeNumber;
 use crate::version::{Hlc, Incarnation, Version};
+
+use super::change::Change;
+use super::rule::Author;
+use super::user::{User, hash};
+use super::{DEFAULT_USER, Permissions, Users};
 
 #[rustfmt::skip]
 const RULES: &[&str] = &[

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use memchr::memchr;
 use smallvec::SmallVec;
 
-use super::parse_timeout;
 use crate::codec::{Protocol, Request};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Group};
 use crate::command::collections::stream::read_layout;
-use crate::command::spec::{CommandId, CommandSpec, Group};
 use crate::ring::Slot;
+
+use super::parse_timeout;
 
 /// A command that waits until one of its keys has something for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -109,7 +110,8 @@ pub(super) fn strings_of(reply: &Bytes) -> Vec<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{table, testing};
+    use crate::command::catalog::table;
+    use crate::command::testing;
 
     fn parse(line: &str) -> Option<BlockingCommand> {
         let requests = testing::request(line);

@@ -13,17 +13,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::queues::{TURN, Waiter, WaiterId};
 use crate::codec::{Protocol, reply};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, Group};
+use crate::command::catalog::table;
 use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::parse_update;
 use crate::command::server::Server;
-use crate::command::spec::{CommandId, CommandSpec, Flags, Group};
-use crate::command::{parse_update, table};
 use crate::coordinator::CurrentValue;
 use crate::peer::PeerMessage;
 use crate::ring::{NodeNumber, Slot};
+
+use super::queues::{TURN, Waiter, WaiterId};
 
 /// An entry is renewed after each `request_timeout`, and dropped after this many of them.
 const ENTRY_TIMEOUTS: u32 = 3;

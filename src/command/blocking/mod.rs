@@ -20,9 +20,10 @@ use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 
+use super::catalog::spec::CommandSpec;
 use super::dispatch::{Context, DeferredCommand, Flow};
 use super::errors::CommandError;
-use super::spec::CommandSpec;
+
 use queues::WaitQueues;
 use wait::Mailbox;
 

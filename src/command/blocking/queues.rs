@@ -6,12 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::command::is_nil;
-use crate::command::spec::{CommandId, CommandSpec, Group};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Group};
 use crate::coordinator::{CurrentValue, UpdateCommand};
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 use crate::value::Kind;
+
+use super::command::is_nil;
 
 /// How long those behind a woken client wait for it to take its share. After that its node is taken to be gone.
 pub(super) const TURN: Duration = Duration::from_millis(250);
@@ -111,8 +112,9 @@ impl WaitQueues {
 mod tests {
     use super::*;
     use crate::codec::Protocol;
+    use crate::command::catalog::table;
+    use crate::command::parse_update;
     use crate::command::testing::{NOW, TestBench};
-    use crate::command::{parse_update, table};
     use crate::ring::Slot;
 
     #[test]

@@ -10,17 +10,18 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::command::{BlockingCommand, is_nil, strings_of};
-use super::messages::{Message, send};
-use super::queues::WaiterId;
 use crate::codec::reply;
-use crate::command::client_registry::Client;
+use crate::command::catalog::spec::{CommandId, Group};
+use crate::command::client::client_registry::Client;
 use crate::command::server::Server;
-use crate::command::spec::{CommandId, Group};
 use crate::command::{parse_update, updates};
 use crate::coordinator::Outcome;
 use crate::ring::{NodeNumber, Slot};
 use crate::topology::Quorum;
+
+use super::command::{BlockingCommand, is_nil, strings_of};
+use super::messages::{Message, send};
+use super::queues::WaiterId;
 
 /// The pause after a client was woken in vain, so that a replica that is behind does not keep it busy.
 const PAUSE: Duration = Duration::from_millis(1);

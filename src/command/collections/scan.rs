@@ -1,10 +1,11 @@
 //! The arguments and the reply that HSCAN, SSCAN and ZSCAN have in common.
 
-use super::arguments::{integer, is};
 use crate::codec::reply;
 use crate::command::errors::CommandError;
-use crate::command::scan::{COUNT_DEFAULT, parse_cursor};
+use crate::command::key::scan::{COUNT_DEFAULT, parse_cursor};
 use crate::glob::{self, Case};
+
+use super::arguments::{integer, is};
 
 /// Parses a cursor.
 pub(crate) fn cursor(arg: &[u8]) -> Result<u64, CommandError> {

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::catalog::table;
+
 use super::{Metrics, nanos};
-use crate::command::spec::{CommandId, CommandSpec};
-use crate::command::table;
 
 /// The commands of a batch and their times, until [`BatchTimer::finish`].
 #[derive(Debug)]

@@ -20,8 +20,8 @@ mod statistics;
 
 use std::time::Duration;
 
+use super::catalog::spec::CommandId;
 use super::server::Statistics;
-use super::spec::CommandId;
 
 pub(crate) use batch_timer::BatchTimer;
 pub(crate) use errors::ErrorCounts;

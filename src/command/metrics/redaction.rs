@@ -1,7 +1,7 @@
 //! Hides passwords in requests that other clients may see, as Redis does: those of AUTH, HELLO, ACL and settings.
 
 use crate::codec::Request;
-use crate::command::spec::{CommandId, CommandSpec};
+use crate::command::catalog::spec::{CommandId, CommandSpec};
 
 /// Shown in place of a secret.
 pub(crate) const REDACTED: &[u8] = b"(redacted)";
@@ -35,7 +35,7 @@ fn is_secret_setting(setting: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::table;
+    use crate::command::catalog::table;
     use crate::command::testing::request;
 
     fn redacted_words(line: &str) -> String {

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::redaction::redact_arg;
 use crate::codec::Request;
-use crate::command::client_registry::Client;
-use crate::command::spec::CommandSpec;
+use crate::command::catalog::spec::CommandSpec;
+use crate::command::client::client_registry::Client;
 use crate::time::UnixMs;
+
+use super::redaction::redact_arg;
 
 /// Limit of an entry's arguments. The last ones may say how many are missing.
 const ARGS_MAX: usize = 32;
@@ -150,7 +151,7 @@ fn cut(arg: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::table;
+    use crate::command::catalog::table;
     use crate::command::testing::request;
 
     fn words(line: &str, others: u64) -> Vec<String> {

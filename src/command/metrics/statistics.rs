@@ -3,9 +3,10 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::command::catalog::spec::CommandId;
+use crate::command::catalog::table;
+
 use super::histogram::Histogram;
-use crate::command::spec::CommandId;
-use crate::command::table;
 
 /// The counters of one command. Threads that serve different commands do not share a cache line.
 #[derive(Debug, Default)]

@@ -1,6 +1,6 @@
 //! The events of each command, derived from its changes, so that no handler has to know of them.
 
-use crate::command::spec::{CommandId as Id, CommandSpec};
+use crate::command::catalog::spec::{CommandId as Id, CommandSpec};
 use crate::config::EventClasses;
 use crate::coordinator::{Change, UpdateContext};
 use crate::pubsub::KeyEvent;

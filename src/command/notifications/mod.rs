@@ -13,9 +13,9 @@ use crate::codec::reply;
 use crate::coordinator::{ConsistentHashingKvStore, UpdateCommand};
 use crate::ring::Slot;
 
+use super::catalog::spec::{CommandId, CommandSpec};
 use super::dispatch::{Context, DeferredCommand, Flow};
 use super::errors::CommandError;
-use super::spec::{CommandId, CommandSpec};
 use super::updates;
 
 pub(super) use events::add_events;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::codec::reply;
+use crate::command::catalog::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Flags, Group};
 use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
-use crate::command::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Flags, Group};
 use crate::config::EventClasses;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{PeerMessage, PeerReply};

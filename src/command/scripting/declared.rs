@@ -9,8 +9,8 @@ use std::collections::{HashMap, HashSet};
 
 use foldhash::fast::RandomState;
 
-use crate::command::spec::{CommandId, KeySpec};
-use crate::command::table;
+use crate::command::catalog::spec::{CommandId, KeySpec};
+use crate::command::catalog::table;
 
 /// Longer scripts are not examined.
 const SOURCE_BYTES_MAX: usize = 8 << 10;

@@ -23,12 +23,12 @@ use crate::ring::NodeNumber;
 use crate::script::{self, ScriptDigest};
 
 use super::batch::RequestBatch;
-use super::connection::SessionState;
+use super::catalog::spec::{CommandId, CommandSpec};
+use super::client::connection::SessionState;
 use super::dispatch::{Context, DeferredCommand, Flow};
 use super::errors::CommandError;
 use super::integer::parse_i64;
 use super::server::Server;
-use super::spec::{CommandId, CommandSpec};
 use super::transaction::check_nodes;
 
 pub(super) use run::{apply, declared_keys, execute, parse_update};

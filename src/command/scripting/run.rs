@@ -11,11 +11,13 @@ use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
 use crate::command::acl::{Denial, Permissions};
+use crate::command::admin::persistence::limits::OUT_OF_MEMORY;
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
+use crate::command::catalog::table;
 use crate::command::errors::CommandError;
-use crate::command::persistence::limits::OUT_OF_MEMORY;
-use crate::command::spec::{CommandId, CommandSpec, Flags};
+use crate::command::key::databases;
 use crate::command::transaction::context::{MissingKeys, TransactionContext};
-use crate::command::{databases, table, updates};
+use crate::command::updates;
 use crate::coordinator::{UpdateCommand, UpdateContext};
 use crate::database::{Database, name_of};
 use crate::pubsub::Message;

@@ -3,7 +3,7 @@
 //!
 //! An update gets the current values of its keys once, and returns all changes together. A [`TransactionContext`] keeps
 //! a working copy of each key in between. Every command on keys runs on these copies: the handlers of
-//! [`crate::command::updates`] and the replies of [`crate::command::read_query`] serve a single command and a
+//! [`crate::command::updates`] and the replies of [`crate::command::key::read_query`] serve a single command and a
 //! transaction alike. A copy is made only of a key that changes.
 //!
 //! A command may name a key that the update was not given. Then it works on this node's own copy where that is possible,
@@ -20,10 +20,14 @@ use foldhash::fast::RandomState;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
+use crate::command::admin::config_get;
+use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::catalog::table;
+use crate::command::client::connection;
 use crate::command::errors::CommandError;
-use crate::command::read_query::{self, ReadQuery};
-use crate::command::spec::{CommandId, CommandSpec};
-use crate::command::{bitfield, config_get, connection, lcs, table, updates};
+use crate::command::key::read_query::{self, ReadQuery};
+use crate::command::string::{bitfield, lcs};
+use crate::command::updates;
 use crate::coordinator::{Change, CurrentValue, Interruption, RunScope, UpdateContext};
 use crate::pubsub::{Message, OwnedMessage};
 use crate::ring::Slot;

@@ -20,12 +20,15 @@ use crate::database::Database;
 use crate::peer::Feature;
 use crate::ring::Slot;
 
-use super::connection::{SessionState, requires_auth_for};
+use super::catalog::spec::{CommandId, CommandSpec, Flags};
+use super::client::connection::{SessionState, requires_auth_for};
+use super::client::monitor;
 use super::dispatch::{Context, DeferredCommand, Flow};
 use super::errors::CommandError;
+use super::key::databases;
 use super::server::Server;
-use super::spec::{CommandId, CommandSpec, Flags};
-use super::{acl, databases, monitor, pubsub, updates};
+use super::{acl, pubsub, updates};
+
 use queue::QueuedCommands;
 
 pub(super) use queue::{COMMANDS_MAX, QUEUE_BYTES_MAX};
@@ -139,7 +142,7 @@ impl Context<'_> {
         acl::check(self, spec)?;
         pubsub::check_allowed(self.state, spec)?;
         if self.batch.checks_writes {
-            super::persistence::check_write(self, spec)?;
+            super::admin::persistence::check_write(self, spec)?;
         }
         let Some(transaction) = &mut self.state.transaction else { return Ok(Admission::Serve) };
         if matches!(spec.id, Id::Multi | Id::Exec | Id::Discard | Id::Watch | Id::Quit | Id::Reset) {

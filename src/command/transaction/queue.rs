@@ -10,8 +10,8 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::codec::{LARGE_BULK_BYTES, Request};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
-use crate::command::spec::{CommandId, CommandSpec, Flags};
 use crate::database::Database;
 
 use super::context::is_executable;
@@ -202,7 +202,7 @@ impl fmt::Debug for QueuedCommands {
 mod tests {
     use super::super::super::testing::request;
     use super::*;
-    use crate::command::table;
+    use crate::command::catalog::table;
 
     fn queue(commands: &[&str]) -> QueuedCommands {
         let mut queue = QueuedCommands::default();

@@ -9,14 +9,16 @@ use smallvec::SmallVec;
 
 use crate::codec::{Protocol, Requests, reply};
 use crate::command::batch::RequestBatch;
-use crate::command::client_registry::Client;
-use crate::command::connection::SessionState;
+use crate::command::catalog::spec::CommandId;
+use crate::command::catalog::table;
+use crate::command::client::client_registry::Client;
+use crate::command::client::connection::SessionState;
 use crate::command::deferred::run_deferred;
 use crate::command::dispatch::{Flow, Invocation, dispatch};
 use crate::command::errors::CommandError;
+use crate::command::key::wait;
 use crate::command::server::Server;
-use crate::command::spec::CommandId;
-use crate::command::{scripting, table, updates, wait};
+use crate::command::{scripting, updates};
 use crate::coordinator::{Outcomes, UpdateCommand};
 use crate::ring::Slot;
 

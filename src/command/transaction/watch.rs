@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use crate::command::connection::SessionState;
+use crate::command::client::connection::SessionState;
 use crate::command::errors::CommandError;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
 use crate::ring::Slot;

@@ -12,8 +12,9 @@ use foldhash::fast::RandomState;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
+use crate::command::catalog::table;
 use crate::command::errors::CommandError;
-use crate::command::{scripting, table, updates};
+use crate::command::{scripting, updates};
 use crate::coordinator::{UpdateCommand, UpdateContext};
 use crate::ring::Slot;
 use crate::version::Version;

@@ -1,8 +1,8 @@
 //! BITFIELD with operations that write.
 
 use crate::codec::reply;
-use crate::command::bitfield::parse_operations;
 use crate::command::errors::CommandError;
+use crate::command::string::bitfield::parse_operations;
 use crate::coordinator::UpdateContext;
 
 use super::{UpdateContextExt, check_length};

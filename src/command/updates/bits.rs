@@ -1,8 +1,8 @@
 //! SETBIT and BITOP.
 
-use crate::command::bits;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::string::bits;
 use crate::coordinator::UpdateContext;
 
 use super::{CurrentString, UpdateContextExt};

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
-use crate::command::read_query::TimeUnit;
+use crate::command::key::read_query::TimeUnit;
 use crate::coordinator::{CurrentValue, UpdateContext};
 use crate::time::UnixMs;
 

@@ -1,7 +1,7 @@
 //! INCRBYFLOAT: a value that is a decimal fraction.
 
 use crate::command::errors::CommandError;
-use crate::command::long_double::LongDouble;
+use crate::command::string::long_double::LongDouble;
 use crate::coordinator::UpdateContext;
 
 use super::UpdateContextExt;

@@ -26,11 +26,13 @@ use crate::store::ascending_slots;
 use crate::time::UnixMs;
 use crate::value::Value;
 
+use super::catalog::spec::{CommandId, CommandSpec, Flags};
+use super::catalog::table;
 use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
+use super::key::read_query;
 use super::server::Server;
-use super::spec::{CommandId, CommandSpec, Flags};
-use super::{notifications, read_query, scripting, table, transaction};
+use super::{notifications, scripting, transaction};
 
 /// The longest value that a command may produce, which is Redis' own limit.
 const VALUE_BYTES_MAX: usize = 512 << 20;

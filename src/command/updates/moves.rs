@@ -9,9 +9,9 @@ use bytes::{Buf, Bytes};
 use smallvec::smallvec;
 
 use crate::codec::Protocol;
-use crate::command::databases::parse_database;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::key::databases::parse_database;
 use crate::coordinator::{CurrentValue, UpdateCommand, UpdateContext};
 use crate::database::Database;
 use crate::ring::Slot;

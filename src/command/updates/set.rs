@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::command::errors::CommandError;
-use crate::command::expiry::{ExpiryUnit, SetCondition, parse_get_ex_options, parse_set_options};
+use crate::command::key::expiry::{ExpiryUnit, SetCondition, parse_get_ex_options, parse_set_options};
 use crate::coordinator::{CurrentValue, UpdateContext};
 
 use super::UpdateContextExt;

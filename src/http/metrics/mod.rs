@@ -3,8 +3,10 @@
 mod exposition;
 mod names;
 
+use crate::command::catalog::table;
+use crate::command::{Server, not_ready_reason};
+
 use super::info::Fields;
-use crate::command::{Server, not_ready_reason, table};
 
 use exposition::{Exposition, Labels};
 use names::Mapping;

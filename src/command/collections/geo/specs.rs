@@ -1,11 +1,12 @@
 //! The descriptions of the commands on positions.
 
+use crate::command::catalog::spec::{
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySearch, KeySpec,
+};
+
 use super::members;
 use super::query::Form;
 use super::search::search;
-use crate::command::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySearch, KeySpec,
-};
 
 const READ: &[&str] = &["RO", "access"];
 const OVERWRITTEN: &[&str] = &["OW", "update"];

@@ -1,7 +1,10 @@
 //! The specifications of the commands on hashes.
 
+use crate::command::catalog::spec::{
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+};
+
 use super::{read, write};
-use crate::command::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
 
 const KEY: Argument = Argument::key();
 const FIELD: Argument = Argument::new("field", ArgumentKind::String);

@@ -1,12 +1,13 @@
 //! The commands that change a hash.
 
-use super::open;
 use crate::command::collections::arguments::integer;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
-use crate::command::long_double::LongDouble;
+use crate::command::string::long_double::LongDouble;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
+
+use super::open;
 
 /// HSET key field value \[field value ...\].
 pub(super) fn hset(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {

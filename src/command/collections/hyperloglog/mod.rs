@@ -12,9 +12,11 @@ mod sparse;
 #[cfg(test)]
 mod tests;
 
+use crate::command::catalog::spec::{
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+};
 use crate::command::errors::CommandError;
 use crate::command::integer::saturating_i64;
-use crate::command::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
 

@@ -1,8 +1,11 @@
 //! The specifications of the commands on lists.
 
-use super::ends::End;
-use super::{by_index, by_value, ends};
-use crate::command::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
+use crate::command::catalog::spec::{
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+};
+
+use super::ends::{self, End};
+use super::{by_index, by_value};
 
 const KEY: Argument = Argument::key();
 const ELEMENT: Argument = Argument::new("element", ArgumentKind::String);

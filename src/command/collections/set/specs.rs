@@ -1,7 +1,10 @@
 //! The specifications of the commands on sets.
 
+use crate::command::catalog::spec::{
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+};
+
 use super::{algebra, members};
-use crate::command::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
 
 const KEY: Argument = Argument::key();
 const MEMBER: Argument = Argument::new("member", ArgumentKind::String);

@@ -1,9 +1,10 @@
 //! The descriptions of SORT and `SORT_RO`.
 
-use super::sort;
-use crate::command::spec::{
+use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySearch, KeySpec,
 };
+
+use super::sort;
 
 const SOURCE: KeySpec = KeySpec::first(&["RO", "access"]);
 const PATTERNS: KeySpec = KeySpec::movable(KeySearch::SortPatterns, 2, &["RO", "access"]);

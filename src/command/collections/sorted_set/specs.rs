@@ -1,11 +1,14 @@
 //! The descriptions of the commands on sorted sets.
 
+use crate::command::catalog::spec::{
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+};
+
 use super::bounds::By;
 use super::bounds::Direction::{Ascending, Descending};
 use super::combine::{Operation, Output, combine};
-use super::range::Form;
-use super::{add, members, pop, range};
-use crate::command::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
+use super::range::{self, Form};
+use super::{add, members, pop};
 
 const READ: &[&str] = &["RO", "access"];
 const POPPED: &[&str] = &["RW", "access", "delete"];

@@ -1,7 +1,10 @@
 //! The specifications of the commands on streams.
 
+use crate::command::catalog::spec::{
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+};
+
 use super::{claim, groups, info, pending, range, read, write};
-use crate::command::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
 
 const KEY: Argument = Argument::key();
 const ID: Argument = string("id");

@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::TransactionContext;
 use crate::codec::reply;
-use crate::command::cursor::CursorFormat;
+use crate::command::catalog::spec::CommandId;
 use crate::command::errors::CommandError;
-use crate::command::scan::{self, Pattern, ScanRequest};
-use crate::command::spec::CommandId;
+use crate::command::key::cursor::CursorFormat;
+use crate::command::key::scan::{self, Pattern, ScanRequest};
 use crate::coordinator::{Interruption, KeyListing, RunScope, ScanRange};
 use crate::database::{Database, name_of};
 use crate::ring::{ScanPosition, Slot};
 use crate::value::Kind;
+
+use super::TransactionContext;
 
 /// The memory of all listings of one update, and what a key or a listing takes beside its bytes.
 const LISTED_BYTES_MAX: usize = 64 << 20;

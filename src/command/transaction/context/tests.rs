@@ -1,9 +1,10 @@
 //! Commands in a transaction: they see one another, and reply as they do outside.
 
+use crate::command::catalog::table::visible;
+use crate::value::ValueRef;
+
 use super::super::super::testing::{NOW, TestBench};
 use super::*;
-use crate::command::table::visible;
-use crate::value::ValueRef;
 
 /// Keys and the values that they hold.
 type Held<'a> = &'a [(&'a str, Option<&'static str>)];

@@ -1,0 +1,195 @@
+//! CONFIG GET, CONFIG RESETSTAT, TIME, and the options of FLUSHALL.
+//!
+//! Clients and benchmarks read a few settings when they start. These settings exist under their Redis names, with the
+//! values that apply to this node. ringkv's own settings follow, under their names in cluster.toml, with dashes.
+//! [`super::config_set`] changes those that can change at run time.
+
+#![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::codec::reply;
+use crate::command::dispatch::{Context, DeferredCommand, Flow};
+use crate::command::errors::CommandError;
+use crate::command::glob::{self, Case};
+use crate::command::server::Server;
+use crate::time::UnixMs;
+
+use super::tls_settings;
+
+/// Shown instead of a password.
+const HIDDEN: &str = "(hidden)";
+
+/// CONFIG GET: the settings whose names match one of the patterns, each once.
+pub(crate) fn get(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let patterns: Vec<&[u8]> = context.request.args().skip(2).collect();
+    let settings = settings(context.server);
+    let matching: Vec<(&[u8], &str)> =
+        settings.iter().filter_map(|(name, value)| Some((shown_name(name, &patterns)?, value.as_str()))).collect();
+    let (out, protocol) = (&mut context.batch.out, context.state.protocol);
+    reply::map(out, protocol, matching.len());
+    for (name, value) in matching {
+        reply::bulk(out, name);
+        reply::bulk(out, value.as_bytes());
+    }
+    Ok(Flow::Next)
+}
+
+/// CONFIG RESETSTAT: resets the counters of INFO.
+pub(crate) fn reset_statistics(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    context.server.metrics.reset(&context.server.statistics);
+    context.server.store.replica.memory.evicted_keys.store(0, Ordering::Relaxed);
+    Ok(context.ok())
+}
+
+/// TIME: the node's clock, as seconds and microseconds. Its resolution is a millisecond.
+pub(crate) fn time(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    write_time(context.now, &mut context.batch.out);
+    Ok(Flow::Next)
+}
+
+/// The reply of TIME.
+pub(crate) fn write_time(now: UnixMs, out: &mut Vec<u8>) {
+    let (seconds, milliseconds) = (now.0 / 1000, now.0 % 1000);
+    reply::array(out, 2);
+    reply::bulk(out, seconds.to_string().as_bytes());
+    reply::bulk(out, (milliseconds * 1000).to_string().as_bytes());
+}
+
+/// FLUSHALL and FLUSHDB. ASYNC and SYNC are accepted and make no difference: the keys are gone when the reply is sent,
+/// and their memory is freed in the background.
+pub(crate) fn flush(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let options: Vec<&[u8]> = context.request.args().skip(1).take(2).collect();
+    match options.as_slice() {
+        [] => {}
+        [mode] if mode.eq_ignore_ascii_case(b"async") || mode.eq_ignore_ascii_case(b"sync") => {}
+        _ => return Err(CommandError::Syntax),
+    }
+    let is_all = context.request.arg(0).eq_ignore_ascii_case(b"flushall");
+    Ok(if is_all { Flow::defer(DeferredCommand::FlushAll) } else { context.flush_database() })
+}
+
+/// The name under which a setting is shown if it matches one of `patterns`. A pattern that is the plain name, in any
+/// case, is repeated as the client wrote it.
+fn shown_name<'a>(name: &'a str, patterns: &[&'a [u8]]) -> Option<&'a [u8]> {
+    let pattern = patterns.iter().find(|pattern| glob::matches(pattern, name.as_bytes(), Case::Insensitive))?;
+    Some(if pattern.eq_ignore_ascii_case(name.as_bytes()) { pattern } else { name.as_bytes() })
+}
+
+/// All settings by name, without the cluster's secret. Of the password it only says that one is set.
+pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
+    let replica = &server.store.replica;
+    let (cluster, server_config, runtime_config) = (&replica.config, &server.settings, &server.runtime_config);
+    let yes_or_no = |on: bool| if on { "yes" } else { "no" }.to_owned();
+    let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs()).to_string();
+    let addr = &server.node.addr;
+    let host = addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host);
+    let disk = replica.disk.as_ref().map(|disk| disk.config()).unwrap_or_default();
+    let mut settings = vec![
+        ("save", disk.save.to_string()),
+        ("appendonly", yes_or_no(disk.appendonly)),
+        ("appendfsync", disk.appendfsync.to_string()),
+        ("dir", std::path::absolute(&disk.dir).unwrap_or(disk.dir).display().to_string()),
+        ("maxmemory", replica.memory.limit().to_string()),
+        ("maxmemory-policy", replica.memory.policy().to_string()),
+        ("databases", runtime_config.databases().to_string()),
+        ("maxclients", runtime_config.max_clients().to_string()),
+        ("proto-max-bulk-len", runtime_config.max_value_bytes().to_string()),
+        ("timeout", seconds(runtime_config.idle_timeout())),
+        ("tcp-keepalive", seconds(runtime_config.tcp_keepalive())),
+        ("client-output-buffer-limit", runtime_config.output_limits().to_string()),
+        ("protected-mode", yes_or_no(runtime_config.protected_mode())),
+        ("bind", host.to_owned()),
+        ("port", server.port.to_string()),
+        ("slowlog-log-slower-than", server.metrics.slow_log.slower_than().to_string()),
+        ("slowlog-max-len", server.metrics.slow_log.len_max().to_string()),
+        ("latency-tracking", "yes".to_owned()),
+        ("latency-tracking-info-percentiles", "50 99 99.9".to_owned()),
+        ("requirepass", if runtime_config.has_password() { HIDDEN } else { "" }.to_owned()),
+        ("io-threads", server_config.worker_threads.to_string()),
+        ("cluster-enabled", yes_or_no(runtime_config.cluster_enabled())),
+        // A slot without enough nodes does not affect the other slots.
+        ("cluster-require-full-coverage", "no".to_owned()),
+        ("notify-keyspace-events", server.store.replica.subscriptions.events.latest().1.to_string()),
+        ("supervised", server_config.supervised.to_string()),
+        ("http", server_config.http.clone().unwrap_or_default()),
+        ("replication-factor", replica.topology.quorum.replicas.to_string()),
+        ("write-quorum", replica.topology.quorum.write.to_string()),
+        ("read-quorum", replica.topology.quorum.read.to_string()),
+        ("virtual-nodes", replica.membership.state().settings.virtual_nodes.to_string()),
+        ("request-timeout-ms", cluster.request_timeout_ms.to_string()),
+        ("max-clock-drift-ms", cluster.max_clock_drift_ms.to_string()),
+        ("sync-timeout-ms", cluster.sync_timeout_ms.to_string()),
+        ("hint-ttl-ms", cluster.hint_ttl_ms.to_string()),
+        ("read-repair-chance", cluster.read_repair_chance.to_string()),
+        ("hint-bytes-max", server_config.hint_bytes_max.to_string()),
+        ("anti-entropy-interval-ms", server_config.anti_entropy_interval_ms.to_string()),
+    ];
+    settings.extend(tls_settings::all(server));
+    settings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::testing::TestBench;
+
+    #[test]
+    fn settings_are_found_by_name_and_by_pattern_each_once() {
+        let mut bench = TestBench::single_node();
+        assert_eq!(bench.ask("CONFIG GET save"), "*2\r\n$4\r\nsave\r\n$0\r\n\r\n");
+        assert_eq!(bench.ask("CONFIG GET SAVE"), "*2\r\n$4\r\nSAVE\r\n$0\r\n\r\n");
+        let both = "*4\r\n$4\r\nsave\r\n$0\r\n\r\n$10\r\nappendonly\r\n$2\r\nno\r\n";
+        assert_eq!(bench.ask("CONFIG GET save APPENDO* save s?ve"), both);
+        assert_eq!(bench.ask("CONFIG GET nothing"), "*0\r\n");
+        assert_eq!(bench.ask("CONFIG GET ["), "*0\r\n");
+        bench.ask("HELLO 3");
+        assert_eq!(bench.ask("CONFIG GET save"), "%1\r\n$4\r\nsave\r\n$0\r\n\r\n");
+        assert_eq!(bench.ask("CONFIG GET nothing"), "%0\r\n");
+    }
+
+    #[test]
+    fn settings_show_the_values_of_the_node() {
+        let bench = TestBench::three_nodes();
+        let settings = settings(&bench.server);
+        let value = |name: &str| settings.iter().find(|(other, _)| *other == name).map(|(_, value)| value.as_str());
+        assert_eq!(value("replication-factor"), Some("3"));
+        assert_eq!(value("write-quorum"), Some("2"));
+        assert_eq!(value("bind"), Some("127.0.0.1"));
+        assert_eq!(value("port"), Some("7001"));
+        assert_eq!(value("databases"), Some("16"));
+        assert_eq!(value("read-repair-chance"), Some("0.01"));
+        assert_eq!(value("hint-bytes-max"), Some("67108864"));
+    }
+
+    #[test]
+    fn no_setting_reveals_the_secret() {
+        let mut bench = TestBench::three_nodes();
+        assert!(bench.server.store.replica.config.secret.is_some(), "there is one to be kept");
+        let all = bench.ask("CONFIG GET *");
+        assert!(!all.contains("between us") && !all.contains("secret"), "{all}");
+        assert_eq!(bench.ask("CONFIG GET requirepass"), "*2\r\n$11\r\nrequirepass\r\n$0\r\n\r\n");
+    }
+
+    #[test]
+    fn time_is_seconds_and_microseconds() {
+        let mut bench = TestBench::single_node();
+        assert_eq!(bench.ask("TIME"), "*2\r\n$10\r\n1700000000\r\n$6\r\n123000\r\n");
+    }
+
+    #[test]
+    fn flush_is_for_the_whole_cluster_in_either_mode() {
+        let mut bench = TestBench::single_node();
+        for request in ["FLUSHALL", "FLUSHALL ASYNC", "flushall sync"] {
+            assert_eq!(
+                bench.ask_with_flow(request),
+                (String::new(), Flow::defer(DeferredCommand::FlushAll)),
+                "{request}"
+            );
+        }
+        for request in ["FLUSHALL FOO", "FLUSHALL ASYNC SYNC", "FLUSHDB a b c"] {
+            assert_eq!(bench.ask_with_flow(request), ("-ERR syntax error\r\n".to_owned(), Flow::Next), "{request}");
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! INFO: the state and the counters of this node, in the sections and under the names that tools know from Redis.
+//!
+//! Fields of Redis that have no meaning here, or that this node does not count, are left out rather than sent as 0.
+//! `# Ring` and `# Convergence` hold what Redis does not have.
+//!
+//! Tools split a line at its colon and merge the fields of all sections into one map. So a line has exactly one colon,
+//! whatever a name or a path contains ([`line::escape`]), and each field appears only once, in the first section that
+//! has it.
+
+#![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
+
+mod convergence;
+mod line;
+mod persistence;
+mod process;
+mod section;
+mod statistics;
+
+use std::cell::OnceCell;
+use std::collections::HashSet;
+use std::env;
+use std::fmt::{Display, Write as _};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use redis_protocol::resp3::types::VerbatimStringFormat;
+
+use crate::codec::reply;
+use crate::command::client::connection::REDIS_VERSION;
+use crate::command::dispatch::{Context, Flow};
+use crate::command::errors::CommandError;
+use crate::command::server::Server;
+use crate::database::Database;
+use crate::peer::{Health, LinkState, LinkStatus};
+use crate::pubsub::SubscriptionKind;
+use crate::replica::Replica;
+use crate::ring::NodeNumber;
+use crate::store::{ExpiryStats, StoreCounts};
+use crate::time::UnixMs;
+use crate::version::Hlc;
+
+use convergence::sync_percent;
+use section::Section;
+
+const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
+
+/// INFO: all sections, or those named.
+pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let sections = Section::select(context.request.args().skip(1));
+    let mut report = Report::new(context.server, context.now);
+    for section in sections {
+        report.add(section);
+    }
+    let (out, protocol) = (&mut context.batch.out, context.state.protocol);
+    reply::verbatim(out, protocol, &VerbatimStringFormat::Text, report.text.as_bytes());
+    Ok(Flow::Next)
+}
+
+/// CONFIG RESETSTAT for the expired keys. The store keeps counting them, so INFO subtracts their number at the reset.
+pub(crate) fn reset_expired_keys(context: &Context<'_>) {
+    let server = context.server;
+    server.metrics.lookups.reset_expired(server.store.replica.store.expired_keys());
+}
+
+/// The text of the reply while it is being written.
+struct Report<'a> {
+    server: &'a Server,
+    now: UnixMs,
+    /// Computed at most once per reply, because it visits every slot.
+    counts: OnceCell<StoreCounts>,
+    /// The names of the fields so far.
+    field_names: HashSet<String>,
+    text: String,
+}
+
+impl<'a> Report<'a> {
+    fn new(server: &'a Server, now: UnixMs) -> Self {
+        Self { server, now, counts: OnceCell::new(), field_names: HashSet::new(), text: String::new() }
+    }
+
+    fn add(&mut self, section: Section) {
+        let gap = if self.text.is_empty() { "" } else { "\r\n" };
+        let _ = write!(self.text, "{gap}# {}\r\n", section.title());
+        match section {
+            Section::Server => self.add_server(),
+            Section::Clients => self.add_clients(),
+            Section::Memory => self.add_memory(),
+            Section::Persistence => self.add_persistence(),
+            Section::Stats => self.add_stats(),
+            Section::Replication => self.add_replication(),
+            Section::Cpu => self.add_cpu(),
+            Section::CommandStatistics => self.add_command_statistics(),
+            Section::ErrorStatistics => self.add_error_statistics(),
+            Section::LatencyStatistics => self.add_latency_statistics(),
+            Section::Cluster => self.field("cluster_enabled", u8::from(self.server.runtime_config.cluster_enabled())),
+            Section::Keyspace => self.add_keyspace(),
+            Section::Ring => self.add_ring(),
+            Section::Convergence => self.add_convergence(),
+        }
+    }
+
+    fn field(&mut self, name: impl Display, value: impl Display) {
+        let name = name.to_string();
+        if !self.field_names.contains(&name) {
+            let _ = write!(self.text, "{name}:{}\r\n", line::escape(value.to_string()));
+            self.field_names.insert(name);
+        }
+    }
+
+    /// Adds a number of bytes, and the same number in human-readable form.
+    fn bytes(&mut self, name: &str, bytes: u64) {
+        self.field(name, bytes);
+        self.field(format_args!("{name}_human"), human(bytes));
+    }
+
+    fn counter(&mut self, name: &str, counter: &AtomicU64) {
+        self.field(name, counter.load(Ordering::Relaxed));
+    }
+
+    fn counts(&self) -> StoreCounts {
+        *self.counts.get_or_init(|| self.server.store.replica.store.counts())
+    }
+
+    fn add_server(&mut self) {
+        let server = self.server;
+        let uptime_seconds = self.now.0.saturating_sub(server.started_at.0) / 1000;
+        self.field("redis_version", REDIS_VERSION);
+        self.field("ringkv_version", env!("CARGO_PKG_VERSION"));
+        self.field("redis_mode", "standalone");
+        self.field("os", process::operating_system());
+        self.field("arch_bits", usize::BITS);
+        self.field("process_id", std::process::id());
+        self.field("run_id", &server.run_id);
+        self.field("tcp_port", server.port);
+        self.field("server_time_usec", self.now.0.saturating_mul(1000));
+        self.field("uptime_in_seconds", uptime_seconds);
+        self.field("uptime_in_days", uptime_seconds / SECONDS_PER_DAY);
+        self.field("executable", env::current_exe().unwrap_or_default().display());
+        self.field("config_file", server.config_file.as_deref().unwrap_or(Path::new("")).display());
+        self.field("io_threads_active", u8::from(server.settings.worker_threads > 1));
+    }
+
+    fn add_clients(&mut self) {
+        let server = self.server;
+        let clients = server.clients.all();
+        let peers = clients.iter().filter(|client| client.info().peer.is_some()).count();
+        self.field("connected_clients", clients.len() - peers);
+        self.field("cluster_connections", peers);
+        self.field("maxclients", server.runtime_config.max_clients());
+        self.field("blocked_clients", self.server.clients.blocked.count());
+        self.field("tracking_clients", self.server.store.replica.store.observers().tracker_count());
+    }
+
+    /// Allocated memory is not counted, so `used_memory` is what the operating system counts: the resident pages of the
+    /// process, including code and free blocks of the allocator.
+    fn add_memory(&mut self) {
+        let memory = process::memory();
+        self.bytes("used_memory", memory.resident);
+        self.bytes("used_memory_rss", memory.resident);
+        self.bytes("used_memory_peak", memory.resident_peak);
+        let hundredths = (10_000 * memory.resident).checked_div(memory.resident_peak).unwrap_or(0);
+        self.field("used_memory_peak_perc", format_args!("{}.{:02}%", hundredths / 100, hundredths % 100));
+        self.bytes("total_system_memory", memory.system);
+        let replica = &self.server.store.replica;
+        // The size of the data, which the limit applies to, is counted only while there is a limit.
+        if replica.memory.limit() > 0 {
+            self.field("used_memory_dataset", replica.store.used_bytes());
+            self.field("maxmemory_reached", u8::from(replica.is_full()));
+        }
+        self.bytes("maxmemory", replica.memory.limit() as u64);
+        self.field("maxmemory_policy", replica.memory.policy());
+    }
+
+    fn add_stats(&mut self) {
+        let (statistics, lookups) = (&self.server.statistics, &self.server.metrics.lookups);
+        let [commands, input, output] = self.server.metrics.rates.per_second();
+        self.counter("total_connections_received", &statistics.connections);
+        self.counter("total_commands_processed", &statistics.commands);
+        self.field("instantaneous_ops_per_sec", commands);
+        self.counter("total_net_input_bytes", &statistics.input_bytes);
+        self.counter("total_net_output_bytes", &statistics.output_bytes);
+        self.field("instantaneous_input_kbps", kilobytes(input));
+        self.field("instantaneous_output_kbps", kilobytes(output));
+        self.counter("rejected_connections", &statistics.rejected_connections);
+        self.counter("protocol_errors", &statistics.protocol_errors);
+        let expired_keys = self.server.store.replica.store.expired_keys();
+        self.field("expired_keys", lookups.expired_since_reset(expired_keys));
+        self.counter("evicted_keys", &self.server.store.replica.memory.evicted_keys);
+        self.field("keyspace_hits", lookups.hits());
+        self.field("keyspace_misses", lookups.misses());
+        let subscriptions = &self.server.store.replica.subscriptions;
+        self.field("pubsub_channels", subscriptions.name_count(SubscriptionKind::Channel));
+        self.field("pubsub_patterns", subscriptions.name_count(SubscriptionKind::Pattern));
+        self.field("pubsubshard_channels", subscriptions.name_count(SubscriptionKind::ShardChannel));
+        self.field("total_error_replies", self.server.metrics.errors.total());
+    }
+
+    /// In Redis' sense there is no replication: every node is a master and none follows another.
+    fn add_replication(&mut self) {
+        let server = self.server;
+        self.field("role", "master");
+        self.field("connected_slaves", 0);
+        self.field("master_failover_state", "no-failover");
+        self.field("master_replid", &server.run_id);
+        self.field("master_repl_offset", 0);
+        self.field("repl_backlog_active", 0);
+    }
+
+    fn add_cpu(&mut self) {
+        let cpu = process::cpu();
+        self.field("used_cpu_sys", cpu.system);
+        self.field("used_cpu_user", cpu.user);
+        self.field("used_cpu_sys_children", cpu.children_system);
+        self.field("used_cpu_user_children", cpu.children_user);
+    }
+
+    /// The keys that this node holds, including those that other nodes hold as well. DBSIZE counts the keys of the
+    /// cluster.
+    fn add_keyspace(&mut self) {
+        let counts = self.counts().live_keys_by_database;
+        for (database, keys) in Database::all().zip(counts).filter(|&(_, keys)| keys > 0) {
+            let ExpiryStats { keys: expires, average_ttl_ms } =
+                self.server.store.replica.store.expiry_stats(database, self.now);
+            self.field(
+                format_args!("db{}", database.number()),
+                format_args!("keys={keys},expires={expires},avg_ttl={average_ttl_ms}"),
+            );
+        }
+    }
+
+    fn add_ring(&mut self) {
+        let replica = &self.server.store.replica;
+        let config = &replica.config;
+        self.field("node_id", replica.topology.name(replica.number));
+        self.field("cluster_name", &config.name);
+        self.field("replication_factor", replica.topology.quorum.replicas);
+        self.field("write_quorum", replica.topology.quorum.write);
+        self.field("read_quorum", replica.topology.quorum.read);
+        let state = replica.membership.state();
+        self.field("virtual_nodes", state.settings.virtual_nodes);
+        self.field("topology_epoch", state.epoch);
+        self.field("topology_changing", u8::from(!state.is_stable()));
+        self.counter("records_moved", &replica.convergence.records_moved);
+        self.field("ring_fingerprint", replica.topology.ring.fingerprint());
+        self.field("start_number", replica.incarnation().get());
+        self.add_record_counts();
+        self.field("clock", clock(replica.clock.last()));
+        self.field("forwarded_requests", self.server.store.forwarded());
+        self.field("slots_owned", slots_owned(replica));
+        self.field("slots_syncing", replica.syncing.count());
+        self.add_peers();
+    }
+
+    fn add_record_counts(&mut self) {
+        let counts = self.counts();
+        self.field("keys_held", counts.live_keys);
+        self.field("records_held", counts.records);
+        self.field("tombstones", counts.tombstones);
+        self.field("open_records", counts.uncommitted_records);
+        self.field("open_bytes", counts.uncommitted_bytes);
+        self.field("open_records_closed_early", counts.committed_early);
+    }
+
+    fn add_peers(&mut self) {
+        let store = &self.server.store;
+        let topology = &*store.replica.topology;
+        let peers: Vec<(NodeNumber, LinkStatus)> = topology
+            .numbers()
+            .filter(|node| *node != store.replica.number)
+            .filter_map(|node| Some((node, store.peers.status(node)?)))
+            .collect();
+        self.field("peers_known", peers.len());
+        self.field("peers_up", peers.iter().filter(|(_, status)| status.state == LinkState::Up).count());
+        for (position, (node, status)) in peers.iter().enumerate() {
+            let is_syncing = store.replica.is_peer_syncing(*node);
+            let with_tls = topology.member(*node).filter(|member| member.tls_address.is_some());
+            // The link may use the TLS port, but `port` is the one that the node announces.
+            let address = with_tls.map_or(status.address.as_str(), |member| member.address(false));
+            let (host, port) = line::host_and_port(address);
+            let tls = with_tls
+                .map(|member| format!(",tls_port={}", line::host_and_port(member.address(true)).1))
+                .unwrap_or_default();
+            // The newest protocol version that the peer supports: 5 is that of the first release, 0 means that there
+            // was no handshake yet.
+            let speaks = store.replica.peer_newest_protocol(*node).unwrap_or_default();
+            let line = format!(
+                "id={},host={host},port={port},state={},health={},link_age_ms={},clock_offset_ms={},in_flight={},speaks={speaks}{tls}",
+                topology.name(*node),
+                peer_state(status.state, is_syncing),
+                peer_health(status.health, is_syncing),
+                status.age.as_millis(),
+                status.clock_offset_ms,
+                status.requests_in_flight
+            );
+            self.field(format_args!("peer{position}"), line);
+        }
+    }
+}
+
+/// The number of slots of which this node is a replica.
+fn slots_owned(replica: &Replica) -> u16 {
+    let share = replica.topology.ring.shares().get(replica.number.as_usize()).copied().unwrap_or_default();
+    share.primary_slots + share.replica_slots
+}
+
+/// The health of a peer in one word. A syncing peer replies, but does not count toward any quorum.
+fn peer_health(health: Health, is_syncing: bool) -> &'static str {
+    match health {
+        Health::Alive | Health::Suspect if is_syncing => "syncing",
+        Health::Alive | Health::Suspect | Health::Down => health.word(),
+    }
+}
+
+fn peer_state(link: LinkState, is_syncing: bool) -> &'static str {
+    match link {
+        LinkState::Down => "down",
+        LinkState::Up if is_syncing => "syncing",
+        LinkState::Up => "up",
+    }
+}
+
+/// A reading of the hybrid logical clock, as its milliseconds and its counter within them.
+fn clock(reading: Hlc) -> String {
+    let wall = reading.wall();
+    format!("{wall}-{}", reading.0 - Hlc::first_of(wall).0)
+}
+
+/// Bytes as kilobytes with two decimals.
+fn kilobytes(bytes: u64) -> String {
+    let hundredths = u128::from(bytes) * 100 / 1024;
+    format!("{}.{:02}", hundredths / 100, hundredths % 100)
+}
+
+/// Bytes in the largest unit that does not exceed them, truncated to two decimals.
+fn human(bytes: u64) -> String {
+    let units = ["K", "M", "G", "T", "P", "E"];
+    let Some(power) = (bytes.checked_ilog2().unwrap_or(0) / 10).checked_sub(1) else { return format!("{bytes}B") };
+    let unit = 1_u64 << (10 * (power + 1));
+    let hundredths = u128::from(bytes % unit) * 100 / u128::from(unit);
+    format!("{}.{hundredths:02}{}", bytes / unit, units[power as usize])
+}
+
+#[cfg(test)]
+mod tests;

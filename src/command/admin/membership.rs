@@ -1,0 +1,127 @@
+//! CLUSTER JOIN, LEAVE, SET, CANCEL and PROGRESS: changes of the members and the quorums. Each replies as soon as the
+//! members have agreed to carry the change out.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::codec::reply;
+use crate::command::dispatch::{Context, Flow};
+use crate::command::errors::CommandError;
+use crate::config::{check_announced, check_name};
+use crate::replica::membership::Proposer;
+use crate::topology::{ChangeRequest, NewMember, TopologyFile};
+
+/// `CLUSTER JOIN name address [TLS address] [REPLACE member] [CONFIGURED]`: replies with what the new node needs to start.
+pub(crate) fn join(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let invalid = |reason| CommandError::text(format!("ERR {reason}"));
+    let mut words = words(context)?.into_iter();
+    let (name, address) = words.next().zip(words.next()).ok_or(CommandError::Syntax)?;
+    let (mut member, mut is_configured) = (NewMember { name, address, ..NewMember::default() }, false);
+    while let Some(option) = words.next() {
+        match option.to_ascii_uppercase().as_str() {
+            "TLS" => member.tls_address = Some(words.next().ok_or(CommandError::Syntax)?),
+            "REPLACE" => member.replaces = Some(words.next().ok_or(CommandError::Syntax)?),
+            "CONFIGURED" => is_configured = true,
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    check_name(&member.name).map_err(invalid)?;
+    member
+        .tls_address
+        .iter()
+        .chain([&member.address])
+        .try_for_each(|address| check_announced(address))
+        .map_err(invalid)?;
+    let (config, settings) = (&context.server.store.replica.config, &context.server.settings);
+    if !is_configured && (!config.users.is_empty() || config.secret != settings.requirepass) {
+        return Err(CommandError::text(
+            "ERR this cluster has a secret or users; start the new node with --config and their file",
+        ));
+    }
+    if settings.tls_replication && member.tls_address.is_none() {
+        return Err(CommandError::text("ERR the nodes of this cluster use TLS; start the new node with --tls-port"));
+    }
+    request(context, ChangeRequest::Join(member))
+}
+
+/// `CLUSTER LEAVE name [name ...]`.
+pub(crate) fn leave(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    request(context, ChangeRequest::Leave(words(context)?))
+}
+
+/// `CLUSTER SET setting value [setting value ...]`.
+pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let words = words(context)?;
+    let (pairs, []) = words.as_chunks() else { return Err(CommandError::Syntax) };
+    let parse = |[name, value]: &[String; 2]| Some((name.to_ascii_lowercase().replace('-', "_"), value.parse().ok()?));
+    request(
+        context,
+        ChangeRequest::Set(pairs.iter().map(parse).collect::<Option<_>>().ok_or(CommandError::NotAnInteger)?),
+    )
+}
+
+/// `CLUSTER CANCEL`.
+pub(crate) fn cancel(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    if context.server.store.replica.membership.state().change.is_none() {
+        return Err(CommandError::text("ERR no change is under way"));
+    }
+    request(context, ChangeRequest::Cancel)
+}
+
+/// `CLUSTER PROGRESS`.
+#[expect(clippy::unnecessary_wraps, reason = "all commands have one signature")]
+pub(crate) fn progress(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let store = Arc::clone(&context.server.store);
+    Ok(Flow::task(async move {
+        let mut out = Vec::new();
+        reply::bulk(&mut out, Proposer { replica: &store.replica, peers: &*store.peers }.describe().await.as_bytes());
+        out
+    }))
+}
+
+/// `RMEMBER request`, between nodes.
+pub(crate) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let peer = context.state.peer.ok_or(CommandError::HandshakeRequired("rmember"))?;
+    context.server.store.replica.serve_membership(peer, context.request.arg(1)).encode(&mut context.batch.out);
+    Ok(Flow::Next)
+}
+
+/// The arguments of the subcommand. Errors repeat them, so they must be short and printable.
+fn words(context: &Context<'_>) -> Result<Vec<String>, CommandError> {
+    const WORD_BYTES_MAX: usize = 300;
+    let is_plain = |word: &&str| word.len() <= WORD_BYTES_MAX && !word.contains(char::is_control);
+    let text = |word| str::from_utf8(word).ok().filter(is_plain).map(String::from).ok_or(CommandError::Syntax);
+    context.request.args().skip(2).map(text).collect()
+}
+
+fn request(context: &Context<'_>, request: ChangeRequest) -> Result<Flow, CommandError> {
+    let (store, reached_at) = (Arc::clone(&context.server.store), reached_at(context));
+    // It would come back in epoch 0 and acknowledge writes alone.
+    if store.replica.config.replication_factor == 1 && store.replica.disk.is_none() {
+        return Err(CommandError::text(
+            "ERR a cluster that began with one copy of each key can change only if its nodes have a --dir",
+        ));
+    }
+    Ok(Flow::task(async move {
+        let (replica, mut out) = (&*store.replica, Vec::new());
+        match (Proposer { replica, peers: &*store.peers }.request(&request, reached_at).await, &request) {
+            (Err(error), _) => reply::error(&mut out, &error),
+            (Ok(state), ChangeRequest::Join(new)) => {
+                let number = state.named(&new.name).expect("it has joined").number();
+                let file = TopologyFile::new(&replica.config, number, Arc::unwrap_or_clone(state));
+                reply::bulk(&mut out, &serde_json::to_vec(&file).expect("it consists of numbers, strings and lists"));
+            }
+            (Ok(_), _) => reply::ok(&mut out),
+        }
+        out
+    }))
+}
+
+/// The addresses of a single node that binds all addresses of its machine, or a free port: as this client has reached it.
+fn reached_at(context: &Context<'_>) -> Option<(String, Option<String>)> {
+    let server = context.server;
+    check_announced(server.store.replica.config.nodes[0].announced()).err()?;
+    let host = context.client.local_address.parse::<SocketAddr>().ok()?.ip().to_canonical();
+    let at = |port| SocketAddr::new(host, port).to_string();
+    Some((at(server.port), server.settings.tls_port.map(at)))
+}

@@ -1,0 +1,13 @@
+//! Commands for operators: the state of the node and of the cluster, and their settings.
+
+pub(super) mod cluster;
+pub(super) mod config_get;
+pub(super) mod config_set;
+pub(super) mod info;
+pub(super) mod latency;
+pub(super) mod membership;
+pub(super) mod persistence;
+pub(super) mod ready;
+pub(super) mod runtime_config;
+pub(super) mod slowlog;
+pub(super) mod tls_settings;

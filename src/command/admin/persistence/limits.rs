@@ -1,0 +1,46 @@
+//! What a full memory or a failed disk means for commands: refusals, and the update by which keys are evicted.
+
+use crate::command::catalog::spec::{CommandSpec, Flags};
+use crate::command::dispatch::Context;
+use crate::command::errors::CommandError;
+use crate::command::updates::UpdateContextExt;
+use crate::coordinator::UpdateContext;
+use crate::replica::DISK_UNWELL;
+use crate::ring::Slot;
+use crate::version::Version;
+
+/// The error for a command that may add data, as clients know it from Redis.
+pub(in crate::command) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
+/// Refuses a client's write that cannot be taken at present. Needed only while
+/// [`Replica::refuses_writes`](crate::replica::Replica::refuses_writes).
+pub(crate) fn check_write(context: &Context<'_>, spec: &CommandSpec) -> Result<(), CommandError> {
+    let replica = &context.server.store.replica;
+    if spec.is_internal() || context.resume_at > 0 {
+        return Ok(());
+    }
+    if spec.flags.contains(Flags::WRITE) && replica.is_only_disk_unwell() {
+        return Err(CommandError::text(DISK_UNWELL));
+    }
+    if spec.flags.contains(Flags::DENYOOM) {
+        let args: Vec<&[u8]> = context.request.args().collect();
+        if spec.key_positions(&args).into_iter().any(|position| replica.is_slot_full(Slot::of_key(args[position]))) {
+            return Err(CommandError::text(OUT_OF_MEMORY));
+        }
+    }
+    Ok(())
+}
+
+/// REVICT key version DELETE|KEEP: deletes a key, or writes it again unchanged, if it still has this version.
+pub(super) fn evict(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let version = Version::parse(context.args[2]).ok_or(CommandError::Syntax)?;
+    let current = context.current[0].filter(|current| current.version == version);
+    match (context.args[3], current) {
+        (b"DELETE", Some(_)) => context.delete(0),
+        (b"KEEP", Some(current)) => context.expire(0, current.expires_at),
+        (b"DELETE" | b"KEEP", None) => {}
+        _ => return Err(CommandError::Syntax),
+    }
+    context.integer(current.is_some().into());
+    Ok(())
+}

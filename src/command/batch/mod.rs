@@ -1,0 +1,543 @@
+//! A batch: requests of one client that arrived together and are dispatched before anything is awaited.
+//!
+//! Replies keep the order of the requests, although all remote work of the batch runs concurrently. Replies that are
+//! known during dispatch are written to [`RequestBatch::out`]. For every other reply, a [`PendingReply`] holds its
+//! position and the number of operations whose outcomes it is made from. When all operations have completed,
+//! [`RequestBatch::finish`] puts the replies together.
+
+mod multi_key;
+mod queries;
+pub(super) mod read_window;
+pub(super) mod read_your_writes;
+pub(super) mod recent_updates;
+pub(super) mod reply_writer;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::codec::{Protocol, Requests, reply};
+use crate::coordinator::{
+    ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, Outcomes, PendingPublish, QuorumError,
+    UpdateCommand, WrittenSlots,
+};
+use crate::peer::{ReadRecord, ReadValue};
+use crate::ring::Slot;
+use crate::store::LARGE_BYTES;
+use crate::time::UnixMs;
+use crate::topology::Quorum;
+use crate::value::Value;
+
+use super::catalog::spec::CommandId;
+use super::key::read_query::{self, ReadQuery};
+use super::metrics::{BatchTimer, error_code};
+use read_window::ReadWindow;
+use read_your_writes::ReadYourWrites;
+use recent_updates::RecentUpdates;
+use reply_writer::{LargeValue, ReplyWriter, push_large};
+
+use multi_key::MultiKeyResult;
+
+pub(crate) use multi_key::PartialReply;
+
+/// Maximum number of operations in one batch. The remaining requests wait for the next batch, so that one client's
+/// pipeline cannot occupy the node, nor its replies the memory.
+const OPERATIONS_MAX: usize = 1024;
+
+/// Size of a short reply, to estimate the size of all replies.
+const SHORT_REPLY_BYTES: usize = 8;
+
+/// Bytes of replies after which a batch ends, so that they are sent before more are made.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+
+/// How the outcomes of a command's operations become its reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ReplyKind {
+    /// The reply to this query, from the outcome of one read.
+    Read(ReadQuery),
+    /// The number of reads that found a live record, plus the count in [`RequestBatch::multi_key`].
+    Existing,
+    /// The number of deleted live records, by writes and by updates, plus the count in [`RequestBatch::multi_key`].
+    Deleted,
+    /// `OK` if all writes succeeded.
+    Stored,
+    /// The reply that an update has made itself.
+    Updated,
+    /// The reply to a query, from the outcomes of reading its keys.
+    Query,
+    /// How many subscribers have got a message.
+    Published,
+    /// Part of a command with many keys: adds its count or failure to [`RequestBatch::multi_key`] and makes no reply
+    /// yet.
+    Partial(PartialReply),
+    /// The next `members` pending replies belong to one command: if an operation of any of them failed, the error
+    /// replaces all bytes up to `end`.
+    Group {
+        /// The end of the command's reply in [`RequestBatch::out`].
+        end: usize,
+        /// The number of pending replies that belong to the command.
+        members: usize,
+    },
+}
+
+/// Capacity for this many pending replies is kept between batches, however few a batch has.
+const REPLIES_KEPT: usize = 64;
+
+/// A reply that is made once the outcomes of its operations are known.
+#[derive(Clone, Copy, Debug)]
+struct PendingReply {
+    /// Which command is answered.
+    command: CommandId,
+    /// The position of the reply in [`RequestBatch::out`].
+    at: usize,
+    operations: usize,
+    /// The number of updates that belong to the reply.
+    updates: usize,
+    /// Keys that were counted during dispatch, in addition to those that the operations count.
+    counted: i64,
+    kind: ReplyKind,
+    protocol: Protocol,
+}
+
+/// The requests of one batch: their operations, and the replies as far as they are known.
+#[derive(Debug, Default)]
+pub struct RequestBatch {
+    /// Whether the node refused some writes or published events when the batch began, so that each command is checked.
+    pub(crate) checks_writes: bool,
+    /// Replies that are known during dispatch; after [`Self::finish`], all replies.
+    pub(crate) out: Vec<u8>,
+    /// Large values that belong between the bytes of `out`, in order, and their total size.
+    large: Vec<LargeValue>,
+    large_bytes: usize,
+    /// The commands of the batch and their times, for the statistics.
+    pub(crate) timer: BatchTimer,
+    replies: Vec<PendingReply>,
+    operations: Operations,
+    /// Reads that are answered by writes of the same batch.
+    own_reads: ReadYourWrites,
+    /// Updates, in order. They run concurrently with the operations.
+    updates: Vec<UpdateCommand>,
+    /// The slots of the keys that they update.
+    updated_slots: SmallVec<[Slot; 4]>,
+    /// The request that the next batch continues, with keys in place of names.
+    pub(super) qualified: Option<Box<Requests>>,
+    /// Whether the request that is being dispatched has them.
+    pub(super) is_qualified: bool,
+    /// Queries whose keys are among the reads, and then their replies.
+    queries: Vec<UpdateCommand>,
+    query_replies: VecDeque<Bytes>,
+    /// Messages that were sent to other nodes, whose subscribers are still to be counted.
+    publishes: Vec<PendingPublish>,
+    /// The numbers of subscribers that have got these messages.
+    receiver_counts: VecDeque<u64>,
+    /// The number of updates that belong to the pending replies so far.
+    assigned_updates: usize,
+    /// The slots of the reads and of the writes among the operations.
+    read_slots: Vec<Slot>,
+    write_slots: Vec<Slot>,
+    /// Limits the number of reads, depending on the size of earlier replies.
+    read_window: ReadWindow,
+    /// The slots that this connection has written since WAIT last found all replicas equal.
+    pub(crate) written_slots: WrittenSlots,
+    /// The slots that this connection has updated recently.
+    pub(crate) recent_updates: RecentUpdates,
+    /// The result of a command with many keys, kept across its batches. It changes only while replies are put together,
+    /// in order.
+    multi_key: MultiKeyResult,
+}
+
+impl RequestBatch {
+    /// Queues a read of `key`. Its outcome belongs to the next pending reply.
+    pub(crate) fn push_read(&mut self, slot: Slot, key: Bytes) {
+        self.read_slots.push(slot);
+        self.operations.push(Operation { slot, key, kind: OperationKind::Read });
+    }
+
+    /// Answers a read of `key` from a write of the same batch, if there is one. The outcome belongs to the next pending
+    /// reply.
+    #[inline]
+    pub(crate) fn try_read_own(&mut self, slot: Slot, key: &[u8], now: UnixMs) -> bool {
+        !self.write_slots.is_empty() && self.read_own_write(slot, key, now)
+    }
+
+    #[inline(never)]
+    fn read_own_write(&mut self, slot: Slot, key: &[u8], now: UnixMs) -> bool {
+        self.write_slots.contains(&slot) && self.own_reads.try_add(&self.operations, key, now)
+    }
+
+    /// Queues a write of `key`. Its outcome belongs to the next pending reply.
+    #[inline(always)]
+    #[allow(clippy::inline_always, reason = "an operation is made where it stays, and not moved there")]
+    pub(crate) fn push_write(&mut self, slot: Slot, key: Bytes, value: Option<Bytes>, expires_at: Option<UnixMs>) {
+        self.write_slots.push(slot);
+        self.operations.push(Operation { slot, key, kind: OperationKind::Write { value, expires_at } });
+    }
+
+    /// Queues an update and adds its reply.
+    pub(crate) fn push_update_with_reply(&mut self, update: UpdateCommand) {
+        let protocol = update.protocol;
+        self.push_update(update);
+        self.push_reply(0, ReplyKind::Updated, protocol);
+    }
+
+    /// Queues an update. Its reply belongs to the next pending reply.
+    pub(crate) fn push_update(&mut self, update: UpdateCommand) {
+        match &update.keys[..] {
+            [_] => self.updated_slots.push(update.slot),
+            _ => self.updated_slots.extend(update.slots()),
+        }
+        self.updates.push(update);
+    }
+
+    /// Whether everything that the connection has written before has been sent, so that a message may follow.
+    pub(crate) fn may_publish(&self) -> bool {
+        self.write_slots.is_empty() && self.updates.is_empty() && self.publishes.len() < OPERATIONS_MAX
+    }
+
+    /// Adds the reply to a message that was sent to other nodes.
+    pub(crate) fn push_publish(&mut self, pending: PendingPublish, protocol: Protocol) {
+        self.publishes.push(pending);
+        self.push_reply(0, ReplyKind::Published, protocol);
+    }
+
+    /// Waits until other nodes have counted the subscribers that got the messages of this batch.
+    pub(crate) async fn count_receivers(&mut self, store: &ConsistentHashingKvStore) {
+        for pending in std::mem::take(&mut self.publishes) {
+            let count = store.count_receivers(pending).await;
+            self.receiver_counts.push_back(count);
+        }
+    }
+
+    /// Whether [`Self::count_receivers`] has anything to wait for.
+    pub(crate) fn has_publishes(&self) -> bool {
+        !self.publishes.is_empty()
+    }
+
+    /// Replies with a value that is too large to be copied.
+    #[cold]
+    pub(crate) fn push_large_value(&mut self, value: Bytes) {
+        self.large_bytes += value.len();
+        push_large(&mut self.out, &mut self.large, value);
+    }
+
+    /// Takes the large values, which are sent between the bytes of [`RequestBatch::out`].
+    pub(crate) fn take_large(&mut self) -> Vec<LargeValue> {
+        self.large_bytes = 0;
+        std::mem::take(&mut self.large)
+    }
+
+    /// Adds a reply that is made from the outcomes of the last `operations` operations queued.
+    pub(crate) fn push_reply(&mut self, operations: usize, kind: ReplyKind, protocol: Protocol) {
+        self.push_counted_reply(operations, 0, kind, protocol);
+    }
+
+    /// As [`RequestBatch::push_reply`], for a reply that counts keys, `counted` of them already. This count must not be
+    /// added to [`RequestBatch::multi_key`] yet, because the replies before this one are not made yet.
+    pub(crate) fn push_counted_reply(&mut self, operations: usize, counted: i64, kind: ReplyKind, protocol: Protocol) {
+        let command = self.timer.current().id;
+        let updates = self.updates.len() - self.assigned_updates;
+        self.assigned_updates = self.updates.len();
+        self.replies.push(PendingReply { command, at: self.out.len(), operations, updates, counted, kind, protocol });
+    }
+
+    /// The index of the next pending reply, for [`RequestBatch::group_replies`].
+    pub(crate) fn reply_count(&self) -> usize {
+        self.replies.len()
+    }
+
+    /// Makes one reply of everything since byte `at` and pending reply `first`: if one of the operations fails, the
+    /// client gets only the error.
+    pub(crate) fn group_replies(&mut self, at: usize, first: usize, protocol: Protocol) {
+        let kind = ReplyKind::Group { end: self.out.len(), members: self.replies.len() - first };
+        let command = self.timer.current().id;
+        self.replies.insert(first, PendingReply { command, at, operations: 0, updates: 0, counted: 0, kind, protocol });
+    }
+
+    /// Whether this batch writes or updates `slot`. A read of the slot has to wait for that, unless a write of the
+    /// batch answers it.
+    pub(crate) fn has_write_of(&self, slot: Slot) -> bool {
+        self.write_slots.contains(&slot) || self.has_update_of(slot)
+    }
+
+    /// Whether this batch reads or updates `slot`. A write of the slot has to wait for that.
+    pub(crate) fn has_read_of(&self, slot: Slot) -> bool {
+        self.read_slots.contains(&slot) || self.has_update_of(slot)
+    }
+
+    /// Whether an update of `slot` may be added to this batch. Updates are ordered only among each other, so the batch
+    /// must neither read nor write the slot.
+    pub(crate) fn may_update(&self, slot: Slot) -> bool {
+        !self.read_slots.contains(&slot) && !self.write_slots.contains(&slot)
+    }
+
+    /// As [`Self::may_update`], for an update of keys in these slots. One of several slots is not ordered among the
+    /// others.
+    pub(crate) fn may_update_all(&self, slots: &[Slot]) -> bool {
+        match slots {
+            [slot] => self.may_update(*slot),
+            _ => slots.iter().all(|&slot| self.may_update(slot) && !self.has_update_of(slot)),
+        }
+    }
+
+    /// Whether this batch updates `slot`. Commands that depend on the result have to wait for it.
+    #[inline]
+    pub(crate) fn has_update_of(&self, slot: Slot) -> bool {
+        self.updated_slots.contains(&slot)
+    }
+
+    /// Whether the batch has no replies and no operations yet.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.out.is_empty() && self.replies.is_empty() && self.operations.is_empty() && self.updates.is_empty()
+    }
+
+    /// How many more operations fit into this batch.
+    pub(crate) fn room(&self) -> usize {
+        OPERATIONS_MAX.saturating_sub(self.operations.len() + self.own_reads.len() + self.updates.len())
+    }
+
+    /// Whether the batch should end before the next command.
+    pub(crate) fn is_full(&self) -> bool {
+        self.room() == 0
+            || self.read_slots.len() >= self.read_window.reads_max()
+            || self.out.len() + self.large_bytes + self.own_reads.value_bytes() >= REPLY_BYTES_MAX
+    }
+
+    /// Whether operations have to be started or pending replies made.
+    #[inline]
+    pub(crate) fn has_pending(&self) -> bool {
+        !self.replies.is_empty() || !self.operations.is_empty()
+    }
+
+    /// The quorum for the operations of this batch, given the client's `own` one. It is larger if a read has to see a
+    /// recent update of the same connection.
+    #[inline]
+    pub(crate) fn quorum(&self, own: Quorum, configured: Quorum, now: UnixMs) -> Quorum {
+        if self.recent_updates.may_concern(&self.read_slots, now) { own.after_updates(configured) } else { own }
+    }
+
+    /// Takes the operation of a batch that consists of one operation and its reply, as those of a client without
+    /// pipelining do. Then there is nothing to put together, and [`RequestBatch::finish_single`] makes the reply.
+    pub(crate) fn take_single(&mut self) -> Option<Operation> {
+        let is_single = self.operations.len() == 1
+            && self.replies.len() == 1
+            && self.updates.is_empty()
+            && self.queries.is_empty()
+            && self.own_reads.is_unused()
+            && self.out.is_empty()
+            && self.large.is_empty();
+        if !is_single {
+            return None;
+        }
+        self.read_slots.clear();
+        self.write_slots.drain(..).for_each(|slot| self.written_slots.insert(slot));
+        self.operations.pop()
+    }
+
+    /// Makes the only reply, after [`RequestBatch::take_single`].
+    pub(crate) fn finish_single(&mut self, outcome: &Outcome) {
+        let outcomes = std::slice::from_ref(outcome);
+        let totals = ReadTotals::of(outcomes);
+        self.timer.add_lookups(totals.reads, totals.found);
+        self.read_window.adapt(totals.reads, totals.bytes, OPERATIONS_MAX);
+        let pending = self.replies.pop().expect("a reply is wanted");
+        render(&pending, outcomes, &mut self.multi_key, &mut self.out, &mut self.large);
+        count_error(&mut self.timer, pending.command, &self.out);
+    }
+
+    /// Takes the operations that have to be started.
+    pub(crate) fn take_operations(&mut self) -> Operations {
+        self.own_reads.complete(&self.operations);
+        self.read_slots.clear();
+        self.write_slots.drain(..).for_each(|slot| self.written_slots.insert(slot));
+        let empty = Operations::with_capacity(self.operations.len());
+        std::mem::replace(&mut self.operations, empty)
+    }
+
+    /// Takes the updates that have to be started, and the slots of their keys.
+    pub(crate) fn take_updates(&mut self) -> (Vec<UpdateCommand>, SmallVec<[Slot; 4]>) {
+        self.updated_slots.iter().for_each(|&slot| self.written_slots.insert(slot));
+        self.assigned_updates = 0;
+        (std::mem::take(&mut self.updates), std::mem::take(&mut self.updated_slots))
+    }
+
+    /// The reads that replicas have to answer after all, because the write that should have answered them failed.
+    /// `outcomes` are those of the operations.
+    pub(crate) fn reads_to_retry(&self, outcomes: &Outcomes) -> Operations {
+        self.own_reads.reads_to_retry(outcomes, self.read_window.reads_max())
+    }
+
+    /// Adds the outcomes of the reads that writes have answered to those of the operations, and adapts the read window.
+    /// `retried` are the outcomes of [`RequestBatch::reads_to_retry`].
+    pub(crate) fn merge_own_reads(&mut self, outcomes: Outcomes, retried: Outcomes) -> Outcomes {
+        let totals = ReadTotals::of(&outcomes);
+        self.read_window.adapt(totals.reads, totals.bytes, OPERATIONS_MAX);
+        self.own_reads.merge(outcomes, retried)
+    }
+
+    /// Puts all replies together, in order: those known during dispatch and those made from `outcomes`; `updated` are
+    /// the replies of the updates.
+    #[allow(clippy::needless_pass_by_value, reason = "nobody has a use for the outcomes afterwards")]
+    pub(crate) fn finish(&mut self, outcomes: Outcomes, updated: Vec<Bytes>) {
+        if self.replies.is_empty() {
+            return;
+        }
+        let totals = ReadTotals::of(&outcomes);
+        self.timer.add_lookups(totals.reads, totals.found);
+        let room = self.replies.len() * SHORT_REPLY_BYTES + totals.bytes.min(LARGE_BYTES);
+        let mut writer = ReplyWriter::new(std::mem::take(&mut self.out), std::mem::take(&mut self.large), room);
+        let (mut outcomes, mut updated) = (outcomes.as_slice(), updated.into_iter());
+        let mut pending_replies = std::mem::take(&mut self.replies);
+        let used = pending_replies.len();
+        let mut replies = pending_replies.drain(..);
+        while let Some(pending) = replies.next() {
+            writer.copy_until(pending.at);
+            // Fast path for a successful write of one key, which is by far the most frequent case.
+            if let (ReplyKind::Stored, 1, None, [Outcome::Written(_), rest @ ..]) =
+                (pending.kind, pending.operations, &self.multi_key.failure, outcomes)
+            {
+                outcomes = rest;
+                reply::ok(&mut writer.out);
+                continue;
+            }
+            let reply_at = writer.out.len();
+            if pending.kind == ReplyKind::Updated {
+                let reply = updated.next().expect("each update has a reply");
+                writer.out.extend_from_slice(&reply);
+                if pending.command.reads_and_writes() {
+                    self.timer.add_lookup_from_reply(&reply);
+                }
+                count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
+                continue;
+            }
+            if pending.kind == ReplyKind::Query {
+                take_outcomes(&mut outcomes, pending.operations);
+                writer.out.extend_from_slice(&self.query_replies.pop_front().expect("the queries were answered"));
+                count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
+                continue;
+            }
+            if pending.kind == ReplyKind::Published {
+                let count = self.receiver_counts.pop_front().expect("the receivers were counted");
+                reply::integer(&mut writer.out, count.cast_signed());
+                continue;
+            }
+            updated.by_ref().take(pending.updates).for_each(|reply| self.multi_key.add_deletion(&reply));
+            let ReplyKind::Group { end, members } = pending.kind else {
+                let ReplyWriter { out, large, .. } = &mut writer;
+                render(&pending, take_outcomes(&mut outcomes, pending.operations), &mut self.multi_key, out, large);
+                count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
+                continue;
+            };
+            let members: Vec<PendingReply> = replies.by_ref().take(members).collect();
+            let mut results = take_outcomes(&mut outcomes, members.iter().map(|member| member.operations).sum());
+            if let Some(failure) = first_failure(results) {
+                reply::error(&mut writer.out, &failure.to_string());
+                count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
+                writer.skip_until(end);
+                continue;
+            }
+            for member in members {
+                writer.copy_until(member.at);
+                let ReplyWriter { out, large, .. } = &mut writer;
+                render(&member, take_outcomes(&mut results, member.operations), &mut self.multi_key, out, large);
+            }
+        }
+        drop(replies);
+        self.keep_capacity(pending_replies, used);
+        (self.out, self.large) = writer.finish();
+    }
+
+    /// Keeps the emptied list for the next batch, unless its capacity is far larger than what this batch has used.
+    #[inline]
+    fn keep_capacity(&mut self, emptied: Vec<PendingReply>, used: usize) {
+        self.replies = if emptied.capacity() > REPLIES_KEPT.max(4 * used) { Vec::with_capacity(used) } else { emptied };
+    }
+}
+
+/// Counts a failure of `command` if `reply` is an error.
+#[inline]
+fn count_error(timer: &mut BatchTimer, command: CommandId, reply: &[u8]) {
+    if reply.first() == Some(&b'-') {
+        timer.add_failure(command, error_code(reply));
+    }
+}
+
+/// Takes the first `count` of these outcomes.
+#[inline]
+fn take_outcomes<'a>(outcomes: &mut &'a [Outcome], count: usize) -> &'a [Outcome] {
+    outcomes.split_off(..count).expect("each operation has an outcome")
+}
+
+/// Appends a pending reply, made from the outcomes of its operations.
+fn render(
+    pending: &PendingReply,
+    outcomes: &[Outcome],
+    multi_key: &mut MultiKeyResult,
+    out: &mut Vec<u8>,
+    large: &mut Vec<LargeValue>,
+) {
+    multi_key.count += pending.counted;
+    match pending.kind {
+        ReplyKind::Read(query) => match outcomes.first() {
+            Some(Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Whole(Value::String(value))), .. })))
+                if query.wants_string() && value.len() >= LARGE_BYTES =>
+            {
+                push_large(out, large, value.clone());
+            }
+            Some(Outcome::Read(found)) => read_query::reply_from_quorum(query, found.as_ref(), pending.protocol, out),
+            Some(Outcome::Failed(error)) => reply::error(out, &error.to_string()),
+            Some(Outcome::Written(_)) | None => unreachable!("a read ends as a read"),
+        },
+        ReplyKind::Existing => {
+            multi_key.add(PartialReply::Existing, outcomes);
+            multi_key.reply_count(out);
+        }
+        ReplyKind::Deleted => {
+            multi_key.add(PartialReply::Deleted, outcomes);
+            multi_key.reply_count(out);
+        }
+        ReplyKind::Stored => {
+            multi_key.add(PartialReply::Stored, outcomes);
+            multi_key.reply_ok(out);
+        }
+        ReplyKind::Partial(part) => multi_key.add(part, outcomes),
+        ReplyKind::Updated | ReplyKind::Query | ReplyKind::Published | ReplyKind::Group { .. } => {
+            unreachable!("neither an update nor a message is an outcome, and wholes do not nest")
+        }
+    }
+}
+
+/// Totals of a batch's reads.
+#[derive(Clone, Copy, Default)]
+struct ReadTotals {
+    reads: usize,
+    /// Those that found a value.
+    found: usize,
+    /// The bytes of these values.
+    bytes: usize,
+}
+
+impl ReadTotals {
+    fn of(outcomes: &[Outcome]) -> Self {
+        let mut totals = Self::default();
+        for outcome in outcomes {
+            if let Outcome::Read(found) = outcome {
+                let value = found.as_ref().and_then(|found| found.value.as_ref());
+                totals.reads += 1;
+                totals.found += usize::from(value.is_some());
+                totals.bytes += value.and_then(ReadValue::whole).map_or(0, |value| value.as_ref().byte_len());
+            }
+        }
+        totals
+    }
+}
+
+fn first_failure(outcomes: &[Outcome]) -> Option<&QuorumError> {
+    outcomes.iter().find_map(|outcome| match outcome {
+        Outcome::Failed(error) => Some(error),
+        Outcome::Read(_) | Outcome::Written(_) => None,
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,77 @@
+//! Merges the replies of a batch: those known during dispatch, those made from outcomes, and large values, which are
+//! sent without a copy.
+
+use std::iter::Peekable;
+use std::vec;
+
+use bytes::Bytes;
+
+use crate::codec::reply;
+
+/// A large value, which is sent without a copy.
+#[derive(Debug)]
+pub struct LargeValue {
+    /// Its position among the other bytes of the replies.
+    pub at: usize,
+    /// The value.
+    pub value: Bytes,
+}
+
+/// Merges the replies known during dispatch with those made from outcomes.
+pub(crate) struct ReplyWriter {
+    /// The replies so far.
+    pub(crate) out: Vec<u8>,
+    /// The large values between the bytes of `out`.
+    pub(crate) large: Vec<LargeValue>,
+    ready: Vec<u8>,
+    ready_large: Peekable<vec::IntoIter<LargeValue>>,
+    copied: usize,
+}
+
+impl ReplyWriter {
+    /// Starts with the replies known during dispatch; `room` is an estimate of the bytes that the others will add.
+    pub(crate) fn new(mut known: Vec<u8>, known_large: Vec<LargeValue>, room: usize) -> Self {
+        // If no reply was known, their buffer is free for the new replies.
+        let mut out = if known.is_empty() { std::mem::take(&mut known) } else { Vec::new() };
+        out.reserve(known.len() + room);
+        Self { out, large: Vec::new(), ready: known, ready_large: known_large.into_iter().peekable(), copied: 0 }
+    }
+
+    /// Appends the known replies up to byte `end`.
+    #[inline]
+    pub(crate) fn copy_until(&mut self, end: usize) {
+        // Both conditions are false for every reply of a pipeline in which no reply was known during dispatch.
+        if end > self.copied || self.ready_large.len() > 0 {
+            self.copy_ready(end);
+        }
+    }
+
+    #[inline(never)]
+    fn copy_ready(&mut self, end: usize) {
+        while let Some(LargeValue { at, value }) = self.ready_large.next_if(|large| large.at <= end) {
+            let at = self.out.len() + at - self.copied;
+            self.large.push(LargeValue { at, value });
+        }
+        self.out.extend_from_slice(&self.ready[self.copied..end]);
+        self.copied = end;
+    }
+
+    /// Leaves out the known replies up to byte `end`.
+    pub(crate) fn skip_until(&mut self, end: usize) {
+        while self.ready_large.next_if(|large| large.at <= end).is_some() {}
+        self.copied = end;
+    }
+
+    /// Appends the rest of the known replies and returns all replies.
+    pub(crate) fn finish(mut self) -> (Vec<u8>, Vec<LargeValue>) {
+        self.copy_until(self.ready.len());
+        (self.out, self.large)
+    }
+}
+
+/// Appends a bulk string whose value is sent without a copy.
+pub(crate) fn push_large(out: &mut Vec<u8>, large: &mut Vec<LargeValue>, value: Bytes) {
+    reply::bulk_header(out, value.len());
+    large.push(LargeValue { at: out.len(), value });
+    reply::line_end(out);
+}

@@ -1,0 +1,11 @@
+//! The command table, and what is served from it: COMMAND and HELP.
+
+pub(super) mod argument;
+pub(super) mod command_docs;
+pub(super) mod frame;
+pub mod help;
+pub mod introspect;
+pub mod spec;
+pub(super) mod specs;
+pub mod table;
+pub(super) mod unsupported;

@@ -1,0 +1,137 @@
+//! The commands of Redis that ringkv does not have, grouped by the reason, with what to do instead.
+//!
+//! The error for such a command includes the reason. A command that Redis does not have either gets none, because it is
+//! most likely misspelt. The names are those that redis-server 7.0.15 lists (a test compares them with its list), and
+//! those that later versions have added to the same families.
+
+use std::fmt;
+
+/// Commands that are missing for one reason.
+struct Family {
+    /// What ringkv lacks, and what to do instead: the rest of a sentence that begins with `ringkv`.
+    reason: &'static str,
+    /// Names in lower case; a subcommand's is `container|subcommand`.
+    commands: &'static [&'static str],
+}
+
+/// Every command of Redis that is not in the command table.
+#[rustfmt::skip]
+const FAMILIES: &[Family] = &[
+    Family {
+        reason: "has no expiry for the fields of a hash; use EXPIRE on the whole key",
+        commands: &[
+            "hexpire", "hexpireat", "hexpiretime", "hgetex", "hpersist", "hpexpire", "hpexpireat", "hpexpiretime",
+            "hpttl", "hsetex", "httl",
+        ],
+    },
+    Family {
+        reason: "has the hashes of Redis 7.0; use HMGET and HDEL between MULTI and EXEC",
+        commands: &["hgetdel"],
+    },
+    Family {
+        reason: "has the streams of Redis 7.0; use XACK and XDEL between MULTI and EXEC",
+        commands: &["xackdel", "xdelex"],
+    },
+    Family {
+        reason: "has no commands that debug HyperLogLogs; GET returns their bytes",
+        commands: &["pfdebug", "pfselftest"],
+    },
+    Family {
+        reason: "has no functions; use EVAL and EVALSHA",
+        commands: &["fcall", "fcall_ro", "function"],
+    },
+    Family {
+        reason: "has no debugger for scripts",
+        commands: &["script|debug"],
+    },
+    Family {
+        reason: "has equal nodes, none of which follows another; CLUSTER NODES lists them, and cluster.toml says who belongs \
+                 to the cluster",
+        commands: &[
+            "asking", "failover", "psync", "replconf", "replicaof", "role", "slaveof", "sync",
+            "cluster|addslots", "cluster|addslotsrange", "cluster|bumpepoch", "cluster|count-failure-reports",
+            "cluster|delslots", "cluster|delslotsrange", "cluster|failover", "cluster|flushslots", "cluster|forget",
+            "cluster|meet", "cluster|replicate", "cluster|reset", "cluster|saveconfig", "cluster|set-config-epoch",
+            "cluster|setslot", "cluster|slaves",
+        ],
+    },
+    Family {
+        reason: "cannot swap databases at one moment on all nodes; let clients SELECT the other one",
+        commands: &["swapdb"],
+    },
+    Family {
+        reason: "moves no keys to other servers by itself; use DUMP here and RESTORE there",
+        commands: &["migrate", "restore-asking"],
+    },
+    Family {
+        reason: "has no aclfile; define users in cluster.toml or with ACL SETUSER",
+        commands: &["acl|load"],
+    },
+    Family {
+        reason: "takes no modules",
+        commands: &["module"],
+    },
+    Family {
+        reason: "tells of itself by INFO, SLOWLOG and LATENCY HISTOGRAM",
+        commands: &[
+            "debug", "lolwut", "latency|doctor", "latency|graph", "memory|doctor", "memory|malloc-stats", "memory|purge",
+            "memory|stats",
+        ],
+    },
+    Family {
+        reason: "tells which arguments are keys by COMMAND GETKEYS",
+        commands: &["command|getkeysandflags"],
+    },
+];
+
+/// Why a command is missing, as a part of its error; empty if Redis does not have the command either.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Reason(Option<&'static str>);
+
+impl Reason {
+    /// Why there is no command, or `container|subcommand`, of this name in any case.
+    #[must_use]
+    pub fn of(name: &[u8]) -> Self {
+        let is_meant = |command: &&str| name.eq_ignore_ascii_case(command.as_bytes());
+        let family = FAMILIES.iter().find(|family| family.commands.iter().any(is_meant));
+        Self(family.map(|family| family.reason))
+    }
+
+    /// Whether Redis has the command.
+    #[must_use]
+    pub fn is_redis_command(self) -> bool {
+        self.0.is_some()
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.map_or(Ok(()), |reason| write!(f, ": ringkv {reason}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::command::catalog::table;
+
+    #[test]
+    fn no_listed_command_exists_or_is_listed_twice() {
+        let mut seen = BTreeSet::new();
+        for command in FAMILIES.iter().flat_map(|family| family.commands) {
+            assert!(table::find_visible(command.as_bytes()).is_none(), "{command} is offered");
+            assert!(seen.insert(command), "{command} has two reasons");
+            assert_eq!(*command, command.to_ascii_lowercase());
+        }
+    }
+
+    #[test]
+    fn a_reason_is_part_of_the_error_and_unknown_words_have_none() {
+        let text = ": ringkv has no functions; use EVAL and EVALSHA";
+        assert_eq!(Reason::of(b"FCall").to_string(), text);
+        assert_eq!(Reason::of(b"nosuch").to_string(), "");
+        assert!(Reason::of(b"cluster|MEET").is_redis_command() && !Reason::of(b"meet").is_redis_command());
+    }
+}

@@ -1,0 +1,404 @@
+//! CLIENT: a client describes itself, lists clients and closes them.
+//!
+//! A killed session may be waiting for anything, so it is not aborted: its kill token signals it, and it ends itself. A
+//! client that kills itself still gets the reply, so its own session returns [`Flow::Close`] instead.
+
+#![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use redis_protocol::resp3::types::VerbatimStringFormat;
+
+use crate::codec::reply;
+use crate::command::acl::Users;
+use crate::command::dispatch::{Context, Flow};
+use crate::command::errors::CommandError;
+use crate::command::integer::parse_i64;
+use crate::time::UnixMs;
+
+use super::client_registry::{Client, ClientInfo};
+
+/// CLIENT ID: the connection's number on this node.
+pub(crate) fn id(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    Ok(context.integer(client_id(context.client)))
+}
+
+/// CLIENT GETNAME: the connection's name; nil if it has none.
+pub(crate) fn get_name(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    match context.client.info().name.as_str() {
+        "" => reply::null(&mut context.batch.out, context.state.protocol),
+        name => reply::bulk(&mut context.batch.out, name.as_bytes()),
+    }
+    Ok(Flow::Next)
+}
+
+/// CLIENT SETNAME: sets the connection's name; an empty one removes it.
+pub(crate) fn set_name(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    set_client_name(context.client, context.request.arg(2))?;
+    Ok(context.ok())
+}
+
+/// CLIENT SETINFO: which library the client uses, and which version of it.
+pub(crate) fn set_info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let (attribute, value) = (context.request.arg(2), context.request.arg(3));
+    let known = ["lib-name", "lib-ver"].into_iter().find(|name| attribute.eq_ignore_ascii_case(name.as_bytes()));
+    let known = known.ok_or_else(|| CommandError::unknown_client_attribute(attribute))?;
+    let value = printable(value).ok_or(CommandError::ClientAttribute(known))?.to_owned();
+    context.client.update_info(|client_info| match known {
+        "lib-name" => client_info.library_name = value,
+        _ => client_info.library_version = value,
+    });
+    Ok(context.ok())
+}
+
+/// CLIENT INFO: this connection's line of CLIENT LIST.
+pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let client = Arc::clone(context.client);
+    Ok(reply_client_lines(context, &[client]))
+}
+
+/// CLIENT LIST: a line for each connection, oldest first. TYPE and ID select some of them.
+pub(crate) fn list(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let filter: Vec<&[u8]> = context.request.args().skip(2).collect();
+    let mut clients = context.server.clients.all();
+    match filter.as_slice() {
+        [] => {}
+        [word, kind] if word.eq_ignore_ascii_case(b"type") => {
+            let kind = ClientType::parse(kind)?;
+            clients.retain(|client| kind.includes(client));
+        }
+        [word, ids @ ..] if word.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
+            let ids = ids.iter().map(|id| parse_i64(id)).collect::<Option<BTreeSet<i64>>>();
+            let ids = ids.ok_or(CommandError::InvalidClientId)?;
+            clients.retain(|client| ids.contains(&client_id(client)));
+        }
+        _ => return Err(CommandError::Syntax),
+    }
+    Ok(reply_client_lines(context, &clients))
+}
+
+/// CLIENT KILL: closes the client with an address, or all clients that match every filter.
+pub(crate) fn kill(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let args: Vec<&[u8]> = context.request.args().skip(2).collect();
+    if let [address] = args.as_slice() {
+        let filter = KillFilter { address: Some(address), skip_me: false, ..KillFilter::default() };
+        return match kill_all(context, &filter) {
+            KillResult { count: 0, .. } => Err(CommandError::NoSuchClient),
+            killed => {
+                context.ok();
+                Ok(killed.flow())
+            }
+        };
+    }
+    let filter = KillFilter::parse(&args, context.server.users())?;
+    let killed = kill_all(context, &filter);
+    context.integer(killed.count);
+    Ok(killed.flow())
+}
+
+/// CLIENT NO-EVICT: only stored, because clients are never evicted.
+pub(crate) fn no_evict(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    set_flag(context, |client_info, on| client_info.no_evict = on)
+}
+
+/// CLIENT NO-TOUCH: only stored, because the node keeps no LRU data that reads could change.
+pub(crate) fn no_touch(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    set_flag(context, |client_info, on| client_info.no_touch = on)
+}
+
+/// Sets the connection's name; an empty one removes it.
+pub(crate) fn set_client_name(client: &Client, name: &[u8]) -> Result<(), CommandError> {
+    let name = printable(name).ok_or(CommandError::ClientName)?;
+    client.update_info(|client_info| name.clone_into(&mut client_info.name));
+    Ok(())
+}
+
+/// The client's id as the integer of a reply.
+pub(crate) fn client_id(client: &Client) -> i64 {
+    client.id.cast_signed()
+}
+
+/// `text`, if it is printable ASCII without spaces, as the fields of CLIENT LIST must be.
+fn printable(text: &[u8]) -> Option<&str> {
+    let text = std::str::from_utf8(text).ok()?;
+    text.bytes().all(|byte| byte.is_ascii_graphic()).then_some(text)
+}
+
+/// Replies with the clients' lines. The last command of the requesting client is recorded first, because that otherwise
+/// happens only at the end of the batch.
+fn reply_client_lines(context: &mut Context<'_>, clients: &[Arc<Client>]) -> Flow {
+    context.client.record_command(context.state.last_command, context.now);
+    let lines: String = clients.iter().map(|client| client.line(context.now) + "\n").collect();
+    let (out, protocol) = (&mut context.batch.out, context.state.protocol);
+    reply::verbatim(out, protocol, &VerbatimStringFormat::Text, lines.as_bytes());
+    Flow::Next
+}
+
+fn set_flag(context: &mut Context<'_>, set: impl FnOnce(&mut ClientInfo, bool)) -> Result<Flow, CommandError> {
+    let on = match context.request.arg(2) {
+        word if word.eq_ignore_ascii_case(b"on") => true,
+        word if word.eq_ignore_ascii_case(b"off") => false,
+        _ => return Err(CommandError::Syntax),
+    };
+    context.client.update_info(|client_info| set(client_info, on));
+    Ok(context.ok())
+}
+
+/// The result of a CLIENT KILL.
+#[derive(Clone, Copy, Debug)]
+struct KillResult {
+    count: i64,
+    /// Whether the requesting client is one of them.
+    includes_self: bool,
+}
+
+impl KillResult {
+    fn flow(self) -> Flow {
+        if self.includes_self { Flow::Close } else { Flow::Next }
+    }
+}
+
+fn kill_all(context: &Context<'_>, filter: &KillFilter<'_>) -> KillResult {
+    let mut killed = KillResult { count: 0, includes_self: false };
+    for client in context.server.clients.all() {
+        let is_me = client.id == context.client.id;
+        if (is_me && filter.skip_me) || !filter.includes(&client, context.now) {
+            continue;
+        }
+        killed.count += 1;
+        if is_me {
+            killed.includes_self = true;
+        } else {
+            client.kill_token.kill();
+        }
+    }
+    killed
+}
+
+/// The client types of CLIENT LIST TYPE and CLIENT KILL TYPE. The connection of a peer counts as a replica, because it
+/// sends records to this node; masters do not exist.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum ClientType {
+    Normal,
+    Replica,
+    Master,
+    PubSub,
+}
+
+impl ClientType {
+    fn parse(name: &[u8]) -> Result<Self, CommandError> {
+        match name.to_ascii_lowercase().as_slice() {
+            b"normal" => Ok(Self::Normal),
+            b"replica" | b"slave" => Ok(Self::Replica),
+            b"master" => Ok(Self::Master),
+            b"pubsub" => Ok(Self::PubSub),
+            _ => Err(CommandError::unknown_client_type(name)),
+        }
+    }
+
+    fn includes(self, client: &Client) -> bool {
+        let client_info = client.info();
+        let (is_peer, is_subscriber) = (client_info.peer.is_some(), client_info.subscriptions.any());
+        match self {
+            Self::Normal => !is_peer && !is_subscriber,
+            Self::Replica => is_peer,
+            Self::Master => false,
+            Self::PubSub => is_subscriber && !is_peer,
+        }
+    }
+}
+
+/// The filters of CLIENT KILL. It closes the clients that match all of them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct KillFilter<'a> {
+    id: Option<i64>,
+    kind: Option<ClientType>,
+    address: Option<&'a [u8]>,
+    local_address: Option<&'a [u8]>,
+    user: Option<&'a [u8]>,
+    /// The minimum time for which the client has been connected.
+    age_seconds_min: u64,
+    /// Whether to spare the requesting client.
+    skip_me: bool,
+}
+
+impl Default for KillFilter<'_> {
+    fn default() -> Self {
+        Self { id: None, kind: None, address: None, local_address: None, user: None, age_seconds_min: 0, skip_me: true }
+    }
+}
+
+impl<'a> KillFilter<'a> {
+    /// Parses pairs of a filter's name and its value.
+    fn parse(args: &[&'a [u8]], users: &Users) -> Result<Self, CommandError> {
+        let mut filter = Self::default();
+        let mut rest = args;
+        while let [name, value, others @ ..] = rest {
+            match name.to_ascii_lowercase().as_slice() {
+                b"id" => filter.id = Some(parse_id(value)?),
+                b"type" => filter.kind = Some(ClientType::parse(value)?),
+                b"addr" => filter.address = Some(value),
+                b"laddr" => filter.local_address = Some(value),
+                b"maxage" => filter.age_seconds_min = parse_age(value)?,
+                b"skipme" => filter.skip_me = parse_yes_no(value)?,
+                b"user" if users.contains(value) => filter.user = Some(value),
+                b"user" => return Err(CommandError::no_such_user(value)),
+                _ => return Err(CommandError::Syntax),
+            }
+            rest = others;
+        }
+        if rest.is_empty() { Ok(filter) } else { Err(CommandError::Syntax) }
+    }
+
+    fn includes(&self, client: &Client, now: UnixMs) -> bool {
+        let age_ms = now.0.saturating_sub(client.connected_at.0);
+        self.id.is_none_or(|id| id == client_id(client))
+            && self.kind.is_none_or(|kind| kind.includes(client))
+            && self.address.is_none_or(|address| address == client.address.as_bytes())
+            && self.local_address.is_none_or(|address| address == client.local_address.as_bytes())
+            && self.user.is_none_or(|user| user == client.info().user_name())
+            && age_ms / 1000 >= self.age_seconds_min
+    }
+}
+
+fn parse_id(text: &[u8]) -> Result<i64, CommandError> {
+    parse_i64(text).filter(|id| *id > 0).ok_or(CommandError::ClientIdNotPositive)
+}
+
+fn parse_age(text: &[u8]) -> Result<u64, CommandError> {
+    parse_i64(text).and_then(|age| u64::try_from(age).ok()).ok_or(CommandError::NotAnInteger)
+}
+
+fn parse_yes_no(text: &[u8]) -> Result<bool, CommandError> {
+    match text.to_ascii_lowercase().as_slice() {
+        b"yes" => Ok(true),
+        b"no" => Ok(false),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::testing::{NOW, TestBench};
+    use crate::ring::NodeNumber;
+
+    // The replies were recorded from redis-server 7.0.15; those of SETINFO, NO-TOUCH and MAXAGE from later versions.
+
+    #[test]
+    fn a_name_is_kept_until_it_is_emptied() {
+        let mut bench = TestBench::single_node();
+        assert_eq!(bench.ask("CLIENT ID"), ":1\r\n");
+        assert_eq!(bench.ask("CLIENT GETNAME"), "$-1\r\n");
+        assert_eq!(bench.ask("CLIENT SETNAME ab"), "+OK\r\n");
+        assert_eq!(bench.ask("CLIENT GETNAME"), "$2\r\nab\r\n");
+        assert_eq!(bench.ask("CLIENT SETNAME \"\""), "+OK\r\n");
+        assert_eq!(bench.ask("CLIENT GETNAME"), "$-1\r\n");
+    }
+
+    #[test]
+    fn names_that_would_break_a_line_are_refused() {
+        let mut bench = TestBench::single_node();
+        let error = "-ERR Client names cannot contain spaces, newlines or special characters.\r\n";
+        for name in ["\"a b\"", "\"a\\n\"", "\"\\xff\"", "\"\\xc3\\xbf\"", "\"\\x7f\""] {
+            assert_eq!(bench.ask(&format!("CLIENT SETNAME {name}")), error, "{name}");
+        }
+        let error = "-ERR lib-name cannot contain spaces, newlines or special characters.\r\n";
+        assert_eq!(bench.ask("CLIENT SETINFO LIB-NAME \"a b\""), error);
+        assert_eq!(bench.ask("CLIENT SETINFO FOO bar"), "-ERR Unrecognized option 'FOO'\r\n");
+    }
+
+    #[test]
+    fn client_info_shows_what_the_client_has_set() {
+        let mut bench = TestBench::single_node();
+        assert!(bench.client.line(NOW).contains(" cmd=NULL "), "it has asked for nothing yet");
+        for request in
+            ["CLIENT SETNAME ab", "CLIENT SETINFO lib-name py", "CLIENT SETINFO LIB-VER 5", "CLIENT NO-EVICT on"]
+        {
+            assert_eq!(bench.ask(request), "+OK\r\n");
+        }
+        let line = bench.ask("CLIENT INFO");
+        for field in
+            ["id=1 ", " name=ab ", " flags=e ", " cmd=client|info ", " resp=2 ", " lib-name=py ", " lib-ver=5\n\r\n"]
+        {
+            assert!(line.contains(field), "no {field:?} in {line}");
+        }
+        assert_eq!(bench.ask("CLIENT NO-EVICT foo"), "-ERR syntax error\r\n");
+        assert_eq!(bench.ask("CLIENT NO-TOUCH OFF"), "+OK\r\n");
+    }
+
+    #[test]
+    fn the_list_is_filtered_by_type_and_id() {
+        let mut bench = TestBench::single_node();
+        let peer = bench.connect();
+        peer.update_info(|client_info| client_info.peer = Some(NodeNumber(0)));
+        let mut ids = |request: &str| -> Vec<String> {
+            let answer = bench.ask(request);
+            answer.lines().filter_map(|line| line.strip_prefix("id=")?.split(' ').next()).map(str::to_owned).collect()
+        };
+        assert_eq!(ids("CLIENT LIST"), ["1", "2"]);
+        assert_eq!(ids("CLIENT LIST TYPE Normal"), ["1"]);
+        assert_eq!(ids("CLIENT LIST TYPE replica"), ["2"]);
+        assert_eq!(ids("CLIENT LIST TYPE pubsub"), [""; 0]);
+        assert_eq!(ids("CLIENT LIST ID 2 -1 0 99 2"), ["2"]);
+    }
+
+    #[test]
+    fn a_list_without_lines_is_empty_text() {
+        let mut bench = TestBench::single_node();
+        assert_eq!(bench.ask("CLIENT LIST ID 99"), "$0\r\n\r\n");
+        bench.ask("HELLO 3");
+        assert_eq!(bench.ask("CLIENT LIST ID 99"), "=4\r\ntxt:\r\n");
+    }
+
+    #[test]
+    fn invalid_requests_get_the_errors_of_redis() {
+        let mut bench = TestBench::single_node();
+        for (request, error) in [
+            ("CLIENT LIST FOO", "ERR syntax error"),
+            ("CLIENT LIST TYPE", "ERR syntax error"),
+            ("CLIENT LIST ID", "ERR syntax error"),
+            ("CLIENT LIST TYPE normal x", "ERR syntax error"),
+            ("CLIENT LIST TYPE foo", "ERR Unknown client type 'foo'"),
+            ("CLIENT LIST ID 1 abc", "ERR Invalid client ID"),
+            ("CLIENT KILL 1.2.3.4:5", "ERR No such client"),
+            ("CLIENT KILL ID", "ERR No such client"),
+            ("CLIENT KILL ID 0", "ERR client-id should be greater than 0"),
+            ("CLIENT KILL ID abc", "ERR client-id should be greater than 0"),
+            ("CLIENT KILL ID 1 SKIPME", "ERR syntax error"),
+            ("CLIENT KILL SKIPME foo", "ERR syntax error"),
+            ("CLIENT KILL FOO BAR", "ERR syntax error"),
+            ("CLIENT KILL TYPE foo", "ERR Unknown client type 'foo'"),
+            ("CLIENT KILL USER foo", "ERR No such user 'foo'"),
+            ("CLIENT KILL MAXAGE x", "ERR value is not an integer or out of range"),
+        ] {
+            assert_eq!(bench.ask(request), format!("-{error}\r\n"), "{request}");
+        }
+    }
+
+    #[test]
+    fn clients_that_match_every_filter_are_killed() {
+        let mut bench = TestBench::single_node();
+        let (first, second) = (bench.connect(), bench.connect());
+        for request in
+            ["CLIENT KILL ID 99", "CLIENT KILL ID 2 ADDR 1.2.3.4:5", "CLIENT KILL MAXAGE 60", "CLIENT KILL ID 1"]
+        {
+            assert_eq!(bench.ask(request), ":0\r\n", "{request}");
+        }
+        assert!(!first.kill_token.is_killed());
+        assert_eq!(bench.ask_with_flow(&format!("CLIENT KILL {}", first.address)), ("+OK\r\n".to_owned(), Flow::Yield));
+        assert!(first.kill_token.is_killed() && !second.kill_token.is_killed());
+        assert_eq!(bench.ask("CLIENT KILL ID 3 TYPE normal USER default MAXAGE 0"), ":1\r\n");
+        assert!(second.kill_token.is_killed());
+    }
+
+    #[test]
+    fn a_client_that_kills_itself_still_gets_its_reply() {
+        let mut bench = TestBench::single_node();
+        let own_address = bench.client.address.clone();
+        assert_eq!(bench.ask_with_flow(&format!("CLIENT KILL {own_address}")), ("+OK\r\n".to_owned(), Flow::Close));
+        assert_eq!(bench.ask_with_flow("CLIENT KILL ID 1 SKIPME no"), (":1\r\n".to_owned(), Flow::Close));
+        assert!(!bench.client.kill_token.is_killed());
+    }
+}

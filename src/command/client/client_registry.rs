@@ -1,0 +1,257 @@
+//! The registry of connected clients, for the clients themselves and for CLIENT LIST and KILL.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::codec::Protocol;
+use crate::command::acl::DEFAULT_USER;
+use crate::command::blocking::Blocked;
+use crate::command::catalog::spec::CommandId;
+use crate::command::catalog::table;
+use crate::command::pubsub::SubscriptionCounts;
+use crate::database::Database;
+use crate::ring::NodeNumber;
+use crate::time::{LastClockStep, UnixMs};
+
+use super::kill_token::KillToken;
+
+/// What a client has set for its connection. CLIENT LIST shows it to other clients.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of CLIENT LIST")]
+pub struct ClientInfo {
+    /// Set by CLIENT SETNAME or HELLO SETNAME.
+    pub name: String,
+    /// The user that it has logged in as.
+    pub user: Option<Vec<u8>>,
+    /// Set by CLIENT SETINFO LIB-NAME.
+    pub library_name: String,
+    /// Set by CLIENT SETINFO LIB-VER.
+    pub library_version: String,
+    /// The RESP version of its replies.
+    pub protocol: Protocol,
+    /// Set by CLIENT NO-EVICT ON.
+    pub no_evict: bool,
+    /// Set by CLIENT NO-TOUCH ON.
+    pub no_touch: bool,
+    /// Whether the client is in MONITOR mode.
+    pub is_monitor: bool,
+    /// Whether the client waits in a blocking command.
+    pub is_blocked: bool,
+    /// Set by SELECT.
+    pub database: Database,
+    /// What the client is subscribed to.
+    pub subscriptions: SubscriptionCounts,
+    /// The node at the other end if this is the connection of a peer, known from its handshake.
+    pub peer: Option<NodeNumber>,
+}
+
+impl ClientInfo {
+    /// The user that the client acts for.
+    pub(crate) fn user_name(&self) -> &[u8] {
+        self.user.as_deref().unwrap_or(DEFAULT_USER)
+    }
+}
+
+/// Stands for the last [`CommandId`] of a client that has not sent any command yet.
+const NO_COMMAND: u16 = u16::MAX;
+
+/// One connected client, shared by its session and the registry.
+#[derive(Debug)]
+pub struct Client {
+    /// Unique within the life of the process, and increasing.
+    pub id: u64,
+    /// Its address and port.
+    pub address: String,
+    /// The address and port that it connected to.
+    pub local_address: String,
+    /// When it connected.
+    pub connected_at: UnixMs,
+    /// When the client last sent a command, in Unix milliseconds.
+    last_active: AtomicU64,
+    /// Whether no request of the client is being served.
+    waiting: AtomicBool,
+    /// The number of its last command's [`CommandId`], or [`NO_COMMAND`].
+    last_command: AtomicU16,
+    /// Rarely written and rarely read.
+    info: Mutex<ClientInfo>,
+    /// Ends its session, by CLIENT KILL or when the server stops.
+    pub kill_token: KillToken,
+}
+
+impl Client {
+    /// Changes what the client has set for its connection.
+    pub fn update_info(&self, change: impl FnOnce(&mut ClientInfo)) {
+        change(&mut self.info.lock());
+    }
+
+    /// What the client has set for its connection.
+    #[must_use]
+    pub fn info(&self) -> ClientInfo {
+        self.info.lock().clone()
+    }
+
+    /// Records that the client sent this command.
+    pub fn record_command(&self, command: Option<CommandId>, now: UnixMs) {
+        self.last_active.store(now.0, Ordering::Relaxed);
+        self.last_command.store(command.map_or(NO_COMMAND, |id| id as u16), Ordering::Relaxed);
+    }
+
+    /// The name of its last command, as Redis shows it.
+    fn last_command(&self) -> &'static str {
+        let number = self.last_command.load(Ordering::Relaxed);
+        table::everything().find(|spec| spec.id as u16 == number).map_or("NULL", |spec| spec.name)
+    }
+
+    /// Records that all requests of the client are served.
+    pub fn set_waiting(&self) {
+        self.waiting.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that a request is being served. However long that takes, the client is not idle.
+    pub fn set_busy(&self) {
+        self.waiting.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether the client has sent nothing for longer than `timeout` while no request of it was being served. Peers
+    /// and subscribers are never idle.
+    fn is_idle(&self, timeout: Duration, now: UnixMs, last_clock_step: &LastClockStep) -> bool {
+        let silent =
+            Duration::from_millis(last_clock_step.age_ms(UnixMs(self.last_active.load(Ordering::Relaxed)), now));
+        let may_be_silent = || {
+            let client_info = self.info.lock();
+            client_info.peer.is_some() || client_info.subscriptions.any()
+        };
+        self.waiting.load(Ordering::Relaxed) && silent > timeout && !may_be_silent()
+    }
+
+    /// The line of CLIENT LIST and CLIENT INFO, with Redis' field names.
+    #[must_use]
+    pub fn line(&self, now: UnixMs) -> String {
+        let client_info = self.info();
+        let seconds_since = |then: u64| now.0.saturating_sub(then) / 1000;
+        let protocol = match client_info.protocol {
+            Protocol::Resp2 => 2,
+            Protocol::Resp3 => 3,
+        };
+        let mut flags = String::new();
+        flags.push_str(if client_info.is_monitor { "O" } else { "" });
+        flags.push_str(if client_info.peer.is_some() { "S" } else { "" });
+        flags.push_str(if client_info.subscriptions.any() { "P" } else { "" });
+        flags.push_str(if client_info.is_blocked { "b" } else { "" });
+        flags.push_str(if client_info.no_evict { "e" } else { "" });
+        flags.push_str(if client_info.no_touch { "T" } else { "" });
+        if flags.is_empty() {
+            flags.push('N');
+        }
+        let SubscriptionCounts { channels, patterns, shard_channels } = client_info.subscriptions;
+        let (database, mut line) = (client_info.database.number(), String::new());
+        let user = String::from_utf8_lossy(client_info.user_name());
+        let _ = write!(
+            line,
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={database} sub={channels} psub={patterns} \
+             ssub={shard_channels} multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
+             user={user} redir=-1 resp={protocol} lib-name={} lib-ver={}",
+            self.id,
+            self.address,
+            self.local_address,
+            client_info.name,
+            seconds_since(self.connected_at.0),
+            seconds_since(self.last_active.load(Ordering::Relaxed)),
+            self.last_command(),
+            client_info.library_name,
+            client_info.library_version,
+        );
+        line
+    }
+}
+
+/// All connected clients, by id.
+#[derive(Debug, Default)]
+pub struct Clients {
+    /// Those that wait in blocking commands.
+    pub blocked: Blocked,
+    connected: Mutex<BTreeMap<u64, Arc<Client>>>,
+    next_id: AtomicU64,
+}
+
+impl Clients {
+    /// Registers a client that has just connected; `None` if there are `max` already. `stop` ends its session too.
+    pub fn connect(
+        &self,
+        address: String,
+        local_address: String,
+        now: UnixMs,
+        max: usize,
+        stop: &KillToken,
+    ) -> Option<Arc<Client>> {
+        let mut connected = self.connected.lock();
+        if connected.len() >= max {
+            return None;
+        }
+        let client = Arc::new(Client {
+            id: self.next_id.fetch_add(1, Ordering::Relaxed) + 1,
+            address,
+            local_address,
+            connected_at: now,
+            last_active: AtomicU64::new(now.0),
+            waiting: AtomicBool::new(true),
+            last_command: AtomicU16::new(NO_COMMAND),
+            info: Mutex::default(),
+            kill_token: stop.child(),
+        });
+        connected.insert(client.id, Arc::clone(&client));
+        Some(client)
+    }
+
+    /// Removes a client whose session has ended.
+    pub fn disconnect(&self, client: &Client) {
+        self.connected.lock().remove(&client.id);
+    }
+
+    /// Ends the sessions of clients that have been idle for longer than `timeout`.
+    pub fn close_idle(&self, timeout: Duration, now: UnixMs, last_clock_step: &LastClockStep) {
+        for client in self.all().iter().filter(|client| client.is_idle(timeout, now, last_clock_step)) {
+            tracing::debug!(client = client.id, address = %client.address, "closing an idle client");
+            client.kill_token.kill();
+        }
+    }
+
+    /// Every client, oldest first.
+    #[must_use]
+    pub fn all(&self) -> Vec<Arc<Client>> {
+        self.connected.lock().values().map(Arc::clone).collect()
+    }
+
+    /// How many there are.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.connected.lock().len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_silent_waiting_clients_are_idle() {
+        let (clients, stop) = (Clients::default(), KillToken::default());
+        let connect = || clients.connect(String::new(), String::new(), UnixMs(1000), usize::MAX, &stop).unwrap();
+        let [silent, active, busy, peer] = [connect(), connect(), connect(), connect()];
+        active.record_command(Some(CommandId::Ping), UnixMs(2000));
+        busy.set_busy();
+        peer.update_info(|client_info| client_info.peer = Some(NodeNumber(1)));
+
+        let last_clock_step = LastClockStep::default();
+        clients.close_idle(Duration::from_secs(5), UnixMs(6000), &last_clock_step);
+        assert!(!silent.kill_token.is_killed(), "exactly as long as it may");
+        clients.close_idle(Duration::from_secs(5), UnixMs(6001), &last_clock_step);
+        let closed = [silent, active, busy, peer].map(|client| client.kill_token.is_killed());
+        assert_eq!(closed, [true, false, false, false]);
+    }
+}

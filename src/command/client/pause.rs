@@ -1,0 +1,137 @@
+//! CLIENT PAUSE: for some time, commands of this node's clients wait before they are served.
+//!
+//! A session checks before each command whether there is a pause, which costs a load of a byte that hardly ever
+//! changes, and if so waits for its end. Peers are never paused: their messages serve the clients of other nodes, which
+//! the pause does not concern.
+
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::codec::Request;
+use crate::command::catalog::spec::CommandId;
+use crate::command::catalog::table;
+
+/// The longest time after which a waiting session checks the pause again.
+const RECHECK_INTERVAL: Duration = Duration::from_hours(1);
+
+/// Which commands have to wait.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum PauseScope {
+    /// Commands that may change data.
+    Write,
+    /// Every command.
+    All,
+}
+
+/// The pause of this node's clients, if there is one.
+#[derive(Debug, Default)]
+pub struct Pause {
+    /// 0: nothing waits; 1: writes wait; 2: all commands wait. Mirrors `current`, without its lock.
+    level: AtomicU8,
+    current: Mutex<Option<CurrentPause>>,
+    ended: Notify,
+}
+
+/// A pause in progress.
+#[derive(Clone, Copy, Debug)]
+struct CurrentPause {
+    scope: PauseScope,
+    began: Instant,
+    duration: Duration,
+}
+
+impl CurrentPause {
+    fn remaining(&self) -> Duration {
+        self.duration.saturating_sub(self.began.elapsed())
+    }
+}
+
+impl Pause {
+    /// Which commands have to wait now. A pause that is over still counts until a waiting session has noticed its end.
+    #[must_use]
+    #[inline]
+    pub fn scope(&self) -> Option<PauseScope> {
+        match self.level.load(Ordering::Relaxed) {
+            0 => None,
+            1 => Some(PauseScope::Write),
+            _ => Some(PauseScope::All),
+        }
+    }
+
+    /// Begins a pause, or extends the current one in time and scope. It never becomes shorter or narrower.
+    pub(crate) fn begin(&self, scope: PauseScope, duration: Duration) {
+        let mut current = self.current.lock();
+        let (scope, duration) =
+            current.map_or((scope, duration), |current| (current.scope.max(scope), current.remaining().max(duration)));
+        *current = Some(CurrentPause { scope, began: Instant::now(), duration });
+        self.level.store(scope as u8 + 1, Ordering::Relaxed);
+    }
+
+    /// Ends the pause.
+    pub(crate) fn end(&self) {
+        *self.current.lock() = None;
+        self.level.store(0, Ordering::Relaxed);
+        self.ended.notify_waiters();
+    }
+
+    /// Waits until there is no pause.
+    pub async fn wait_until_over(&self) {
+        loop {
+            let ended = self.ended.notified();
+            let Some(remaining) = self.remaining() else { return };
+            // After a timeout as after a notification, the loop checks the pause again.
+            let _ = tokio::time::timeout(remaining.min(RECHECK_INTERVAL), ended).await;
+        }
+    }
+
+    /// The remaining time of the pause; `None` if there is none. A pause that is over is ended.
+    fn remaining(&self) -> Option<Duration> {
+        let remaining = (*self.current.lock())?.remaining();
+        if remaining.is_zero() {
+            self.end();
+            return None;
+        }
+        Some(remaining)
+    }
+}
+
+impl PauseScope {
+    /// Whether `request` has to wait. Requests that will be refused do not wait, nor does CLIENT UNPAUSE, which ends
+    /// the pause. (In Redis it waits too if all commands do.)
+    #[must_use]
+    pub fn applies_to(self, request: &Request<'_>) -> bool {
+        table::resolve(request.args()).is_ok_and(|spec| {
+            spec.id != CommandId::ClientUnpause
+                && (self == Self::All || spec.has_effect() || spec.id == CommandId::Exec)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_second_pause_makes_the_first_neither_shorter_nor_narrower() {
+        let pause = Pause::default();
+        assert_eq!(pause.scope(), None);
+        pause.begin(PauseScope::All, Duration::from_secs(1));
+        tokio::time::advance(Duration::from_millis(400)).await;
+        pause.begin(PauseScope::Write, Duration::from_millis(100));
+        assert_eq!((pause.scope(), pause.remaining()), (Some(PauseScope::All), Some(Duration::from_millis(600))));
+        pause.end();
+        assert_eq!((pause.scope(), pause.remaining()), (None, None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_ends_by_itself() {
+        let pause = Pause::default();
+        pause.begin(PauseScope::Write, Duration::from_secs(1));
+        tokio::time::timeout(Duration::from_secs(2), pause.wait_until_over()).await.expect("it ends");
+        assert_eq!(pause.scope(), None);
+    }
+}

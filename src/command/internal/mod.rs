@@ -1,0 +1,5 @@
+//! Commands that nodes send to each other.
+
+pub(super) mod peer_commands;
+pub(super) mod rejected_peers;
+pub(super) mod value_transfer;

@@ -1,0 +1,116 @@
+//! Commands between nodes. They are dispatched like those of clients, but served by the local replica, without the
+//! coordinator.
+//!
+//! Only a connection that has identified itself as a node of this cluster by a handshake may use them; otherwise any
+//! client could forge a version.
+
+use bytes::Bytes;
+
+use crate::codec::{LARGE_BULK_BYTES, reply};
+use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::dispatch::{Context, Flow};
+use crate::command::errors::CommandError;
+use crate::command::scripting;
+use crate::peer::{PeerRequest, UpdateRequest};
+use crate::replica::Trees;
+use crate::ring::NodeNumber;
+
+use super::value_transfer;
+
+/// The argument of `RSET` that is the value.
+const VALUE: usize = 2;
+
+/// Serves one command of a peer.
+pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) -> Result<Flow, CommandError> {
+    if spec.id == CommandId::RHello {
+        return Ok(handshake(context));
+    }
+    let peer = context.state.peer.ok_or(CommandError::HandshakeRequired(spec.name))?;
+    if let Some(serve) = spec.serve {
+        return serve(context);
+    }
+
+    if spec.id == CommandId::RScript {
+        scripting::serve_peer(context);
+        return Ok(Flow::Next);
+    }
+    match context.server.store.replica.membership.is_active() {
+        true => serve_fenced(context, spec, peer),
+        false => serve(context, spec, peer),
+    }
+    Ok(Flow::Next)
+}
+
+/// As [`serve`], in a cluster that has changed.
+#[inline(never)]
+fn serve_fenced(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) {
+    let Context { server, request, .. } = *context;
+    match server.store.replica.membership.fence(peer, || PeerRequest::parse(request).ok()) {
+        Ok(_admission) => serve(context, spec, peer),
+        Err(refusal) => refusal.encode(&mut context.batch.out),
+    }
+}
+
+/// Passes a request to the replica.
+#[expect(clippy::inline_always, reason = "its second caller must not cost the first one a call")]
+#[inline(always)]
+fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) {
+    if spec.id == CommandId::RValue {
+        return value_transfer::dispatch(context, peer);
+    }
+    let replica = &context.server.store.replica;
+    match PeerRequest::parse(context.request) {
+        Ok(PeerRequest::Write { key, value: Some(value), version, expires_at }) if value.len() >= LARGE_BULK_BYTES => {
+            let value = context.request.unshared_bytes(VALUE).unwrap_or_else(|| Bytes::copy_from_slice(value));
+            let reply = replica.write_large(context.slot, (key, value), version, expires_at, context.now);
+            reply.encode(&mut context.batch.out);
+        }
+        Ok(request @ (PeerRequest::Read { key } | PeerRequest::ReadWhole { key })) => {
+            let trees = if matches!(request, PeerRequest::Read { .. }) { Trees::Summarized } else { Trees::Whole };
+            if let Some(large) = replica.read((peer, context.slot), key, trees, context.now, &mut context.batch.out) {
+                value_transfer::reply_large(context, peer, key, &large);
+            }
+        }
+        Ok(PeerRequest::ReadHeld { key }) => {
+            if let Some(large) = replica.read_held(context.slot, key, context.now, &mut context.batch.out) {
+                value_transfer::reply_large(context, peer, key, &large);
+            }
+        }
+        Ok(PeerRequest::Update(UpdateRequest::Prepare { key, ballot, force, omitted })) => {
+            if let Some(large) =
+                replica.reply_to_prepare(key, (ballot, force), omitted, context.now, &mut context.batch.out)
+            {
+                value_transfer::reply_large(context, peer, key, &large);
+            }
+        }
+        Ok(request) => replica.serve(peer, request, Some(context.slot), context.now, &mut context.batch.out),
+        Err(error) => reply::error(&mut context.batch.out, &format!("ERR {error}")),
+    }
+}
+
+/// RHELLO: the handshake. It identifies the peer and checks that both nodes belong to the same cluster. If it is
+/// refused, an earlier handshake of the connection is void too.
+fn handshake(context: &mut Context<'_>) -> Flow {
+    let replica = &context.server.store.replica;
+    let args: Vec<&[u8]> = context.request.args().collect();
+    let address = &context.client.address;
+    let result =
+        context.state.handshake.reply(&**replica, Some(&**context.server.users()), &args, &mut context.batch.out);
+    let rejected_peers = &context.server.rejected_peers;
+    match &result {
+        Ok(None) => {}
+        Ok(Some(peer)) => {
+            context.server.store.peers.peer_accepted(*peer);
+            rejected_peers.remove(address);
+            tracing::debug!(peer = %replica.topology.name(peer.number), %address, "introduced");
+        }
+        Err(error) if rejected_peers.insert(address, &error.to_string()) => {
+            tracing::warn!(%address, %error, "refused a peer's introduction");
+        }
+        Err(error) => tracing::debug!(%address, %error, "refused a peer's introduction again"),
+    }
+    let peer = result.ok().flatten().map(|peer| peer.number);
+    context.state.peer = peer;
+    context.client.update_info(|client_info| client_info.peer = peer);
+    Flow::Next
+}

@@ -1,0 +1,106 @@
+//! Value transfer: serves the requests by which a peer sends and fetches large values in chunks. See `peer/values`.
+//!
+//! Values that a peer has sent or is about to fetch belong to its connection and are dropped with it.
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::codec::{LARGE_BULK_BYTES, reply};
+use crate::command::dispatch::Context;
+use crate::peer::{Feature, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ValueRequest, encode_offer};
+use crate::replica::{LargeRecord, Replica};
+use crate::ring::{NodeNumber, Slot};
+use crate::store::Lookup;
+use crate::time::UnixMs;
+
+/// If a fetch takes longer than this many request timeouts, the peer gets the last chunk only if the record is still
+/// current. Otherwise a deleted record might arrive after the GC of its tombstone.
+const FETCH_TIMEOUTS: u64 = 10;
+
+/// Serves `RVALUE`.
+pub(crate) fn dispatch(context: &mut Context<'_>, peer: NodeNumber) {
+    let args: SmallVec<[&[u8]; 8]> = context.request.args().collect();
+    let (values, out) = (&mut context.state.value_transfers, &mut context.batch.out);
+    match ValueRequest::parse(&args[1..]) {
+        Ok(ValueRequest::Put { number, bytes, chunk }) => match values.put(number, bytes, chunk) {
+            Ok(()) => reply::ok(out),
+            Err(error) => reply::error(out, &format!("ERR {error}")),
+        },
+        Ok(ValueRequest::Use { values, request }) => serve_with_values(context, peer, &values, request),
+        Ok(ValueRequest::Get { number, bytes }) => send_chunk(context, number, bytes),
+        Ok(ValueRequest::Drop { number }) => {
+            values.forget(number);
+            reply::ok(out);
+        }
+        Ok(ValueRequest::Decline { number }) => {
+            values.decline(number);
+            reply::ok(out);
+        }
+        Err(error) => reply::error(out, &format!("ERR {error}")),
+    }
+}
+
+/// Serves a request whose large arguments were sent before it, given by the numbers of these values and their positions
+/// among the arguments. Writes and updates store them without a copy.
+fn serve_with_values(context: &mut Context<'_>, peer: NodeNumber, positions: &[(u64, usize)], request: &[&[u8]]) {
+    let (replica, now) = (&context.server.store.replica, context.now);
+    let values: Option<SmallVec<[Bytes; 1]>> =
+        positions.iter().map(|&(number, _)| context.state.value_transfers.get(number)).collect();
+    let out = &mut context.batch.out;
+    let Some(values) = values else { return reply::error(out, "ERR the value has not arrived on this connection") };
+    let mut args: SmallVec<[&[u8]; 8]> = request.into();
+    for (&(_, position), value) in positions.iter().zip(&values) {
+        args[position] = value;
+    }
+    match (PeerRequest::parse_args(&args), values.as_slice()) {
+        (Ok(PeerRequest::Write { key, value: Some(_), version, expires_at }), [value]) => {
+            replica.write_large(Slot::of_key(key), (key, value.clone()), version, expires_at, now).encode(out);
+        }
+        (Ok(PeerRequest::Update(request)), values) => replica.serve_update(peer, request, values, now, out),
+        (Ok(PeerRequest::Transaction(request)), values) => {
+            replica.serve_transaction(request, values, now).encode(out);
+        }
+        (Ok(PeerRequest::Membership(_)), _) => reply::error(out, "ERR RMEMBER has no large values"),
+        (Ok(request), _) => replica.serve(peer, request, None, now, out),
+        (Err(error), _) => reply::error(out, &format!("ERR {error}")),
+    }
+}
+
+/// Replies to a read whose value is too large to be copied. A peer that can fetch values in chunks is offered a very
+/// large one; otherwise the value is sent as a whole.
+#[cold]
+pub(crate) fn reply_large(context: &mut Context<'_>, peer: NodeNumber, key: &[u8], record: &LargeRecord) {
+    let (replica, out) = (&context.server.store.replica, &mut context.batch.out);
+    let (&LargeRecord { version, expires_at, .. }, Payload { format, bytes: value }) =
+        (record, Payload::of(&record.value));
+    let bytes = value.len();
+    if bytes < LARGE_BULK_BYTES || !replica.peer_supports(peer, Feature::ChunkedValues) {
+        PeerReply::encode_record_head(version, expires_at, format, out);
+        return context.batch.push_large_value(value);
+    }
+    let offered = OfferedRecord { key: key.into(), version, expires_at, requested_at: context.now, remaining: value };
+    encode_offer(context.state.value_transfers.offer(offered), bytes, (version, expires_at), format, out);
+}
+
+/// Sends the next chunk of a value that was offered.
+fn send_chunk(context: &mut Context<'_>, number: u64, bytes: usize) {
+    let Some((chunk, offered)) = context.state.value_transfers.take_chunk(number, bytes) else {
+        return reply::error(&mut context.batch.out, "ERR there is no such part");
+    };
+    if offered.remaining.is_empty() && is_outdated(&context.server.store.replica, &offered, context.now) {
+        return reply::error(&mut context.batch.out, "ERR it has changed since it was asked for");
+    }
+    PeerReply::encode_record_head(offered.version, offered.expires_at, Format::String, &mut context.batch.out);
+    context.batch.push_large_value(chunk);
+}
+
+/// Whether a record was requested long ago and is no longer current.
+fn is_outdated(replica: &Replica, offered: &OfferedRecord, now: UnixMs) -> bool {
+    // If the clock was set since the request, the age of the request is unknown.
+    let is_age_known = (replica.last_clock_step().time()..=now).contains(&offered.requested_at);
+    if is_age_known && now.0 - offered.requested_at.0 <= FETCH_TIMEOUTS * replica.config.request_timeout_ms {
+        return false;
+    }
+    let is_same = |lookup: Lookup<'_>| lookup.version() == Some(offered.version);
+    !replica.store.read(Slot::of_key(&offered.key), &offered.key, now, is_same)
+}

@@ -1,0 +1,11 @@
+//! Commands on keys of any type: reading, writing, listing and moving them.
+
+pub(super) mod cursor;
+pub(super) mod databases;
+pub mod expiry;
+pub(super) mod keyspace;
+pub(super) mod objects;
+pub(super) mod read_query;
+pub(super) mod rename;
+pub(super) mod scan;
+pub(super) mod wait;

@@ -1,0 +1,107 @@
+//! RENAME, RENAMENX and COPY, between keys of any slots.
+//!
+//! What is atomic and what is not:
+//!
+//! * Where both keys have the same replicas, they are one update. No client sees an intermediate state, and all of it
+//!   happens or nothing.
+//! * Otherwise, and while nodes of the first release are left in the cluster, no single update can change both keys, so
+//!   the coordinator runs several, each of one key: it reads the source, writes the destination, deletes the source if
+//!   that still holds what was read, and gives the destination its true expiry. If the source has changed it starts
+//!   over, a few times at most.
+//! * In between, other clients may see the value under both names, never under neither, and the new name with an expiry
+//!   that is too late. Their commands may run between the steps: RENAMENX, and COPY without REPLACE, never overwrite
+//!   what another client has written, and of several RENAMEs of one key one succeeds, the others find no such key. If
+//!   the source is deleted in the meantime, or keeps changing, the new name is deleted again, unless another RENAME may
+//!   have written the same there; what RENAME has overwritten is lost.
+//! * A step that fails ends the command with its error, and a coordinator that dies ends it without a reply. The value
+//!   is then under the old name or under both, or, if deleting the source is what failed, under one of them at least.
+//!   It is never lost: the source is deleted after the destination is on its write quorum, and the destination is
+//!   deleted only if it holds what the same command has written. RENAME may be repeated; RENAMENX may then find its own
+//!   destination in the way. A destination left behind keeps an expiry that is up to four seconds too late, or in the
+//!   far future in place of none.
+
+mod sequence;
+
+use std::hash::BuildHasher;
+
+use bytes::Bytes;
+use foldhash::quality::FixedState;
+
+use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::dispatch::{Context, DeferredCommand, Flow};
+use crate::command::errors::CommandError;
+use crate::command::server::Server;
+use crate::command::updates;
+use crate::command::updates::moves::parse_copy_options;
+use crate::ring::Slot;
+
+use sequence::{MoveSequence, NextStep};
+
+/// A key to rename or copy, and its destination.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Move {
+    kind: MoveKind,
+    source: Bytes,
+    destination: Bytes,
+}
+
+impl Move {
+    /// The slots of the keys that it updates.
+    pub(crate) fn slots(&self) -> [Slot; 2] {
+        [Slot::of_key(&self.source), Slot::of_key(&self.destination)]
+    }
+}
+
+/// What distinguishes the three commands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum MoveKind {
+    Rename,
+    RenameNx,
+    Copy { replace: bool },
+}
+
+impl Context<'_> {
+    /// RENAME, RENAMENX, COPY: one update where that is possible, otherwise several.
+    pub(crate) fn move_key(&mut self, spec: &'static CommandSpec) -> Result<Flow, CommandError> {
+        let request = self.request;
+        let kind = match spec.id {
+            CommandId::Rename => MoveKind::Rename,
+            CommandId::RenameNx => MoveKind::RenameNx,
+            _ => {
+                let (replace, database) = parse_copy_options(request.args().skip(3))?;
+                super::databases::admit(self.server, database.unwrap_or(self.state.database))?;
+                MoveKind::Copy { replace }
+            }
+        };
+        let (source, destination) = (request.arg(1), request.arg(2));
+        let (store, slots) = (&self.server.store, [self.slot, Slot::of_key(destination)]);
+        let writes_one = source == destination || matches!(kind, MoveKind::Copy { .. });
+        let is_one_step = slots[0] == slots[1] && writes_one || store.supports_transaction(&slots);
+        if is_one_step && let Some(served) = self.update(spec) {
+            return served;
+        }
+        let task = Move { kind, source: request.bytes(1), destination: request.bytes(2) };
+        Ok(Flow::defer(DeferredCommand::Rename(Box::new(task))))
+    }
+}
+
+/// Renames or copies in several steps and appends the reply to `out`.
+pub(crate) async fn run(server: &Server, task: Move, out: &mut Vec<u8>) {
+    let (mut sequence, mut update) = MoveSequence::begin(task, new_id(server));
+    loop {
+        match sequence.next(updates::run(server, update).await) {
+            NextStep::Update(next) => update = next,
+            NextStep::Reply(reply) => return out.extend_from_slice(&reply),
+        }
+    }
+}
+
+/// An id that no other move on any node has, in all likelihood: the hash of a new version.
+fn new_id(server: &Server) -> u64 {
+    let replica = &server.store.replica;
+    let version = (replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation());
+    FixedState::default().hash_one(version)
+}
+
+#[cfg(test)]
+mod tests;

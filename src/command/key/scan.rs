@@ -1,0 +1,333 @@
+//! SCAN, KEYS and RANDOMKEY: their arguments and replies. The coordinator does the scan itself.
+//!
+//! If a pattern can match keys of only one slot (it has no wildcard, or none before the end of its `{hash tag}`), only
+//! that slot is scanned.
+
+use std::hash::{BuildHasher, RandomState};
+
+use bytes::Bytes;
+
+use crate::codec::{Protocol, reply};
+use crate::command::dispatch::{Context, DeferredCommand, Flow};
+use crate::command::errors::CommandError;
+use crate::command::glob::{Case, matches};
+use crate::command::integer::parse_i64;
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange, ScannedKeys};
+use crate::database::{Database, name_of};
+use crate::ring::Slot;
+use crate::topology::Quorum;
+
+use super::cursor::CursorFormat;
+
+/// The COUNT of a SCAN that does not give one, as in Redis.
+pub(crate) const COUNT_DEFAULT: usize = 10;
+/// How many keys are read at once to learn their types; their values are in memory meanwhile.
+const TYPES_AT_ONCE: usize = 32;
+/// Maximum size of the reply to KEYS, which is in memory as a whole.
+pub(crate) const KEYS_BYTES_MAX: usize = 256 << 20;
+
+/// The arguments of a SCAN.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ScanRequest {
+    /// The range that is left to scan; `None` if no further key can match.
+    pub(crate) range: Option<ScanRange>,
+    pub(crate) count: usize,
+    pub(crate) pattern: Pattern,
+    /// The name of the type of the keys to return, if not any.
+    pub(crate) kind: Option<Bytes>,
+}
+
+impl ScanRequest {
+    /// The request for all keys that match, at once.
+    pub(crate) fn all(pattern: Pattern) -> Self {
+        Self { range: Some(pattern.range()), count: usize::MAX, pattern, kind: None }
+    }
+}
+
+/// Which keys are returned.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Pattern {
+    Any,
+    Glob(Bytes),
+}
+
+/// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].
+pub(crate) fn scan(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let args: Vec<&[u8]> = context.request.args().collect();
+    let cursors = CursorFormat::negotiated(&context.server.store);
+    let request = parse(&args[1..], cursors, |index| context.request.bytes(index + 1))?;
+    Ok(Flow::defer(DeferredCommand::Scan(request)))
+}
+
+/// KEYS pattern.
+pub(crate) fn keys(context: &mut Context<'_>) -> Flow {
+    Flow::defer(DeferredCommand::Keys(Pattern::new(context.request.bytes(1))))
+}
+
+/// Parses the arguments after the command's name; `owned` copies one of them.
+pub(crate) fn parse(
+    args: &[&[u8]],
+    cursors: CursorFormat,
+    owned: impl Fn(usize) -> Bytes,
+) -> Result<ScanRequest, CommandError> {
+    let cursor = parse_cursor(args[0]).ok_or(CommandError::InvalidCursor)?;
+    let (mut count, mut pattern, mut kind) = (COUNT_DEFAULT, Pattern::Any, None);
+    for index in (1..args.len()).step_by(2) {
+        let value = args.get(index + 1).ok_or(CommandError::Syntax)?;
+        match args[index].to_ascii_lowercase().as_slice() {
+            b"count" => {
+                let number = parse_i64(value).ok_or(CommandError::NotAnInteger)?;
+                count = usize::try_from(number).ok().filter(|&count| count > 0).ok_or(CommandError::Syntax)?;
+            }
+            b"match" => pattern = Pattern::new(owned(index + 1)),
+            b"type" => kind = Some(owned(index + 1)),
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    let range = cursors.decode(cursor).map(|place| pattern.range().from(place));
+    Ok(ScanRequest { range, count, pattern, kind })
+}
+
+/// Parses a cursor with C's `strtoul` rules, as Redis does: an empty cursor is 0, and a negative one is far behind the
+/// last key.
+pub(crate) fn parse_cursor(text: &[u8]) -> Option<u64> {
+    let (is_negative, digits) = match text {
+        [] => return Some(0),
+        [b'-', digits @ ..] => (true, digits),
+        [b'+', digits @ ..] | digits => (false, digits),
+    };
+    let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
+    let number: u64 = std::str::from_utf8(digits).ok().filter(|_| is_number)?.parse().ok()?;
+    Some(if is_negative { number.wrapping_neg() } else { number })
+}
+
+impl Pattern {
+    pub(crate) fn new(glob: Bytes) -> Self {
+        if glob == b"*".as_slice() { Self::Any } else { Self::Glob(glob) }
+    }
+
+    pub(crate) fn matches(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Glob(glob) => matches(glob, key, Case::Sensitive),
+        }
+    }
+
+    /// The range that may have matching keys.
+    fn range(&self) -> ScanRange {
+        match self {
+            Self::Any => ScanRange::ALL,
+            Self::Glob(glob) => slot_of(glob).map_or(ScanRange::ALL, ScanRange::slot),
+        }
+    }
+}
+
+/// The slot of all keys that a pattern may match, if there is only one.
+fn slot_of(glob: &[u8]) -> Option<Slot> {
+    let literal = glob.iter().position(|byte| b"*?[\\".contains(byte)).map_or(glob, |end| &glob[..end]);
+    let has_tag = || {
+        let open = memchr::memchr(b'{', literal)?;
+        memchr::memchr(b'}', &literal[open + 1..]).filter(|&length| length > 0)
+    };
+    (literal.len() == glob.len() || has_tag().is_some()).then(|| Slot::of_key(literal))
+}
+
+/// Serves SCAN.
+pub(crate) async fn serve_scan(
+    store: &ConsistentHashingKvStore,
+    quorum: Quorum,
+    database: Database,
+    request: ScanRequest,
+    out: &mut Vec<u8>,
+) -> Result<(), QuorumError> {
+    let scanned = match request.range {
+        Some(range) => store.scan(range, request.count).await?,
+        None => ScannedKeys::default(),
+    };
+    let mut found = scanned.keys;
+    found.retain(|key| Database::of(key) == database && request.pattern.matches(name_of(key)));
+    if let Some(wanted) = &request.kind {
+        let mut kinds = Vec::with_capacity(found.len());
+        for keys in found.chunks(TYPES_AT_ONCE) {
+            kinds.extend(store.read_all(quorum, keys).await?.into_iter().map(|record| Some(record?.value?.kind())));
+        }
+        let mut kinds = kinds.into_iter();
+        found
+            .retain(|_| kinds.next().flatten().is_some_and(|kind| wanted.eq_ignore_ascii_case(kind.name().as_bytes())));
+    }
+    let cursors = CursorFormat::negotiated(store);
+    reply::array(out, 2);
+    reply::bulk(out, scanned.next.map_or(0, |place| cursors.encode(place)).to_string().as_bytes());
+    reply::array(out, found.len());
+    for key in found {
+        reply::bulk(out, name_of(&key));
+    }
+    Ok(())
+}
+
+/// Serves KEYS. Matching keys are collected in encoded form, up to [`KEYS_BYTES_MAX`].
+pub(crate) async fn serve_keys(
+    store: &ConsistentHashingKvStore,
+    database: Database,
+    pattern: &Pattern,
+    out: &mut Vec<u8>,
+) -> Result<(), QuorumError> {
+    let (mut count, mut found) = (0, Vec::new());
+    let collect = |key: &[u8]| {
+        if Database::of(key) == database && pattern.matches(name_of(key)) {
+            count += 1;
+            reply::bulk(&mut found, name_of(key));
+        }
+        found.len() <= KEYS_BYTES_MAX
+    };
+    store.walk(pattern.range(), collect).await?;
+    if found.len() > KEYS_BYTES_MAX {
+        reply::error(out, &CommandError::TooManyKeys.to_string());
+        return Ok(());
+    }
+    reply::array(out, count);
+    out.append(&mut found);
+    Ok(())
+}
+
+/// Serves RANDOMKEY.
+pub(crate) async fn serve_random_key(
+    store: &ConsistentHashingKvStore,
+    database: Database,
+    protocol: Protocol,
+    out: &mut Vec<u8>,
+) -> Result<(), QuorumError> {
+    // Each `RandomState` has a new random seed.
+    let (random_state, mut draws) = (RandomState::new(), 0_u64);
+    let draw = move || {
+        draws += 1;
+        random_state.hash_one(draws)
+    };
+    match store.random_key(database, draw).await? {
+        Some(key) => reply::bulk(out, name_of(&key)),
+        None => reply::null(out, protocol),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::testing::TestBench;
+    use crate::ring::ScanPosition;
+
+    fn parse_line(line: &str) -> Result<ScanRequest, String> {
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        parse(&args, CursorFormat::Short, |index| Bytes::copy_from_slice(args[index]))
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn invalid_arguments_get_the_errors_of_redis() {
+        // Recorded from redis-server 7.0.15.
+        for (line, text) in [
+            ("abc", "ERR invalid cursor"),
+            ("1.5", "ERR invalid cursor"),
+            ("0xff", "ERR invalid cursor"),
+            ("5x", "ERR invalid cursor"),
+            ("-", "ERR invalid cursor"),
+            ("18446744073709551616", "ERR invalid cursor"),
+            ("abc COUNT x", "ERR invalid cursor"),
+            ("0 COUNT", "ERR syntax error"),
+            ("0 COUNT 0", "ERR syntax error"),
+            ("0 COUNT -1", "ERR syntax error"),
+            ("0 COUNT abc", "ERR value is not an integer or out of range"),
+            ("0 COUNT 1.5", "ERR value is not an integer or out of range"),
+            ("0 COUNT 9223372036854775808", "ERR value is not an integer or out of range"),
+            ("0 COUNT x FOO", "ERR value is not an integer or out of range"),
+            ("0 COUNT 5 FOO", "ERR syntax error"),
+            ("0 FOO", "ERR syntax error"),
+            ("0 FOO bar", "ERR syntax error"),
+            ("0 MATCH", "ERR syntax error"),
+            ("0 TYPE", "ERR syntax error"),
+        ] {
+            assert_eq!(parse_line(line), Err(text.to_owned()), "{line}");
+        }
+    }
+
+    #[test]
+    fn cursors_are_read_as_redis_reads_them() {
+        let place = |line: &str| {
+            parse_line(line).map(|request| request.range.map(|range| CursorFormat::Short.encode(range.from)))
+        };
+        for (line, cursor) in [("0", Some(0)), ("", Some(0)), ("+5", Some(5)), ("007", Some(7)), ("-1", None)] {
+            assert_eq!(place(line), Ok(cursor), "{line}");
+        }
+        assert_eq!(place("70368744177663"), Ok(Some((1 << 46) - 1)));
+        assert_eq!(place("9223372036854775807"), Ok(Some((1 << 46) - 1)), "one of the first release");
+        assert_eq!(place("18446744073709551615"), Ok(None));
+    }
+
+    #[test]
+    fn the_last_of_repeated_options_counts() {
+        let all = ScanRequest { range: Some(ScanRange::ALL), count: 10, pattern: Pattern::Any, kind: None };
+        for line in ["0", "0 MATCH *", "0 COUNT 7 count 10"] {
+            assert_eq!(parse_line(line).as_ref(), Ok(&all), "{line}");
+        }
+        for line in ["0 TYPE list", "0 TYPE string TYPE list"] {
+            assert_eq!(parse_line(line), Ok(ScanRequest { kind: Some("list".into()), ..all.clone() }), "{line}");
+        }
+        let matching = parse_line("0 MATCH a* MATCH b*").unwrap().pattern;
+        assert!(matching.matches(b"b1") && !matching.matches(b"a1"));
+    }
+
+    #[test]
+    fn patterns_that_can_match_in_one_slot_scan_only_that_slot() {
+        for (glob, key) in
+            [("foo", "foo"), ("{a}*", "{a}"), ("x{a}*{b}", "x{a}"), ("{a}[bc]", "{a}"), ("", ""), ("{}", "{}")]
+        {
+            assert_eq!(slot_of(glob.as_bytes()), Some(Slot::of_key(key.as_bytes())), "{glob}");
+        }
+        for glob in ["*", "foo*", "?{a}", "{a*}", "{}*", "{a", "{a?", "\\{a}*", "[{]a}*", "fo\\o"] {
+            let expected = if glob == "{a" { Some(Slot::of_key(b"{a")) } else { None };
+            assert_eq!(slot_of(glob.as_bytes()), expected, "{glob}");
+        }
+    }
+
+    #[test]
+    fn a_cursor_behind_the_slot_of_a_pattern_is_at_the_end() {
+        let slot = Slot::of_key(b"{a}");
+        let cursor = |place| CursorFormat::Short.encode(place);
+        let behind = cursor(ScanPosition::new(Slot::new(slot.number() + 1).unwrap(), 0));
+        assert!(parse_line(&format!("{behind} MATCH {{a}}*")).unwrap().range.unwrap().is_over());
+        let within = cursor(ScanPosition::new(slot, 5 * ScanRange::HASHES_PER_PLACE));
+        assert_eq!(cursor(parse_line(&format!("{within} MATCH {{a}}*")).unwrap().range.unwrap().from), within);
+        assert_eq!(parse_line("0 MATCH {a}*").unwrap().range, Some(ScanRange::slot(slot)));
+    }
+
+    #[tokio::test]
+    async fn replies_have_the_format_of_redis() {
+        let mut bench = TestBench::single_node();
+        let mut out = Vec::new();
+        serve_random_key(&bench.server.store, Database::DEFAULT, Protocol::Resp2, &mut out).await.unwrap();
+        serve_random_key(&bench.server.store, Database::DEFAULT, Protocol::Resp3, &mut out).await.unwrap();
+        serve_keys(&bench.server.store, Database::DEFAULT, &Pattern::Any, &mut out).await.unwrap();
+        serve_scan(&bench.server.store, bench.state.quorum, Database::DEFAULT, parse_line("0").unwrap(), &mut out)
+            .await
+            .unwrap();
+        serve_scan(&bench.server.store, bench.state.quorum, Database::DEFAULT, parse_line("-1").unwrap(), &mut out)
+            .await
+            .unwrap();
+        assert_eq!(String::from_utf8_lossy(&out), "$-1\r\n_\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n");
+        bench.ask_pipelined(&["MSET a 1 b 2 c 3", "SET d 4 PXAT 1"]);
+        out.clear();
+        serve_keys(&bench.server.store, Database::DEFAULT, &Pattern::new(Bytes::from_static(b"[bd]")), &mut out)
+            .await
+            .unwrap();
+        serve_scan(
+            &bench.server.store,
+            bench.state.quorum,
+            Database::DEFAULT,
+            parse_line("0 MATCH c").unwrap(),
+            &mut out,
+        )
+        .await
+        .unwrap();
+        assert_eq!(String::from_utf8_lossy(&out), "*1\r\n$1\r\nb\r\n*2\r\n$1\r\n0\r\n*1\r\n$1\r\nc\r\n");
+    }
+}

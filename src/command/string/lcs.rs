@@ -1,0 +1,196 @@
+//! LCS: the longest subsequence that two values have in common.
+//!
+//! The keys may be in different slots; each is read separately. The work grows with the product of the lengths, and
+//! Redis refuses values for which it would need more memory than its largest value has. This implementation has the
+//! same limit, although it needs only one bit per pair of bytes. Even that much work takes a good part of a second, so
+//! other clients are served in between.
+
+mod table;
+
+use crate::codec::{Protocol, reply};
+use crate::command::dispatch::{Context, DeferredCommand, Flow};
+use crate::command::errors::CommandError;
+use crate::command::integer::parse_i64;
+
+use table::{LcsTable, Match};
+
+/// Pairs of bytes that are compared before other clients are served.
+const PAIRS_PER_YIELD: usize = 1 << 17;
+
+/// What LCS replies in place of WRONGTYPE.
+pub(crate) const NO_STRINGS: &str = "ERR The specified keys must contain string values";
+
+/// The options of LCS.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct LcsOptions {
+    /// LEN: the reply is only the length.
+    length: bool,
+    /// IDX: the reply has the positions of the matches in both values.
+    indexes: bool,
+    /// WITHMATCHLEN: with the length of each match.
+    match_lengths: bool,
+    /// MINMATCHLEN: without matches that are shorter.
+    match_length_min: usize,
+}
+
+/// LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN].
+pub(crate) fn lcs(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let request = context.request;
+    let options = parse_options(request.args().skip(3))?;
+    Ok(Flow::defer(DeferredCommand::Lcs { keys: [request.bytes(1), request.bytes(2)], options }))
+}
+
+/// Reads the arguments of LCS after its keys.
+pub(crate) fn parse_options<'a>(args: impl IntoIterator<Item = &'a [u8]>) -> Result<LcsOptions, CommandError> {
+    let mut options = LcsOptions::default();
+    let mut args = args.into_iter();
+    while let Some(option) = args.next() {
+        let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
+        if is("LEN") {
+            options.length = true;
+        } else if is("IDX") {
+            options.indexes = true;
+        } else if is("WITHMATCHLEN") {
+            options.match_lengths = true;
+        } else if is("MINMATCHLEN") {
+            let length_min = parse_i64(args.next().ok_or(CommandError::Syntax)?).ok_or(CommandError::NotAnInteger)?;
+            options.match_length_min = usize::try_from(length_min).unwrap_or(0);
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    if options.length && options.indexes { Err(CommandError::LcsOptions) } else { Ok(options) }
+}
+
+/// Compares two values and appends the reply.
+pub(crate) async fn compare(one: &[u8], other: &[u8], options: LcsOptions, protocol: Protocol, out: &mut Vec<u8>) {
+    let mut table = match LcsTable::new(one, other, !options.length) {
+        Ok(table) => table,
+        Err(error) => return reply::error(out, &error.to_string()),
+    };
+    while !table.advance(PAIRS_PER_YIELD) {
+        tokio::task::yield_now().await;
+    }
+    write_reply(&table, options, protocol, out);
+}
+
+/// As [`compare`], for a caller that cannot wait: other clients of this thread are not served in between.
+pub(crate) fn compare_at_once(one: &[u8], other: &[u8], options: LcsOptions, protocol: Protocol, out: &mut Vec<u8>) {
+    match LcsTable::new(one, other, !options.length) {
+        Ok(mut table) => {
+            while !table.advance(PAIRS_PER_YIELD) {}
+            write_reply(&table, options, protocol, out);
+        }
+        Err(error) => reply::error(out, &error.to_string()),
+    }
+}
+
+fn write_reply(table: &LcsTable<'_>, options: LcsOptions, protocol: Protocol, out: &mut Vec<u8>) {
+    let length = i64::try_from(table.length()).unwrap_or(i64::MAX);
+    if options.length {
+        return reply::integer(out, length);
+    }
+    let matches = table.matches();
+    if !options.indexes {
+        return reply::bulk(out, &table.text(&matches));
+    }
+    let shown: Vec<&Match> = matches.iter().filter(|found| found.length >= options.match_length_min).collect();
+    reply::map(out, protocol, 2);
+    reply::bulk(out, b"matches");
+    reply::array(out, shown.len());
+    for found in shown {
+        reply::array(out, if options.match_lengths { 3 } else { 2 });
+        for start in [found.one, found.other] {
+            reply::array(out, 2);
+            write_position(out, start);
+            write_position(out, start + found.length - 1);
+        }
+        if options.match_lengths {
+            write_position(out, found.length);
+        }
+    }
+    reply::bulk(out, b"len");
+    reply::integer(out, length);
+}
+
+fn write_position(out: &mut Vec<u8>, position: usize) {
+    reply::integer(out, i64::try_from(position).unwrap_or(i64::MAX));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::testing::TestBench;
+
+    // The replies were recorded from redis-server 7.0.15.
+
+    /// The reply of LCS, after it has read its keys.
+    async fn ask(bench: &mut TestBench, request: &str) -> String {
+        match bench.ask_with_flow(request) {
+            (_, Flow::Defer(lcs)) => String::from_utf8(bench.run_deferred(*lcs).await).unwrap(),
+            (answer, _) => answer,
+        }
+    }
+
+    const ALL: &str = "$7\r\nmatches\r\n*2\r\n*2\r\n*2\r\n:4\r\n:7\r\n*2\r\n:5\r\n:8\r\n\
+                       *2\r\n*2\r\n:2\r\n:3\r\n*2\r\n:0\r\n:1\r\n$3\r\nlen\r\n:6\r\n";
+
+    #[tokio::test]
+    async fn the_reply_has_four_formats() {
+        let mut bench = TestBench::single_node();
+        bench.ask("MSET a ohmytext b mynewtext");
+        let long = "*4\r\n$7\r\nmatches\r\n*1\r\n*3\r\n*2\r\n:4\r\n:7\r\n*2\r\n:5\r\n:8\r\n:4\r\n$3\r\nlen\r\n:6\r\n";
+        for (request, answer) in [
+            ("LCS a b", "$6\r\nmytext\r\n"),
+            ("LCS a b LEN", ":6\r\n"),
+            ("LCS a b IDX", &format!("*4\r\n{ALL}")),
+            ("LCS a b idx minmatchlen -4", &format!("*4\r\n{ALL}")),
+            ("LCS a b IDX MINMATCHLEN 4 WITHMATCHLEN", long),
+            ("LCS a b MINMATCHLEN 3 WITHMATCHLEN", "$6\r\nmytext\r\n"),
+        ] {
+            assert_eq!(ask(&mut bench, request).await, answer, "{request}");
+        }
+        bench.ask("HELLO 3");
+        assert_eq!(ask(&mut bench, "LCS a b IDX").await, format!("%2\r\n{ALL}"));
+    }
+
+    #[tokio::test]
+    async fn missing_keys_are_empty_and_a_value_is_all_of_itself() {
+        let mut bench = TestBench::single_node();
+        bench.ask("SET a abc");
+        let itself = "*4\r\n$7\r\nmatches\r\n*1\r\n*2\r\n*2\r\n:0\r\n:2\r\n*2\r\n:0\r\n:2\r\n$3\r\nlen\r\n:3\r\n";
+        for (request, answer) in [
+            ("LCS none a", "$0\r\n\r\n"),
+            ("LCS none a IDX", "*4\r\n$7\r\nmatches\r\n*0\r\n$3\r\nlen\r\n:0\r\n"),
+            ("LCS none none LEN", ":0\r\n"),
+            ("LCS a a IDX", itself),
+        ] {
+            assert_eq!(ask(&mut bench, request).await, answer, "{request}");
+        }
+    }
+
+    #[tokio::test]
+    async fn invalid_options_are_refused() {
+        let mut bench = TestBench::single_node();
+        let both = "-ERR If you want both the length and indexes, please just use IDX.\r\n";
+        let not_an_integer = "-ERR value is not an integer or out of range\r\n";
+        for (request, answer) in [
+            ("LCS a b LEN IDX", both),
+            ("LCS a b FOO", "-ERR syntax error\r\n"),
+            ("LCS a b MINMATCHLEN", "-ERR syntax error\r\n"),
+            ("LCS a b MINMATCHLEN x", not_an_integer),
+            ("LCS a b idx idx len x", "-ERR syntax error\r\n"),
+        ] {
+            assert_eq!(ask(&mut bench, request).await, answer, "{request}");
+        }
+    }
+
+    #[tokio::test]
+    async fn values_whose_comparison_would_take_too_much_are_refused() {
+        let mut out = Vec::new();
+        let value = vec![b'a'; 11_585];
+        compare(&value, &value, LcsOptions::default(), Protocol::Resp2, &mut out).await;
+        let answer = String::from_utf8(out).unwrap();
+        assert_eq!(answer, "-ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len\r\n");
+    }
+}

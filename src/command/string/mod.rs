@@ -1,0 +1,7 @@
+//! Commands that look into a string, and their arithmetic.
+
+pub(super) mod bitfield;
+pub(super) mod bits;
+pub(super) mod lcs;
+pub(super) mod long_double;
+pub(super) mod value_query;
