@@ -61,6 +61,12 @@ pub enum Feature {
     SecretProof,
     /// Members and quorums that change: `RMEMBER`.
     Membership,
+    /// Changes of zones, times and the secret, and the recovery from a dead majority.
+    MemberSettings,
+    /// Reads that return a version, or a part of a value, in place of the whole value.
+    VersionReads,
+    /// Updates in one round: `RCAS`.
+    OneRoundUpdates,
 }
 
 impl Feature {
@@ -79,6 +85,9 @@ impl Feature {
         Self::Users,
         Self::SecretProof,
         Self::Membership,
+        Self::MemberSettings,
+        Self::VersionReads,
+        Self::OneRoundUpdates,
     ];
 
     /// Its name in a [`Hello`](super::Hello): lower case and without commas.
@@ -97,6 +106,9 @@ impl Feature {
             Self::Users => "users",
             Self::SecretProof => "secret-proof",
             Self::Membership => "membership",
+            Self::MemberSettings => "member-settings",
+            Self::VersionReads => "version-reads",
+            Self::OneRoundUpdates => "one-round-updates",
         }
     }
 
