@@ -86,6 +86,7 @@ pub enum CommandId {
     // Scripts.
     Eval, EvalSha, EvalRo, EvalShaRo,
     Script, ScriptExists, ScriptFlush, ScriptHelp, ScriptKill, ScriptLoad,
+    Function, FunctionFlush, FunctionHelp, FunctionList,
     // Between nodes.
     RHello, RSet, RDel, RCopy, RRevert, RGet, RMark, RKeys, RDigest, RCount, RClock, RBeat, RFlush,
     RPrepare, RAccept, RBase, RCall, RDone,
@@ -93,7 +94,7 @@ pub enum CommandId {
     RHold, RPlace, RTake, RSettle,
     RSums,
     RPick,
-    RSets, RAgain, RGets, RValue, RTxn, RExec, REval, RScript,
+    RSets, RAgain, RGets, RBrief, RValue, RTxn, RExec, REval, RScript,
     RPublish, RSubs,
     RBlock, RUsers, RDisk, REvict, RNotify, RMember,
 }
