@@ -87,11 +87,13 @@ pub enum Mutation {
     MissedSwitchCounts,
     /// A node keeps the records of slots that it has given away.
     LeftoversStay,
+    /// A node evicts keys from its own copy alone.
+    EvictionOfOneNode,
 }
 
 impl Mutation {
     /// All of them.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: &[Self] = &[
         Self::NoStaleRule,
         Self::RetryAtFirstStale,
         Self::StaleIsAck,
@@ -131,6 +133,7 @@ impl Mutation {
         Self::NoFence,
         Self::MissedSwitchCounts,
         Self::LeftoversStay,
+        Self::EvictionOfOneNode,
     ];
 }
 

@@ -34,6 +34,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         Mutation::NoFence | Mutation::OnlyNewReplicasCopy | Mutation::MissedSwitchCounts | Mutation::LeftoversStay => {
             &["members"]
         }
+        Mutation::EvictionOfOneNode => &["eviction"],
         Mutation::RevertNotSynced => &["disks that hold reverted writes"],
         Mutation::OldDirectoryIsBelieved => &["disks that are replaced by old copies"],
         Mutation::NoIncarnation => &["a coordinator that forgets"],
@@ -64,7 +65,7 @@ fn break_rule(mutation: Mutation) {
 
 fn requested_mutation() -> Option<Mutation> {
     let name = std::env::var("RINGKV_MUTATION").ok()?;
-    let mutation = Mutation::ALL.into_iter().find(|mutation| format!("{mutation:?}") == name);
+    let mutation = Mutation::ALL.iter().copied().find(|mutation| format!("{mutation:?}") == name);
     Some(mutation.expect("the name of a mutation"))
 }
 
