@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Replica;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Format, Payload, PayloadRef, PeerReply};
+use crate::peer::{ArrivedValue, Format, Payload, PayloadRef, PeerReply};
 use crate::ring::Slot;
 use crate::store::{Lookup, NewValue};
 use crate::time::UnixMs;
@@ -19,14 +19,16 @@ pub(super) enum ReceivedValue<'a> {
 }
 
 impl<'a> ReceivedValue<'a> {
-    /// A whole value. If it is a string among `values`, it is not copied.
-    pub(super) fn of(payload: PayloadRef<'a>, values: &[Bytes]) -> Result<Self, PeerReply> {
+    /// A whole value. If it is among `values`, it is neither copied nor decoded again.
+    pub(super) fn of(payload: PayloadRef<'a>, values: &[ArrivedValue]) -> Result<Self, PeerReply> {
         match payload.format {
-            Format::String => {
-                Ok(find(payload.bytes, values)
-                    .map_or(Self::Borrowed(payload.bytes), |shared| Self::Owned(shared.into())))
-            }
-            Format::Collection => Value::decode_collection(share(payload.bytes, values))
+            Format::String => Ok(find(payload.bytes, values)
+                .map_or(Self::Borrowed(payload.bytes), |shared| Self::Owned(shared.bytes.clone().into()))),
+            Format::Collection => find(payload.bytes, values)
+                .map_or_else(
+                    || Value::decode_collection(Bytes::copy_from_slice(payload.bytes)),
+                    ArrivedValue::collection,
+                )
                 .map(Self::Owned)
                 .map_err(|error| PeerReply::Refused(format!("ERR {error}"))),
             Format::Delta | Format::Summary => {
@@ -44,12 +46,12 @@ impl<'a> ReceivedValue<'a> {
 }
 
 /// An argument of a request: a share of one of `values` if it lies there, else a copy.
-pub(super) fn share(argument: &[u8], values: &[Bytes]) -> Bytes {
-    find(argument, values).unwrap_or_else(|| Bytes::copy_from_slice(argument))
+pub(super) fn share(argument: &[u8], values: &[ArrivedValue]) -> Bytes {
+    find(argument, values).map_or_else(|| Bytes::copy_from_slice(argument), |value| value.bytes.clone())
 }
 
-fn find(argument: &[u8], values: &[Bytes]) -> Option<Bytes> {
-    values.iter().find(|value| value.as_ptr_range() == argument.as_ptr_range()).cloned()
+fn find<'v>(argument: &[u8], values: &'v [ArrivedValue]) -> Option<&'v ArrivedValue> {
+    values.iter().find(|value| value.bytes.as_ptr_range() == argument.as_ptr_range())
 }
 
 /// Why the value of an update's write is not known.
@@ -66,7 +68,7 @@ impl Replica {
         &self,
         (key, base): (&[u8], Version),
         payload: PayloadRef<'a>,
-        values: &[Bytes],
+        values: &[ArrivedValue],
     ) -> Result<ReceivedValue<'a>, UnknownValue> {
         if payload.format != Format::Delta {
             return ReceivedValue::of(payload, values).map_err(UnknownValue::Malformed);

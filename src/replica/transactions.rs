@@ -8,7 +8,7 @@ use super::Replica;
 use super::payloads::{ReceivedValue, UnknownValue};
 use super::updates::accept_reply;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Intent, PeerReply, TransactionRequest, TransactionWrite};
+use crate::peer::{ArrivedValue, Intent, PeerReply, TransactionRequest, TransactionWrite};
 use crate::ring::Slot;
 use crate::store::{RevertResult, UpdateWrite};
 use crate::time::UnixMs;
@@ -22,7 +22,12 @@ const KEYS_PER_MS: u64 = 16;
 
 impl Replica {
     /// Serves one request of a peer's transaction. Arguments that lie in `values` are stored without a copy.
-    pub fn serve_transaction(&self, request: TransactionRequest<'_>, values: &[Bytes], now: UnixMs) -> PeerReply {
+    pub fn serve_transaction(
+        &self,
+        request: TransactionRequest<'_>,
+        values: &[ArrivedValue],
+        now: UnixMs,
+    ) -> PeerReply {
         match request {
             TransactionRequest::Begin { ballot, settles, keys } => {
                 self.store.begin_transaction(ballot, keys.into_iter().map(Bytes::copy_from_slice), settles, now);
@@ -46,7 +51,7 @@ impl Replica {
         &self,
         writes: &[TransactionWrite<'_>],
         ballot: Version,
-        values: &[Bytes],
+        values: &[ArrivedValue],
         now: UnixMs,
     ) -> PeerReply {
         let (mut received, mut refusal) = (SmallVec::<[Option<ReceivedValue<'_>>; 4]>::new(), None);

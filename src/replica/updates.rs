@@ -2,11 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-
 use super::Replica;
 use super::payloads::{LargeRecord, ReceivedValue, Trees, UnknownValue, encode_lookup, share};
-use crate::peer::{OmittedValues, Payload, PeerReply, UpdateRequest};
+use crate::peer::{ArrivedValue, OmittedValues, Payload, PeerReply, UpdateRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{AcceptResult, CopyResult, Lookup, NewValue, PrepareResult, UpdateWrite, WriteResult};
 use crate::time::UnixMs;
@@ -23,7 +21,7 @@ impl Replica {
         &self,
         from: NodeNumber,
         request: UpdateRequest<'_>,
-        values: &[Bytes],
+        values: &[ArrivedValue],
         now: UnixMs,
         out: &mut Vec<u8>,
     ) {

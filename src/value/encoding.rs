@@ -1,17 +1,11 @@
-//! Whole values as bytes, for other nodes and for the disk. Bytes that were once written must be read for ever.
+//! Whole values as bytes, for other nodes and for the disk: at once, or chunk by chunk.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
-use super::flat::Flat;
-use super::wire::{self, Reader, TREE, ensure};
-use super::{DecodeError, Kind, Tree, TreeValue, Value, ValueRef, members, set, sorted_set, stream};
-
-/// More trees than any kind has.
-const MAX_TREES: usize = 16;
-const INVALID_ENTRIES: &str = "the entries do not fit the type of the collection";
+use super::wire::{self, TREE};
+use super::{Tree, TreeValue, Value, ValueRef};
 
 impl ValueRef<'_> {
     /// Appends the bytes of the value. Those of a collection tell its kind; that a value is a string must be told
@@ -20,68 +14,88 @@ impl ValueRef<'_> {
         match self {
             Self::String(bytes) | Self::Flat(bytes) => out.extend_from_slice(bytes),
             Self::Tree(value) => {
-                // A length of 128 or more takes more bytes than `byte_len` counts, and so do the numbers of entries.
-                out.reserve(self.byte_len() + self.byte_len() / 128 + 64);
-                out.push(TREE | wire::tag_of(value.kind));
-                wire::put_number(out, value.trees.len());
-                value.trees.iter().for_each(|tree| wire::put_entries(out, tree.iter()));
+                out.reserve(self.encoded_len());
+                Position::default().encode(value, out, usize::MAX);
             }
         }
     }
-}
 
-impl Value {
-    /// Reads what [`ValueRef::encode`] wrote of a collection, into the same representation.
-    ///
-    /// # Errors
-    /// If the bytes are malformed, or the entries break a rule of their kind.
-    pub fn decode_collection(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut reader = Reader(&bytes);
-        let tag = reader.byte()?;
-        if tag & TREE == 0 {
-            ensure(is_valid_flat(&Flat::parse(&bytes)?), INVALID_ENTRIES)?;
-            return Ok(Self::Flat(bytes));
-        }
-        let kind = wire::kind_of(tag & !TREE).ok_or(DecodeError("the type of the collection is unknown"))?;
-        let count = reader.number()?;
-        ensure(count <= MAX_TREES, "the collection has too many trees")?;
-        let mut value = TreeValue::new(kind, count);
-        for tree in &mut value.trees {
-            *tree = (0..reader.number()?).map(|_| Ok((reader.bytes()?, reader.bytes()?))).collect::<Result<_, _>>()?;
-        }
-        reader.finish()?;
-        ensure(are_valid_trees(&value), INVALID_ENTRIES)?;
-        Ok(Self::Tree(Arc::new(value)))
+    /// How many bytes [`Self::encode`] appends, in constant time.
+    fn encoded_len(self) -> usize {
+        let Self::Tree(value) = self else { return self.byte_len() };
+        let of_tree = |tree: &Tree| wire::number_len(tree.len()) + tree.encoded_len();
+        1 + wire::number_len(value.trees.len()) + value.trees.iter().map(of_tree).sum::<usize>()
     }
 }
 
-fn is_valid_flat(flat: &Flat<'_>) -> bool {
-    let is_distinct = || {
-        let mut keys: SmallVec<[&[u8]; 32]> = flat.iter().map(|(key, _)| key).collect();
-        keys.sort_unstable();
-        keys.is_sorted_by(|a, b| a < b)
-    };
-    match flat.kind() {
-        Kind::Hash => is_distinct(),
-        Kind::List => !flat.is_compact(),
-        Kind::Set => set::is_valid_flat(flat) && is_distinct(),
-        Kind::SortedSet => sorted_set::is_valid_flat(flat) && is_distinct(),
-        Kind::String | Kind::Stream => false,
+/// The next entry to encode.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Position {
+    tree: usize,
+    entry: usize,
+}
+
+impl Position {
+    /// Appends what follows, up to the first entry with which `out` has `enough` bytes.
+    fn encode(&mut self, value: &TreeValue, out: &mut Vec<u8>, enough: usize) {
+        if *self == Self::default() {
+            out.push(TREE | wire::tag_of(value.kind));
+            wire::put_number(out, value.trees.len());
+        }
+        while let Some(tree) = value.trees.get(self.tree) {
+            if self.entry == 0 {
+                wire::put_number(out, tree.len());
+            }
+            for entry in tree.range(self.entry..tree.len()) {
+                wire::put_entry(out, entry);
+                self.entry += 1;
+                if out.len() >= enough {
+                    return;
+                }
+            }
+            *self = Self { tree: self.tree + 1, entry: 0 };
+        }
     }
 }
 
-fn are_valid_trees(value: &TreeValue) -> bool {
-    let ascends = |tree: &Tree| tree.iter().is_sorted_by(|a, b| a.0 < b.0);
-    let is_by_member =
-        |tree: &Tree| !tree.is_empty() && ascends(tree) && tree.iter().all(|(key, _)| members::is_key(key));
-    match (value.kind, value.trees.as_slice()) {
-        (Kind::Hash, [tree]) => is_by_member(tree),
-        (Kind::List, [tree]) => !tree.is_empty() && tree.iter().all(|(key, _)| key.is_empty()),
-        (Kind::Set, [tree]) => is_by_member(tree) && tree.iter().all(|(_, value)| value.is_empty()),
-        (Kind::SortedSet, [by_member, by_score]) => {
-            is_by_member(by_member) && ascends(by_score) && sorted_set::trees_agree(by_member, by_score)
+/// The bytes of [`ValueRef::encode`] in chunks, each of which is made when it is asked for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Encoder {
+    /// Bytes that are made and not taken yet.
+    ready: Bytes,
+    trees: Option<(Arc<TreeValue>, Position)>,
+    remaining: usize,
+}
+
+impl Encoder {
+    /// Begins to encode a value, in constant time.
+    #[must_use]
+    pub fn new(value: Value) -> Self {
+        let remaining = value.as_ref().encoded_len();
+        match value {
+            Value::String(ready) | Value::Flat(ready) => Self { ready, trees: None, remaining },
+            Value::Tree(value) => Self { ready: Bytes::new(), trees: Some((value, Position::default())), remaining },
         }
-        (Kind::Stream, trees) => trees.iter().all(ascends) && stream::is_valid(value),
-        _ => false,
+    }
+
+    /// How many bytes have not been taken.
+    #[must_use]
+    pub fn remaining(&self) -> usize {
+        self.remaining
+    }
+
+    /// The next `len` bytes, if there are as many.
+    pub fn take(&mut self, len: usize) -> Option<Bytes> {
+        self.remaining = self.remaining.checked_sub(len)?;
+        if let Some((value, position)) = &mut self.trees
+            && self.ready.len() < len
+        {
+            // The last entry ends behind the chunk.
+            let mut bytes = Vec::with_capacity(len + len / 8);
+            bytes.extend_from_slice(&self.ready);
+            position.encode(value, &mut bytes, len);
+            self.ready = bytes.into();
+        }
+        Some(self.ready.split_to(len))
     }
 }

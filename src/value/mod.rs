@@ -3,18 +3,20 @@
 //! A value never changes. [`Hash`](struct@Hash), [`List`], [`Set`] and [`SortedSet`] borrow one, copy what they write
 //! to, and return a new one. `docs/internals/values.md` describes the representations and their byte formats.
 
+mod decoding;
 pub mod delta;
 mod encoding;
 mod flat;
 mod hash;
 mod list;
 mod members;
+mod rules;
 mod set;
 mod sorted_set;
 mod storage;
 pub mod stream;
 pub mod tree;
-mod wire;
+pub(crate) mod wire;
 
 use std::sync::Arc;
 
@@ -22,6 +24,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use self::flat::Flat;
+pub use self::{decoding::TreeDecoder, encoding::Encoder};
 pub use self::{hash::Hash, list::List, set::Set, sorted_set::SortedSet, stream::Stream, tree::Tree};
 
 /// The type of a value, as clients see it.

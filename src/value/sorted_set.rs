@@ -3,14 +3,13 @@
 //! A flat one holds members and scores in that order. A large one has two trees: the scores by member, and the members
 //! by score.
 
-use std::hash::BuildHasher;
 use std::ops::Range;
 
 use super::flat::{self, Flat};
 use super::members::{self, BY_MEMBER, Key};
 use super::storage::{Either, Storage, Trees};
 use super::tree::Entry;
-use super::{Kind, Tree, Value, ValueRef, WrongType};
+use super::{Kind, Value, ValueRef, WrongType};
 
 /// The default of Redis' `zset-max-listpack-entries`.
 const MAX_COMPACT_LEN: usize = 128;
@@ -234,14 +233,8 @@ pub(super) fn is_valid_flat(flat: &Flat<'_>) -> bool {
         && flat.iter().is_sorted_by_key(|(member, score)| (unpack(score), member))
 }
 
-/// Whether both trees hold the same members with the same scores. Sums of hashes with a random seed tell that several
-/// times faster than a search for each member.
-pub(super) fn trees_agree(by_member: &Tree, by_score: &Tree) -> bool {
-    let hasher = foldhash::quality::RandomState::default();
-    let add = |sum: u64, entry: Entry<'_>| sum.wrapping_add(hasher.hash_one(entry));
-    let expected = by_member.iter().try_fold(0, |sum, (key, packed)| {
-        let score = unpack(packed);
-        is_score(packed).then(|| add(sum, (&score_key(members::split_key(key).1, score), score_value(score))))
-    });
-    by_member.len() == by_score.len() && expected == Some(by_score.iter().fold(0, add))
+/// The entry by score that belongs to an entry by member; `None` if that has no score.
+pub(super) fn entry_by_score((key, packed): Entry<'_>) -> Option<(Key, &'static [u8])> {
+    let score = unpack(packed);
+    is_score(packed).then(|| (score_key(members::split_key(key).1, score), score_value(score)))
 }

@@ -8,7 +8,7 @@ pub(super) const TREE: u8 = 0x80;
 /// In a tag: Redis would hold this flat collection as a listpack or an intset.
 pub(super) const COMPACT: u8 = 0x40;
 
-const TRUNCATED: DecodeError = DecodeError("the bytes end too early");
+pub(super) const TRUNCATED: DecodeError = DecodeError("the bytes end too early");
 
 /// The first byte of an encoded collection, without its flags.
 pub(super) const fn tag_of(kind: Kind) -> u8 {
@@ -28,7 +28,8 @@ pub(super) fn kind_of(tag: u8) -> Option<Kind> {
 }
 
 /// Appends an unsigned LEB128 number.
-pub(super) fn put_number(out: &mut Vec<u8>, mut number: usize) {
+#[inline]
+pub(crate) fn put_number(out: &mut Vec<u8>, mut number: usize) {
     while number >= 0x80 {
         out.push(number.to_le_bytes()[0] | 0x80);
         number >>= 7;
@@ -36,7 +37,14 @@ pub(super) fn put_number(out: &mut Vec<u8>, mut number: usize) {
     out.push(number.to_le_bytes()[0]);
 }
 
-pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+/// How many bytes [`put_number`] appends.
+pub(super) fn number_len(number: usize) -> usize {
+    (number | 1).ilog2() as usize / 7 + 1
+}
+
+/// Appends a length and as many bytes.
+#[inline]
+pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_number(out, bytes.len());
     out.extend_from_slice(bytes);
 }
@@ -44,10 +52,12 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 /// Appends the number of entries, and the entries.
 pub(super) fn put_entries<'a>(out: &mut Vec<u8>, entries: impl ExactSizeIterator<Item = Entry<'a>>) {
     put_number(out, entries.len());
-    for (key, value) in entries {
-        put_bytes(out, key);
-        put_bytes(out, value);
-    }
+    entries.for_each(|entry| put_entry(out, entry));
+}
+
+pub(super) fn put_entry(out: &mut Vec<u8>, (key, value): Entry<'_>) {
+    put_bytes(out, key);
+    put_bytes(out, value);
 }
 
 pub(super) fn ensure(condition: bool, otherwise: &'static str) -> Result<(), DecodeError> {
@@ -56,7 +66,7 @@ pub(super) fn ensure(condition: bool, otherwise: &'static str) -> Result<(), Dec
 
 /// The bytes that have not been read yet.
 #[derive(Clone, Copy)]
-pub(super) struct Reader<'a>(pub(super) &'a [u8]);
+pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
     pub(super) fn byte(&mut self) -> Result<u8, DecodeError> {
@@ -68,7 +78,7 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
-    pub(super) fn number(&mut self) -> Result<usize, DecodeError> {
+    pub(crate) fn number(&mut self) -> Result<usize, DecodeError> {
         match self.byte()? {
             small @ ..0x80 => Ok(small.into()),
             first => self.long_number(first),

@@ -2,20 +2,25 @@
 //!
 //! Values that a peer has sent or is about to fetch belong to its connection and are dropped with it.
 
-use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
 use crate::command::dispatch::Context;
-use crate::peer::{Feature, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ValueRequest, encode_offer};
+use crate::peer::{
+    ArrivedValue, Feature, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ValueRequest, encode_offer,
+};
 use crate::replica::{LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
 use crate::time::UnixMs;
+use crate::value::{Encoder, Value};
 
 /// If a fetch takes longer than this many request timeouts, the peer gets the last chunk only if the record is still
 /// current. Otherwise a deleted record might arrive after the GC of its tombstone.
 const FETCH_TIMEOUTS: u64 = 10;
+
+/// From this size on a collection is offered in chunks, since decoding it takes about a millisecond.
+const OFFERED_COLLECTION_BYTES_MIN: usize = 128 << 10;
 
 /// Serves `RVALUE`.
 pub(crate) fn dispatch(context: &mut Context<'_>, peer: NodeNumber) {
@@ -44,17 +49,17 @@ pub(crate) fn dispatch(context: &mut Context<'_>, peer: NodeNumber) {
 /// among the arguments. Writes and updates store them without a copy.
 fn serve_with_values(context: &mut Context<'_>, peer: NodeNumber, positions: &[(u64, usize)], request: &[&[u8]]) {
     let (replica, now) = (&context.server.store.replica, context.now);
-    let values: Option<SmallVec<[Bytes; 1]>> =
+    let values: Option<SmallVec<[ArrivedValue; 1]>> =
         positions.iter().map(|&(number, _)| context.state.value_transfers.get(number)).collect();
     let out = &mut context.batch.out;
     let Some(values) = values else { return reply::error(out, "ERR the value has not arrived on this connection") };
     let mut args: SmallVec<[&[u8]; 8]> = request.into();
     for (&(_, position), value) in positions.iter().zip(&values) {
-        args[position] = value;
+        args[position] = &value.bytes;
     }
     match (PeerRequest::parse_args(&args), values.as_slice()) {
         (Ok(PeerRequest::Write { key, value: Some(_), version, expires_at }), [value]) => {
-            replica.write_large(Slot::of_key(key), (key, value.clone()), version, expires_at, now).encode(out);
+            replica.write_large(Slot::of_key(key), (key, value.bytes.clone()), version, expires_at, now).encode(out);
         }
         (Ok(PeerRequest::Update(request)), values) => replica.serve_update(peer, request, values, now, out),
         (Ok(PeerRequest::Transaction(request)), values) => {
@@ -71,14 +76,18 @@ fn serve_with_values(context: &mut Context<'_>, peer: NodeNumber, positions: &[(
 #[cold]
 pub(crate) fn reply_large(context: &mut Context<'_>, peer: NodeNumber, key: &[u8], record: &LargeRecord) {
     let (replica, out) = (&context.server.store.replica, &mut context.batch.out);
-    let (&LargeRecord { version, expires_at, .. }, Payload { format, bytes: value }) =
-        (record, Payload::of(&record.value));
-    let bytes = value.len();
-    if bytes < LARGE_BULK_BYTES || !replica.peer_supports(peer, Feature::ChunkedValues) {
+    let &LargeRecord { version, expires_at, ref value } = record;
+    let (format, bytes_min) = match value {
+        Value::String(_) => (Format::String, LARGE_BULK_BYTES),
+        Value::Flat(_) | Value::Tree(_) => (Format::Collection, OFFERED_COLLECTION_BYTES_MIN),
+    };
+    let unsent = Encoder::new(value.clone());
+    let bytes = unsent.remaining();
+    if bytes < bytes_min || !replica.peer_supports(peer, Feature::ChunkedValues) {
         PeerReply::encode_record_head(version, expires_at, format, out);
-        return context.batch.push_large_value(value);
+        return context.batch.push_large_value(Payload::of(value).bytes);
     }
-    let offered = OfferedRecord { key: key.into(), version, expires_at, requested_at: context.now, remaining: value };
+    let offered = OfferedRecord { key: key.into(), version, expires_at, requested_at: context.now, unsent };
     encode_offer(context.state.value_transfers.offer(offered), bytes, (version, expires_at), format, out);
 }
 
@@ -87,7 +96,7 @@ fn send_chunk(context: &mut Context<'_>, number: u64, bytes: usize) {
     let Some((chunk, offered)) = context.state.value_transfers.take_chunk(number, bytes) else {
         return reply::error(&mut context.batch.out, "ERR there is no such part");
     };
-    if offered.remaining.is_empty() && is_outdated(&context.server.store.replica, &offered, context.now) {
+    if offered.unsent.remaining() == 0 && is_outdated(&context.server.store.replica, &offered, context.now) {
         return reply::error(&mut context.batch.out, "ERR it has changed since it was asked for");
     }
     PeerReply::encode_record_head(offered.version, offered.expires_at, Format::String, &mut context.batch.out);

@@ -22,7 +22,8 @@
 //! RVALUE DECLINE 9                         value 9 is no longer needed
 //! ```
 //!
-//! The link joins the chunks and returns the record that was requested.
+//! The link joins the chunks and returns the record that was requested. A collection is encoded and decoded chunk by
+//! chunk, too.
 //!
 //! * Each chunk is a short exchange like any other, so a peer that hangs during a transfer is detected as usual, and
 //!   one that accepts or returns chunks is alive.
@@ -33,6 +34,7 @@
 //! * A peer of a release without this feature receives and sends values inside their messages, on the same link.
 //!   Exchanges behind such a value get more time while it flows (`peer/pipeline.rs`).
 
+mod incoming;
 mod message;
 mod received;
 mod remote_values;
@@ -40,9 +42,10 @@ mod transfer;
 mod transfer_queue;
 mod value_transfer;
 
+pub use incoming::{ArrivedValue, ChunkError};
 pub(super) use message::{ValueOffer, encode_use};
 pub use message::{ValueRequest, encode_offer};
-pub use received::{ChunkError, ConnectionValues, OfferedRecord};
+pub use received::{ConnectionValues, OfferedRecord};
 pub(super) use remote_values::RemoteValues;
 use transfer::Transfer;
 pub(super) use transfer_queue::TransferQueue;

@@ -1,13 +1,12 @@
 //! The large values of one connection from a peer: those that it has sent for its requests, and those that it is to
 //! fetch.
 
-use std::collections::hash_map::Entry;
-
 use bytes::Bytes;
 use fnv::FnvHashMap;
 
-use crate::codec::DecodeLimits;
+use super::incoming::{ArrivedValue, ChunkError, IncomingValue};
 use crate::time::UnixMs;
+use crate::value::Encoder;
 use crate::version::Version;
 
 /// The large values of a connection, for as long as it lasts.
@@ -20,15 +19,9 @@ pub struct ConnectionValues {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct ValueMaps {
     incoming: FnvHashMap<u64, IncomingValue>,
-    complete: FnvHashMap<u64, Bytes>,
+    complete: FnvHashMap<u64, ArrivedValue>,
     offered: FnvHashMap<u64, OfferedRecord>,
     last_offer: u64,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct IncomingValue {
-    value: Vec<u8>,
-    bytes: usize,
 }
 
 /// A record whose value the peer fetches in chunks.
@@ -43,61 +36,30 @@ pub struct OfferedRecord {
     /// When the peer asked for it.
     pub requested_at: UnixMs,
     /// The part of the value that the peer has not fetched yet.
-    pub remaining: Bytes,
-}
-
-/// Why a chunk was refused. It is the peer's fault, or there is no memory for the value.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum ChunkError {
-    /// The value is larger than nodes may send each other.
-    #[error("a value of {0} bytes is too large")]
-    TooLarge(usize),
-    /// The allocator has refused.
-    #[error("there is no memory for a value of {0} bytes")]
-    NoMemory(usize),
-    /// The chunks are longer than the value.
-    #[error("more than the {0} bytes of the value were sent")]
-    TooMuch(usize),
+    pub unsent: Encoder,
 }
 
 impl ConnectionValues {
     /// Adds the next chunk of value `number`, which has `bytes` bytes in all.
-    ///
-    /// All the space is reserved at once: a peer can be trusted with that, and what is never written to takes no
-    /// memory. A growing buffer would be copied, many megabytes at a time.
     ///
     /// # Errors
     ///
     /// See [`ChunkError`].
     pub fn put(&mut self, number: u64, bytes: usize, chunk: &[u8]) -> Result<(), ChunkError> {
         let maps = self.maps.get_or_insert_default();
-        let incoming = match maps.incoming.entry(number) {
-            Entry::Occupied(incoming) => incoming.into_mut(),
-            Entry::Vacant(_) if bytes > DecodeLimits::between_nodes().bulk_bytes_max => {
-                return Err(ChunkError::TooLarge(bytes));
-            }
-            Entry::Vacant(vacant) => {
-                let mut value = Vec::new();
-                value.try_reserve_exact(bytes).map_err(|_| ChunkError::NoMemory(bytes))?;
-                vacant.insert(IncomingValue { value, bytes })
-            }
-        };
-        if chunk.len() > incoming.bytes - incoming.value.len() {
-            maps.incoming.remove(&number);
-            return Err(ChunkError::TooMuch(bytes));
-        }
-        incoming.value.extend_from_slice(chunk);
-        if incoming.value.len() == incoming.bytes
-            && let Some(whole) = maps.incoming.remove(&number)
-        {
-            maps.complete.insert(number, whole.value.into());
+        let mut incoming = maps.incoming.remove(&number).map_or_else(|| IncomingValue::new(bytes), Ok)?;
+        incoming.push(chunk)?;
+        if incoming.is_complete() {
+            maps.complete.insert(number, incoming.finish());
+        } else {
+            maps.incoming.insert(number, incoming);
         }
         Ok(())
     }
 
     /// Value `number`, if all of it has arrived.
     #[must_use]
-    pub fn get(&self, number: u64) -> Option<Bytes> {
+    pub fn get(&self, number: u64) -> Option<ArrivedValue> {
         self.maps.as_ref()?.complete.get(&number).cloned()
     }
 
@@ -113,10 +75,10 @@ impl ConnectionValues {
     /// that is empty, the record is no longer kept.
     pub fn take_chunk(&mut self, number: u64, bytes: usize) -> Option<(Bytes, OfferedRecord)> {
         let offered = &mut self.maps.as_mut()?.offered;
-        let record = offered.get_mut(&number).filter(|record| bytes <= record.remaining.len())?;
-        let chunk = record.remaining.split_to(bytes);
+        let record = offered.get_mut(&number)?;
+        let chunk = record.unsent.take(bytes)?;
         let record = record.clone();
-        if record.remaining.is_empty() {
+        if record.unsent.remaining() == 0 {
             offered.remove(&number);
         }
         Some((chunk, record))
@@ -149,7 +111,7 @@ mod tests {
             assert_eq!(values.get(7), None);
             values.put(7, 6, chunk).unwrap();
         }
-        assert_eq!(values.get(7), Some(Bytes::from_static(b"abcdef")));
+        assert_eq!(values.get(7).unwrap().bytes, "abcdef");
         assert_eq!(values.get(8), None);
         values.forget(7);
         assert_eq!(values.get(7), None);
@@ -173,11 +135,11 @@ mod tests {
             version: Version::default(),
             expires_at: None,
             requested_at: UnixMs(1),
-            remaining: Bytes::from_static(b"abcde"),
+            unsent: Encoder::new(Bytes::from_static(b"abcde").into()),
         };
         let (first, second) = (values.offer(record.clone()), values.offer(record));
         let take = |values: &mut ConnectionValues, number, bytes| {
-            values.take_chunk(number, bytes).map(|(chunk, record)| (chunk, record.remaining.len()))
+            values.take_chunk(number, bytes).map(|(chunk, record)| (chunk, record.unsent.remaining()))
         };
         assert_eq!(take(&mut values, first, 3), Some((Bytes::from_static(b"abc"), 2)));
         assert_eq!(take(&mut values, first, 3), None, "that is more than there is");

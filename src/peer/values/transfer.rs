@@ -6,10 +6,11 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use super::incoming::IncomingValue;
 use super::message::ValueOffer;
 use super::{CHUNK_BYTES, RemoteValueGuard, RemoteValues, ValueRequest};
 use crate::peer::pipeline::FinishedExchange;
-use crate::peer::{PeerMessage, PeerReply, PeerResponse, ReadRecord, ReadValue};
+use crate::peer::{Format, PeerMessage, PeerReply, PeerResponse, ReadRecord, ReadValue};
 use crate::value::Value;
 
 /// Something that is sent to a peer, or fetched from it, in chunks.
@@ -42,7 +43,7 @@ pub(in crate::peer) struct Get {
     /// The missing values, each with the index of its reply.
     missing: VecDeque<(usize, ValueOffer)>,
     /// What has arrived of the first missing value.
-    value: Vec<u8>,
+    value: Option<IncomingValue>,
     requested: usize,
 }
 
@@ -100,7 +101,7 @@ impl Transfer {
         if missing.is_empty() {
             return Err(finished);
         }
-        Ok(Self::Get(Get { finished: Some(finished), missing, value: Vec::new(), requested: 0 }))
+        Ok(Self::Get(Get { finished: Some(finished), missing, value: None, requested: 0 }))
     }
 
     /// Tells the peer which values it may forget.
@@ -184,26 +185,29 @@ impl Get {
 
     fn handle_response(&mut self, mut response: PeerResponse) -> TransferProgress {
         let Some((place, offer)) = self.missing.front() else { return TransferProgress::Done };
-        if self.value.capacity() == 0 && self.value.try_reserve_exact(offer.bytes).is_err() {
-            return self.fail("there is no memory for it");
-        }
-        match response.replies.pop() {
+        let chunk = match response.replies.pop() {
             Some(PeerReply::Record(ReadRecord {
                 version,
                 value: Some(ReadValue::Whole(Value::String(chunk))),
                 ..
-            })) if version == offer.record.version && chunk.len() <= offer.bytes - self.value.len() => {
-                self.value.extend_from_slice(&chunk);
-            }
+            })) if version == offer.record.version => chunk,
             Some(PeerReply::Refused(reason)) => return self.fail(&reason),
             _ => return self.fail(&response.fault.map(|fault| fault.to_string()).unwrap_or_default()),
-        }
-        if self.value.len() < offer.bytes {
-            return TransferProgress::More;
-        }
-        let Some(value) = ReadValue::decode(offer.format, std::mem::take(&mut self.value).into()) else {
-            return self.fail("it is malformed");
         };
+        let incoming = self.value.take().map_or_else(|| IncomingValue::new(offer.bytes), Ok);
+        let arrived = match incoming.and_then(|mut incoming| incoming.push(&chunk).map(|()| incoming)) {
+            Ok(incoming) if incoming.is_complete() => incoming.finish(),
+            Ok(incoming) => {
+                self.value = Some(incoming);
+                return TransferProgress::More;
+            }
+            Err(error) => return self.fail(&error.to_string()),
+        };
+        let value = match offer.format {
+            Format::Collection => arrived.collection().ok().map(ReadValue::Whole),
+            format => ReadValue::decode(format, arrived.bytes),
+        };
+        let Some(value) = value else { return self.fail("it is malformed") };
         let record = ReadRecord { value: Some(value), ..offer.record.clone() };
         let place = *place;
         self.requested = 0;

@@ -30,7 +30,7 @@ pub(super) const ENTRIES: usize = 0;
 pub(super) const DIRECTORY: usize = 1;
 pub(super) const PENDING: usize = 2;
 pub(super) const PENDING_BY_CONSUMER: usize = 3;
-pub(super) const TREES: usize = 4;
+pub(in crate::value) const TREES: usize = 4;
 
 // The first number of a key in the directory.
 pub(super) const METADATA: u64 = 0;

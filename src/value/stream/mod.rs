@@ -21,10 +21,11 @@ use std::sync::Arc;
 pub use self::entries::Entry;
 pub use self::groups::{Consumer, Group, Progress};
 pub use self::id::StreamId;
-use self::layout::{DIRECTORY, METADATA, TREES, encode, numbers};
+pub(super) use self::layout::TREES;
+use self::layout::{DIRECTORY, METADATA, encode, numbers};
 pub use self::pending::Pending;
 pub use self::trim::{Threshold, Trim};
-pub(super) use self::validate::is_valid;
+pub(super) use self::validate::{Consumers, delivery_of};
 use super::{Kind, Tree, TreeValue, Value, ValueRef, WrongType};
 
 /// A stream, borrowed until it is written to.

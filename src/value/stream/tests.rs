@@ -88,7 +88,7 @@ fn pending_entries_agree_with_a_model_and_leave_nothing_behind() {
                 .pending(group, StreamId::ALL)
                 .map(move |entry| ((name, entry.id), stream.consumer_name(entry.consumer)))
         });
-        assert!(pending.eq(model.clone()) && is_valid(&stream.0));
+        assert!(pending.eq(model.clone()) && is_decoded(stream));
     }
     for name in NAMES {
         stream.remove_group(name);
@@ -132,7 +132,7 @@ fn approximate_trimming_keeps_fewer_extra_entries_the_larger_they_are() {
 
 #[test]
 fn missing_trees_and_records_are_refused() {
-    assert!(!is_valid(&TreeValue::new(Kind::Stream, TREES - 1)));
+    assert!(!is_decoded(&Stream(Cow::Owned(Arc::new(TreeValue::new(Kind::Stream, TREES - 1))))));
     let directory = (1..5).map(|position| (DIRECTORY, position));
     for (tree, position) in directory.chain([(PENDING, 0), (PENDING_BY_CONSUMER, 0)]) {
         let mut stream = sample();

@@ -27,6 +27,25 @@ fn collections_have_these_bytes() {
 }
 
 #[test]
+fn chunks_of_any_size_give_the_same_bytes_and_the_same_value() {
+    let values = KINDS.into_iter().flat_map(|kind| [5, 130, 300].map(|width| collection(kind, 600, width)));
+    for value in values.chain(Stream::default().into_value()) {
+        for chunk_len in [7, 1000, 1 << 20] {
+            let mut encoder = Encoder::new(value.clone());
+            let mut bytes = encoder.take(2).unwrap().to_vec();
+            let mut decoder = TreeDecoder::new(&bytes).unwrap();
+            while encoder.remaining() > 0 {
+                bytes.extend_from_slice(&encoder.take(chunk_len.min(encoder.remaining())).unwrap());
+                decoder.advance(&bytes).unwrap();
+            }
+            assert_eq!(encoder.take(1), None);
+            assert_eq!(bytes, encoded(&value));
+            assert_eq!(decoder.finish(&bytes).as_ref(), Ok(&value));
+        }
+    }
+}
+
+#[test]
 fn deltas_have_these_bytes() {
     let (flat, tree) = (collection(Kind::List, 20, 1), small_tree(Kind::List, 20));
     let cases: [(&Value, Value, &[u8]); 3] = [

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Entry;
+use crate::value::wire::number_len;
 
 /// With the other fields and the reference count, a leaf takes 1024 bytes.
 const CAPACITY: usize = 976;
@@ -64,7 +65,9 @@ struct Cursor {
 
 #[derive(Clone)]
 pub(super) struct Leaf {
-    len: usize,
+    len: u8,
+    /// The short entries whose key or value has a length of two bytes in LEB128.
+    wide: u8,
     used: usize,
     /// In the order of their placeholders.
     long: Vec<LongEntry>,
@@ -72,7 +75,7 @@ pub(super) struct Leaf {
 }
 
 impl Leaf {
-    const EMPTY: Self = Self { len: 0, used: 0, long: Vec::new(), packed: [0; CAPACITY] };
+    const EMPTY: Self = Self { len: 0, wide: 0, used: 0, long: Vec::new(), packed: [0; CAPACITY] };
 
     pub(super) fn of(entry: Entry<'_>) -> Self {
         let mut leaf = Self::EMPTY;
@@ -81,11 +84,18 @@ impl Leaf {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.len.into()
     }
 
     pub(super) fn byte_len(&self) -> usize {
         self.used + self.long.iter().map(|entry| HEADER + entry.bytes.len() - PLACEHOLDER).sum::<usize>()
+    }
+
+    pub(super) fn encoded_len(&self) -> usize {
+        let of_long = |LongEntry { key_len, bytes }: &LongEntry| {
+            number_len(*key_len) + number_len(bytes.len() - key_len) + bytes.len() - PLACEHOLDER
+        };
+        self.used + usize::from(self.wide) + self.long.iter().map(of_long).sum::<usize>()
     }
 
     pub(super) fn first(&self) -> Entry<'_> {
@@ -103,18 +113,18 @@ impl Leaf {
     /// The number of keys below `key`, and the value of `key`.
     pub(super) fn search(&self, key: &[u8]) -> (usize, Option<&[u8]>) {
         let (wanted, mut at) = (prefix(key), Cursor::default());
-        for index in 0..self.len {
+        for index in 0..self.len() {
             match self.prefix(at).cmp(&wanted).then_with(|| self.entry(at).0.cmp(key)) {
                 Ordering::Less => at = self.step(at),
                 Ordering::Equal => return (index, Some(self.entry(at).1)),
                 Ordering::Greater => return (index, None),
             }
         }
-        (self.len, None)
+        (self.len(), None)
     }
 
     pub(super) fn has_room_for(&self, entry: Entry<'_>) -> bool {
-        self.len < MAX_ENTRIES && self.used + packed_len(entry) <= CAPACITY
+        self.len() < MAX_ENTRIES && self.used + packed_len(entry) <= CAPACITY
     }
 
     /// Inserts an entry for which there is room.
@@ -134,37 +144,43 @@ impl Leaf {
         }
         self.used += size;
         self.len += 1;
+        self.wide += u8::from(self.is_wide(at));
     }
 
     pub(super) fn remove(&mut self, indices: Range<usize>) {
         let start = self.seek(indices.start);
-        let end = indices.clone().fold(start, |at, _| self.step(at));
+        let mut end = start;
+        for _ in indices {
+            self.len -= 1;
+            self.wide -= u8::from(self.is_wide(end));
+            end = self.step(end);
+        }
         self.packed.copy_within(end.offset..self.used, start.offset);
         self.long.drain(start.long..end.long);
         self.used -= end.offset - start.offset;
-        self.len -= indices.len();
     }
 
     /// Moves about half of the bytes of a full leaf into a new one.
     pub(super) fn split(&mut self) -> Self {
-        let (mut at, mut kept) = (Cursor::default(), 0);
+        let (mut at, mut kept, mut wide) = (Cursor::default(), 0, 0);
         while at.offset < self.used / 2 && kept + 1 < self.len {
-            (at, kept) = (self.step(at), kept + 1);
+            (at, kept, wide) = (self.step(at), kept + 1, wide + u8::from(self.is_wide(at)));
         }
         let mut right = Self {
             len: self.len - kept,
+            wide: self.wide - wide,
             used: self.used - at.offset,
             long: self.long.split_off(at.long),
             ..Self::EMPTY
         };
         right.packed[..right.used].copy_from_slice(&self.packed[at.offset..self.used]);
-        (self.len, self.used) = (kept, at.offset);
+        (self.len, self.wide, self.used) = (kept, wide, at.offset);
         right
     }
 
     /// Whether both fit into one leaf that the next insertion would not split again.
     pub(super) fn can_merge(&self, right: &Self) -> bool {
-        self.used + right.used <= CAPACITY * 3 / 4 && self.len + right.len <= MAX_ENTRIES * 3 / 4
+        self.used + right.used <= CAPACITY * 3 / 4 && self.len() + right.len() <= MAX_ENTRIES * 3 / 4
     }
 
     pub(super) fn append(&mut self, right: &Self) {
@@ -172,10 +188,11 @@ impl Leaf {
         self.long.extend_from_slice(&right.long);
         self.used += right.used;
         self.len += right.len;
+        self.wide += right.wide;
     }
 
     fn seek(&self, index: usize) -> Cursor {
-        match index == self.len {
+        match index == self.len() {
             true => Cursor { offset: self.used, long: self.long.len() },
             false => (0..index).fold(Cursor::default(), |at, _| self.step(at)),
         }
@@ -188,6 +205,10 @@ impl Leaf {
                 Cursor { offset: offset + HEADER + usize::from(key_len) + usize::from(self.packed[offset + 1]), long }
             }
         }
+    }
+
+    fn is_wide(&self, at: Cursor) -> bool {
+        self.packed[at.offset] != LONG && self.packed[at.offset].max(self.packed[at.offset + 1]) >= 0x80
     }
 
     fn prefix(&self, at: Cursor) -> u64 {

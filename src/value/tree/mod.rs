@@ -3,6 +3,7 @@
 //! A clone shares all nodes, and a write copies the shared nodes on its path. Entries are found by position, or by key
 //! if the keys ascend; a list has empty keys and uses positions alone. Every operation takes logarithmic time.
 
+mod builder;
 mod diff;
 mod iter;
 mod leaf;
@@ -13,6 +14,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+pub(super) use self::builder::TreeBuilder;
 pub use self::iter::Iter;
 use self::leaf::Leaf;
 use self::node::{Node, Put, Subtree};
@@ -54,6 +56,11 @@ impl Tree {
     #[must_use]
     pub fn byte_len(&self) -> usize {
         self.root.as_ref().map_or(0, |root| root.byte_len)
+    }
+
+    /// The lengths of all keys and values, and of these lengths in LEB128.
+    pub(super) fn encoded_len(&self) -> usize {
+        self.root.as_ref().map_or(0, |root| root.encoded_len)
     }
 
     /// About how much memory the entries take. Equal trees give equal figures, whatever their shapes.
@@ -165,13 +172,20 @@ impl Tree {
     }
 
     fn put(&mut self, position: usize, entry: Entry<'_>, how: Put) {
+        let Some(root) = &mut self.root else { return self.push_leaf(Leaf::of(entry)) };
+        if let Some(right) = root.put(position, entry, how) {
+            root.join(right);
+        }
+    }
+
+    fn push_leaf(&mut self, leaf: Leaf) {
         let Some(root) = &mut self.root else {
-            self.root = Some(Subtree::leaf(Leaf::of(entry)));
+            self.root = Some(Subtree::leaf(leaf));
             self.origin = NEXT_ORIGIN.fetch_add(1, Ordering::Relaxed);
             return;
         };
-        if let Some(right) = root.put(position, entry, how) {
-            *root = Subtree::inner([root.clone(), right].into_iter().collect());
+        if let Some(right) = root.push_leaf(Subtree::leaf(leaf)) {
+            root.join(right);
         }
     }
 
@@ -182,33 +196,11 @@ impl Tree {
             match &subtree.node {
                 Node::Leaf(leaf) => return Some((leaf, position)),
                 Node::Inner(children) => {
-                    let (index, rest) = node::child_at(children, position);
+                    let (index, rest) = node::child_at(children, subtree.len, position);
                     (subtree, position) = (&children[index], rest);
                 }
             }
         }
-    }
-}
-
-/// Builds a tree of full leaves from the bottom up. The entries keep their order.
-impl<'a> FromIterator<Entry<'a>> for Tree {
-    fn from_iter<I: IntoIterator<Item = Entry<'a>>>(entries: I) -> Self {
-        let (mut entries, mut level) = (entries.into_iter().peekable(), Vec::new());
-        while let Some(first) = entries.next() {
-            let mut leaf = Leaf::of(first);
-            while let Some(entry) = entries.next_if(|&entry| leaf.has_room_for(entry)) {
-                leaf.insert(leaf.len(), entry);
-            }
-            level.push(Subtree::leaf(leaf));
-        }
-        while level.len() > 1 {
-            let parent = |children: &[Subtree]| Subtree::inner(children.iter().cloned().collect());
-            level = level.chunks(node::MAX_CHILDREN * 3 / 4).map(parent).collect();
-        }
-        level.pop().map_or_else(Self::new, |root| Self {
-            root: Some(root),
-            origin: NEXT_ORIGIN.fetch_add(1, Ordering::Relaxed),
-        })
     }
 }
 

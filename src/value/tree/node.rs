@@ -3,8 +3,8 @@
 //! All leaves are equally deep and no node is empty. Neighbours merge when they fit into three quarters of a node; they
 //! never lend each other entries, which would copy one more node for each write.
 
-use std::mem;
 use std::ops::Range;
+use std::{array, mem};
 
 use smallvec::SmallVec;
 use triomphe::Arc;
@@ -19,6 +19,9 @@ pub(super) const MAX_CHILDREN: usize = 16;
 /// There is room for one more child, which a node has just before it is split.
 pub(super) type Children = SmallVec<[Subtree; MAX_CHILDREN + 1]>;
 
+/// The three lengths of a [`Subtree`].
+type Sizes = [usize; 3];
+
 #[derive(Clone)]
 pub(super) enum Node {
     Leaf(Arc<Leaf>),
@@ -32,6 +35,7 @@ pub(super) struct Subtree {
     prefix: u64,
     pub(super) len: usize,
     pub(super) byte_len: usize,
+    pub(super) encoded_len: usize,
     pub(super) node: Node,
 }
 
@@ -43,10 +47,14 @@ pub(super) enum Put {
     Replace,
 }
 
-/// The index of the child that holds `position`, and the position in it. The end belongs to the last child.
-pub(super) fn child_at(children: &[Subtree], mut position: usize) -> (usize, usize) {
+/// The index of the child that holds `position` of `len`, and the position in it. The end belongs to the last child.
+pub(super) fn child_at(children: &[Subtree], len: usize, mut position: usize) -> (usize, usize) {
+    let last = children.len() - 1;
+    if let Some(position) = position.checked_sub(len - children[last].len) {
+        return (last, position);
+    }
     let mut index = 0;
-    while index + 1 < children.len() && position >= children[index].len {
+    while position >= children[index].len {
         position -= children[index].len;
         index += 1;
     }
@@ -58,24 +66,41 @@ impl Subtree {
         Self::new(Node::Leaf(Arc::new(leaf)))
     }
 
-    pub(super) fn inner(children: Children) -> Self {
+    fn inner(children: Children) -> Self {
         Self::new(Node::Inner(Arc::new(children)))
     }
 
     fn new(node: Node) -> Self {
-        let mut subtree = Self { prefix: 0, len: 0, byte_len: 0, node };
+        let mut subtree = Self { prefix: 0, len: 0, byte_len: 0, encoded_len: 0, node };
         subtree.summarize();
         subtree
     }
 
     fn summarize(&mut self) {
-        (self.prefix, (self.len, self.byte_len)) = match &self.node {
-            Node::Leaf(leaf) => (leaf.first_prefix(), (leaf.len(), leaf.byte_len())),
-            Node::Inner(children) => (
-                children[0].prefix,
-                children.iter().fold((0, 0), |(len, bytes), child| (len + child.len, bytes + child.byte_len)),
-            ),
+        (self.prefix, [self.len, self.byte_len, self.encoded_len]) = match &self.node {
+            Node::Leaf(leaf) => (leaf.first_prefix(), [leaf.len(), leaf.byte_len(), leaf.encoded_len()]),
+            Node::Inner(children) => {
+                let add = |sum: Sizes, child: &Self| array::from_fn(|index| sum[index] + child.sizes()[index]);
+                (children[0].prefix, children.iter().fold(Sizes::default(), add))
+            }
         };
+    }
+
+    /// As [`Self::summarize`], if only one child has changed, which had the sizes `before`.
+    fn summarize_child(&mut self, child: usize, before: Sizes) {
+        let after = self.children()[child].sizes();
+        self.prefix = self.children()[0].prefix;
+        [self.len, self.byte_len, self.encoded_len] =
+            array::from_fn(|index| self.sizes()[index] - before[index] + after[index]);
+    }
+
+    fn sizes(&self) -> Sizes {
+        [self.len, self.byte_len, self.encoded_len]
+    }
+
+    /// Becomes the parent of itself and its right neighbour.
+    pub(super) fn join(&mut self, right: Self) {
+        *self = Self::inner([self.clone(), right].into_iter().collect());
     }
 
     /// A leaf has none.
@@ -145,13 +170,25 @@ impl Subtree {
             Node::Leaf(leaf) => put_in_leaf(Arc::make_mut(leaf), position, entry, how),
             Node::Inner(children) => {
                 let children = Arc::make_mut(children);
-                let (index, position) = child_at(children, position);
-                if let Some(right) = children[index].put(position, entry, how) {
-                    children.insert(index + 1, right);
-                }
-                (children.len() > MAX_CHILDREN).then(|| Self::inner(children.drain(MAX_CHILDREN / 2..).collect()))
+                let (index, position) = child_at(children, self.len, position);
+                let before = children[index].sizes();
+                let Some(right) = children[index].put(position, entry, how) else {
+                    self.summarize_child(index, before);
+                    return None;
+                };
+                insert_child(children, index + 1, right, how)
             }
         };
+        self.summarize();
+        right
+    }
+
+    /// Appends a leaf, and returns the new right neighbour if there is no room for it.
+    pub(super) fn push_leaf(&mut self, leaf: Self) -> Option<Self> {
+        let Node::Inner(children) = &mut self.node else { return Some(leaf) };
+        let (end, children) = (children.len(), Arc::make_mut(children));
+        let right =
+            children[end - 1].push_leaf(leaf).and_then(|new| insert_child(children, end, new, Put::InsertAtEdge));
         self.summarize();
         right
     }
@@ -162,7 +199,7 @@ impl Subtree {
             Node::Leaf(leaf) => Arc::make_mut(leaf).remove(positions),
             Node::Inner(children) => {
                 let children = Arc::make_mut(children);
-                let (first, mut start) = child_at(children, positions.start);
+                let (first, mut start) = child_at(children, self.len, positions.start);
                 let (mut index, mut remaining) = (first, positions.len());
                 while remaining > 0 {
                     let count = remaining.min(children[index].len - start);
@@ -197,6 +234,18 @@ impl Subtree {
         self.summarize();
         true
     }
+}
+
+/// Adds a child, and returns the new right neighbour if the node had to be split. At an end of the tree, the part that
+/// is going to grow gets fewer children.
+fn insert_child(children: &mut Children, index: usize, child: Subtree, how: Put) -> Option<Subtree> {
+    children.insert(index, child);
+    let kept = match how {
+        Put::InsertAtEdge if index == 1 => MAX_CHILDREN / 4,
+        Put::InsertAtEdge => MAX_CHILDREN * 3 / 4,
+        Put::Insert | Put::Replace => MAX_CHILDREN / 2,
+    };
+    (children.len() > MAX_CHILDREN).then(|| Subtree::inner(children.drain(kept..).collect()))
 }
 
 fn put_in_leaf(leaf: &mut Leaf, index: usize, entry: Entry<'_>, how: Put) -> Option<Subtree> {

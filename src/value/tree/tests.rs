@@ -49,6 +49,9 @@ fn root(tree: &Tree) -> &Subtree {
 
 fn assert_holds<'a>(tree: &'a Tree, entries: impl DoubleEndedIterator<Item = Entry<'a>> + Clone) {
     tree.root.as_ref().map(check);
+    let mut encoded = Vec::new();
+    tree.iter().for_each(|entry| crate::value::wire::put_entry(&mut encoded, entry));
+    assert_eq!(tree.encoded_len(), encoded.len());
     assert!(tree.iter().eq(entries.clone()));
     assert!(tree.iter().rev().eq(entries.rev()));
 }

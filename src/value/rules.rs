@@ -1,0 +1,100 @@
+//! What the entries of each kind of collection must be like. Trees are checked entry by entry, in the order of their
+//! encoding, so that no step goes through a whole one.
+
+use std::hash::{BuildHasher, Hash};
+
+use foldhash::quality::RandomState;
+use smallvec::SmallVec;
+
+use super::flat::Flat;
+use super::members::{self, BY_MEMBER};
+use super::stream::{self, Consumers};
+use super::tree::Entry;
+use super::{Kind, TreeValue, set, sorted_set};
+
+pub(super) fn is_valid_flat(flat: &Flat<'_>) -> bool {
+    let is_distinct = || {
+        let mut keys: SmallVec<[&[u8]; 32]> = flat.iter().map(|(key, _)| key).collect();
+        keys.sort_unstable();
+        keys.is_sorted_by(|a, b| a < b)
+    };
+    match flat.kind() {
+        Kind::Hash => is_distinct(),
+        Kind::List => !flat.is_compact(),
+        Kind::Set => set::is_valid_flat(flat) && is_distinct(),
+        Kind::SortedSet => sorted_set::is_valid_flat(flat) && is_distinct(),
+        Kind::String | Kind::Stream => false,
+    }
+}
+
+/// How many trees a large collection has.
+pub(super) fn tree_count(kind: Kind) -> usize {
+    match kind {
+        Kind::String => 0,
+        Kind::Hash | Kind::List | Kind::Set => 1,
+        Kind::SortedSet => 2,
+        Kind::Stream => stream::TREES,
+    }
+}
+
+/// What has to be remembered of the entries so far.
+#[derive(Clone)]
+pub(super) struct TreeRules {
+    kind: Kind,
+    /// The last tree of a sorted set or stream is an index of the one before it. This is the XOR of the hashes of the
+    /// entries that it must have and of those that it has. With a random seed, zero tells that they are the same,
+    /// several times faster than a search for each.
+    unmatched: u64,
+    hasher: RandomState,
+    consumers: Consumers,
+}
+
+impl TreeRules {
+    pub(super) fn new(kind: Kind) -> Self {
+        Self { kind, unmatched: 0, hasher: RandomState::default(), consumers: Consumers::default() }
+    }
+
+    /// Whether the tree with this index may have an entry behind `last_key`.
+    pub(super) fn allow_entry(
+        &mut self,
+        tree: usize,
+        last_key: Option<&[u8]>,
+        entry @ (key, value): Entry<'_>,
+    ) -> bool {
+        match self.kind {
+            Kind::List => key.is_empty(),
+            _ if last_key >= Some(key) => false,
+            Kind::Hash => members::is_key(key),
+            Kind::Set => members::is_key(key) && value.is_empty(),
+            Kind::SortedSet if tree == BY_MEMBER => {
+                let Some((score_key, sign)) = sorted_set::entry_by_score(entry) else { return false };
+                self.toggle((&*score_key, sign));
+                members::is_key(key)
+            }
+            Kind::SortedSet => {
+                self.toggle(entry);
+                true
+            }
+            Kind::Stream => {
+                if let Some(delivery) = stream::delivery_of(tree, entry) {
+                    self.toggle(delivery);
+                }
+                self.consumers.allow(tree, entry)
+            }
+            Kind::String => false,
+        }
+    }
+
+    /// Whether the tree with this index may end as it is in `value`.
+    pub(super) fn allow_end(&mut self, tree: usize, value: &TreeValue) -> bool {
+        let is_complete = match self.kind {
+            Kind::Stream => self.consumers.allow_end(tree, value),
+            _ => !value.trees[tree].is_empty(),
+        };
+        is_complete && (tree + 1 < value.trees.len() || self.unmatched == 0)
+    }
+
+    fn toggle(&mut self, indexed: impl Hash) {
+        self.unmatched ^= self.hasher.hash_one(indexed);
+    }
+}
