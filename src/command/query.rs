@@ -6,6 +6,7 @@
 use smallvec::SmallVec;
 
 use crate::coordinator::{CurrentValue, UpdateContext, UpdateRef};
+use crate::peer::Feature;
 use crate::ring::Slot;
 use crate::store::Record;
 
@@ -37,8 +38,14 @@ impl Context<'_> {
         if is_answered {
             return Flow::Next;
         }
-        self.batch.push_query(self.to_update(slot, positions), &slots);
+        self.batch.push_query(self.to_update(slot, positions), &slots, keys.len() == 1 && self.may_travel(slot));
         if reads_any_key { Flow::Yield } else { Flow::Next }
+    }
+
+    /// Whether a query of a long string in this slot is forwarded to a node that has the string.
+    pub(super) fn may_travel(&self, slot: Slot) -> bool {
+        let replica = &self.server.store.replica;
+        !replica.topology.replicas(slot).contains(replica.number) && replica.all_support(Feature::VersionReads)
     }
 
     /// Answers a query from this node's own copies; false if it may not read one of them alone.

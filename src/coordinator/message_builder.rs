@@ -71,6 +71,8 @@ pub(super) struct OutgoingMessage {
     /// How many keys the next request will read, and these. Their targets are the last then.
     read_count: usize,
     read_keys: Vec<u8>,
+    /// Which of these reads are brief.
+    read_marks: Vec<u8>,
     /// It waits for large values, so nothing else may be added.
     awaits_values: bool,
 }
@@ -121,7 +123,7 @@ impl MessageBuilder {
     }
 
     /// Adds a read of `key` to the message for a node. It shares its request with others.
-    pub(super) fn push_read(&mut self, to: NodeNumber, key: &[u8], target: ReplyTarget) {
+    pub(super) fn push_read(&mut self, to: NodeNumber, key: &[u8], is_brief: bool, target: ReplyTarget) {
         let position = self.position(to);
         let message = &self.messages[position];
         if !message.waiting.is_empty() || message.read_keys.len() > SHARED_BYTES_MAX {
@@ -132,6 +134,9 @@ impl MessageBuilder {
             message.read_keys.reserve(self.capacity.1);
         }
         ReadResults::encode_key(key, &mut message.read_keys);
+        if is_brief {
+            ReadResults::mark_brief(message.read_count, &mut message.read_marks);
+        }
         message.read_count += 1;
         message.targets.push(target);
     }
@@ -265,14 +270,24 @@ impl MessageBuilder {
     /// Encodes the request for the writes, or the keys to read, that have waited to share it.
     fn finish_request(&mut self, position: usize) {
         let Self { messages, writes, records, .. } = self;
-        let OutgoingMessage { requests, targets, shared, waiting, waiting_bytes, read_count, read_keys, .. } =
-            &mut messages[position];
+        let OutgoingMessage {
+            requests,
+            targets,
+            shared,
+            waiting,
+            waiting_bytes,
+            read_count,
+            read_keys,
+            read_marks,
+            ..
+        } = &mut messages[position];
         if *read_count > 0 {
-            requests.push_with(|out| ReadResults::encode_request(*read_count, read_keys, out));
+            requests.push_with(|out| ReadResults::encode_request(*read_count, read_marks, read_keys, out));
             if *read_count > 1 {
                 shared.push((targets.len() - *read_count, *read_count));
             }
             *read_count = 0;
+            read_marks.clear();
             return read_keys.clear();
         }
         let record =
@@ -333,6 +348,7 @@ impl OutgoingMessage {
             waiting_bytes: 0,
             read_count: 0,
             read_keys: Vec::new(),
+            read_marks: Vec::new(),
             awaits_values: false,
         }
     }

@@ -88,12 +88,12 @@ impl Operation {
     fn value(&self) -> Option<&Bytes> {
         match &self.kind {
             OperationKind::Write { value, .. } => value.as_ref(),
-            OperationKind::Read => None,
+            OperationKind::Read | OperationKind::ReadBrief => None,
         }
     }
 
     pub(crate) fn is_read(&self) -> bool {
-        self.kind == OperationKind::Read
+        !matches!(self.kind, OperationKind::Write { .. })
     }
 }
 
@@ -102,6 +102,8 @@ impl Operation {
 pub enum OperationKind {
     /// Find the newest record.
     Read,
+    /// The same, but of a long string its summary is enough.
+    ReadBrief,
     /// Replace the record: `value: None` deletes.
     Write {
         /// The new value, or none. One of [`LARGE_BULK_BYTES`] or more is stored without a copy, so its buffer must not

@@ -150,6 +150,9 @@ impl OperationState {
                 OperationKind::Read => {
                     states.push(Self { slot, key, progress: Progress::CountedRead(CountedRead::default()) });
                 }
+                OperationKind::ReadBrief => {
+                    states.push(Self { slot, key, progress: Progress::CountedRead(CountedRead::brief()) });
+                }
                 OperationKind::Write { value, expires_at } => {
                     let write = CountedWrite { value, expires_at, ..CountedWrite::default() };
                     states.push(Self { slot, key, progress: Progress::CountedWrite(write) });

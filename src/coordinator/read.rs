@@ -101,7 +101,10 @@ enum Phase {
 
 /// The state of one read.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct ReadProgress {
+    /// Whether the summary of a long string is enough for the result.
+    pub(crate) is_brief: bool,
     quorum: Quorum,
     replicas: SmallVec<[ReplicaState; 5]>,
     newest: Option<ReadRecord>,
@@ -133,6 +136,7 @@ impl ReadProgress {
     pub(crate) fn new(quorum: Quorum, reachable: impl Iterator<Item = bool>) -> Self {
         let replicas = reachable.map(|reachable| ReplicaState::Idle { reachable }).collect();
         Self {
+            is_brief: false,
             quorum,
             replicas,
             newest: None,
@@ -273,7 +277,7 @@ impl ReadProgress {
             ReplicaState::Found(found) => Some(found),
             _ => None,
         });
-        let Some(newest) = found.max_by_key(|found| found.rank()).cloned() else {
+        let Some(newest) = found.max_by_key(|found| (found.rank(), !found.lacks_string())).cloned() else {
             return self.done(ReadOutcome::Record(None));
         };
         self.confirm(newest)
@@ -284,6 +288,17 @@ impl ReadProgress {
         let holds =
             |replica: &ReplicaState| matches!(replica, ReplicaState::Found(found) if found.version == newest.version);
         let holders = self.replicas.iter().filter(|replica| holds(replica)).count();
+        // The client or the write-back needs the string, and no replica that has it was asked for it.
+        if newest.lacks_string()
+            && (!self.is_brief || holders < usize::from(self.quorum.write))
+            && let Some(holder) = self
+                .replicas
+                .iter()
+                .position(|replica| matches!(replica, ReplicaState::Found(found) if *found == newest))
+        {
+            self.asked(holder);
+            return ReadAction::Ask(SmallVec::from_slice(&[holder]));
+        }
         self.disagreement.stale += u64::from(self.reply_count()) - holders as u64;
         if holders >= usize::from(self.quorum.write) || is_on(Mutation::NoWriteBack) {
             return self.done(ReadOutcome::Record(Some(newest)));

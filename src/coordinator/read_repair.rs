@@ -118,7 +118,7 @@ impl ConsistentHashingKvStore {
             self.replica.convergence.stale_reads.fetch_add(stale, Ordering::Relaxed);
             self.replica.convergence.repairs_by_read.fetch_add(repaired, Ordering::Relaxed);
         }
-        if progress.reads_one() {
+        if progress.reads_one() && !progress.is_brief {
             self.read_repair.sample(slot, key, now);
         }
     }

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 
 use super::*;
+use crate::peer::{ReadValue, Summary};
 use crate::ring::NodeNumber;
+use crate::value::Kind;
 use crate::version::{Hlc, Incarnation, Version};
 
 fn found(hlc: u64, value: Option<&'static str>) -> ReadRecord {
@@ -176,4 +178,32 @@ fn a_quorum_read_never_speculates() {
     assert_eq!(progress.next_action(), ask(&[0, 1]));
     progress.speculate();
     assert_eq!(progress.next_action(), ReadAction::Wait);
+}
+
+/// A read of two replicas, of which the second was asked briefly and has version 2.
+fn with_a_summary(first: u64, is_brief: bool) -> ReadProgress {
+    let mut progress = ReadProgress { is_brief, ..read_of_three(2, 2, [true; 3]) };
+    let summary = ReadValue::Summary(Summary { kind: Kind::String, bytes: 5000 });
+    assert_eq!(progress.next_action(), ask(&[0, 1]));
+    progress.answered(0, 0, ReadReply::Found(found(first, Some("x"))));
+    progress.answered(1, 0, ReadReply::Found(ReadRecord { value: Some(summary), ..found(2, None) }));
+    progress
+}
+
+#[test]
+fn a_summary_confirms_the_string_of_another_replica() {
+    let mut progress = with_a_summary(2, false);
+    assert_eq!(progress.next_action(), ReadAction::Done);
+    assert_eq!(progress.into_outcome(), ReadOutcome::Record(Some(found(2, Some("x")))));
+}
+
+#[test]
+fn a_newer_string_is_fetched_before_it_is_written_back() {
+    for is_brief in [false, true] {
+        let mut progress = with_a_summary(1, is_brief);
+        assert_eq!(progress.next_action(), ask(&[1]));
+        assert_eq!(progress.next_action(), ReadAction::Wait);
+        progress.answered(1, 0, ReadReply::Found(found(2, Some("y"))));
+        assert_eq!(progress.next_action(), ReadAction::WriteBack(found(2, Some("y")), [0, 2].as_slice().into()));
+    }
 }

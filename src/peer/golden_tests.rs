@@ -311,6 +311,7 @@ fn collection_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
     let prepare = UpdateRequest::Prepare { key, ballot, force: false, omitted: OmittedValues::Nothing };
     vec![
         ("get-whole", PeerRequest::ReadWhole { key }),
+        ("get-brief", PeerRequest::ReadBrief { marks: b"01", keys: vec![key, b"l"] }),
         ("prepare-whole", PeerRequest::Update(prepare)),
         ("accept-collection", accept(Format::Collection, None)),
         ("accept-delta", accept(Format::Delta, Some(UnixMs(17)))),

@@ -11,7 +11,7 @@ use crate::codec::reply;
 use crate::time::UnixMs;
 use crate::value::{Kind, Value, ValueRef};
 
-/// From this size on a tree is sent only to a node that asks for all of it.
+/// From this size on a tree is sent only to a node that asks for all of it, and a string is left out of a brief read.
 const SUMMARIZED_BYTES_MIN: usize = 4 << 10;
 
 /// How the bytes of a value in a message are to be read.
@@ -23,7 +23,7 @@ pub enum Format {
     Collection,
     /// They are the difference to the update's base; none if the value stays as it is.
     Delta,
-    /// They are the [`Summary`] of a large collection.
+    /// They are the [`Summary`] of a large value.
     Summary,
 }
 
@@ -126,10 +126,10 @@ impl<'a> PayloadRef<'a> {
     }
 }
 
-/// What a read tells of a collection that is too large to be sent unasked: `hash 81920`.
+/// What a read tells of a value that is too large to be sent unasked: `hash 81920`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
-    /// What kind of collection it is.
+    /// What kind of value it is.
     pub kind: Kind,
     /// Its size.
     pub bytes: usize,
@@ -143,13 +143,22 @@ impl Summary {
         is_large.then(|| Self { kind: value.kind(), bytes: value.byte_len() })
     }
 
-    fn to_payload(self) -> Payload {
+    /// The summary of a string that a brief read leaves out; `None` for any other value.
+    #[must_use]
+    pub fn of_string(value: ValueRef<'_>) -> Option<Self> {
+        let bytes = value.as_string()?.len();
+        (bytes >= SUMMARIZED_BYTES_MIN).then_some(Self { kind: Kind::String, bytes })
+    }
+
+    /// The summary as it is sent.
+    #[must_use]
+    pub fn to_payload(self) -> Payload {
         Payload { format: Format::Summary, bytes: format!("{} {}", self.kind.name(), self.bytes).into() }
     }
 
     fn parse(text: &[u8]) -> Option<Self> {
         let (name, bytes) = std::str::from_utf8(text).ok()?.split_once(' ')?;
-        let kinds = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
+        let kinds = [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
         let kind = kinds.into_iter().find(|kind| kind.name() == name)?;
         Some(Self { kind, bytes: usize::try_from(parse_number(bytes.as_bytes())?).ok()? })
     }
@@ -160,7 +169,7 @@ impl Summary {
 pub enum ReadValue {
     /// All of it.
     Whole(Value),
-    /// A large collection, which has stayed at its replica.
+    /// A large value, which has stayed at its replica.
     Summary(Summary),
 }
 

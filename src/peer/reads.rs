@@ -11,12 +11,16 @@
 //! | `-` | no record |
 //! | `SYNCING` | the replica is syncing the slot, and its reply does not count |
 //! | `LARGE` | the record has to be requested alone: its value would make the reply too long, or it is withheld |
+//!
+//! `RBRIEF marks key [key ...]` has the same reply, or that of `RGET` for a single key. `marks` has a digit for each key,
+//! as far as needed: 1 makes its read *brief*, so that a long string is replaced by its summary.
 
 use bytes::Bytes;
 
-use super::{Format, Payload, PayloadRef, ReadRecord, ReadValue};
+use super::{Format, Payload, PayloadRef, ReadRecord, ReadValue, Summary};
 use crate::codec::{CompleteArray, reply};
 use crate::time::UnixMs;
+use crate::value::Kind;
 use crate::version::{VERSION_TEXT_BYTES, Version};
 
 /// For a key without a record.
@@ -57,15 +61,40 @@ pub struct ReadResultsWriter<'a> {
     begin: usize,
 }
 
+impl ReadRecord {
+    /// Whether a brief read has left out its string.
+    #[must_use]
+    pub fn lacks_string(&self) -> bool {
+        matches!(self.value, Some(ReadValue::Summary(Summary { kind: Kind::String, .. })))
+    }
+}
+
 impl ReadResults {
+    /// Makes the read of the key at `position` brief, which is behind those in `marks`.
+    pub fn mark_brief(position: usize, marks: &mut Vec<u8>) {
+        marks.resize(position, b'0');
+        marks.push(b'1');
+    }
+
+    /// Whether the read of the key at `position` is brief.
+    #[must_use]
+    pub fn is_brief(position: usize, marks: &[u8]) -> bool {
+        marks.get(position) == Some(&b'1')
+    }
+
     /// Appends a key in the form that [`Self::encode_request`] takes.
     pub fn encode_key(key: &[u8], keys: &mut Vec<u8>) {
         reply::bulk(keys, key);
     }
 
-    /// Appends the request for `count` keys that [`Self::encode_key`] has encoded. For a single key that is `RGET`.
-    pub fn encode_request(count: usize, keys: &[u8], out: &mut Vec<u8>) {
+    /// Appends the request for `count` keys that [`Self::encode_key`] has encoded.
+    pub fn encode_request(count: usize, marks: &[u8], keys: &[u8], out: &mut Vec<u8>) {
         match count {
+            _ if !marks.is_empty() => {
+                reply::array(out, count + 2);
+                reply::bulk(out, b"RBRIEF");
+                reply::bulk(out, marks);
+            }
             1 => out.extend_from_slice(b"*2\r\n$4\r\nRGET\r\n"),
             _ => {
                 reply::array(out, count + 1);

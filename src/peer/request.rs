@@ -98,6 +98,13 @@ pub enum PeerRequest<'a> {
     },
     /// A coordinator asks for the newest records of several keys: `RGETS`, see [`ReadResults`](super::ReadResults).
     ReadMany(Vec<&'a [u8]>),
+    /// As [`Self::ReadMany`], without the long strings of some keys: `RBRIEF marks key [key ...]`.
+    ReadBrief {
+        /// Which reads are brief.
+        marks: &'a [u8],
+        /// The keys.
+        keys: Vec<&'a [u8]>,
+    },
     /// The sender's watermark, sent before its requests and whenever a link is idle:
     /// `RMARK incarnation lowest-uncommitted blank|syncing|caught-up`. Every version of that incarnation below
     /// `lowest_uncommitted`, and every version of the sender's earlier incarnations, is committed.
@@ -245,7 +252,8 @@ impl<'a> PeerRequest<'a> {
                 out.extend_from_slice(b"*2\r\n$7\r\nRMEMBER\r\n");
                 reply::bulk(out, json);
             }
-            Self::ReadMany(keys) => encode_reads(keys, out),
+            Self::ReadMany(keys) => encode_reads(&[], keys, out),
+            Self::ReadBrief { marks, keys } => encode_reads(marks, keys, out),
             Self::Watermark(Watermark { incarnation, lowest_uncommitted, sync_state }) => {
                 out.extend_from_slice(b"*4\r\n$5\r\nRMARK\r\n");
                 bulk_number(incarnation.get(), out);
@@ -321,6 +329,7 @@ impl<'a> PeerRequest<'a> {
             (b"RREVERT", [key, version]) => Ok(Self::Revert { key, version: parse_version(version)? }),
             (b"RGET", [key]) => Ok(Self::Read { key }),
             (b"RGET", [key, WHOLE]) => Ok(Self::ReadWhole { key }),
+            (b"RBRIEF", [marks, keys @ ..]) if !keys.is_empty() => Ok(Self::ReadBrief { marks, keys: keys.to_vec() }),
             (b"RGETS", [_, ..]) => Ok(Self::ReadMany(rest.to_vec())),
             (b"RMARK", [incarnation, lowest_uncommitted, state]) => {
                 parse_watermark(incarnation, lowest_uncommitted, state)
@@ -404,12 +413,12 @@ fn encode_keys(slot: Slot, from: u32, out: &mut Vec<u8>) {
     }
 }
 
-fn encode_reads(keys: &[&[u8]], out: &mut Vec<u8>) {
+fn encode_reads(marks: &[u8], keys: &[&[u8]], out: &mut Vec<u8>) {
     let mut encoded = Vec::new();
     for key in keys {
         ReadResults::encode_key(key, &mut encoded);
     }
-    ReadResults::encode_request(keys.len(), &encoded, out);
+    ReadResults::encode_request(keys.len(), marks, &encoded, out);
 }
 
 fn encode_set(key: &[u8], value: &[u8], version: Version, expires_at: Option<UnixMs>, out: &mut Vec<u8>) {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Replica;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ArrivedValue, Format, Payload, PayloadRef, PeerReply};
+use crate::peer::{ArrivedValue, Format, Payload, PayloadRef, PeerReply, Summary};
 use crate::ring::Slot;
 use crate::store::{Lookup, NewValue};
 use crate::time::UnixMs;
@@ -109,6 +109,8 @@ impl LargeRecord {
 pub enum Trees {
     /// Its summary.
     Summarized,
+    /// Its summary, and that of a long string, too.
+    SummarizedWithStrings,
     /// All of it.
     Whole,
 }
@@ -123,6 +125,10 @@ pub(super) fn encode_lookup(lookup: Lookup<'_>, trees: Trees, out: &mut Vec<u8>)
         return None;
     };
     let (version, expires_at) = (record.version(), record.expires_at());
+    if let Some(summary) = Summary::of_string(value).filter(|_| trees == Trees::SummarizedWithStrings) {
+        PeerReply::encode_record(version, expires_at, Some(summary.to_payload().as_ref()), out);
+        return None;
+    }
     let large = match value {
         ValueRef::Tree(_) if trees == Trees::Whole => Some(value.to_value()),
         _ => record.large_value().map(Value::String),

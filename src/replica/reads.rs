@@ -2,7 +2,7 @@
 
 use super::Replica;
 use super::payloads::{LargeRecord, Trees, encode_lookup};
-use crate::peer::{Payload, PeerReply, ReadResultsWriter};
+use crate::peer::{Payload, PayloadRef, PeerReply, ReadResults, ReadResultsWriter, Summary};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{Lookup, PREFETCH_KEYS_MAX};
 use crate::time::UnixMs;
@@ -44,13 +44,21 @@ impl Replica {
         self.store.read(slot, key, now, |lookup| encode_lookup(lookup, Trees::Whole, out))
     }
 
+    /// Appends the reply to a read that is brief for the keys that `marks` names.
+    pub(super) fn read_brief(&self, from: NodeNumber, marks: &[u8], keys: &[&[u8]], now: UnixMs, out: &mut Vec<u8>) {
+        let [key] = keys else { return self.read_many(marks, keys, now, out) };
+        if let Some(large) = self.read((from, Slot::of_key(key)), key, Trees::SummarizedWithStrings, now, out) {
+            large.encode(out);
+        }
+    }
+
     /// Appends the one reply to a read of several keys.
-    pub(super) fn read_many(&self, keys: &[&[u8]], now: UnixMs, out: &mut Vec<u8>) {
+    pub(super) fn read_many(&self, marks: &[u8], keys: &[&[u8]], now: UnixMs, out: &mut Vec<u8>) {
         let mut results = ReadResultsWriter::new(keys.len(), out);
         let mut slots = [Slot::FIRST; PREFETCH_KEYS_MAX];
-        for keys in keys.chunks(PREFETCH_KEYS_MAX) {
+        for (chunk, keys) in keys.chunks(PREFETCH_KEYS_MAX).enumerate() {
             self.store.prefetch(keys.iter().copied(), &mut slots);
-            for (&slot, key) in slots.iter().zip(keys) {
+            for ((&slot, key), position) in slots.iter().zip(keys).zip(chunk * PREFETCH_KEYS_MAX..) {
                 if !self.may_serve_reads(slot) {
                     results.push_syncing();
                     continue;
@@ -60,9 +68,13 @@ impl Replica {
                     Lookup::Tombstone { version } => results.push_record(version, None, None),
                     Lookup::Live(record) => {
                         let value = record.value().expect("a live record has a value");
-                        Payload::with_brief(value, |value| {
-                            results.push_record(record.version(), record.expires_at(), Some(value));
-                        });
+                        let mut push = |value: PayloadRef<'_>| {
+                            results.push_record(record.version(), record.expires_at(), Some(value))
+                        };
+                        match Summary::of_string(value).filter(|_| ReadResults::is_brief(position, marks)) {
+                            Some(summary) => push(summary.to_payload().as_ref()),
+                            None => Payload::with_brief(value, push),
+                        }
                     }
                 });
                 if read.is_err() {

@@ -33,6 +33,14 @@ fn changes_and_questions_travel_in_place_of_large_values() {
         assert!(ask(&mut client, "GET hash").is_error("WRONGTYPE"));
         assert_eq!(ask(&mut client, "EXPIRE string 1000"), Reply::Integer(1));
         assert_eq!(ask(&mut client, "APPEND string s"), Reply::Integer((2 << 20) + count));
+        assert_eq!(ask(&mut client, "STRLEN string"), Reply::Integer((2 << 20) + count));
+        assert_eq!(ask(&mut client, "EXISTS string hash"), Reply::Integer(2));
+        assert_eq!(ask(&mut client, "GETRANGE string 5 7"), Reply::bulk("sss"));
+        assert_eq!(ask(&mut client, "BITCOUNT string 0 1"), Reply::Integer(10));
+        assert_eq!(
+            ask(&mut client, "BITFIELD_RO string GET u8 0 GET u8 8"),
+            Reply::Array(vec![Reply::Integer(115); 2])
+        );
     }
     let moved = traffic(&cluster) - before;
     assert!(moved < 1 << 20, "{moved} bytes, and each value has twice as many");
@@ -55,4 +63,21 @@ fn changes_and_questions_travel_in_place_of_large_values() {
         cluster.wait_all_ready();
         assert_eq!(ask(&mut cluster.node(node).client(), "HLEN hash"), Reply::Integer(10_001));
     }
+}
+
+#[test]
+fn one_replica_sends_a_long_string_and_the_others_their_versions() {
+    const BYTES: u64 = 400_000;
+    let cluster = Cluster::start(&Layout { read_quorum: 3, ..Layout::of(NODES) });
+    let (mut writer, long) = (cluster.node(0).client(), "s".repeat(BYTES.try_into().unwrap()));
+    assert_eq!(writer.ask(&["MSET", "long", &long, "short", "s"]), Reply::ok());
+    assert_eq!(ask(&mut writer, "WAIT 2 0"), Reply::Integer(2));
+    let before = traffic(&cluster);
+    for node in 0..NODES {
+        let mut client = cluster.node(node).client();
+        assert_eq!(ask(&mut client, "GET long"), Reply::bulk(&long));
+        assert_eq!(ask(&mut client, "MGET short long"), Reply::Array(vec![Reply::bulk("s"), Reply::bulk(&long)]));
+    }
+    // Twice to each of the five clients, and twice to each of the two nodes without a copy.
+    assert_eq!((traffic(&cluster) - before) / BYTES, 14);
 }

@@ -148,10 +148,12 @@ pub struct RequestBatch {
 }
 
 impl RequestBatch {
-    /// Queues a read of `key`. Its outcome belongs to the next pending reply.
-    pub(crate) fn push_read(&mut self, slot: Slot, key: Bytes) {
+    /// Queues a read of `key`. Its outcome belongs to the next pending reply. If it `is_brief`, the summary of a long
+    /// string is enough.
+    pub(crate) fn push_read(&mut self, slot: Slot, key: Bytes, is_brief: bool) {
+        let kind = if is_brief { OperationKind::ReadBrief } else { OperationKind::Read };
         self.read_slots.push(slot);
-        self.operations.push(Operation { slot, key, kind: OperationKind::Read });
+        self.operations.push(Operation { slot, key, kind });
     }
 
     /// Answers a read of `key` from a write of the same batch, if there is one. The outcome belongs to the next pending

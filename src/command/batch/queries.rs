@@ -7,9 +7,9 @@ use crate::topology::Quorum;
 
 impl RequestBatch {
     /// Queues reads of a query's keys, which have these slots, and adds its reply.
-    pub(crate) fn push_query(&mut self, query: UpdateCommand, slots: &[Slot]) {
+    pub(crate) fn push_query(&mut self, query: UpdateCommand, slots: &[Slot], is_brief: bool) {
         for (key, &slot) in query.keys.iter().zip(slots) {
-            self.push_read(slot, key.clone());
+            self.push_read(slot, key.clone(), is_brief);
         }
         self.push_reply(slots.len(), ReplyKind::Query, query.protocol);
         self.queries.push(query);

@@ -65,7 +65,7 @@ impl ReadYourWrites {
             let Operation { slot, key, kind } = operations[last.operation].clone();
             let (value, expires_at) = match kind {
                 OperationKind::Write { value, expires_at } => (value, expires_at),
-                OperationKind::Read => (None, None),
+                OperationKind::Read | OperationKind::ReadBrief => (None, None),
             };
             let value = value.filter(|_| expires_at.is_none_or(|at| at > now)).map(ReadValue::from);
             let found = ReadRecord { version: Version::default(), expires_at, value };

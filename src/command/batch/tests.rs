@@ -26,7 +26,7 @@ fn sent(batch: &mut RequestBatch) -> Vec<u8> {
 }
 
 fn queue_get(batch: &mut RequestBatch) {
-    batch.push_read(Slot::FIRST, Bytes::from_static(b"k"));
+    batch.push_read(Slot::FIRST, Bytes::from_static(b"k"), false);
     batch.push_reply(1, ReplyKind::Read(ReadQuery::Value), Protocol::Resp2);
 }
 
@@ -222,7 +222,7 @@ fn large_values_count_toward_a_full_batch() {
 fn queue_get_of(batch: &mut RequestBatch, key: &'static [u8]) -> bool {
     let is_answered = batch.try_read_own(Slot::FIRST, key, UnixMs(1000));
     if !is_answered {
-        batch.push_read(Slot::FIRST, Bytes::from_static(key));
+        batch.push_read(Slot::FIRST, Bytes::from_static(key), false);
     }
     batch.push_reply(1, ReplyKind::Read(ReadQuery::Value), Protocol::Resp2);
     is_answered

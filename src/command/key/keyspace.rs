@@ -60,6 +60,9 @@ impl Context<'_> {
             let refused = Err(CommandError::BitfieldReadOnly);
             return if spec.id == CommandId::BitField { self.update(spec).unwrap_or(refused) } else { refused };
         };
+        if self.may_travel(self.slot) {
+            return Ok(self.query(spec, self.slot, &request.args().collect::<Vec<_>>(), &[1]));
+        }
         if let [field] = fields[..] {
             return Ok(self.read(ReadQuery::Part(ValueQuery::Field(field))));
         }
@@ -97,7 +100,7 @@ impl Context<'_> {
             }
         });
         if local_reply.is_none() {
-            self.batch.push_read(slot, request.bytes(argument));
+            self.batch.push_read(slot, request.bytes(argument), query.is_brief());
             self.batch.push_reply(1, ReplyKind::Read(query), protocol);
         }
     }
@@ -157,7 +160,7 @@ impl Context<'_> {
                     counted += i64::from(live);
                 }
                 None => {
-                    self.batch.push_read(slot, request.bytes(argument));
+                    self.batch.push_read(slot, request.bytes(argument), true);
                     queued += 1;
                 }
             }

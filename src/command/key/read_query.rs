@@ -11,7 +11,7 @@ use crate::peer::{ReadRecord, ReadValue, Summary};
 use crate::rdb;
 use crate::store::{Lookup, Record};
 use crate::time::UnixMs;
-use crate::value::ValueRef;
+use crate::value::{Kind, ValueRef};
 
 use super::objects;
 
@@ -61,6 +61,11 @@ impl ReadQuery {
     #[inline]
     pub(crate) fn wants_string(self) -> bool {
         matches!(self, Self::Value | Self::ValueOrNil)
+    }
+
+    /// Whether the summary of a value is enough for the reply.
+    pub(super) fn is_brief(self) -> bool {
+        !matches!(self, Self::Value | Self::ValueOrNil | Self::Part(_) | Self::Payload | Self::Encoding)
     }
 
     /// What the command `spec` with these arguments reads from its only key, at the time `now`; `None` if it is not such
@@ -115,7 +120,12 @@ pub(crate) fn reply_from_quorum(query: ReadQuery, found: Option<&ReadRecord>, pr
     }
 }
 
-/// The handler of DUMP and OBJECT ENCODING, which need all of a collection and so are queries.
+/// Whether the command reads a part of a string. It is a query where the string would have to come from another node.
+pub(in crate::command) fn reads_part(id: CommandId) -> bool {
+    matches!(id, CommandId::GetRange | CommandId::SubStr | CommandId::GetBit | CommandId::BitCount | CommandId::BitPos)
+}
+
+/// The handler of those commands, and of DUMP and OBJECT ENCODING, which need all of a collection and so are queries.
 pub(crate) fn apply(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let spec = table::resolve(context.args.iter().copied())?;
     let query = ReadQuery::parse(spec, context.args, context.now)?.ok_or(CommandError::Syntax)?;
@@ -142,7 +152,6 @@ pub(crate) fn write_reply(
     };
     match (query, value.as_string()) {
         (ReadQuery::Value | ReadQuery::ValueOrNil, Some(string)) => reply::bulk(out, string),
-        (ReadQuery::Length, Some(string)) => reply::integer(out, saturating_i64(string.len() as u64)),
         (ReadQuery::Part(part), Some(string)) => part.write_reply(Some(string), out),
         (ReadQuery::Payload, _) => reply::bulk(out, &rdb::dump(value)),
         (ReadQuery::Encoding, string) => {
@@ -166,6 +175,7 @@ fn write_metadata(query: ReadQuery, value: Summary, expires_at: Option<UnixMs>, 
         ReadQuery::ExpiresAt(unit) => reply::integer(out, expires_at.map_or(-1, |at| in_unit(unit, at.0))),
         ReadQuery::Frequency => reply::error(out, &CommandError::FrequencyNotTracked.to_string()),
         ReadQuery::IdleTime => reply::error(out, &CommandError::IdleTimeNotTracked.to_string()),
+        ReadQuery::Length if value.kind == Kind::String => reply::integer(out, saturating_i64(value.bytes as u64)),
         ReadQuery::References => reply::integer(out, 1),
         ReadQuery::Footprint { key_bytes } => {
             reply::integer(out, saturating_i64(Record::footprint(key_bytes, value.bytes, expires_at.is_some()) as u64));

@@ -1,8 +1,8 @@
-//! BITFIELD with operations that write.
+//! BITFIELD with operations that write, or that has travelled to its string.
 
 use crate::codec::reply;
 use crate::command::errors::CommandError;
-use crate::command::string::bitfield::parse_operations;
+use crate::command::string::bitfield::{parse_operations, read_only_fields, write_reply};
 use crate::coordinator::UpdateContext;
 
 use super::{UpdateContextExt, check_length};
@@ -12,6 +12,10 @@ pub(super) fn bit_field(context: &mut UpdateContext<'_>) -> Result<(), CommandEr
     let operations = parse_operations(context.args[2..].iter().copied())?;
     let current = context.string()?;
     let before = current.map_or(&[][..], |held| held.value);
+    if let Some(fields) = read_only_fields(&operations) {
+        write_reply(&fields, before, context.out);
+        return Ok(());
+    }
     let length = operations.iter().map(|operation| operation.bytes_needed()).max().unwrap_or(0);
     check_length(length)?;
     let mut value = before.to_vec();

@@ -72,7 +72,7 @@ pub(super) fn handler_of(spec: &CommandSpec) -> Option<Handler> {
         Id::SetRange => strings::set_range,
         Id::SetBit => bits::set_bit,
         Id::BitOp => bits::bit_op,
-        Id::BitField => bitfield::bit_field,
+        Id::BitField | Id::BitFieldRo => bitfield::bit_field,
         Id::Rename => moves::rename,
         Id::RenameNx => moves::rename_nx,
         Id::Copy => moves::copy,
@@ -83,6 +83,7 @@ pub(super) fn handler_of(spec: &CommandSpec) -> Option<Handler> {
         Id::Dump | Id::ObjectEncoding => read_query::apply,
         Id::RExec => transaction::apply,
         Id::REval => scripting::apply,
+        id if read_query::reads_part(id) => read_query::apply,
         _ => return spec.handler,
     })
 }
@@ -200,7 +201,7 @@ impl Context<'_> {
 
     /// Serves a command that reads and writes its keys atomically; `None` if `spec` is not such a command.
     pub(super) fn update(&mut self, spec: &CommandSpec) -> Option<Result<Flow, CommandError>> {
-        let handler = handler_of(spec)?;
+        let handler = handler_of(spec).filter(|_| !read_query::reads_part(spec.id) || self.may_travel(self.slot))?;
         let request = self.request;
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
         let positions = spec.key_positions(&args);

@@ -3,6 +3,8 @@
 //!
 //! Nearly every read needs no more. At the first reply of another kind, or when a reply takes long, it gets a state
 //! machine ([`ReadProgress`]) that knows all that has happened so far.
+//!
+//! With R > 1 only one replica, this node if possible, is asked for a long string. The reads of the others are brief.
 
 use super::Batch;
 use super::replica_choice::{ReplicaMask, asking_order, piggyback_mask};
@@ -10,7 +12,7 @@ use crate::coordinator::message_builder::{MessageBuilder, ReplyTarget, RequestKi
 use crate::coordinator::operation_state::{OperationState, Progress};
 use crate::coordinator::read::{ReadProgress, ReadReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome};
-use crate::peer::{Health, LinkFault, PeerReply, ReadRecord};
+use crate::peer::{Feature, Health, LinkFault, PeerReply, ReadRecord};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
@@ -26,6 +28,8 @@ pub(in crate::coordinator) struct CountedRead {
     found: Option<ReadRecord>,
     /// Whether every reachable replica was asked.
     is_exhaustive: bool,
+    /// Whether the summary of a long string is enough.
+    is_brief: bool,
 }
 
 /// What a reply means for a counted read.
@@ -74,8 +78,10 @@ impl Batch<'_> {
                 false => coordinator.is_healthy(node, *slot),
             };
             if Some(position) != here && may_ask {
+                let is_sent_by_another = quorum.read > 1 && (read.found.is_some() || read.awaited != 0);
+                let is_brief = (read.is_brief || is_sent_by_another) && coordinator.reads_briefly(node);
                 read.awaited |= 1 << position;
-                builder.push_read(node, key, ReplyTarget { operation, kind: RequestKind::Read { round: 0 } });
+                builder.push_read(node, key, is_brief, ReplyTarget { operation, kind: RequestKind::Read { round: 0 } });
             }
         }
         if read.is_exhaustive && read.replied != 0 && read.awaited == 0 {
@@ -113,7 +119,10 @@ impl Batch<'_> {
                 let position = self.plan.replicas(*slot).iter().position(|&replica| replica == from);
                 read.add_reply(position.unwrap_or_default(), found);
             }
-            ReplyEffect::Done => self.complete_read(operation, found, now),
+            ReplyEffect::Done => {
+                let found = read.fuller(found);
+                self.complete_read(operation, found, now);
+            }
             ReplyEffect::Recover => {
                 self.recover_read(operation);
                 return Some(Some(Ok(found.map_or(PeerReply::Missing, PeerReply::Record))));
@@ -124,7 +133,9 @@ impl Batch<'_> {
 
     fn complete_read(&mut self, operation: usize, found: Option<ReadRecord>, now: UnixMs) {
         let OperationState { slot, key, .. } = &self.operations[operation];
-        self.coordinator.sample_read(self.quorum, *slot, key, now);
+        if !found.as_ref().is_some_and(ReadRecord::lacks_string) {
+            self.coordinator.sample_read(self.quorum, *slot, key, now);
+        }
         self.complete(operation, Outcome::Read(found).into());
     }
 
@@ -132,10 +143,11 @@ impl Batch<'_> {
     pub(super) fn recover_read(&mut self, operation: usize) {
         let (coordinator, quorum) = (self.coordinator, self.read_quorum());
         let OperationState { slot, progress: stage, .. } = &mut self.operations[operation];
-        let Progress::CountedRead(CountedRead { awaited, replied, found, .. }) = stage else { return };
+        let Progress::CountedRead(CountedRead { awaited, replied, found, is_brief, .. }) = stage else { return };
         let order = coordinator.reading_order(*slot);
         let reachable = order.iter().map(|&node| coordinator.is_eligible(node, *slot));
         let mut progress = Box::new(ReadProgress::new(quorum, reachable));
+        progress.is_brief = *is_brief;
         let was_started = *awaited | *replied != 0;
         for (place, node) in self.plan.replicas(*slot).iter().enumerate().filter(|_| was_started) {
             let Some(replica) = order.iter().position(|asked| asked == node) else { continue };
@@ -161,6 +173,11 @@ impl ConsistentHashingKvStore {
         self.is_eligible(node, slot) && self.peers.health(node) == Health::Alive
     }
 
+    /// Whether `node` serves brief reads.
+    pub(super) fn reads_briefly(&self, node: NodeNumber) -> bool {
+        self.replica.peer_supports(node, Feature::VersionReads)
+    }
+
     /// Samples, for read repair, a read that needed no state machine.
     pub(super) fn sample_read(&self, quorum: Quorum, slot: Slot, key: &[u8], now: UnixMs) {
         if quorum.read == 1 {
@@ -173,6 +190,11 @@ impl CountedRead {
     /// Whether the masks have room for all replicas. With more replicas, each read has a state machine from the start.
     pub(in crate::coordinator) fn supports(quorum: Quorum) -> bool {
         u32::from(quorum.replicas) <= ReplicaMask::BITS
+    }
+
+    /// A read for which the summary of a long string is enough.
+    pub(in crate::coordinator) fn brief() -> Self {
+        Self { is_brief: true, ..Self::default() }
     }
 
     /// A read that has asked only the replica at this position.
@@ -209,7 +231,12 @@ impl CountedRead {
     fn add_reply(&mut self, position: usize, found: Option<ReadRecord>) {
         self.awaited &= !(1 << position);
         self.replied |= 1 << position;
-        self.found = found;
+        self.found = self.fuller(found);
+    }
+
+    /// Of `found` and the equal record that came before it, the one that has the string.
+    fn fuller(&mut self, found: Option<ReadRecord>) -> Option<ReadRecord> {
+        if found.as_ref().is_some_and(ReadRecord::lacks_string) { self.found.take().or(found) } else { found }
     }
 }
 

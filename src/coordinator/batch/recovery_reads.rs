@@ -71,7 +71,9 @@ impl Batch<'_> {
                             continue;
                         }
                         let target = ReplyTarget { operation, kind: RequestKind::Read { round } };
-                        builder.push_read(order[replica], key, target);
+                        let is_brief =
+                            progress.is_brief && progress.reads_one() && coordinator.reads_briefly(order[replica]);
+                        builder.push_read(order[replica], key, is_brief, target);
                     }
                 }
                 ReadAction::WriteBack(ReadRecord { version, expires_at, value }, replicas) => {

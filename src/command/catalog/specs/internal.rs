@@ -72,6 +72,12 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RGets, "rgets", -2, "Returns the records that are shown here of several keys.")
         .flags(READ.union(Flags::FAST))
         .arguments(&[Argument::new("key", ArgumentKind::String).multiple()]),
+    command(CommandId::RBrief, "rbrief", -3, "Returns the records that are shown here, without some long strings.")
+        .flags(READ.union(Flags::FAST))
+        .arguments(&[
+            Argument::new("marks", ArgumentKind::String),
+            Argument::new("key", ArgumentKind::String).multiple(),
+        ]),
     command(CommandId::RValue, "rvalue", -3, "Sends or fetches a large value in parts, or uses it in a request.")
         .flags(WRITE)
         .arguments(&[
