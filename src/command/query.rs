@@ -2,13 +2,14 @@
 //!
 //! Where this node may read the keys alone, the handler runs during dispatch, on records that it shares with the store
 //! and outside of any lock. Otherwise the keys are read like those of a GET, and the coordinator makes the reply.
+//! A query that goes through many elements runs on a thread of its own.
 
 use smallvec::SmallVec;
 
 use crate::coordinator::{CurrentValue, UpdateContext, UpdateRef};
 use crate::peer::Feature;
 use crate::ring::Slot;
-use crate::store::Record;
+use crate::store::{KeyEditor, Record, ascending_slots};
 
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::dispatch::{Context, Flow};
@@ -26,17 +27,22 @@ impl Context<'_> {
             return Flow::Barrier;
         }
         let (store, protocol) = (&self.server.store, self.state.protocol);
-
-        let is_answered = match (keys.len() > 1 || reads_any_key) && store.replica.topology.is_single_node() {
-            // A single node shows all keys as they are at one moment.
-            true => {
-                let query = UpdateRef { slot, keys: &keys, args, protocol, update_fn: apply_update };
-                store.update_local(&query, self.now, &mut self.batch.out)
+        if reads_any_key && store.replica.topology.is_single_node() {
+            let query = UpdateRef { slot, keys: &keys, args, protocol, update_fn: apply_update };
+            if store.update_local(&query, self.now, &mut self.batch.out) {
+                return Flow::Next;
             }
-            false => !reads_any_key && self.query_local(args, &keys, &slots),
-        };
-        if is_answered {
-            return Flow::Next;
+            self.batch.push_update_with_reply(self.to_update(slot, positions));
+            return Flow::Yield;
+        }
+        if !reads_any_key && let Some(records) = self.own_records(&keys, &slots) {
+            if self.answer_quickly(args, &keys, &records) {
+                return Flow::Next;
+            }
+            let (query, now) = (self.to_update(slot, positions), self.now);
+            return Flow::task(async move {
+                query.evaluate_slowly(records.into_vec(), |record| CurrentValue::of(record), now).await.0
+            });
         }
         self.batch.push_query(self.to_update(slot, positions), &slots, keys.len() == 1 && self.may_travel(slot));
         if reads_any_key { Flow::Yield } else { Flow::Next }
@@ -48,23 +54,33 @@ impl Context<'_> {
         !replica.topology.replicas(slot).contains(replica.number) && replica.all_support(Feature::VersionReads)
     }
 
-    /// Answers a query from this node's own copies; false if it may not read one of them alone.
-    fn query_local(&mut self, args: &[&[u8]], keys: &[&[u8]], slots: &[Slot]) -> bool {
+    /// This node's own copies of the keys; `None` if it may not read one of them alone.
+    fn own_records(&self, keys: &[&[u8]], slots: &[Slot]) -> Option<SmallVec<[Option<Record>; 4]>> {
         let (store, quorum) = (&self.server.store, self.state.quorum);
-        let mut records = SmallVec::<[Option<Record>; 4]>::new();
-        for (key, &slot) in keys.iter().zip(slots) {
-            let Some(record) = store.read_local_with(quorum, slot, key, self.now, |lookup| lookup.live().cloned())
-            else {
-                return false;
-            };
-            records.push(record);
+        if keys.len() > 1 && store.replica.topology.is_single_node() {
+            // A single node shows all keys as they are at one moment.
+            return store.replica.store.edit_all(&ascending_slots(slots.iter().copied()), self.now, |editor| {
+                let records = keys.iter().map(|key| editor.look_up(key).live().cloned());
+                store.replica.topology.is_unreplicated().then(|| records.collect())
+            });
         }
+        let mut records = SmallVec::new();
+        for (key, &slot) in keys.iter().zip(slots) {
+            records.push(store.read_local_with(quorum, slot, key, self.now, |lookup| lookup.live().cloned())?);
+        }
+        Some(records)
+    }
+
+    /// Answers a query from these records, unless that takes long.
+    fn answer_quickly(&mut self, args: &[&[u8]], keys: &[&[u8]], records: &[Option<Record>]) -> bool {
         let mut current = SmallVec::<[Option<CurrentValue<'_>>; 2]>::new();
-        for record in &records {
+        for record in records {
             self.batch.timer.add_lookup(record.is_some());
             current.push(record.as_ref().and_then(CurrentValue::of));
         }
-        apply_update(&mut UpdateContext::new(args, keys, &current, self.now, self.state.protocol, &mut self.batch.out));
-        true
+        let mut context = UpdateContext::new(args, keys, &current, self.now, self.state.protocol, &mut self.batch.out);
+        context.is_interruptible = true;
+        apply_update(&mut context);
+        context.interruption.is_none()
     }
 }

@@ -58,13 +58,14 @@ struct Delivery {
 
 impl KeyWrite {
     /// The write of `content` after this prepare. All that takes time in proportion to a value happens here, outside
-    /// of any lock.
+    /// of any lock. `None` if a large collection would have to be encoded, unless the thread `may_block`.
     pub(super) fn new(
         coordinator: &ConsistentHashingKvStore,
         (slot, key): (Slot, Bytes),
         (value, expires_at): KeyContent,
         prepared: &PreparedKey,
-    ) -> Self {
+        may_block: bool,
+    ) -> Option<Self> {
         let replica = &coordinator.replica;
         let is_agreed = prepared.holder_count() >= usize::from(coordinator.quorum().update_quorum());
         let newest = prepared.newest.as_ref();
@@ -80,13 +81,19 @@ impl KeyWrite {
         let replicas: SmallVec<[Delivery; 5]> =
             replica.topology.replicas(slot).iter().enumerate().map(delivery).collect();
         let others = || replicas.iter().filter(|delivery| delivery.node != replica.number);
-        let whole = value.as_ref().filter(|_| others().any(|other| !other.gets_delta)).map(Payload::of);
+        let whole = value.as_ref().filter(|_| others().any(|other| !other.gets_delta));
+        let sent_base = before.filter(|_| others().any(|other| other.gets_base));
+        let is_slow = |value: &Value| matches!(value, Value::Tree(_)) && value.as_ref().byte_len() >= LARGE_BULK_BYTES;
+        if !may_block && whole.into_iter().chain(sent_base).any(is_slow) {
+            return None;
+        }
+        let whole = whole.map(Payload::of);
         let base_record = newest.filter(|_| !is_agreed).map(|newest| {
-            let payload = before.filter(|_| others().any(|other| other.gets_base)).map(Payload::of);
+            let payload = sent_base.map(Payload::of);
             Box::new(BaseRecord { content: (before.cloned(), newest.expires_at), payload })
         });
         let (ballot, base) = (prepared.ballot, prepared.base());
-        Self { slot, key, ballot, base, expires_at, value, whole, delta, base_record, replicas }
+        Some(Self { slot, key, ballot, base, expires_at, value, whole, delta, base_record, replicas })
     }
 
     fn delivery(&self, node: NodeNumber) -> Delivery {

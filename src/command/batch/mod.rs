@@ -35,7 +35,7 @@ use super::metrics::{BatchTimer, error_code};
 use read_window::ReadWindow;
 use read_your_writes::ReadYourWrites;
 use recent_updates::RecentUpdates;
-use reply_writer::{LargeValue, ReplyWriter, push_large};
+use reply_writer::{LargeValue, ReplyWriter, push_encoded, push_large};
 
 use multi_key::MultiKeyResult;
 
@@ -223,6 +223,11 @@ impl RequestBatch {
         push_large(&mut self.out, &mut self.large, value);
     }
 
+    /// Adds the encoded reply of a deferred command.
+    pub(crate) fn push_encoded(&mut self, reply: &Bytes) {
+        push_encoded(&mut self.out, &mut self.large, reply);
+    }
+
     /// Takes the large values, which are sent between the bytes of [`RequestBatch::out`].
     pub(crate) fn take_large(&mut self) -> Vec<LargeValue> {
         self.large_bytes = 0;
@@ -405,7 +410,7 @@ impl RequestBatch {
             let reply_at = writer.out.len();
             if pending.kind == ReplyKind::Updated {
                 let reply = updated.next().expect("each update has a reply");
-                writer.out.extend_from_slice(&reply);
+                push_encoded(&mut writer.out, &mut writer.large, &reply);
                 if pending.command.reads_and_writes() {
                     self.timer.add_lookup_from_reply(&reply);
                 }
@@ -414,7 +419,8 @@ impl RequestBatch {
             }
             if pending.kind == ReplyKind::Query {
                 take_outcomes(&mut outcomes, pending.operations);
-                writer.out.extend_from_slice(&self.query_replies.pop_front().expect("the queries were answered"));
+                let reply = self.query_replies.pop_front().expect("the queries were answered");
+                push_encoded(&mut writer.out, &mut writer.large, &reply);
                 count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
                 continue;
             }

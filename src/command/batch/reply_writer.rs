@@ -7,6 +7,7 @@ use std::vec;
 use bytes::Bytes;
 
 use crate::codec::reply;
+use crate::store::LARGE_BYTES;
 
 /// A large value, which is sent without a copy.
 #[derive(Debug)]
@@ -74,4 +75,16 @@ pub(crate) fn push_large(out: &mut Vec<u8>, large: &mut Vec<LargeValue>, value: 
     reply::bulk_header(out, value.len());
     large.push(LargeValue { at: out.len(), value });
     reply::line_end(out);
+}
+
+/// Appends a whole reply. A large one is sent without a copy.
+pub(super) fn push_encoded(out: &mut Vec<u8>, large: &mut Vec<LargeValue>, reply: &Bytes) {
+    /// What is copied of either end: the statistics look at the beginning, and a large value is never the last.
+    const COPIED: usize = 64;
+    if reply.len() < LARGE_BYTES {
+        return out.extend_from_slice(reply);
+    }
+    out.extend_from_slice(&reply[..COPIED]);
+    large.push(LargeValue { at: out.len(), value: reply.slice(COPIED..reply.len() - COPIED) });
+    out.extend_from_slice(&reply[reply.len() - COPIED..]);
 }

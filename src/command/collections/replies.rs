@@ -2,14 +2,18 @@
 
 use super::double;
 use crate::codec::{Protocol, reply};
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::coordinator::UpdateContext;
 
 /// The maximum size of the reply to one command, which is in memory as a whole and may pass between nodes.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 
-/// Fails if a reply of this size is too large.
-pub(crate) fn check_size(bytes: usize) -> Result<(), CommandError> {
+/// Fails if the reply that begins at `reply_at` has grown too large, for this thread or for any.
+#[inline]
+pub(crate) fn check_size(context: &mut UpdateContext<'_>, reply_at: usize) -> Result<(), CommandError> {
+    let bytes = context.out.len() - reply_at;
+    Work::Bytes(bytes).announce(context)?;
     if bytes < REPLY_BYTES_MAX {
         return Ok(());
     }
@@ -81,7 +85,7 @@ impl Replies for UpdateContext<'_> {
     fn bulks<'b>(&mut self, strings: impl IntoIterator<Item = &'b [u8]>) -> Result<(), CommandError> {
         let start = self.out.len();
         for string in strings {
-            check_size(self.out.len() - start)?;
+            check_size(self, start)?;
             reply::bulk(self.out, string);
         }
         Ok(())

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::arguments::{integer, is};
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 
 /// The maximum size of a sample with repetitions. Nothing else bounds the time and memory that such a sample takes.
@@ -34,9 +35,18 @@ impl Sample {
         }
     }
 
+    /// The work of choosing among `len` elements.
+    pub(crate) fn work(self, len: usize) -> Work {
+        Work::Elements(if self.0 >= 0 { self.count().min(len) } else { self.count() })
+    }
+
+    fn count(self) -> usize {
+        usize::try_from(self.0.unsigned_abs()).unwrap_or(usize::MAX)
+    }
+
     /// Chooses among `len` elements. Distinct indices are in ascending order.
     pub(crate) fn indices(self, len: usize) -> Result<Vec<usize>, CommandError> {
-        let count = usize::try_from(self.0.unsigned_abs()).unwrap_or(usize::MAX);
+        let count = self.count();
         if self.0 >= 0 || len == 0 {
             return Ok(distinct(len, count));
         }

@@ -3,6 +3,7 @@
 use crate::codec::{Protocol, reply};
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::catalog::table;
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::integer::saturating_i64;
 use crate::command::string::value_query::{self, ValueQuery};
@@ -130,6 +131,9 @@ pub(crate) fn apply(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
     let spec = table::resolve(context.args.iter().copied())?;
     let query = ReadQuery::parse(spec, context.args, context.now)?.ok_or(CommandError::Syntax)?;
     let live = context.current[0].map(|current| (current.value, current.expires_at));
+    if let (ReadQuery::Payload, Some((value, _))) = (query, live) {
+        Work::Bytes(value.byte_len()).announce(context)?;
+    }
     write_reply(query, live, context.protocol, context.out);
     Ok(())
 }

@@ -179,7 +179,7 @@ impl<'a> TransactionContext<'a> {
     /// Carries out a command and appends its reply, which may be an error. `args` begin with its name.
     ///
     /// # Errors
-    /// The update lacks keys of this command.
+    /// The update lacks keys of this command, or has to run on another thread.
     pub(in crate::command) fn execute(
         &mut self,
         args: &[&[u8]],
@@ -195,9 +195,9 @@ impl<'a> TransactionContext<'a> {
         let reply_at = out.len();
         if let Err(error) = self.run(spec, args, &keys, protocol, out) {
             out.truncate(reply_at);
-            return reply_error(out, &error);
+            reply::error(out, &error.to_string());
         }
-        if self.missing.is_empty() { Ok(()) } else { Err(MissingKeys) }
+        if self.is_stopped() { Err(MissingKeys) } else { Ok(()) }
     }
 
     /// Ends the run: moves its changes and messages into the update, and the keys that it was not given.
@@ -265,6 +265,7 @@ impl<'a> TransactionContext<'a> {
             Id::Ping => connection::write_pong(args, out)?,
             Id::Echo => reply::bulk(out, args[1]),
             Id::Time => config_get::write_time(self.now, out),
+            Id::Dump => self.update(spec, args, keys, protocol, out)?,
             Id::MGet => {
                 reply::array(out, keys.len());
                 for &key in keys {
@@ -303,16 +304,18 @@ impl<'a> TransactionContext<'a> {
         let handler = updates::handler_of(spec).ok_or(CommandError::NotInUpdate(spec.name))?;
         let (mut keys, mut further, reply_at) = (SmallVec::<[usize; 4]>::from(keys), Vec::<Bytes>::new(), out.len());
         loop {
-            let (changes, more_keys, messages) = {
+            let (result, interruption) = {
                 let names: SmallVec<[&[u8]; 4]> =
                     key_names(spec, args).chain(further.iter().map(|key| &**key)).collect();
                 let current: SmallVec<[Option<CurrentValue<'_>>; 4]> =
                     keys.iter().map(|&key| self.current(key)).collect();
                 let mut context = UpdateContext::new(args, &names, &current, self.now, protocol, out);
                 context.scope = self.scope;
-                updates::call(spec, handler, &mut context)?;
-                (context.changes, context.more_keys, context.messages)
+                let result = updates::call(spec, handler, &mut context);
+                (result.map(|()| (context.changes, context.more_keys, context.messages)), context.interruption)
             };
+            self.interruption = self.interruption.or(interruption);
+            let (changes, more_keys, messages) = result?;
             if more_keys.is_empty() {
                 self.messages.extend(messages);
                 for (position, change) in changes {

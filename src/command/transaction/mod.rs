@@ -247,7 +247,12 @@ impl Context<'_> {
         let update = execution.into_update(self.state.protocol);
         if !updates::run_now(self.server, &update, self.now, &mut self.batch.out) {
             check_nodes(self.server)?;
+            let is_slow = self.server.store.is_only_replica(update.slot);
             self.batch.push_update_with_reply(update);
+            if is_slow {
+                // Later updates are carried out during dispatch, so they have to wait for this one.
+                return Ok(Flow::Yield);
+            }
         }
         Ok(if commands > COMMANDS_PER_BATCH_MAX { Flow::Yield } else { Flow::Next })
     }

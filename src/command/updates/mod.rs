@@ -99,7 +99,9 @@ pub(super) fn apply_update(context: &mut UpdateContext<'_>) {
         context.out.truncate(reply_at);
         context.changes.clear();
         context.messages.clear();
-        reply::error(context.out, &error.to_string());
+        if context.interruption.is_none() {
+            reply::error(context.out, &error.to_string());
+        }
     }
 }
 
@@ -237,8 +239,8 @@ impl Context<'_> {
         let words = UpdateRef { slot, keys: &key_args, args: &args, protocol, update_fn: apply_update };
         if !store.update_local(&words, now, &mut self.batch.out) {
             self.batch.push_update_with_reply(self.to_update(slot, &positions));
-            if slots.len() > 1 || runs_alone {
-                // Later updates of these keys may have other proposers, so they have to wait for this one.
+            if slots.len() > 1 || runs_alone || store.is_only_replica(slot) {
+                // Later updates of these keys may have other proposers or need none, so they have to wait for this one.
                 return Some(Ok(Flow::Yield));
             }
         }

@@ -1,5 +1,6 @@
 //! RESTORE: a value from a payload of DUMP, with or without a time to live.
 
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::coordinator::UpdateContext;
@@ -20,6 +21,8 @@ pub(super) fn restore(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     }
     let ttl = parse_i64(context.args[2]).ok_or(CommandError::NotAnInteger)?;
     let ttl = u64::try_from(ttl).map_err(|_| CommandError::InvalidTtl)?;
+    // A compressed element may take only a few bytes.
+    Work::Elements(context.args[3].len() / 16).announce(context)?;
     let value = decode(context.args[3])?;
     let expires_at = match ttl {
         0 => None,

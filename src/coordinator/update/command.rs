@@ -79,6 +79,8 @@ pub struct UpdateContext<'a> {
     pub messages: Vec<OwnedMessage>,
     /// Set if the call has no effect and has to be repeated in another scope.
     pub interruption: Option<Interruption>,
+    /// Whether a call without a scope may end with [`Interruption::TooSlow`].
+    pub is_interruptible: bool,
     /// The node, unless the call only computes a reply.
     pub scope: Option<RunScope<'a>>,
     /// The buffer for the reply.
@@ -106,9 +108,16 @@ impl<'a> UpdateContext<'a> {
             peeked: Vec::new(),
             messages: Vec::new(),
             interruption: None,
+            is_interruptible: false,
             scope: None,
             out,
         }
+    }
+
+    /// Whether long work has to be left to a thread that serves no clients.
+    #[must_use]
+    pub fn must_be_quick(&self) -> bool {
+        self.scope.map_or(self.is_interruptible, |scope| !scope.may_block)
     }
 
     /// The key at a position, counted through [`Self::keys`] and then [`Self::more_keys`].

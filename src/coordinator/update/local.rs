@@ -35,7 +35,8 @@ impl ConsistentHashingKvStore {
         let (listings, reply_at, mut more_keys) = (&KeyListings::default(), out.len(), Vec::<Bytes>::new());
         let deadline = may_block.then(|| Instant::now() + 2 * self.replica.config.request_timeout());
         let mut run = usize::from(may_block || update.keys.is_empty());
-        while deadline.map_or(run < QUICK_RUNS_MAX, |deadline| Instant::now() < deadline) {
+        while deadline.map_or(run < QUICK_RUNS_MAX, |deadline| run <= RUNS_PER_LOCKED_RUN || Instant::now() < deadline)
+        {
             let keys = with_more_keys(update.keys, &more_keys);
             let first = update.keys.first().map(|_| update.slot);
             let others = keys.iter().skip(first.iter().len()).map(|key| Slot::of_key(key));

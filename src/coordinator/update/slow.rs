@@ -1,4 +1,5 @@
-//! Updates that take too long for a thread that serves clients. Their run is dropped, and repeated on another thread.
+//! Updates and queries that take too long for a thread that serves clients. Their run is dropped, and repeated on
+//! another thread.
 
 use std::sync::Arc;
 
@@ -6,10 +7,11 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::UpdateCommand;
 use super::proposal::Proposal;
 use super::run::{KeyListings, RunResult, RunScope};
+use super::{CurrentValue, UpdateCommand, UpdateContext};
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::time::UnixMs;
 
 /// The slow updates that a process runs at a time. Each may take the memory of a script; further ones wait.
 static THREADS: Semaphore = Semaphore::const_new(8);
@@ -43,6 +45,40 @@ pub(super) async fn propose(store: Arc<ConsistentHashingKvStore>, proposal: Prop
         });
     })
     .await;
+}
+
+impl UpdateCommand {
+    /// The reply of a query on these values, or the further keys that it needs; `None` if that takes long.
+    pub(super) fn evaluate_quickly(
+        &self,
+        current: &[Option<CurrentValue<'_>>],
+        now: UnixMs,
+    ) -> Option<(Vec<u8>, Vec<Bytes>)> {
+        let mut out = Vec::new();
+        let more_keys = self.with_ref(|query| {
+            let mut context = UpdateContext::new(query.args, query.keys, current, now, self.protocol, &mut out);
+            context.is_interruptible = true;
+            (self.update_fn)(&mut context);
+            context.interruption.is_none().then_some(context.more_keys)
+        })?;
+        Some((out, more_keys))
+    }
+
+    /// The same on a thread that serves no clients, for the values of these records.
+    pub(crate) async fn evaluate_slowly<R: Send + 'static>(
+        self,
+        records: Vec<Option<R>>,
+        value_of: fn(&R) -> Option<CurrentValue<'_>>,
+        now: UnixMs,
+    ) -> (Vec<u8>, Vec<Bytes>) {
+        off_thread(move || {
+            let current: Vec<_> = records.iter().map(|record| value_of(record.as_ref()?)).collect();
+            let mut out = Vec::new();
+            let more_keys = self.evaluate(&current, now, &mut out);
+            (out, more_keys)
+        })
+        .await
+    }
 }
 
 impl ConsistentHashingKvStore {

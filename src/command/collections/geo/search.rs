@@ -1,11 +1,14 @@
 //! Finding the members within an area, and returning or storing them.
 
+use std::ops::Range;
+
 use super::area::Area;
 use super::query::{Form, Order, Query};
 use super::{geohash, reply_distance, reply_point};
 use crate::command::collections::destination;
 use crate::command::collections::replies::{Replies, check_size};
 use crate::command::collections::sorted_set::{open, store_entries};
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
@@ -23,7 +26,11 @@ struct Match<'s> {
 pub(super) fn search(context: &mut UpdateContext<'_>, form: Form) -> Result<(), CommandError> {
     let set = open(context, usize::from(form == Form::SearchStore))?;
     let (area, query) = Query::parse(context.args, form, &set)?;
-    let matches = select(members_within(&set, area), &query);
+    let rank_of = |limit: f64| set.count_below_score(limit, false);
+    let cells = area.cells().into_iter().map(geohash::Cell::scores);
+    let ranks: Vec<_> = cells.map(|scores| rank_of(scores.start)..rank_of(scores.end)).collect();
+    Work::Elements(ranks.iter().map(Range::len).sum()).announce(context)?;
+    let matches = select(members_within(&set, ranks, area), &query);
     if let Some(name) = query.destination {
         let score = |found: &Match<'_>| if query.stores_distances { found.meters / query.unit } else { found.score };
         let entries = matches.iter().map(|found| (found.member, score(found)));
@@ -33,16 +40,15 @@ pub(super) fn search(context: &mut UpdateContext<'_>, form: Form) -> Result<(), 
     context.array(matches.len());
     let reply_at = context.out.len();
     for found in &matches {
-        check_size(context.out.len() - reply_at)?;
+        check_size(context, reply_at)?;
         reply_match(context, found, &query);
     }
     Ok(())
 }
 
-fn members_within<'s>(set: &'s SortedSet<'_>, area: Area) -> impl Iterator<Item = Match<'s>> {
-    let rank_of = |limit: f64| set.count_below_score(limit, false);
-    let ranges = area.cells().into_iter().map(geohash::Cell::scores);
-    let candidates = ranges.flat_map(move |scores| set.range(rank_of(scores.start)..rank_of(scores.end)));
+/// Those of the members at these ranks that are within the area.
+fn members_within<'s>(set: &'s SortedSet<'_>, ranks: Vec<Range<usize>>, area: Area) -> impl Iterator<Item = Match<'s>> {
+    let candidates = ranks.into_iter().flat_map(|ranks| set.range(ranks));
     candidates.filter_map(move |(member, score)| {
         area.distance_within(geohash::decode(score)).map(|meters| Match { member, score, meters })
     })

@@ -4,6 +4,7 @@ use super::open;
 use crate::command::collections::replies::{Replies, check_size};
 use crate::command::collections::sample::{Sample, select};
 use crate::command::collections::scan::{self, ScanOptions};
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
@@ -19,7 +20,7 @@ pub(super) fn hmget(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
     let (hash, fields, reply_at) = (open(context)?, &context.args[2..], context.out.len());
     context.array(fields.len());
     for field in fields {
-        check_size(context.out.len() - reply_at)?;
+        check_size(context, reply_at)?;
         context.optional_bulk(hash.get(field));
     }
     Ok(())
@@ -74,6 +75,7 @@ pub(super) fn hrandfield(context: &mut UpdateContext<'_>) -> Result<(), CommandE
     }
     let (sample, with_values) = Sample::parse_with(&context.args[2..], "WITHVALUES")?;
     let hash = open(context)?;
+    sample.work(hash.len()).announce(context)?;
     let entries = select(&sample.indices(hash.len())?, hash.iter(), |position| hash.get_at(position));
     if !with_values {
         context.array(entries.len());
@@ -82,7 +84,7 @@ pub(super) fn hrandfield(context: &mut UpdateContext<'_>) -> Result<(), CommandE
     let reply_at = context.out.len();
     context.pairs(entries.len());
     for (field, value) in entries {
-        check_size(context.out.len() - reply_at)?;
+        check_size(context, reply_at)?;
         context.pair();
         context.bulk(field);
         context.bulk(value);
@@ -99,6 +101,7 @@ pub(super) fn hscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
     }
     let options = ScanOptions::parse(&context.args[3..])?;
     let (next, page) = hash.scan(cursor, options.count);
+    Work::Elements(page.len()).announce(context)?;
     let entries: Vec<_> = page.filter(|(field, _)| options.matches(field)).collect();
     scan::reply_header(context.out, next, 2 * entries.len());
     context.bulks(entries.into_iter().flat_map(<[_; 2]>::from))

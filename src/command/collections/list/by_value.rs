@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use super::open;
 use crate::command::collections::arguments::{at_least, integer, is};
 use crate::command::collections::replies::Replies;
+use crate::command::collections::work::{QUICK_COMPARISONS, Work};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
@@ -26,14 +27,23 @@ impl Search {
     const FIRST: Self = Self { is_backwards: false, skipped: 0, max_found: 1, max_compared: usize::MAX };
 
     /// The positions of the occurrences, in the order in which they were found.
-    fn run(&self, list: &List<'_>, element: &[u8]) -> SmallVec<[usize; 4]> {
+    fn run(
+        &self,
+        context: &mut UpdateContext<'_>,
+        list: &List<'_>,
+        element: &[u8],
+    ) -> Result<SmallVec<[usize; 4]>, CommandError> {
+        // How far the search goes is known only afterwards.
+        let allowed = if context.must_be_quick() { QUICK_COMPARISONS + 1 } else { usize::MAX };
         let mut elements = list.iter().enumerate();
-        std::iter::from_fn(|| if self.is_backwards { elements.next_back() } else { elements.next() })
-            .take(self.max_compared)
+        let positions = std::iter::from_fn(|| if self.is_backwards { elements.next_back() } else { elements.next() })
+            .take(self.max_compared.min(allowed))
             .filter_map(|(position, other)| (other == element).then_some(position))
             .skip(self.skipped)
             .take(self.max_found)
-            .collect()
+            .collect();
+        Work::Comparisons(list.len() - elements.len()).announce(context)?;
+        Ok(positions)
     }
 }
 
@@ -57,7 +67,7 @@ pub(super) fn lpos(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
             _ => return Err(CommandError::Syntax),
         }
     }
-    let positions = search.run(&open(context, 0)?, context.args[2]);
+    let positions = search.run(context, &open(context, 0)?, context.args[2])?;
     if has_count {
         context.array(positions.len());
     } else if positions.is_empty() {
@@ -74,7 +84,9 @@ pub(super) fn lrem(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     let count = integer(context.args[2])?;
     let mut list = open(context, 0)?;
     let search = Search { is_backwards: count < 0, max_found: unlimited_if_zero(magnitude(count)), ..Search::FIRST };
-    let mut positions = search.run(&list, context.args[3]);
+    let mut positions = search.run(context, &list, context.args[3])?;
+    Work::Elements(positions.len()).announce(context)?;
+
     positions.sort_unstable();
     for run in positions.chunk_by(|a, b| a + 1 == *b).rev() {
         list.remove_range(run[0]..run[0] + run.len());
@@ -90,7 +102,7 @@ pub(super) fn lrem(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
 pub(super) fn linsert(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let offset = ["BEFORE", "AFTER"].iter().position(|side| is(context.args[2], side)).ok_or(CommandError::Syntax)?;
     let mut list = open(context, 0)?;
-    match Search::FIRST.run(&list, context.args[3]).first() {
+    match Search::FIRST.run(context, &list, context.args[3])?.first() {
         Some(pivot) => {
             list.insert(pivot + offset, context.args[4]);
             context.length(list.len());

@@ -4,26 +4,45 @@ use smallvec::SmallVec;
 
 use super::open;
 use crate::command::collections::arguments::{at_least, is};
+use crate::command::collections::destination;
 use crate::command::collections::replies::Replies;
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
 use crate::value::Set;
 
-/// Combines one or more sets, which it may reorder. The result is built anew, so that its encoding and order depend on
-/// its own members and not on those of an operand.
-type Operation = fn(&mut [Set<'_>]) -> Set<'static>;
-
-pub(super) fn intersection(sets: &mut [Set<'_>]) -> Set<'static> {
-    common_members(sets).collect()
+/// How one or more sets are combined.
+#[derive(Clone, Copy)]
+pub(super) enum Operation {
+    Intersection,
+    Union,
+    Difference,
 }
 
-pub(super) fn union(sets: &mut [Set<'_>]) -> Set<'static> {
-    sets.iter().flat_map(Set::iter).collect()
+impl Operation {
+    /// The result is built anew, so that its encoding and order depend on its own members and not on those of an
+    /// operand.
+    fn apply(self, sets: &mut [Set<'_>]) -> Set<'static> {
+        match self {
+            Self::Intersection => common_members(sets).collect(),
+            Self::Union => sets.iter().flat_map(Set::iter).collect(),
+            Self::Difference => difference(sets),
+        }
+    }
+
+    fn work(self, sets: &[Set<'_>]) -> Work {
+        let mut lengths = sets.iter().map(Set::len);
+        Work::Elements(match self {
+            Self::Intersection => lengths.min().unwrap_or(0),
+            Self::Union => lengths.sum(),
+            Self::Difference => lengths.next().unwrap_or(0),
+        })
+    }
 }
 
 /// Each step goes through the smaller of its two sets, so that neither many small operands nor a huge one are slow.
-pub(super) fn difference(sets: &mut [Set<'_>]) -> Set<'static> {
+fn difference(sets: &[Set<'_>]) -> Set<'static> {
     let mut rest = sets[0].clone();
     for other in &sets[1..] {
         let smaller = if other.len() < rest.len() { other.clone() } else { rest.clone() };
@@ -42,7 +61,7 @@ fn common_members<'a>(sets: &'a mut [Set<'_>]) -> impl Iterator<Item = &'a [u8]>
 
 /// SINTER key \[key ...\].
 pub(super) fn sinter(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let mut sets = operands(context, 0)?;
+    let mut sets = operands(context, 0, Operation::Intersection)?;
     let members: Vec<_> = common_members(&mut sets).collect();
     context.set(members.len());
     context.bulks(members)
@@ -50,20 +69,16 @@ pub(super) fn sinter(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 
 /// SUNION or SDIFF key \[key ...\].
 pub(super) fn reply(context: &mut UpdateContext<'_>, operation: Operation) -> Result<(), CommandError> {
-    let result = operation(&mut operands(context, 0)?);
+    let result = operation.apply(&mut operands(context, 0, operation)?);
     context.set(result.len());
     context.bulks(result.iter())
 }
 
 /// SINTERSTORE, SUNIONSTORE or SDIFFSTORE destination key \[key ...\]. The destination loses its type and its expiry.
 pub(super) fn store(context: &mut UpdateContext<'_>, operation: Operation) -> Result<(), CommandError> {
-    let result = operation(&mut operands(context, 1)?);
+    let result = operation.apply(&mut operands(context, 1, operation)?);
     context.length(result.len());
-    match result.into_value() {
-        Some(value) => context.put(0, value, None),
-        None if context.current[0].is_some() => context.delete(0),
-        None => {}
-    }
+    destination::replace(context, 0, result.into_value());
     Ok(())
 }
 
@@ -77,12 +92,18 @@ pub(super) fn sintercard(context: &mut UpdateContext<'_>) -> Result<(), CommandE
             _ => return Err(CommandError::Syntax),
         }
     }
-    let mut sets = operands(context, 0)?;
+    let mut sets = operands(context, 0, Operation::Intersection)?;
     context.length(common_members(&mut sets).take(if limit == 0 { usize::MAX } else { limit }).count());
     Ok(())
 }
 
 /// The sets of the command's keys from `first` on.
-fn operands<'a>(context: &UpdateContext<'a>, first: usize) -> Result<SmallVec<[Set<'a>; 4]>, CommandError> {
-    (first..context.current.len()).map(|key| open(context, key)).collect()
+fn operands<'a>(
+    context: &mut UpdateContext<'a>,
+    first: usize,
+    operation: Operation,
+) -> Result<SmallVec<[Set<'a>; 4]>, CommandError> {
+    let sets: SmallVec<_> = (first..context.current.len()).map(|key| open(context, key)).collect::<Result<_, _>>()?;
+    operation.work(&sets).announce(context)?;
+    Ok(sets)
 }

@@ -5,6 +5,7 @@ use crate::command::collections::arguments;
 use crate::command::collections::replies::Replies;
 use crate::command::collections::sample::{self, Sample, select};
 use crate::command::collections::scan::{self, ScanOptions};
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
@@ -88,6 +89,7 @@ pub(super) fn srandmember(context: &mut UpdateContext<'_>) -> Result<(), Command
         context.optional_bulk(random_member(&set));
         return Ok(());
     };
+    sample.work(set.len()).announce(context)?;
     let members = select(&sample.indices(set.len())?, set.iter(), |position| set.get_at(position));
     context.array(members.len());
     context.bulks(members)
@@ -103,6 +105,7 @@ pub(super) fn spop(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
         context.optional_bulk(member);
         return Ok(());
     };
+    Work::Elements(count.min(set.len())).announce(context)?;
     let members = select(&sample::distinct(set.len(), count), set.iter(), |position| set.get_at(position));
     store_without(context, set.clone(), &members);
     context.set(members.len());
@@ -144,6 +147,7 @@ pub(super) fn sscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
     }
     let options = ScanOptions::parse(&context.args[3..])?;
     let (next, page) = set.scan(cursor, options.count);
+    Work::Elements(page.len()).announce(context)?;
     let members: Vec<_> = page.filter(|member| options.matches(member)).collect();
     scan::reply_header(context.out, next, members.len());
     context.bulks(members)

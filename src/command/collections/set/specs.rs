@@ -107,32 +107,32 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output_order"])
         .keys(KeySpec::every(1, &["RO", "access"]))
         .arguments(&[KEY.multiple()])
-        .handler(|context| algebra::reply(context, algebra::union)),
+        .handler(|context| algebra::reply(context, algebra::Operation::Union)),
     command(CommandId::SDiff, "sdiff", -2, "Lists the members that are only in the first of the sets.")
         .documented(Group::Set, "1.0.0", "O(N log N) for N members in all")
         .flags(Flags::READONLY)
         .tips(&["nondeterministic_output_order"])
         .keys(KeySpec::every(1, &["RO", "access"]))
         .arguments(&[KEY.multiple()])
-        .handler(|context| algebra::reply(context, algebra::difference)),
+        .handler(|context| algebra::reply(context, algebra::Operation::Difference)),
     command(CommandId::SInterStore, "sinterstore", -3, "Writes the result of SINTER to a key.")
         .documented(Group::Set, "1.0.0", "O(log N) for each key and member of the smallest set")
         .flags(Flags::WRITE.union(Flags::DENYOOM))
         .keys(KeySpec::first(&["RW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
-        .handler(|context| algebra::store(context, algebra::intersection)),
+        .handler(|context| algebra::store(context, algebra::Operation::Intersection)),
     command(CommandId::SUnionStore, "sunionstore", -3, "Writes the result of SUNION to a key.")
         .documented(Group::Set, "1.0.0", "O(N log N) for N members in all")
         .flags(Flags::WRITE.union(Flags::DENYOOM))
         .keys(KeySpec::first(&["OW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
-        .handler(|context| algebra::store(context, algebra::union)),
+        .handler(|context| algebra::store(context, algebra::Operation::Union)),
     command(CommandId::SDiffStore, "sdiffstore", -3, "Writes the result of SDIFF to a key.")
         .documented(Group::Set, "1.0.0", "O(N log N) for N members in all")
         .flags(Flags::WRITE.union(Flags::DENYOOM))
         .keys(KeySpec::first(&["OW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
-        .handler(|context| algebra::store(context, algebra::difference)),
+        .handler(|context| algebra::store(context, algebra::Operation::Difference)),
 ];
 
 const fn command(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {

@@ -14,6 +14,7 @@ pub(crate) use specs::COMMANDS;
 
 use super::replies::Replies;
 use super::{destination, double};
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
@@ -31,20 +32,22 @@ fn sort(context: &mut UpdateContext<'_>, may_store: bool) -> Result<(), CommandE
                 (options.by, options.is_alphabetic) = (Some(Pattern::Element), true);
             }
             options.is_descending &= options.by.is_some();
-            sort_elements(context, &options, Set::open(value)?.iter().collect())
+            sort_elements(context, &options, Set::open(value)?.iter())
         }
         Some(Kind::SortedSet) => {
-            sort_elements(context, &options, SortedSet::open(value)?.iter().map(|(member, _)| member).collect())
+            sort_elements(context, &options, SortedSet::open(value)?.iter().map(|(member, _)| member))
         }
-        _ => sort_elements(context, &options, List::open(value)?.iter().collect()),
+        _ => sort_elements(context, &options, List::open(value)?.iter()),
     }
 }
 
-fn sort_elements(
+fn sort_elements<'e>(
     context: &mut UpdateContext<'_>,
     options: &SortOptions<'_>,
-    mut elements: Vec<&[u8]>,
+    elements: impl ExactSizeIterator<Item = &'e [u8]>,
 ) -> Result<(), CommandError> {
+    Work::Elements(elements.len()).announce(context)?;
+    let mut elements: Vec<_> = elements.collect();
     if let Some(by) = options.by {
         let Some(weights) = look_up(context, &[by], &elements)? else { return Ok(()) };
         elements = if options.is_alphabetic {

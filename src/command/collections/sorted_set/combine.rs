@@ -7,6 +7,7 @@ use foldhash::HashMap;
 use super::{reply_entries, store_entries};
 use crate::command::collections::arguments::{at_least, integer, is};
 use crate::command::collections::double;
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
@@ -43,6 +44,8 @@ pub(super) fn combine(
         // An intersection then walks its smallest input. Redis adds scores in this order too, which decides rounding.
         query.inputs.sort_by_key(Input::len);
     }
+    let walked = if operation == Operation::Union { &query.inputs[..] } else { &query.inputs[..1] };
+    Work::Elements(walked.iter().map(Input::len).sum()).announce(context)?;
     if output == Output::Count {
         context.length(query.entries(operation).take(query.limit).count());
         return Ok(());

@@ -8,6 +8,7 @@ use crate::command::collections::double;
 use crate::command::collections::replies::Replies;
 use crate::command::collections::sample::{Sample, select};
 use crate::command::collections::scan::{self, ScanOptions};
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
@@ -72,6 +73,7 @@ pub(super) fn zrandmember(context: &mut UpdateContext<'_>) -> Result<(), Command
     }
     let (sample, with_scores) = Sample::parse_with(&context.args[2..], "WITHSCORES")?;
     let set = open(context, 0)?;
+    sample.work(set.len()).announce(context)?;
     let ranks = sample.indices(set.len())?;
     let entries = select(&ranks, set.iter(), |rank| set.get_at(rank));
     // Redis returns a whole sorted set from its highest score down.
@@ -88,6 +90,7 @@ pub(super) fn zscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
     }
     let options = ScanOptions::parse(&context.args[3..])?;
     let (next_cursor, entries) = set.scan(cursor, options.count);
+    Work::Elements(entries.len()).announce(context)?;
     let entries: Vec<_> = entries.filter(|(member, _)| options.matches(member)).collect();
     let is_small = context.current().is_some_and(|current| current.value.encoding() == Some("listpack"));
     scan::reply_header(context.out, next_cursor, 2 * entries.len());

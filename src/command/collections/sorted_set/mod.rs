@@ -52,7 +52,7 @@ fn reply_entries<'e>(
     let reply_at = context.out.len();
     context.pairs(count);
     for (member, score) in entries {
-        check_size(context.out.len() - reply_at)?;
+        check_size(context, reply_at)?;
         context.pair();
         context.bulk(member);
         context.double(score);

@@ -6,6 +6,7 @@ use crate::codec::Protocol;
 use crate::command::collections::arguments::{self, MultiPop};
 use crate::command::collections::parse_timeout;
 use crate::command::collections::replies::{Replies, check_size};
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
@@ -94,8 +95,9 @@ impl<'a> Source<'a> {
     ) -> Result<(), CommandError> {
         let reply_at = context.out.len();
         let ranks = direction.limit(0..self.set.len(), 0, count);
+        Work::Elements(ranks.len()).announce(context)?;
         for (member, score) in direction.entries(&self.set, ranks.clone()) {
-            check_size(context.out.len() - reply_at)?;
+            check_size(context, reply_at)?;
             if is_nested {
                 context.array(2);
             }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::bounds::{Bounds, By, Direction};
 use super::{open, reply_entries, store_entries};
 use crate::command::collections::arguments::{integer, is};
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
@@ -83,7 +84,9 @@ pub(super) fn read(context: &mut UpdateContext<'_>, form: Form) -> Result<(), Co
 pub(super) fn store(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let query = Query::parse(&context.args[3..], Form::Store)?;
     let set = open(context, 1)?;
-    store_entries(context, 0, set.range(query.ranks(&set)));
+    let ranks = query.ranks(&set);
+    Work::Elements(ranks.len()).announce(context)?;
+    store_entries(context, 0, set.range(ranks));
     Ok(())
 }
 
@@ -99,6 +102,7 @@ pub(super) fn remove(context: &mut UpdateContext<'_>, by: By) -> Result<(), Comm
     let bounds = Bounds::parse(by, Direction::Ascending, context.args[2], context.args[3])?;
     let mut set = open(context, 0)?;
     let ranks = bounds.ranks(&set);
+    Work::Elements(ranks.len()).announce(context)?;
     context.length(ranks.len());
     if !ranks.is_empty() {
         set.remove_range(ranks);

@@ -82,7 +82,7 @@ fn write_full(context: &mut UpdateContext<'_>, stream: &Stream<'_>, count: usize
             context.unsigned(pending.deliveries);
         })?;
         write_consumers(context.label("consumers"), stream, group, count)?;
-        check_size(context.out.len() - start)?;
+        check_size(context, start)?;
     }
     Ok(())
 }

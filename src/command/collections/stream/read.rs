@@ -113,7 +113,7 @@ pub(super) fn read(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     // If a key is named twice, the second read sees what the first has changed.
     let mut streams = BTreeMap::new();
     for (position, id) in context.args[layout.first_key + layout.streams..].iter().enumerate() {
-        check_size(context.out.len() - start)?;
+        check_size(context, start)?;
         served += usize::from(match reader {
             None => read_alone(context, position, id, count)?,
             Some(reader) => {

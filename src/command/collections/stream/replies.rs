@@ -69,7 +69,7 @@ impl StreamReplies for UpdateContext<'_> {
         self.array(items.len());
         for item in items {
             // Checked before an item, so that every entry can be read with a COUNT of 1.
-            check_size(self.out.len() - start)?;
+            check_size(self, start)?;
             write(self, item);
         }
         Ok(())

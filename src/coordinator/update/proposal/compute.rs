@@ -40,8 +40,7 @@ impl Proposal {
         for place in 0..self.updates.len() {
             let result = self.apply_update(place, &store.replica, now);
             if result.is_too_slow() {
-                (self.is_slow, self.began) = (true, Instant::now());
-                self.end_attempt();
+                self.repeat_slowly();
                 return false;
             }
             self.messages.extend(result.messages);
@@ -111,6 +110,12 @@ impl Proposal {
         self.keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         self.extensions += 1;
         true
+    }
+
+    /// Ends the attempt. The next one runs on a thread that serves no clients.
+    pub(super) fn repeat_slowly(&mut self) {
+        (self.is_slow, self.began) = (true, Instant::now());
+        self.end_attempt();
     }
 
     /// Drops what was computed. The next attempt follows at once, if any update is left.

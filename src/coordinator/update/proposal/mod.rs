@@ -260,7 +260,12 @@ impl Proposal {
                 continue;
             };
             if key.must_be_written(&prepared, needed) {
-                writes.push((position, KeyWrite::new(store, (key.slot, key.name.clone()), content, &prepared)));
+                let Some(write) = KeyWrite::new(store, (key.slot, key.name.clone()), content, &prepared, self.is_slow)
+                else {
+                    self.repeat_slowly();
+                    return Vec::new();
+                };
+                writes.push((position, write));
             }
         }
         self.awaited = writes.len();
