@@ -13,6 +13,7 @@ mod cluster;
 mod connection;
 mod counters;
 mod data;
+mod functions;
 mod internal;
 mod keys;
 mod keyspace;
@@ -47,6 +48,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static CommandSpec> {
         pubsub::COMMANDS,
         transactions::COMMANDS,
         scripting::COMMANDS,
+        functions::COMMANDS,
         collections::geo::COMMANDS,
         collections::hash::COMMANDS,
         collections::hyperloglog::COMMANDS,
