@@ -1,15 +1,12 @@
 //! A hash: fields with values. A flat one keeps the order of insertion.
 
 use super::flat::{self, Flat};
+use super::limits::{HASH_ENTRIES, HASH_STRING};
 use super::members::{self, BY_MEMBER};
 use super::storage::Storage;
 use super::tree::Entry;
 use super::{Kind, Value, ValueRef, WrongType};
 
-/// The default of Redis' `hash-max-listpack-entries`.
-const MAX_COMPACT_LEN: usize = 512;
-/// The default of Redis' `hash-max-listpack-value`.
-const MAX_COMPACT_STRING: usize = 64;
 const EMPTY: [u8; flat::HEADER] = Flat::empty(Kind::Hash);
 
 /// A hash that borrows a value until it is written to.
@@ -81,7 +78,7 @@ impl<'a> Hash<'a> {
             Storage::Flat(flat) => {
                 let (span, old) = flat.find(field);
                 let is_new = old.is_none();
-                if field.len().max(value.len()) > MAX_COMPACT_STRING || (is_new && flat.len() >= MAX_COMPACT_LEN) {
+                if field.len().max(value.len()) > HASH_STRING.get() || (is_new && flat.len() >= HASH_ENTRIES.get()) {
                     flat.clear_compact();
                 }
                 if !flat.try_put(&span, (field, value)) {

@@ -8,6 +8,7 @@ pub mod delta;
 mod encoding;
 mod flat;
 mod hash;
+pub mod limits;
 mod list;
 mod members;
 mod rules;

@@ -3,12 +3,11 @@
 use std::cmp::Ordering;
 
 use super::flat::{self, Flat};
+use super::limits::SET_INTEGERS;
 use super::members::{self, BY_MEMBER};
 use super::storage::Storage;
 use super::{Kind, Value, ValueRef, WrongType};
 
-/// The default of Redis' `set-max-intset-entries`.
-const MAX_COMPACT_LEN: usize = 512;
 const EMPTY: [u8; flat::HEADER] = Flat::empty(Kind::Set);
 
 /// A set that borrows a value until it is written to.
@@ -79,7 +78,7 @@ impl<'a> Set<'a> {
             Storage::Trees(trees) => trees.get_mut(BY_MEMBER).insert(&members::key_of(member), &[]),
             Storage::Flat(flat) => {
                 let (mut span, None) = flat.find(member) else { return false };
-                if flat.is_compact() && flat.len() < MAX_COMPACT_LEN && is_integer(member) {
+                if flat.is_compact() && flat.len() < SET_INTEGERS.get() && is_integer(member) {
                     let position = flat.iter().take_while(|(other, _)| compare_integers(other, member).is_lt()).count();
                     span = flat.span(position..position);
                 } else {

@@ -6,15 +6,12 @@
 use std::ops::Range;
 
 use super::flat::{self, Flat};
+use super::limits::{SORTED_SET_ENTRIES, SORTED_SET_STRING};
 use super::members::{self, BY_MEMBER, Key};
 use super::storage::{Either, Storage, Trees};
 use super::tree::Entry;
 use super::{Kind, Value, ValueRef, WrongType};
 
-/// The default of Redis' `zset-max-listpack-entries`.
-const MAX_COMPACT_LEN: usize = 128;
-/// The default of Redis' `zset-max-listpack-value`.
-const MAX_COMPACT_STRING: usize = 64;
 /// The index of the tree that is ordered by score.
 const BY_SCORE: usize = 1;
 const SIGN: u64 = 1 << 63;
@@ -142,7 +139,7 @@ impl<'a> SortedSet<'a> {
                 if old.is_some() {
                     flat.remove(&flat.find(member).0);
                 }
-                if member.len() > MAX_COMPACT_STRING || flat.len() >= MAX_COMPACT_LEN {
+                if member.len() > SORTED_SET_STRING.get() || flat.len() >= SORTED_SET_ENTRIES.get() {
                     flat.clear_compact();
                 }
                 // A listpack of Redis holds whole scores as integers, which turns -0 into 0.

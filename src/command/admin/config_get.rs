@@ -15,6 +15,7 @@ use crate::command::errors::CommandError;
 use crate::command::glob::{self, Case};
 use crate::command::server::Server;
 use crate::time::UnixMs;
+use crate::value::limits;
 
 use super::tls_settings;
 
@@ -126,6 +127,7 @@ pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("hint-bytes-max", server_config.hint_bytes_max.to_string()),
         ("anti-entropy-interval-ms", server_config.anti_entropy_interval_ms.to_string()),
     ];
+    settings.extend(limits::all().map(|(name, limit)| (name, limit.value().to_string())));
     settings.extend(tls_settings::all(server));
     settings
 }

@@ -14,6 +14,7 @@ use crate::config::{
     AppendFsync, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
     SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes,
 };
+use crate::value::limits::{self, Limit};
 
 use super::runtime_config::RuntimeChange;
 use super::{config_get, tls_settings};
@@ -35,6 +36,7 @@ enum SettingChange {
     SlowerThan(i64),
     SlowLogLen(u64),
     Disk(DiskChange),
+    Limit(&'static Limit, i64),
     Maxmemory(u64),
     MaxmemoryPolicy(MaxmemoryPolicy),
 }
@@ -75,6 +77,7 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             SettingChange::SlowerThan(micros) => server.metrics.slow_log.set_slower_than(micros),
             SettingChange::SlowLogLen(commands) => server.metrics.slow_log.set_len_max(commands),
             SettingChange::Disk(change) => change_disk(server, change),
+            SettingChange::Limit(limit, value) => limit.set(value),
             SettingChange::Maxmemory(bytes) => server.store.replica.set_maxmemory(bytes),
             SettingChange::MaxmemoryPolicy(policy) => server.store.replica.memory.set_policy(policy),
         }
@@ -106,6 +109,12 @@ fn parse_change(
     value: &[u8],
     text: &str,
 ) -> Result<SettingChange, String> {
+    if let Some((_, limit)) = limits::all().find(|(known, _)| *known == name) {
+        let bytes = parse_bytes(text).and_then(|bytes| i64::try_from(bytes).ok());
+        return bytes
+            .map_or_else(|| parse_at_least(value, limit.min), Ok)
+            .map(|value| SettingChange::Limit(limit, value));
+    }
     let change = match name {
         "slowlog-log-slower-than" => return parse_at_least(value, -1).map(SettingChange::SlowerThan),
         "notify-keyspace-events" => return String::from_utf8_lossy(value).parse().map(SettingChange::Events),

@@ -6,11 +6,9 @@
 
 use super::layout::ENTRIES;
 use super::{Entry, Stream, StreamId};
+use crate::value::limits::{STREAM_BLOCK_BYTES, STREAM_BLOCK_ENTRIES};
 
-/// The defaults of `stream-node-max-entries` and `stream-node-max-bytes` in Redis.
-const BLOCK_ENTRIES_MAX: usize = 100;
-const BLOCK_BYTES_MAX: usize = 4096;
-/// About what an entry, and each of its values, take in such a block beyond the values' bytes.
+/// About what an entry, and each of its values, take in a block of Redis beyond the values' bytes.
 const ENTRY_OVERHEAD: usize = 8;
 const VALUE_OVERHEAD: usize = 2;
 
@@ -60,7 +58,9 @@ impl Stream<'_> {
     fn first_block(&self) -> (usize, usize) {
         let fields = self.first().into_iter().flat_map(Entry::fields);
         let bytes = fields.fold(ENTRY_OVERHEAD, |bytes, (_, value)| bytes + value.len() + VALUE_OVERHEAD);
-        let size = (BLOCK_BYTES_MAX / bytes).clamp(1, BLOCK_ENTRIES_MAX);
+        let [bytes_max, entries_max] = [&STREAM_BLOCK_BYTES, &STREAM_BLOCK_ENTRIES]
+            .map(|limit| if limit.get() == 0 { usize::MAX } else { limit.get() });
+        let size = (bytes_max / bytes).clamp(1, entries_max);
         let removed = self.metadata().entries_added.saturating_sub(self.len() as u64);
         (size, (removed % size as u64) as usize)
     }

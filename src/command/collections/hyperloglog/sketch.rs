@@ -10,6 +10,7 @@
 use std::borrow::Cow;
 
 use super::{Corrupt, REGISTERS, Registers, dense, sparse};
+use crate::value::limits::SPARSE_HYPERLOGLOG_BYTES;
 
 const ENCODING_AT: usize = 4;
 const COUNT_AT: usize = 8;
@@ -18,8 +19,6 @@ const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 /// The bit of the header's last byte which says that the count is out of date.
 const STALE: u8 = 0x80;
-/// A sparse value becomes dense rather than grow beyond this: the default of `hll-sparse-max-bytes` in Redis.
-const SPARSE_BYTES_MAX: usize = 3000;
 
 /// A value with a valid header. It is copied when a register first changes.
 pub(super) struct Sketch<'a>(Cow<'a, [u8]>);
@@ -62,7 +61,7 @@ impl<'a> Sketch<'a> {
             if position.rank() >= rank {
                 return Ok(false);
             }
-            if position.set(self.0.to_mut(), rank, SPARSE_BYTES_MAX) {
+            if position.set(self.0.to_mut(), rank, SPARSE_HYPERLOGLOG_BYTES.get()) {
                 return Ok(true);
             }
             self.make_dense()?;

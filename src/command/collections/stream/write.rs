@@ -7,10 +7,16 @@ use crate::command::collections::arguments::{integer, is};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
+use crate::value::limits::STREAM_BLOCK_ENTRIES;
 use crate::value::stream::{Metadata, StreamId, Threshold, Trim};
 
 /// How many entries approximate trimming removes at most, unless LIMIT says otherwise.
-const DEFAULT_LIMIT: usize = 10_000;
+fn default_limit() -> usize {
+    match STREAM_BLOCK_ENTRIES.get() {
+        0 => 10_000,
+        entries => entries.min(10_000) * 100,
+    }
+}
 
 /// `XADD key [NOMKSTREAM] [trimming options] id field value [field value ...]`.
 pub(super) fn add(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -156,7 +162,7 @@ impl TrimOptions {
         let limit = match (threshold, limit) {
             (None, Some(1..)) => Err("LIMIT cannot be used without specifying a trimming strategy"),
             (None, _) if needs_threshold => Err("XTRIM must be called with a trimming strategy"),
-            _ if is_approximate => Ok(limit.map_or(DEFAULT_LIMIT, unlimited_if_zero)),
+            _ if is_approximate => Ok(limit.map_or_else(default_limit, unlimited_if_zero)),
             (_, Some(_)) => Err("LIMIT cannot be used without the special ~ option"),
             (_, None) => Ok(usize::MAX),
         };
