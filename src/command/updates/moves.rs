@@ -9,6 +9,7 @@ use bytes::{Buf, Bytes};
 use smallvec::smallvec;
 
 use crate::codec::Protocol;
+use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::key::databases::parse_database;
@@ -101,8 +102,12 @@ impl MovedValue {
     }
 }
 
-/// Reads the words of a [`MovedValue`].
-fn parse_moved(value: &[u8], expiry: &[u8]) -> Result<(Value, Option<UnixMs>), CommandError> {
+/// Reads the words of a [`MovedValue`] behind the key.
+fn parse_moved(context: &mut UpdateContext<'_>) -> Result<(Value, Option<UnixMs>), CommandError> {
+    let (value, expiry) = (context.args[2], context.args[3]);
+    if expiry.starts_with(COLLECTION_PREFIX) {
+        Work::Bytes(value.len()).announce(context)?;
+    }
     let value = Bytes::copy_from_slice(value);
     match expiry.strip_prefix(COLLECTION_PREFIX) {
         Some(expiry) => Ok((Value::decode_collection(value).map_err(|_| CommandError::Syntax)?, parse_expiry(expiry)?)),
@@ -247,11 +252,13 @@ pub(in crate::command) fn parse_delete_result(reply: Bytes) -> Result<DeleteResu
 }
 
 /// RHOLD key.
-#[expect(clippy::unnecessary_wraps, reason = "the shape of all rules")]
 pub(super) fn rhold(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     match context.current[0] {
         None => context.null(),
         Some(current) => {
+            if current.value.as_string().is_none() {
+                Work::Bytes(current.value.byte_len()).announce(context)?;
+            }
             let expiry = current.expires_at.map_or(0, |at| at.0);
             let kind = if current.value.as_string().is_some() { 0 } else { COLLECTION_BIT };
             let mut held = (expiry | kind).to_be_bytes().to_vec();
@@ -265,8 +272,7 @@ pub(super) fn rhold(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
 /// RPLACE key value expiry earlier-mark [NX]: 1 if it has written the value, 2 if over an equal one of another writer,
 /// 0 if the present value has to stay.
 pub(super) fn rplace(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let ((value, expires_at), before) =
-        (parse_moved(context.args[2], context.args[3])?, parse_expiry(context.args[4])?);
+    let ((value, expires_at), before) = (parse_moved(context)?, parse_expiry(context.args[4])?);
     let theirs = context.current[0].filter(|current| before.is_none() || current.expires_at != before);
     let result = match theirs {
         Some(_) if context.args.len() > 5 => 0,
@@ -282,7 +288,7 @@ pub(super) fn rplace(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 
 /// RTAKE key value expiry: 1 if the key had both and is deleted, 0 if it does not exist, -1 if it has others.
 pub(super) fn rtake(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let (value, expires_at) = parse_moved(context.args[2], context.args[3])?;
+    let (value, expires_at) = parse_moved(context)?;
     let result = match context.current[0] {
         None => 0,
         Some(current) if current.value == value.as_ref() && current.expires_at == expires_at => {
