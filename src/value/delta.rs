@@ -7,14 +7,13 @@
 use std::ptr;
 use std::sync::Arc;
 
+use super::affix::{common_prefix, common_suffix};
 use super::flat::{self, Flat};
 use super::wire::{self, Reader, TREE, ensure};
 use super::{DecodeError, Kind, Tree, TreeValue, Value, ValueRef};
 
 const OTHER_BASE: &str = "the delta was made for another value";
 const OTHER_RESULT: &str = "the delta does not give the result that it states";
-/// Bytes are compared in blocks of this size, which `memcmp` does many times faster than a loop.
-const BLOCK: usize = 128;
 
 /// The delta from `base` to `new`, if they have the same kind and representation and it is at most half as long as
 /// `new`.
@@ -88,20 +87,6 @@ fn diff_bytes(base: &[u8], new: &[u8], max_bytes: usize, out: &mut Vec<u8>) -> O
         }
         wire::put_bytes(out, inserted);
     })
-}
-
-fn common_prefix(a: &[u8], b: &[u8]) -> usize {
-    let whole = BLOCK * count_equal(a.chunks_exact(BLOCK), b.chunks_exact(BLOCK));
-    whole + count_equal(a[whole..].iter(), b[whole..].iter())
-}
-
-fn common_suffix(a: &[u8], b: &[u8]) -> usize {
-    let whole = BLOCK * count_equal(a.rchunks_exact(BLOCK), b.rchunks_exact(BLOCK));
-    whole + count_equal(a[..a.len() - whole].iter().rev(), b[..b.len() - whole].iter().rev())
-}
-
-fn count_equal<I: Iterator<Item: PartialEq>>(a: I, b: I) -> usize {
-    a.zip(b).take_while(|(a, b)| a == b).count()
 }
 
 fn apply_bytes(header: &[u8], base: &[u8], reader: &mut Reader<'_>) -> Result<Vec<u8>, DecodeError> {

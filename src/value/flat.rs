@@ -133,36 +133,31 @@ impl<'a> Flat<'a> {
             return false;
         }
         let (len, has_values) = (self.len() - span.positions.len() + 1, self.has_values());
-        let bytes = self.cut(span, len, added);
-        let end = bytes.len();
-        wire::put_bytes(bytes, key);
-        if has_values {
-            wire::put_bytes(bytes, value);
-        }
-        bytes[span.bytes.start..].rotate_left(end - span.bytes.start);
+        let size = |bytes: &[u8]| wire::number_len(bytes.len()) + bytes.len();
+        self.splice(span, len, size(key) + if has_values { size(value) } else { 0 }, |bytes| {
+            wire::put_bytes(bytes, key);
+            if has_values {
+                wire::put_bytes(bytes, value);
+            }
+        });
         true
     }
 
     pub(super) fn remove(&mut self, span: &Span) {
         if !span.positions.is_empty() {
-            self.cut(span, self.len() - span.positions.len(), 0);
+            self.splice(span, self.len() - span.positions.len(), 0, |_| {});
         }
     }
 
-    /// The bytes without `span`, owned, with `len` in their header and room for `spare` more.
-    fn cut(&mut self, span: &Span, len: usize, spare: usize) -> &mut Vec<u8> {
-        match &mut self.0 {
-            Cow::Owned(bytes) => drop(bytes.drain(span.bytes.clone())),
-            Cow::Borrowed(old) => {
-                let mut bytes = Vec::with_capacity(old.len() - span.bytes.len() + spare);
-                bytes.extend_from_slice(&old[..span.bytes.start]);
-                bytes.extend_from_slice(&old[span.bytes.end..]);
-                self.0 = Cow::Owned(bytes);
-            }
-        }
-        let bytes = self.0.to_mut();
+    /// Replaces `span` by the `added` bytes that `write` appends, which leaves `len` entries. A block without spare room
+    /// becomes a value without another allocation.
+    fn splice(&mut self, span: &Span, len: usize, added: usize, write: impl FnOnce(&mut Vec<u8>)) {
+        let mut bytes = Vec::with_capacity(self.0.len() - span.bytes.len() + added);
+        bytes.extend_from_slice(&self.0[..span.bytes.start]);
+        write(&mut bytes);
+        bytes.extend_from_slice(&self.0[span.bytes.end..]);
         bytes[1..HEADER].copy_from_slice(&len.to_le_bytes()[..2]);
-        bytes
+        self.0 = Cow::Owned(bytes);
     }
 }
 

@@ -1,8 +1,9 @@
 //! What a key holds: a string, a small collection in flat bytes, or a large one in persistent trees.
 //!
-//! A value never changes. [`Hash`](struct@Hash), [`List`], [`Set`] and [`SortedSet`] borrow one, copy what they write
-//! to, and return a new one. `docs/internals/values.md` describes the representations and their byte formats.
+//! A shared value never changes. [`Hash`](struct@Hash), [`List`], [`Set`] and [`SortedSet`] borrow one, copy what
+//! they write to, and return a new one. `docs/internals/values.md` describes the representations and their bytes.
 
+mod affix;
 mod decoding;
 pub mod delta;
 mod encoding;

@@ -6,7 +6,7 @@ use std::ptr;
 
 use smallvec::SmallVec;
 
-use super::node::Subtree;
+use super::node::{Node, Subtree};
 use super::{Entry, Tree};
 
 /// How far ahead an element of a list is sought before it counts as removed.
@@ -23,7 +23,7 @@ impl Tree {
     pub(in crate::value) fn splices_from(&self, base: &Self, max_bytes: usize) -> Option<Vec<Splice>> {
         let mut diff = Diff { base, new: self, base_at: 0, new_at: 0, bytes_left: max_bytes, splices: Vec::new() };
         match (&base.root, &self.root) {
-            (Some(old), Some(new)) if base.origin == self.origin => diff.nodes(&[old], &[new])?,
+            (Some(old), Some(new)) if base.origin == self.origin => diff.pair(old, new)?,
             _ => diff.splice(base.len(), self.len(), self.byte_len())?,
         }
         Some(diff.splices)
@@ -41,20 +41,52 @@ struct Diff<'a> {
 }
 
 impl Diff<'_> {
+    /// Walks over two nodes. As long as one is a copy of the other with some children replaced, as after most writes,
+    /// these are found by their places.
+    fn pair(&mut self, base: &Subtree, new: &Subtree) -> Option<()> {
+        match (&base.node, &new.node) {
+            _ if base.address() == new.address() => self.keep(base.len),
+            (Node::Leaf(old_leaf), Node::Leaf(new_leaf)) => {
+                let (first, last) = old_leaf.common_ends(new_leaf);
+                self.keep(first);
+                match (base.len - first - last, new.len - first - last) {
+                    (removed, 0) => self.splice(removed, 0, 0)?,
+                    (0, inserted) => self.splice(0, inserted, new.byte_len - base.byte_len)?,
+                    (removed, inserted) => self.entries(removed, inserted)?,
+                }
+                self.keep(last);
+            }
+            (Node::Inner(base), Node::Inner(new)) if are_aligned(base, new) => {
+                base.iter().zip(new.iter()).try_for_each(|(base, new)| self.pair(base, new))?;
+            }
+            _ => self.unshared_nodes(&[base], &[new])?,
+        }
+        Some(())
+    }
+
     /// Walks over two runs of nodes, each of one height, and skips the nodes that are in both.
     fn nodes(&mut self, base: &[&Subtree], new: &[&Subtree]) -> Option<()> {
-        let mut addresses: SmallVec<[(usize, usize); 32]> = new.iter().map(|node| node.address()).zip(0..).collect();
+        let mut addresses: SmallVec<[(*const u8, usize); 32]> =
+            new.iter().map(|node| node.address()).zip(0..).collect();
         addresses.sort_unstable();
         let (mut base_from, mut new_from) = (0, 0);
         for (base_index, node) in base.iter().enumerate() {
             let Ok(found) = addresses.binary_search_by_key(&node.address(), |&(address, _)| address) else { continue };
             // No operation reorders nodes, so the shared ones come in the same order in both runs.
             let new_index = addresses[found].1;
-            self.unshared_nodes(&base[base_from..base_index], &new[new_from..new_index])?;
+            self.gap(&base[base_from..base_index], &new[new_from..new_index])?;
             self.keep(node.len);
             (base_from, new_from) = (base_index + 1, new_index + 1);
         }
-        self.unshared_nodes(&base[base_from..], &new[new_from..])
+        self.gap(&base[base_from..], &new[new_from..])
+    }
+
+    /// Walks over the nodes between two shared ones.
+    fn gap(&mut self, base: &[&Subtree], new: &[&Subtree]) -> Option<()> {
+        match (base, new) {
+            ([base], [new]) => self.pair(base, new),
+            _ => self.unshared_nodes(base, new),
+        }
     }
 
     fn unshared_nodes(&mut self, base: &[&Subtree], new: &[&Subtree]) -> Option<()> {
@@ -117,6 +149,12 @@ impl Diff<'_> {
         }
         Some(())
     }
+}
+
+/// Whether of any two neighbours at least one is shared in the same place, so that no entry has moved to another child.
+fn are_aligned(base: &[Subtree], new: &[Subtree]) -> bool {
+    let is_shared = |index: usize| base[index].address() == new[index].address();
+    base.len() == new.len() && (1..base.len()).all(|index| is_shared(index - 1) || is_shared(index))
 }
 
 fn children<'a>(nodes: &[&'a Subtree]) -> SmallVec<[&'a Subtree; 32]> {

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Entry;
+use crate::value::affix::{common_prefix, common_suffix};
 use crate::value::wire::number_len;
 
 /// With the other fields and the reference count, a leaf takes 1024 bytes.
@@ -176,6 +177,32 @@ impl Leaf {
         right.packed[..right.used].copy_from_slice(&self.packed[at.offset..self.used]);
         (self.len, self.wide, self.used) = (kept, wide, at.offset);
         right
+    }
+
+    pub(super) fn is_sparse(&self) -> bool {
+        self.used <= CAPACITY / 2
+    }
+
+    /// How many entries at the beginning, and how many of the others at the end, are certain to be the same in both.
+    pub(super) fn common_ends(&self, other: &Self) -> (usize, usize) {
+        // Equal placeholders may stand for different entries.
+        if !self.long.is_empty() || !other.long.is_empty() {
+            return (0, 0);
+        }
+        let (ours, theirs) = (&self.packed[..self.used], &other.packed[..other.used]);
+        let (equal_bytes, mut at, mut first) = (common_prefix(ours, theirs), Cursor::default(), 0);
+        while first < self.len() && self.step(at).offset <= equal_bytes {
+            (at, first) = (self.step(at), first + 1);
+        }
+        let equal_bytes = common_suffix(&ours[at.offset..], &theirs[at.offset..]);
+        let (mut other_at, mut last) = (at, self.len() - first);
+        loop {
+            match (self.used - at.offset).cmp(&(other.used - other_at.offset)) {
+                Ordering::Equal if self.used - at.offset <= equal_bytes => return (first, last),
+                Ordering::Less => other_at = other.step(other_at),
+                Ordering::Equal | Ordering::Greater => (at, last) = (self.step(at), last - 1),
+            }
+        }
     }
 
     /// Whether both fit into one leaf that the next insertion would not split again.

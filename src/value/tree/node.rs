@@ -12,6 +12,9 @@ use triomphe::Arc;
 use super::Entry;
 use super::leaf::{self, Leaf};
 use super::reclaim::Reclaimer;
+use crate::prefetch::prefetch;
+
+const CACHE_LINE: usize = 64;
 
 /// Copying a node touches the reference count of each child, so wider nodes make writes slower.
 pub(super) const MAX_CHILDREN: usize = 16;
@@ -117,11 +120,17 @@ impl Subtree {
     }
 
     /// Equal for subtrees that share their node.
-    pub(super) fn address(&self) -> usize {
+    pub(super) fn address(&self) -> *const u8 {
         match &self.node {
-            Node::Leaf(leaf) => leaf.heap_ptr().addr(),
-            Node::Inner(children) => children.heap_ptr().addr(),
+            Node::Leaf(leaf) => leaf.heap_ptr().cast(),
+            Node::Inner(children) => children.heap_ptr().cast(),
         }
+    }
+
+    /// Loads all of the node at once. A search would wait for one cache line after the other.
+    fn prefetch(&self) {
+        let bytes = if matches!(self.node, Node::Leaf(_)) { size_of::<Leaf>() } else { size_of::<Children>() };
+        (0..bytes).step_by(CACHE_LINE).for_each(|offset| prefetch(self.address().wrapping_add(offset)));
     }
 
     fn first(&self) -> Entry<'_> {
@@ -142,6 +151,7 @@ impl Subtree {
                     let index = children[1..].partition_point(&begins_before);
                     before += children[..index].iter().map(|child| child.len).sum::<usize>();
                     subtree = &children[index];
+                    subtree.prefetch();
                 }
             }
         }
@@ -169,7 +179,7 @@ impl Subtree {
             }
             Node::Leaf(leaf) => put_in_leaf(Arc::make_mut(leaf), position, entry, how),
             Node::Inner(children) => {
-                let children = Arc::make_mut(children);
+                let children = unshare(children);
                 let (index, position) = child_at(children, self.len, position);
                 let before = children[index].sizes();
                 let Some(right) = children[index].put(position, entry, how) else {
@@ -198,8 +208,16 @@ impl Subtree {
         match &mut self.node {
             Node::Leaf(leaf) => Arc::make_mut(leaf).remove(positions),
             Node::Inner(children) => {
-                let children = Arc::make_mut(children);
+                let children = unshare(children);
                 let (first, mut start) = child_at(children, self.len, positions.start);
+                if start + positions.len() <= children[first].len && positions.len() < children[first].len {
+                    let before = children[first].sizes();
+                    children[first].remove(start..start + positions.len(), reclaimer);
+                    if children[first].is_sparse() && merge_around(children, first..first + 1) {
+                        return self.summarize();
+                    }
+                    return self.summarize_child(first, before);
+                }
                 let (mut index, mut remaining) = (first, positions.len());
                 while remaining > 0 {
                     let count = remaining.min(children[index].len - start);
@@ -211,15 +229,18 @@ impl Subtree {
                     }
                     (start, remaining) = (0, remaining - count);
                 }
-                for right in (first.max(1)..=index.min(children.len() - 1)).rev() {
-                    let (before, after) = children.split_at_mut(right);
-                    if before[right - 1].merge(&after[0]) {
-                        children.remove(right);
-                    }
-                }
+                merge_around(children, first..index);
             }
         }
         self.summarize();
+    }
+
+    /// Whether the node is at most half full. Only then is it worth loading its neighbours to merge with them.
+    fn is_sparse(&self) -> bool {
+        match &self.node {
+            Node::Leaf(leaf) => leaf.is_sparse(),
+            Node::Inner(children) => children.len() <= MAX_CHILDREN / 2,
+        }
     }
 
     /// Appends the content of the right neighbour if both are sparse, and returns whether it did.
@@ -236,6 +257,15 @@ impl Subtree {
     }
 }
 
+/// The children of a node, which is copied if it is shared.
+fn unshare(children: &mut Arc<Children>) -> &mut Children {
+    if !children.is_unique() {
+        // The copy raises their reference counts, and atomic instructions wait for memory one at a time.
+        children.iter().for_each(|child| prefetch(child.address()));
+    }
+    Arc::make_mut(children)
+}
+
 /// Adds a child, and returns the new right neighbour if the node had to be split. At an end of the tree, the part that
 /// is going to grow gets fewer children.
 fn insert_child(children: &mut Children, index: usize, child: Subtree, how: Put) -> Option<Subtree> {
@@ -246,6 +276,18 @@ fn insert_child(children: &mut Children, index: usize, child: Subtree, how: Put)
         Put::Insert | Put::Replace => MAX_CHILDREN / 2,
     };
     (children.len() > MAX_CHILDREN).then(|| Subtree::inner(children.drain(kept..).collect()))
+}
+
+/// Merges the children that have shrunk with their neighbours, and returns whether any fitted together.
+fn merge_around(children: &mut Children, shrunk: Range<usize>) -> bool {
+    let count = children.len();
+    for right in (shrunk.start.max(1)..=shrunk.end.min(count - 1)).rev() {
+        let (before, after) = children.split_at_mut(right);
+        if before[right - 1].merge(&after[0]) {
+            children.remove(right);
+        }
+    }
+    children.len() < count
 }
 
 fn put_in_leaf(leaf: &mut Leaf, index: usize, entry: Entry<'_>, how: Put) -> Option<Subtree> {
