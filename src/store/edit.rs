@@ -1,5 +1,7 @@
 //! Reads and writes keys in one atomic step, under the locks of their slots.
 
+use std::sync::Arc;
+
 use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
@@ -11,6 +13,7 @@ use super::slot_table::SlotTable;
 use super::{LocalKvStore, Lookup};
 use crate::ring::Slot;
 use crate::time::UnixMs;
+use crate::value::TreeValue;
 use crate::version::Version;
 
 /// Keys that are locked for reading and writing.
@@ -89,6 +92,23 @@ impl LocalKvStore {
             self.expiry_index.update(slot, &table.stats);
             self.account_bytes(slot, &mut table, bytes_before, &context);
         }
+    }
+}
+
+impl SlotEditor<'_> {
+    /// Lets `act` change the trees of a key in place; if it does, the caller has to write the key next. `None` if the
+    /// old value is needed: by a reader, for a revert, or for the delta in the log.
+    pub fn edit_trees<T>(&mut self, key: &[u8], act: impl FnOnce(&mut Arc<TreeValue>) -> T) -> Option<T> {
+        if self.context.commit_rules.is_replicated() || self.store.journal().is_some() {
+            return None;
+        }
+        let SlotTable { records, stats, extras, .. } = &mut *self.table;
+        let record = records.find_mut(self.store.hashed(key).hash, |record| record.key() == key)?;
+        // Its memory is counted by its size.
+        stats.remove(record, record.version(), extras);
+        let result = record.edit_trees(act);
+        stats.add(record, record.version(), extras);
+        result
     }
 }
 

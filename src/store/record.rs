@@ -26,7 +26,7 @@ use super::table::ITEM_BYTES;
 use super::writer_ids::WRITER_IDS;
 use crate::database::has_prefix;
 use crate::time::UnixMs;
-use crate::value::{Value, ValueRef};
+use crate::value::{TreeValue, Value, ValueRef};
 use crate::version::Version;
 
 /// There is no value: the key was deleted.
@@ -229,6 +229,14 @@ impl Record {
             }
             block.slice_mut()[value_start..].copy_from_slice(value);
             true
+        })
+    }
+
+    /// Lets `act` change the trees of the value. `None` if there are none, or the record has other owners.
+    pub(super) fn edit_trees<T>(&mut self, act: impl FnOnce(&mut std::sync::Arc<TreeValue>) -> T) -> Option<T> {
+        self.0.with_arc_mut(|block| {
+            let BlockHeader::External(external) = Arc::get_mut(block)?.header_mut() else { return None };
+            if let Value::Tree(trees) = &mut external.value { Some(act(trees)) } else { None }
         })
     }
 

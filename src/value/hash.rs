@@ -1,11 +1,13 @@
 //! A hash: fields with values. A flat one keeps the order of insertion.
 
+use std::sync::Arc;
+
 use super::flat::{self, Flat};
 use super::limits::{HASH_ENTRIES, HASH_STRING};
 use super::members::{self, BY_MEMBER};
 use super::storage::Storage;
 use super::tree::Entry;
-use super::{Kind, Value, ValueRef, WrongType};
+use super::{Kind, TreeValue, Value, ValueRef, WrongType};
 
 const EMPTY: [u8; flat::HEADER] = Flat::empty(Kind::Hash);
 
@@ -26,6 +28,14 @@ impl<'a> Hash<'a> {
     /// If the value is not a hash.
     pub fn open(value: Option<ValueRef<'a>>) -> Result<Self, WrongType> {
         Storage::open(value, &EMPTY).map(Self)
+    }
+
+    /// Opens trees so that writes change them where they are.
+    ///
+    /// # Errors
+    /// If they are not a hash.
+    pub fn in_place(value: &'a mut Arc<TreeValue>) -> Result<Self, WrongType> {
+        Storage::in_place(value, Kind::Hash).map(Self)
     }
 
     /// The value to store, or `None` if the hash is empty.

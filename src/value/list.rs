@@ -1,10 +1,11 @@
 //! A list: elements by position. In a tree they are the values of entries with empty keys.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::flat::{self, Flat};
 use super::storage::{Either, Storage, Trees};
-use super::{Kind, Value, ValueRef, WrongType};
+use super::{Kind, TreeValue, Value, ValueRef, WrongType};
 
 /// The index of the only tree.
 const ELEMENTS: usize = 0;
@@ -27,6 +28,14 @@ impl<'a> List<'a> {
     /// If the value is not a list.
     pub fn open(value: Option<ValueRef<'a>>) -> Result<Self, WrongType> {
         Storage::open(value, &EMPTY).map(Self)
+    }
+
+    /// Opens trees so that writes change them where they are.
+    ///
+    /// # Errors
+    /// If they are not a list.
+    pub fn in_place(value: &'a mut Arc<TreeValue>) -> Result<Self, WrongType> {
+        Storage::in_place(value, Kind::List).map(Self)
     }
 
     /// The value to store, or `None` if the list is empty.

@@ -1,12 +1,13 @@
 //! A set: distinct members. A compact one holds only integers, in ascending order.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use super::flat::{self, Flat};
 use super::limits::SET_INTEGERS;
 use super::members::{self, BY_MEMBER};
 use super::storage::Storage;
-use super::{Kind, Value, ValueRef, WrongType};
+use super::{Kind, TreeValue, Value, ValueRef, WrongType};
 
 const EMPTY: [u8; flat::HEADER] = Flat::empty(Kind::Set);
 
@@ -27,6 +28,14 @@ impl<'a> Set<'a> {
     /// If the value is not a set.
     pub fn open(value: Option<ValueRef<'a>>) -> Result<Self, WrongType> {
         Storage::open(value, &EMPTY).map(Self)
+    }
+
+    /// Opens trees so that writes change them where they are.
+    ///
+    /// # Errors
+    /// If they are not a set.
+    pub fn in_place(value: &'a mut Arc<TreeValue>) -> Result<Self, WrongType> {
+        Storage::in_place(value, Kind::Set).map(Self)
     }
 
     /// The value to store, or `None` if the set is empty.

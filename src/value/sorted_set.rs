@@ -4,13 +4,14 @@
 //! by score.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::flat::{self, Flat};
 use super::limits::{SORTED_SET_ENTRIES, SORTED_SET_STRING};
 use super::members::{self, BY_MEMBER, Key};
 use super::storage::{Either, Storage, Trees};
 use super::tree::Entry;
-use super::{Kind, Value, ValueRef, WrongType};
+use super::{Kind, TreeValue, Value, ValueRef, WrongType};
 
 /// The index of the tree that is ordered by score.
 const BY_SCORE: usize = 1;
@@ -34,6 +35,14 @@ impl<'a> SortedSet<'a> {
     /// If the value is not a sorted set.
     pub fn open(value: Option<ValueRef<'a>>) -> Result<Self, WrongType> {
         Storage::open(value, &EMPTY).map(Self)
+    }
+
+    /// Opens trees so that writes change them where they are.
+    ///
+    /// # Errors
+    /// If they are not a sorted set.
+    pub fn in_place(value: &'a mut Arc<TreeValue>) -> Result<Self, WrongType> {
+        Storage::in_place(value, Kind::SortedSet).map(Self)
     }
 
     /// The value to store, or `None` if the sorted set is empty.

@@ -1,7 +1,6 @@
 //! What hashes, lists, sets and sorted sets have in common: they are flat or trees, and borrowed until they are written
 //! to.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::flat::Flat;
@@ -21,8 +20,12 @@ impl<'a> Storage<'a> {
             Some(value) if value.kind() != Flat::open(empty).kind() => Err(WrongType),
             Some(ValueRef::String(_)) => Err(WrongType),
             Some(ValueRef::Flat(bytes)) => Ok(Self::Flat(Flat::open(bytes))),
-            Some(ValueRef::Tree(value)) => Ok(Self::Trees(Trees(Cow::Borrowed(value)))),
+            Some(ValueRef::Tree(value)) => Ok(Self::Trees(Trees::Borrowed(value))),
         }
+    }
+
+    pub(super) fn in_place(value: &'a mut Arc<TreeValue>, kind: Kind) -> Result<Self, WrongType> {
+        (value.kind == kind).then_some(Self::Trees(Trees::InPlace(value))).ok_or(WrongType)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -35,26 +38,54 @@ impl<'a> Storage<'a> {
     pub(super) fn into_value(self) -> Option<Value> {
         (self.len() > 0).then(|| match self {
             Self::Flat(flat) => flat.into_value(),
-            Self::Trees(trees) => Value::Tree(trees.0.into_owned()),
+            Self::Trees(Trees::Owned(value)) => Value::Tree(value),
+            Self::Trees(trees) => Value::Tree(Arc::clone(trees.value())),
         })
     }
 }
 
-/// The trees of a collection, copied on the first write.
-#[derive(Clone, Debug)]
-pub(super) struct Trees<'a>(Cow<'a, Arc<TreeValue>>);
+/// The trees of a collection. In any case a write copies the nodes that others share.
+#[derive(Debug)]
+pub(super) enum Trees<'a> {
+    /// They become owned with the first write.
+    Borrowed(&'a Arc<TreeValue>),
+    Owned(Arc<TreeValue>),
+    /// Writes change what their owner holds.
+    InPlace(&'a mut Arc<TreeValue>),
+}
 
 impl Trees<'_> {
     pub(super) fn new(kind: Kind, count: usize) -> Self {
-        Self(Cow::Owned(Arc::new(TreeValue::new(kind, count))))
+        Self::Owned(Arc::new(TreeValue::new(kind, count)))
+    }
+
+    fn value(&self) -> &Arc<TreeValue> {
+        match self {
+            Self::Borrowed(value) => value,
+            Self::Owned(value) => value,
+            Self::InPlace(value) => value,
+        }
     }
 
     pub(super) fn get(&self, index: usize) -> &Tree {
-        &self.0.trees[index]
+        &self.value().trees[index]
     }
 
     pub(super) fn get_mut(&mut self, index: usize) -> &mut Tree {
-        &mut Arc::make_mut(self.0.to_mut()).trees[index]
+        match self {
+            Self::Borrowed(value) => {
+                *self = Self::Owned(Arc::new(TreeValue::clone(value)));
+                self.get_mut(index)
+            }
+            Self::Owned(value) => &mut Arc::make_mut(value).trees[index],
+            Self::InPlace(value) => &mut Arc::make_mut(value).trees[index],
+        }
+    }
+}
+
+impl Clone for Trees<'_> {
+    fn clone(&self) -> Self {
+        Self::Owned(Arc::clone(self.value()))
     }
 }
 

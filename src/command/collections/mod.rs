@@ -11,6 +11,7 @@ mod scan;
 pub(super) mod geo;
 pub(super) mod hash;
 pub(super) mod hyperloglog;
+pub(super) mod in_place;
 pub(super) mod list;
 pub(super) mod set;
 pub(super) mod sort;

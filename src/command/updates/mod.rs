@@ -28,6 +28,7 @@ use crate::value::Value;
 
 use super::catalog::spec::{CommandId, CommandSpec, Flags};
 use super::catalog::table;
+use super::collections::in_place;
 use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::key::read_query;
@@ -201,11 +202,35 @@ impl Context<'_> {
         }
     }
 
+    /// Carries out the most frequent updates of one key at once, if this node is the only replica and has no events to
+    /// publish. False: nothing has happened.
+    #[inline]
+    fn update_simply(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
+        let (store, slot) = (&self.server.store, self.slot);
+        if !store.is_only_replica(slot) || self.batch.checks_writes || !self.batch.may_update(slot) {
+            return false;
+        }
+        let in_place_bytes = match spec.id {
+            CommandId::Incr | CommandId::IncrBy | CommandId::Decr | CommandId::DecrBy => 0,
+            // No command can then make the collection too large, which would have to be taken back.
+            id if in_place::is_allowed(id) && self.require_collections().is_ok() => {
+                (COLLECTION_BYTES_MAX / 2).saturating_sub(2 * self.request.frame_len())
+            }
+            _ => return false,
+        };
+        let update =
+            UpdateRef { slot, keys: &args[1..2], args, protocol: self.state.protocol, update_fn: apply_update };
+        store.update_key_local(&update, in_place_bytes, self.now, &mut self.batch.out)
+    }
+
     /// Serves a command that reads and writes its keys atomically; `None` if `spec` is not such a command.
     pub(super) fn update(&mut self, spec: &CommandSpec) -> Option<Result<Flow, CommandError>> {
         let handler = handler_of(spec).filter(|_| !read_query::reads_part(spec.id) || self.may_travel(self.slot))?;
         let request = self.request;
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
+        if self.update_simply(spec, &args) {
+            return Some(Ok(Flow::Next));
+        }
         let positions = spec.key_positions(&args);
         if positions.is_empty() {
             apply_update(&mut UpdateContext::new(&args, &[], &[], self.now, self.state.protocol, &mut self.batch.out));

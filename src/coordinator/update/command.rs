@@ -1,5 +1,7 @@
 //! One update: its arguments, its keys, and the function that determines what changes.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -9,7 +11,7 @@ use crate::pubsub::OwnedMessage;
 use crate::ring::Slot;
 use crate::store::{Record, ascending_slots};
 use crate::time::UnixMs;
-use crate::value::{Value, ValueRef};
+use crate::value::{TreeValue, Value, ValueRef};
 use crate::version::Version;
 
 /// The current value of a key, as an update sees it.
@@ -63,6 +65,9 @@ pub struct UpdateContext<'a> {
     pub keys: &'a [&'a [u8]],
     /// The current value of each key, in the order of the keys; `None` where there is none.
     pub current: &'a [Option<CurrentValue<'a>>],
+    /// The trees of the only key, if they are to be changed where they are. Then an empty string stands for them in
+    /// [`Self::current`].
+    pub in_place: Option<&'a mut Arc<TreeValue>>,
     /// The time at which the command takes effect.
     pub now: UnixMs,
     /// The version of RESP that the reply is made for.
@@ -101,6 +106,7 @@ impl<'a> UpdateContext<'a> {
             args,
             keys,
             current,
+            in_place: None,
             now,
             protocol,
             changes: Changes::new(),

@@ -9,13 +9,14 @@ use tokio::time::Instant;
 
 use super::forward::{CONTENDED, error_reply};
 use super::run::{KeyListings, RunResult, RunScope};
-use super::{Change, CurrentValue, UpdateRef};
+use super::{Change, Changes, CurrentValue, UpdateContext, UpdateRef};
 use crate::codec::reply;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::replica::DISK_UNWELL;
 use crate::ring::Slot;
 use crate::store::{KeyEditor, NewValue, Record, ascending_slots};
 use crate::time::UnixMs;
+use crate::value::ValueRef;
 use crate::version::Version;
 
 /// One of this many runs holds the locks, so that writes of other clients cannot keep an update from ending.
@@ -28,6 +29,48 @@ impl ConsistentHashingKvStore {
     /// to `out`. False: nothing has happened, and the update needs [`Self::update`].
     pub fn update_local(&self, update: &UpdateRef<'_>, now: UnixMs, out: &mut Vec<u8>) -> bool {
         self.replica.topology.is_unreplicated() && self.run_local(update, false, now, out)
+    }
+
+    /// As [`Self::update_local`], by a shorter way, for a function that uses one key and nothing of its node. Trees of
+    /// less than `in_place_bytes` may be changed [in place](UpdateContext::in_place).
+    #[inline]
+    pub fn update_key_local(
+        &self,
+        update: &UpdateRef<'_>,
+        in_place_bytes: usize,
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let &UpdateRef { slot, keys, args, protocol, update_fn } = update;
+        self.replica.store.edit(slot, now, |editor| {
+            if !self.is_only_replica(slot) || !self.replica.is_disk_well() {
+                return false;
+            }
+            let mut changes = Changes::new();
+            let mut run = |current: Option<CurrentValue<'_>>, in_place: Option<&mut _>| {
+                let current = [current];
+                let mut context = UpdateContext::new(args, keys, &current, now, protocol, out);
+                (context.in_place, context.is_interruptible) = (in_place, true);
+                update_fn(&mut context);
+                changes = context.changes;
+                context.interruption.is_none()
+            };
+            let has_ended = match editor.look_up(keys[0]).live().and_then(CurrentValue::of) {
+                Some(CurrentValue { value: value @ ValueRef::Tree(_), expires_at, version })
+                    if value.byte_len() < in_place_bytes =>
+                {
+                    let placeholder = CurrentValue { value: ValueRef::String(b""), expires_at, version };
+                    editor
+                        .edit_trees(keys[0], |trees| run(Some(placeholder), Some(trees)))
+                        .unwrap_or_else(|| run(editor.look_up(keys[0]).live().and_then(CurrentValue::of), None))
+                }
+                current => run(current, None),
+            };
+            for (_, change) in &changes {
+                self.write_change(keys[0], change, editor, now);
+            }
+            has_ended
+        })
     }
 
     /// As [`Self::update_local`], also for a slow update if the thread `may_block`.
@@ -84,7 +127,7 @@ impl ConsistentHashingKvStore {
         out: &mut Vec<u8>,
     ) -> Option<RunResult> {
         let reply_at = out.len();
-        let mut result = {
+        let result = {
             let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
                 update.keys.iter().map(|key| editor.look_up(key).live().and_then(CurrentValue::of)).collect();
             update.run(&current, scope, now, out)
@@ -93,7 +136,7 @@ impl ConsistentHashingKvStore {
         if !result.has_ended() || !self.replica.topology.is_unreplicated() {
             return Some(result);
         }
-        self.commit(update.keys, &mut result, editor, now, (out, reply_at));
+        self.commit(update.keys, &result, editor, now, (out, reply_at));
         None
     }
 
@@ -106,7 +149,7 @@ impl ConsistentHashingKvStore {
         out: &mut Vec<u8>,
     ) -> Option<RunResult> {
         let reply_at = out.len();
-        let (mut result, mut versions) = update.run_on_copies(scope, now, out);
+        let (result, mut versions) = update.run_on_copies(scope, now, out);
         if !result.has_ended() {
             return Some(result);
         }
@@ -120,7 +163,7 @@ impl ConsistentHashingKvStore {
             {
                 return Some(result);
             }
-            self.commit(&keys, &mut result, editor, now, (out, reply_at));
+            self.commit(&keys, &result, editor, now, (out, reply_at));
             None
         })
     }
@@ -130,7 +173,7 @@ impl ConsistentHashingKvStore {
     fn commit(
         &self,
         keys: &[&[u8]],
-        result: &mut RunResult,
+        result: &RunResult,
         editor: &mut impl KeyEditor,
         now: UnixMs,
         (out, reply_at): (&mut Vec<u8>, usize),
@@ -139,20 +182,28 @@ impl ConsistentHashingKvStore {
             out.truncate(reply_at);
             return reply::error(out, DISK_UNWELL);
         }
-        let stamp = |newest: Version| self.stamp_above(newest, now);
         editor.atomically(|editor| {
-            for (key, change) in result.changes.drain(..) {
-                let (value, expires_at) = match change {
-                    Change::Put { value, expires_at } => (Some(value), expires_at),
-                    Change::Expire(expires_at) => {
-                        (editor.look_up(keys[key]).live().and_then(Record::to_value), expires_at)
-                    }
-                    Change::Delete => (None, None),
-                };
-                editor.stamp_and_write(keys[key], value.as_ref().map(NewValue::from), expires_at, stamp);
+            for (key, change) in &result.changes {
+                self.write_change(keys[*key], change, editor, now);
             }
         });
         self.publish_all(&result.messages);
+    }
+
+    #[inline]
+    fn write_change(&self, key: &[u8], change: &Change, editor: &mut impl KeyEditor, now: UnixMs) {
+        let kept;
+        let (value, expires_at) = match change {
+            Change::Put { value, expires_at } => (Some(value), *expires_at),
+            Change::Expire(expires_at) => {
+                kept = editor.look_up(key).live().and_then(Record::to_value);
+                (kept.as_ref(), *expires_at)
+            }
+            Change::Delete => (None, None),
+        };
+        editor.stamp_and_write(key, value.map(NewValue::from), expires_at, |newest: Version| {
+            self.stamp_above(newest, now)
+        });
     }
 }
 

@@ -13,3 +13,8 @@ use crate::value::Hash;
 fn open<'a>(context: &UpdateContext<'a>) -> Result<Hash<'a>, CommandError> {
     Ok(Hash::open(context.current[0].map(|current| current.value))?)
 }
+
+/// As [`open`], for the commands that may change it [in place](super::in_place).
+fn edit<'a>(context: &mut UpdateContext<'a>) -> Result<Hash<'a>, CommandError> {
+    context.in_place.take().map_or_else(|| open(context), |trees| Ok(Hash::in_place(trees)?))
+}

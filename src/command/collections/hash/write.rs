@@ -7,7 +7,7 @@ use crate::command::string::long_double::LongDouble;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
 
-use super::open;
+use super::edit;
 
 /// HSET key field value \[field value ...\].
 pub(super) fn hset(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -22,7 +22,7 @@ pub(super) fn hmset(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
 /// Returns the number of new fields. As in Redis, setting a field to the value that it has is a write for WATCH.
 fn set_fields(context: &mut UpdateContext<'_>, command: &'static str) -> Result<usize, CommandError> {
     let (pairs, []) = context.args[2..].as_chunks() else { return Err(CommandError::WrongArity(command)) };
-    let mut hash = open(context)?;
+    let mut hash = edit(context)?;
     let added = pairs.iter().filter(|[field, value]| hash.insert(field, value)).count();
     context.store(0, hash.into_value());
     Ok(added)
@@ -30,7 +30,7 @@ fn set_fields(context: &mut UpdateContext<'_>, command: &'static str) -> Result<
 
 /// HSETNX key field value.
 pub(super) fn hsetnx(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let (mut hash, field) = (open(context)?, context.args[2]);
+    let (mut hash, field) = (edit(context)?, context.args[2]);
     let is_new = hash.get(field).is_none();
     if is_new {
         hash.insert(field, context.args[3]);
@@ -42,7 +42,7 @@ pub(super) fn hsetnx(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 
 /// HDEL key field \[field ...\].
 pub(super) fn hdel(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let mut hash = open(context)?;
+    let mut hash = edit(context)?;
     let removed = context.args[2..].iter().filter(|field| hash.remove(field)).count();
     if removed > 0 {
         context.store(0, hash.into_value());
@@ -54,7 +54,7 @@ pub(super) fn hdel(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
 /// HINCRBY key field increment.
 pub(super) fn hincrby(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let (field, increment) = (context.args[2], integer(context.args[3])?);
-    let mut hash = open(context)?;
+    let mut hash = edit(context)?;
     let number = hash.get(field).map_or(Some(0), parse_i64);
     let number = number.ok_or_else(|| CommandError::text("ERR hash value is not an integer"))?;
     let sum = number.checked_add(increment).ok_or(CommandError::IncrementWouldOverflow)?;
@@ -70,7 +70,7 @@ pub(super) fn hincrbyfloat(context: &mut UpdateContext<'_>) -> Result<(), Comman
     if increment.is_infinite() {
         return Err(CommandError::text("ERR value is NaN or Infinity"));
     }
-    let mut hash = open(context)?;
+    let mut hash = edit(context)?;
     let number = LongDouble::parse(hash.get(field).unwrap_or(b"0"));
     let number = number.ok_or_else(|| CommandError::text("ERR hash value is not a float"))?;
     let sum = number.checked_add(increment).ok_or(CommandError::InfiniteSum)?.text();

@@ -1,6 +1,6 @@
 //! The commands that find the elements of a list by their indices.
 
-use super::open;
+use super::{edit, open};
 use crate::command::collections::arguments::{index_range, integer};
 use crate::command::collections::replies::Replies;
 use crate::command::errors::CommandError;
@@ -24,7 +24,7 @@ pub(super) fn lindex(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 
 /// LSET key index element.
 pub(super) fn lset(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let mut list = open(context, 0)?;
+    let mut list = edit(context, 0)?;
     if list.is_empty() {
         return Err(CommandError::NoSuchKey);
     }
@@ -47,7 +47,7 @@ pub(super) fn lrange(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 /// LTRIM key start stop.
 pub(super) fn ltrim(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let (start, stop) = (integer(context.args[2])?, integer(context.args[3])?);
-    let mut list = open(context, 0)?;
+    let mut list = edit(context, 0)?;
     let kept = index_range(start, stop, list.len());
     if kept.len() < list.len() {
         list.remove_range(kept.end..list.len());

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use super::open;
+use super::{edit, open};
 use crate::command::collections::arguments::{self, MultiPop, is};
 use crate::command::collections::parse_timeout;
 use crate::command::collections::replies::Replies;
@@ -46,7 +46,7 @@ impl End {
 
 /// LPUSH or RPUSH key element \[element ...\].
 pub(super) fn push(context: &mut UpdateContext<'_>, end: End) -> Result<(), CommandError> {
-    let mut list = open(context, 0)?;
+    let mut list = edit(context, 0)?;
     context.args[2..].iter().for_each(|element| end.push(&mut list, element));
     context.length(list.len());
     context.store(0, list.into_value());
@@ -115,7 +115,7 @@ fn pop_from_first(context: &mut UpdateContext<'_>, end: End, count: Option<usize
 
 /// Pops from a key that exists, and replies with an array if there is a count, or else with one element.
 fn pop_from(context: &mut UpdateContext<'_>, key: usize, end: End, count: Option<usize>) -> Result<(), CommandError> {
-    let mut list = open(context, key)?;
+    let mut list = edit(context, key)?;
     let positions = end.positions(&list, count.unwrap_or(1));
     if count.is_some() {
         context.array(positions.len());

@@ -14,3 +14,8 @@ use crate::value::List;
 fn open<'a>(context: &UpdateContext<'a>, key: usize) -> Result<List<'a>, CommandError> {
     Ok(List::open(context.current[key].map(|current| current.value))?)
 }
+
+/// As [`open`], for the commands that may change it [in place](super::in_place).
+fn edit<'a>(context: &mut UpdateContext<'a>, key: usize) -> Result<List<'a>, CommandError> {
+    context.in_place.take().map_or_else(|| open(context, key), |trees| Ok(List::in_place(trees)?))
+}

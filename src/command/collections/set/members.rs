@@ -1,6 +1,6 @@
 //! The commands that add, remove and read the members of a set.
 
-use super::open;
+use super::{edit, open};
 use crate::command::collections::arguments;
 use crate::command::collections::replies::Replies;
 use crate::command::collections::sample::{self, Sample, select};
@@ -26,7 +26,7 @@ fn change_each<'a>(
     context: &mut UpdateContext<'a>,
     change: impl Fn(&mut Set<'a>, &[u8]) -> bool,
 ) -> Result<(), CommandError> {
-    let mut set = open(context, 0)?;
+    let mut set = edit(context, 0)?;
     let changed = context.args[2..].iter().filter(|member| change(&mut set, member)).count();
     if changed > 0 {
         context.store(0, set.into_value());

@@ -13,3 +13,8 @@ use crate::value::Set;
 fn open<'a>(context: &UpdateContext<'a>, key: usize) -> Result<Set<'a>, CommandError> {
     Ok(Set::open(context.current[key].map(|current| current.value))?)
 }
+
+/// As [`open`], for the commands that may change it [in place](super::in_place).
+fn edit<'a>(context: &mut UpdateContext<'a>, key: usize) -> Result<Set<'a>, CommandError> {
+    context.in_place.take().map_or_else(|| open(context, key), |trees| Ok(Set::in_place(trees)?))
+}

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use smallvec::SmallVec;
 
-use super::{open, reply_score};
+use super::{edit, reply_score};
 use crate::command::collections::arguments::{double, is};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
@@ -103,7 +103,7 @@ pub(crate) fn add(
     options: AddOptions,
     entries: &[(&[u8], f64)],
 ) -> Result<(), CommandError> {
-    let mut set = open(context, 0)?;
+    let mut set = edit(context, 0)?;
     let (len_before, mut changed, mut last_score) = (set.len(), 0, None);
     for &(member, given) in entries {
         let old = set.score(member);

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::bounds::Direction;
-use super::{open, reply_entries, reply_score};
+use super::{edit, open, reply_entries, reply_score};
 use crate::command::collections::double;
 use crate::command::collections::replies::Replies;
 use crate::command::collections::sample::{Sample, select};
@@ -51,7 +51,7 @@ pub(super) fn zrank(context: &mut UpdateContext<'_>, direction: Direction) -> Re
 
 /// `ZREM key member [member ...]`
 pub(super) fn zrem(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let mut set = open(context, 0)?;
+    let mut set = edit(context, 0)?;
     let len_before = set.len();
     for member in &context.args[2..] {
         set.remove(member);

@@ -24,6 +24,11 @@ pub(super) fn open<'a>(context: &UpdateContext<'a>, position: usize) -> Result<S
     Ok(SortedSet::open(context.current[position].map(|current| current.value))?)
 }
 
+/// As [`open`], for the commands that may change it [in place](super::in_place).
+fn edit<'a>(context: &mut UpdateContext<'a>, position: usize) -> Result<SortedSet<'a>, CommandError> {
+    context.in_place.take().map_or_else(|| open(context, position), |trees| Ok(SortedSet::in_place(trees)?))
+}
+
 /// Replaces the key at `position`, its expiry included, by a sorted set of `entries`, and replies with their number.
 pub(super) fn store_entries<'e>(
     context: &mut UpdateContext<'_>,

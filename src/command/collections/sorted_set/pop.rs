@@ -1,7 +1,7 @@
 //! Removing the members with the lowest or the highest scores. The blocking forms reply with nil where they would wait.
 
 use super::bounds::Direction;
-use super::open;
+use super::{edit, open};
 use crate::codec::Protocol;
 use crate::command::collections::arguments::{self, MultiPop};
 use crate::command::collections::parse_timeout;
@@ -22,7 +22,7 @@ pub(super) fn zpop(context: &mut UpdateContext<'_>, direction: Direction) -> Res
         [count] => Some(arguments::count(count)?),
         _ => return Err(CommandError::Syntax),
     };
-    let source = Source { position: 0, set: open(context, 0)? };
+    let source = Source { position: 0, set: edit(context, 0)? };
     let is_nested = count.is_some() && context.protocol == Protocol::Resp3;
     let count = count.unwrap_or(1).min(source.set.len());
     context.array(if is_nested { count } else { 2 * count });

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::bounds::{Bounds, By, Direction};
-use super::{open, reply_entries, store_entries};
+use super::{edit, open, reply_entries, store_entries};
 use crate::command::collections::arguments::{integer, is};
 use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
@@ -100,7 +100,7 @@ pub(super) fn count(context: &mut UpdateContext<'_>, by: By) -> Result<(), Comma
 /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
 pub(super) fn remove(context: &mut UpdateContext<'_>, by: By) -> Result<(), CommandError> {
     let bounds = Bounds::parse(by, Direction::Ascending, context.args[2], context.args[3])?;
-    let mut set = open(context, 0)?;
+    let mut set = edit(context, 0)?;
     let ranks = bounds.ranks(&set);
     Work::Elements(ranks.len()).announce(context)?;
     context.length(ranks.len());

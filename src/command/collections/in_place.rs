@@ -1,0 +1,49 @@
+//! The commands that may change a large collection where it is, if nothing needs its old value.
+//!
+//! That saves copying a path of each tree, which is most of a write. Such a change cannot be taken back, so the handler
+//! must have one key, open it once with `edit`, and neither fail nor be interrupted after its first write.
+
+use crate::command::catalog::spec::CommandId as Id;
+
+/// Whether the handler of a command keeps these rules.
+#[rustfmt::skip]
+pub(in crate::command) fn is_allowed(id: Id) -> bool {
+    matches!(
+        id,
+        Id::HSet | Id::HMSet | Id::HSetNx | Id::HDel | Id::HIncrBy | Id::HIncrByFloat
+        | Id::LPush | Id::RPush | Id::LPushX | Id::RPushX | Id::LPop | Id::RPop | Id::LSet | Id::LTrim
+        | Id::SAdd | Id::SRem
+        | Id::ZAdd | Id::ZIncrBy | Id::GeoAdd | Id::ZRem | Id::ZPopMin | Id::ZPopMax
+        | Id::ZRemRangeByRank | Id::ZRemRangeByScore | Id::ZRemRangeByLex
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use crate::command::testing::{NOW, TestBench};
+    use crate::ring::Slot;
+    use crate::value::{TreeValue, Value};
+
+    fn trees(bench: &TestBench) -> Arc<TreeValue> {
+        match bench.server.store.replica.store.peek(Slot::of_key(b"k"), b"k", NOW).unwrap().to_value() {
+            Some(Value::Tree(trees)) => trees,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn trees_change_in_place_unless_a_reader_has_them() {
+        let mut bench = TestBench::single_node();
+        bench.ask(&format!("RPUSH k{}", " element".repeat(500)));
+        let address = Arc::as_ptr(&trees(&bench));
+        assert_eq!(bench.ask("RPUSH k a"), ":501\r\n");
+        let held = trees(&bench);
+        assert_eq!(Arc::as_ptr(&held), address);
+        assert_eq!(bench.ask("RPUSH k b"), ":502\r\n");
+        assert_ne!(trees(&bench), held);
+        assert_eq!(bench.ask("RPOP k"), "$1\r\nb\r\n");
+        assert_eq!(trees(&bench), held);
+    }
+}
