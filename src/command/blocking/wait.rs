@@ -37,7 +37,7 @@ pub(in crate::command) enum Unblock {
 #[derive(Debug, Default)]
 pub(super) struct Mailbox {
     began: u64,
-    /// The keys for which it was woken, in order.
+    /// The keys for which it was woken.
     woken_for: Mutex<Vec<Bytes>>,
     unblocked: Mutex<Option<Unblock>>,
     arrived: Notify,
@@ -152,10 +152,8 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
             break how;
         }
         let woken_for = std::mem::take(&mut *registration.mailbox.woken_for.lock());
-        for key in woken_for {
-            let Some(position) = command.keys.clone().find(|&position| command.words[position] == key) else {
-                continue;
-            };
+        for position in command.keys.clone().filter(|&position| woken_for.contains(&command.words[position])) {
+            let key = &command.words[position];
             if is_ready(left()).await {
                 return None;
             }
@@ -163,10 +161,13 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
             if is_nil(&reply) {
                 continue;
             }
+            if let Some(error) = lost_group(server, quorum, &command, key, &reply).await {
+                return Some(error_reply(error));
+            }
             if !is_ready(left()).await {
                 return Some(reply);
             }
-            if let Some(words) = command.put_back(&key, &reply)
+            if let Some(words) = command.put_back(key, &reply)
                 && let [b'-', error @ ..] = &attempt(server, quorum, &command, words).await[..]
             {
                 tracing::warn!(error = %error.escape_ascii(), "could not put back what a client that has left had popped");
@@ -209,6 +210,25 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
         }
         _ => None,
     }
+}
+
+/// Redis' error for a consumer whose stream or group has gone while it waited, if that is what `reply` says.
+async fn lost_group(
+    server: &Server,
+    quorum: Quorum,
+    command: &BlockingCommand,
+    key: &Bytes,
+    reply: &[u8],
+) -> Option<&'static str> {
+    if command.spec.id != CommandId::XReadGroup || !(reply.starts_with(b"-NOGROUP") || reply.starts_with(b"-WRONGTYPE"))
+    {
+        return None;
+    }
+    let groups = attempt(server, quorum, command, vec!["XINFO".into(), "GROUPS".into(), key.clone()]).await;
+    Some(match groups.starts_with(b"-ERR") || groups.starts_with(b"-WRONGTYPE") {
+        true => "UNBLOCKED the stream key no longer exists",
+        false => "NOGROUP the consumer group this client was blocked on no longer exists",
+    })
 }
 
 /// Carries out `words` for a blocking command, without waiting.
