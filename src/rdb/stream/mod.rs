@@ -38,7 +38,11 @@ pub(super) fn decode(input: &mut Input<'_>, value_type: u8) -> Result<Decoded, R
     let mut unsupported = Vec::new();
     for _ in 0..input.length()? {
         let (name, last_delivered) = (input.string()?, read_id(input)?);
-        let entries_read = if value_type >= STREAM_2 { input.length()? } else { UNKNOWN };
+        let entries_read = if value_type >= STREAM_2 {
+            input.length()?
+        } else {
+            stream.entries_up_to(last_delivered).unwrap_or(UNKNOWN)
+        };
         if stream.group(&name).is_some() {
             return Err(INVALID_GROUP);
         }

@@ -48,6 +48,12 @@ impl Stream<'_> {
         Some(added.wrapping_sub(read).cast_signed())
     }
 
+    /// How many entries a group has read that has come to this ID, if the counters tell.
+    #[must_use]
+    pub fn entries_up_to(&self, id: StreamId) -> Option<u64> {
+        Counters::of(self).added_up_to(id)
+    }
+
     /// The progress of a group after it has read its next entries, which have these IDs.
     #[must_use]
     pub fn advanced(&self, progress: Progress, ids: &[StreamId]) -> Progress {
