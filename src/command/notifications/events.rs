@@ -61,6 +61,14 @@ impl Events<'_, '_> {
                     self.found.push((position, EXPIRE));
                 }
             }
+            Id::XReadGroup | Id::XClaim | Id::XAutoClaim => {
+                if let Change::Put { value, .. } = change
+                    && consumer_count(Some(value.as_ref()))
+                        > consumer_count(current[position].map(|before| before.value))
+                {
+                    self.found.push((position, KeyEvent('t', "xgroup-createconsumer")));
+                }
+            }
             Id::RTake => self.found.push((position, KeyEvent('g', "rename_from"))),
             Id::REvict if is_gone => self.found.push((position, KeyEvent::EVICTED)),
             _ if let Some(event) = modification(spec, args, current.len()) => {
@@ -176,4 +184,8 @@ fn has_word(words: &[&[u8]], wanted: &[u8]) -> bool {
 
 fn stream_len(value: Option<ValueRef<'_>>) -> usize {
     Stream::open(value).map_or(0, |stream| stream.len())
+}
+
+fn consumer_count(value: Option<ValueRef<'_>>) -> usize {
+    Stream::open(value).map_or(0, |stream| stream.groups().map(|(_, group, _)| stream.consumers(group).len()).sum())
 }
