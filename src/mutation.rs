@@ -49,6 +49,20 @@ pub enum Mutation {
     PromiseIsIgnored,
     /// A replica accepts older writes once a promise is no longer in force, although the update may still take effect.
     PromiseIsForgotten,
+    /// The proposer of an update in one round promises itself nothing.
+    KeyIsNotReserved,
+    /// A replica accepts an update in one round whatever version it shows.
+    AnyBaseIsAccepted,
+    /// It accepts such an update whatever it has promised.
+    OneRoundIgnoresPromises,
+    /// The proposer stores such an update before another replica has accepted it.
+    ProposerStoresFirst,
+    /// Such an update starts again although a replica may have its write.
+    RetryWithoutRevert,
+    /// A replica accepts the update of a proposer that has restarted since.
+    EarlierIncarnationIsHeard,
+    /// An update that changes nothing is answered from the proposer's copy alone.
+    UnchangedIsNotChecked,
     /// A replica promises a key to an update while a transaction of that key is not decided.
     IntentIsIgnored,
     /// A replica applies a delta to whatever version it has.
@@ -114,6 +128,13 @@ impl Mutation {
         Self::HintsOutliveTombstones,
         Self::PromiseIsIgnored,
         Self::PromiseIsForgotten,
+        Self::KeyIsNotReserved,
+        Self::AnyBaseIsAccepted,
+        Self::OneRoundIgnoresPromises,
+        Self::ProposerStoresFirst,
+        Self::RetryWithoutRevert,
+        Self::EarlierIncarnationIsHeard,
+        Self::UnchangedIsNotChecked,
         Self::IntentIsIgnored,
         Self::DeltaOnAnyBase,
         Self::CommitRecordIsIgnored,

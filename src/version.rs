@@ -178,6 +178,15 @@ impl fmt::Display for Version {
 /// One in each byte of a word.
 const EACH: u64 = 0x0101_0101_0101_0101;
 
+/// What a key held when an update was computed from it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Base {
+    /// The version of its newest record, or the flush marker if it had none.
+    pub version: Version,
+    /// Whether it had a value that had not expired.
+    pub is_live: bool,
+}
+
 /// A number's sixteen lower-case hexadecimal digits. Eight at a time, since every message between nodes has some.
 #[inline]
 pub(crate) fn to_hex(number: u64) -> [u8; 16] {

@@ -24,6 +24,8 @@ mod hints;
 mod large_values;
 #[path = "quorum/members.rs"]
 mod members;
+#[path = "quorum/one_round.rs"]
+mod one_round;
 #[path = "quorum/read_repair.rs"]
 mod read_repair;
 #[path = "quorum/reads.rs"]

@@ -156,13 +156,23 @@ impl KeyWrite {
         UpdateWrite { slot, key: &self.key, value: self.value.as_ref().map(NewValue::from), expires_at, base }
     }
 
-    /// Adds the write to those that a replica misses, unless its value is too large for a hint.
+    /// Adds the write to those that a replica misses.
     pub(super) fn add_hint(&self, missed: &mut MissedWrites) {
-        let is_small = |value: ValueRef<'_>| value.byte_len() < LARGE_BULK_BYTES && Summary::of(value).is_none();
-        if self.value.as_ref().map(Value::as_ref).is_none_or(is_small) {
-            let payload = self.value.as_ref().map(Payload::of);
-            missed.push_payload(&self.key, payload.as_ref().map(Payload::as_ref), self.ballot, self.expires_at);
-        }
+        add_hint(&self.key, self.value.as_ref(), self.ballot, self.expires_at, missed);
+    }
+}
+
+/// Adds an update's write to those that a replica misses, unless its value is too large for a hint.
+pub(super) fn add_hint(
+    key: &[u8],
+    value: Option<&Value>,
+    ballot: Version,
+    expires_at: Option<UnixMs>,
+    missed: &mut MissedWrites,
+) {
+    let is_small = |value: ValueRef<'_>| value.byte_len() < LARGE_BULK_BYTES && Summary::of(value).is_none();
+    if value.map(Value::as_ref).is_none_or(is_small) {
+        missed.push_payload(key, value.map(Payload::of).as_ref().map(Payload::as_ref), ballot, expires_at);
     }
 }
 
@@ -176,7 +186,7 @@ pub(super) fn split(payload: Option<&Payload>, is_large: bool) -> (Option<Payloa
 }
 
 /// The delta from one value to the next, if it is worth sending and all nodes can apply it.
-fn delta_of(replica: &Replica, before: &Value, after: &Value) -> Option<Payload> {
+pub(super) fn delta_of(replica: &Replica, before: &Value, after: &Value) -> Option<Payload> {
     if before.as_ref().byte_len() < LONG_BYTES || !replica.all_support(Feature::Collections) {
         return None;
     }

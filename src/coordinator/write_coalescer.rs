@@ -91,23 +91,22 @@ impl ConsistentHashingKvStore {
             Outcome::Failed(QuorumError::Indeterminate { acks: 0, needed: self.quorum().write, reason })
         })
     }
+}
 
-    /// Waits until all ready clients have joined, and further ones as long as some do, but not for ever.
-    async fn gather(&self) {
-        let mut joined = self.next_group.lock().operations.len();
-        for _ in 0..GATHERING_ROUNDS_MAX {
-            tokio::task::yield_now().await;
-            let before = std::mem::replace(&mut joined, self.next_group.lock().operations.len());
-            if joined == before {
-                return;
-            }
+/// Waits until all ready clients have joined a group of this `size`, and further ones as long as some do, but not for ever.
+pub(super) async fn gather(size: impl Fn() -> usize) {
+    let mut joined = size();
+    for _ in 0..GATHERING_ROUNDS_MAX {
+        tokio::task::yield_now().await;
+        if std::mem::replace(&mut joined, size()) == joined {
+            return;
         }
     }
 }
 
 /// Sends the next group once no more writes join it.
 async fn flush(store: Arc<ConsistentHashingKvStore>) {
-    store.gather().await;
+    gather(|| store.next_group.lock().operations.len()).await;
     let group = store.next_group.lock().take();
     // A group that was full has left already.
     if !group.waiters.is_empty() {

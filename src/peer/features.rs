@@ -146,6 +146,12 @@ impl Features {
         Self(self.0 & other.0)
     }
 
+    /// The set without `feature`.
+    #[must_use]
+    pub fn without(self, feature: Feature) -> Self {
+        Self(self.0 & !feature.bit())
+    }
+
     /// The set as a number, which has a meaning in this process only.
     pub(crate) fn bits(self) -> u64 {
         self.0

@@ -36,6 +36,7 @@
 mod backoff;
 mod batched_writes;
 mod clock_probe;
+mod conditional_writes;
 mod dial;
 mod digest;
 mod disk_request;
@@ -80,6 +81,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use batched_writes::BatchedWrite;
+pub use conditional_writes::ConditionalWrite;
 pub use digest::{Digest, DigestScope, DigestState};
 pub use disk_request::{DiskReport, DiskRequest, LogState};
 pub use exchange::{Exchange, LinkFault, PeerResponse};

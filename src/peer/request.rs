@@ -180,13 +180,13 @@ pub enum PeerRequest<'a> {
 }
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 29] = [
+pub(super) const NAMES: [&str; 30] = [
     "RSET", "RSETS", "RAGAIN", "RDEL", "RCOPY", "RREVERT", "RGET", "RMARK", "RKEYS", "RDIGEST", "RCOUNT", "RCLOCK",
     "RBEAT", "RFLUSH", "RHELLO", "RSCAN", "RSUMS", "RPICK", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE", "RGETS",
-    "RPUBLISH", "RSUBS", "RTXN", "RDISK", "RMEMBER",
+    "RPUBLISH", "RSUBS", "RTXN", "RDISK", "RMEMBER", "RCAS",
 ];
 /// The commands of [`UpdateRequest`].
-const UPDATE_NAMES: [&str; 5] = ["RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE"];
+const UPDATE_NAMES: [&str; 6] = ["RCAS", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE"];
 /// The longest of [`NAMES`].
 const NAME_BYTES_MAX: usize = 8;
 /// Asks for all of a large collection.

@@ -10,7 +10,7 @@ use super::request::WHOLE;
 use super::wire::{
     ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
 };
-use super::{Payload, PayloadRef};
+use super::{ConditionalWrite, Payload, PayloadRef};
 use crate::codec::{Protocol, reply};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -81,6 +81,8 @@ pub enum UpdateRequest<'a> {
         /// The ballot that was promised to the update.
         ballot: Version,
     },
+    /// Updates in one round. Only for peers with [`Feature::OneRoundUpdates`](super::Feature).
+    Conditional(Vec<ConditionalWrite<'a>>),
     /// An update for the receiver to carry out: `RCALL id 2|3 word [word ..]`. `OK` only says that it was accepted.
     Forward {
         /// Identifies the forwarded update. It is unique within one incarnation of the sender.
@@ -135,6 +137,13 @@ impl<'a> UpdateRequest<'a> {
                 out.extend_from_slice(b"\r\n$5\r\nRBASE\r\n");
                 encode_record(key, *value, (*ballot, *version), *expires_at, out);
             }
+            Self::Conditional(writes) => {
+                let mut entries = Vec::new();
+                for write in writes {
+                    write.encode(&mut entries);
+                }
+                ConditionalWrite::encode_request(writes.len(), &entries, out);
+            }
             Self::Forward { id, protocol, command } => {
                 reply::array(out, command.len() + 3);
                 out.extend_from_slice(b"$5\r\nRCALL\r\n");
@@ -153,6 +162,7 @@ impl<'a> UpdateRequest<'a> {
     /// Reads the arguments of the command `name`, which is in upper case.
     pub(super) fn parse(name: &'static str, rest: &[&'a [u8]]) -> Result<Self, ParseError> {
         match (name, rest) {
+            ("RCAS", &[count, entries]) => ConditionalWrite::parse_all(count, entries).map(Self::Conditional),
             ("RPREPARE", &[key, ballot]) => parse_prepare(key, ballot, false, OmittedValues::Trees),
             ("RPREPARE", &[key, ballot, FORCE]) => parse_prepare(key, ballot, true, OmittedValues::Trees),
             ("RPREPARE", &[key, ballot, how @ (FORCE | TENTATIVE), omitted]) => {

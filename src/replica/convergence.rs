@@ -20,4 +20,8 @@ pub struct Convergence {
     pub stale_reads: AtomicU64,
     /// Writes of this node's coordinator that missed their quorum and were reverted.
     pub reverted_writes: AtomicU64,
+    /// Updates that this node has carried out in one round.
+    pub one_round_updates: AtomicU64,
+    /// Updates that it has tried in one round, and that needed two.
+    pub one_round_fallbacks: AtomicU64,
 }

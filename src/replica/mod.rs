@@ -10,6 +10,7 @@ pub mod catch_up;
 mod clock_drift_warning;
 mod clocks;
 mod compare;
+mod conditional;
 pub mod convergence;
 mod databases;
 mod disk_thread;
@@ -361,12 +362,26 @@ impl Replica {
     }
 
     fn write_many(&self, writes: &[BatchedWrite<'_>], now: UnixMs) -> PeerReply {
+        self.write_each(
+            writes,
+            |write| write.key,
+            |slot, write| self.write(slot, write.key, Some(write.value), write.version, None, now),
+        )
+    }
+
+    /// Serves the writes of one request, whose keys are prefetched together. The reply is one `OK` if that of each is.
+    fn write_each<W>(
+        &self,
+        writes: &[W],
+        key_of: impl Fn(&W) -> &[u8],
+        serve: impl Fn(Slot, &W) -> PeerReply,
+    ) -> PeerReply {
         let mut replies = Vec::new();
         let mut slots = [Slot::FIRST; PREFETCH_KEYS_MAX];
         for (chunk, writes) in writes.chunks(PREFETCH_KEYS_MAX).enumerate() {
-            self.store.prefetch(writes.iter().map(|write| write.key), &mut slots);
-            for (index, (&slot, &BatchedWrite { key, value, version })) in slots.iter().zip(writes).enumerate() {
-                let reply = self.write(slot, key, Some(value), version, None, now);
+            self.store.prefetch(writes.iter().map(&key_of), &mut slots);
+            for (index, (&slot, write)) in slots.iter().zip(writes).enumerate() {
+                let reply = serve(slot, write);
                 if reply != PeerReply::Ok {
                     replies.resize(chunk * PREFETCH_KEYS_MAX + index, PeerReply::Ok);
                     replies.push(reply);

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::Replica;
 use super::payloads::{LargeRecord, ReceivedValue, Trees, UnknownValue, encode_lookup, share};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{ArrivedValue, OmittedValues, Payload, PeerReply, UpdateRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{AcceptResult, CopyResult, Lookup, NewValue, PrepareResult, UpdateWrite, WriteResult};
@@ -53,6 +54,9 @@ impl Replica {
                     Err(refusal) => refusal,
                 };
                 reply.encode(out);
+            }
+            UpdateRequest::Conditional(writes) => {
+                self.write_each(&writes, |write| write.key, |slot, write| self.write_if(slot, write, now)).encode(out);
             }
             UpdateRequest::Forward { id, protocol, command } => {
                 let command = command.iter().map(|word| share(word, values));
@@ -107,7 +111,7 @@ impl Replica {
             true => self.incarnation(),
             false => self.last_incarnation_of(ballot.node()),
         };
-        match ballot.incarnation() < latest {
+        match ballot.incarnation() < latest && !is_on(Mutation::EarlierIncarnationIsHeard) {
             true => Err(PeerReply::Refused(format!("ERR the update {ballot} is of an earlier run of its node"))),
             false => Ok(()),
         }

@@ -138,7 +138,7 @@ impl LocalKvStore {
         result
     }
 
-    fn record_of(&self, write: &UpdateWrite<'_>, ballot: Version, now: UnixMs) -> Record {
+    pub(super) fn record_of(&self, write: &UpdateWrite<'_>, ballot: Version, now: UnixMs) -> Record {
         let is_uncommitted = self.context(write.slot, now).arrives_uncommitted(ballot);
         build_record(write.key, write.value, write.expires_at, now, |content| match is_uncommitted {
             true => Record::uncommitted(content, ballot),
@@ -167,6 +167,13 @@ impl LocalKvStore {
         }
         if promised != Some(ballot) && !is_on(Mutation::PromiseIsIgnored) {
             return Acceptance::Refused(AcceptResult::Refused(promised.unwrap_or_default()));
+        }
+        // A reservation may have kept the base out, which a revert has to restore.
+        if let Some(reserved) = self.promises.reservations.ballot(key.hash)
+            && (table.version_of(key)..reserved).contains(&base)
+            && table.version_of(key) != base
+        {
+            return Acceptance::Refused(AcceptResult::Refused(reserved));
         }
         let has_seen_all = base < ballot && promise.is_some_and(|promise| promise.newest <= base);
         // This does not count as a read: the reply tells only the version.

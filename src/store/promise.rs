@@ -55,6 +55,7 @@ use parking_lot::Mutex;
 
 use super::copy::CopyOrigin;
 use super::outcome::{CopyResult, Lookup, PrepareResult};
+use super::reservations::Reservations;
 use super::slot_table::{HashedKey, SlotTable};
 use super::{LocalKvStore, SlotContext};
 use crate::mutation::{Mutation, is_on};
@@ -93,6 +94,7 @@ impl Promise {
 pub(super) struct Promises {
     shards: Box<[Mutex<FnvHashMap<u64, Promise>>]>,
     pub(super) count: AtomicUsize,
+    pub(super) reservations: Reservations,
     /// By slot, the time of the largest ballot ever promised.
     max_promised: Box<[AtomicU64]>,
     /// By slot, the time of the largest ballot whose update may have failed.
@@ -109,6 +111,7 @@ impl Promises {
         Self {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
             count: AtomicUsize::new(0),
+            reservations: Reservations::default(),
             max_promised: by_slot(),
             min_ballots: by_slot(),
             global_min_ballot: AtomicU64::new(0),
@@ -123,9 +126,26 @@ impl Promises {
             true => None,
             false => self
                 .key_min_ballot(slot, hash, now)
+                .max(self.reservations.ballot(hash))
                 .max(min_ballot(&self.global_min_ballot))
                 .filter(|&limit| version < limit),
         }
+    }
+
+    /// Whether no update of a key is under way, and `ballot` is above those that were.
+    pub(super) fn is_free_for(&self, ballot: Version, slot: Slot, hash: u64, now: UnixMs) -> bool {
+        if self.count.load(Ordering::Relaxed) > 0 {
+            let promise = self.shard(hash).lock().get(&hash).copied();
+            if let Some(promise) = promise {
+                if promise.is_active(now) {
+                    return false;
+                }
+                // A clock that is set back would make it active again.
+                self.raise_min_ballot(slot, promise.ballot);
+                self.remove(hash, promise.ballot);
+            }
+        }
+        self.reservations.ballot(hash).is_none() && self.conflict_with(slot, hash, ballot, now).is_none()
     }
 
     /// Whether `version` is above all that was ever promised.
@@ -151,7 +171,7 @@ impl Promises {
         self.min_ballots[slot.as_usize()].fetch_max(ballot.hlc().0, Ordering::AcqRel);
     }
 
-    fn raise_max_promised(&self, slot: Slot, ballot: Version) {
+    pub(super) fn raise_max_promised(&self, slot: Slot, ballot: Version) {
         self.max_ballot.fetch_max(ballot.hlc().0, Ordering::AcqRel);
         self.max_promised[slot.as_usize()].fetch_max(ballot.hlc().0, Ordering::AcqRel);
     }
@@ -314,6 +334,10 @@ impl LocalKvStore {
         let newest = table.version_of(key);
         let promise = Promise { ballot, newest, slot, made_at: now, timeout_ms: self.commit_rules.commit_timeout_ms };
         self.promises.insert(key.hash, promise, now);
+        // The record is about to change, so it is withheld. The promise lets this replica accept what the others decide.
+        if let Some(reserved) = self.promises.reservations.ballot(key.hash) {
+            return PrepareResult::Conflict(reserved);
+        }
         match table.unstable_version(key, ballot.node(), &self.context(slot, now)) {
             Some(unstable) if !force => PrepareResult::Unstable(unstable),
             _ => PrepareResult::Granted(f(table.look_up(key, now))),
@@ -349,6 +373,9 @@ impl LocalKvStore {
     ) -> Option<CopyResult> {
         if self.promises.is_above_all(version) || is_on(Mutation::PromiseIsIgnored) {
             return None;
+        }
+        if let Some(reserved) = self.promises.reservations.ballot(hash).filter(|&reserved| version < reserved) {
+            return Some(CopyResult::Conflict(reserved));
         }
         match self.promises.active_ballot(hash, context.now) {
             Some(ballot) if origin == CopyOrigin::Base(ballot) => None,

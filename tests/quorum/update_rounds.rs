@@ -9,19 +9,22 @@ use crate::support::rng::SeededRng;
 /// The replicas of one key are slow. An update of another key that arrives at the same time waits only for its own replicas.
 #[tokio::test(start_paused = true)]
 async fn an_update_does_not_wait_for_the_replicas_of_another_key() {
-    let cluster = Setup::new(5, (3, 2, 1)).start().await;
-    let (far, near) = (cluster.key_on(&[0, 1, 2]), cluster.key_on(&[0, 3, 4]));
-    for other in [1, 2] {
-        cluster.network.set_delay(index(other), index(0), Duration::from_millis(50));
+    let setup = Setup::new(5, (3, 2, 1));
+    for (setup, rounds) in [(setup.clone(), 1), (setup.with_two_rounds(), 2)] {
+        let cluster = setup.start().await;
+        let (far, near) = (cluster.key_on(&[0, 1, 2]), cluster.key_on(&[0, 3, 4]));
+        for other in [1, 2] {
+            cluster.network.set_delay(index(other), index(0), Duration::from_millis(50));
+        }
+        let count = |key: String| async {
+            let (key, began) = (key, Instant::now());
+            (cluster.update(0, &format!("INCR {key}")).await, began.elapsed())
+        };
+        let (slow, quick) = tokio::join!(count(far), count(near));
+        assert_eq!((sum_of(&slow.0), sum_of(&quick.0)), (Some(1), Some(1)));
+        assert!(slow.1 >= Duration::from_millis(rounds * 50), "{:?}", slow.1);
+        assert!(quick.1 < Duration::from_millis(20), "{:?}", quick.1);
     }
-    let count = |key: String| async {
-        let (key, began) = (key, Instant::now());
-        (cluster.update(0, &format!("INCR {key}")).await, began.elapsed())
-    };
-    let (slow, quick) = tokio::join!(count(far), count(near));
-    assert_eq!((sum_of(&slow.0), sum_of(&quick.0)), (Some(1), Some(1)));
-    assert!(slow.1 >= Duration::from_millis(100), "{:?}", slow.1);
-    assert!(quick.1 < Duration::from_millis(20), "{:?}", quick.1);
 }
 
 /// Node 2 prepares one key again and again with a higher ballot, as another proposer would. That must not delay another key with
@@ -69,7 +72,7 @@ async fn a_contested_key_delays_no_other_key() {
 /// made at once.
 #[tokio::test(start_paused = true)]
 async fn an_update_right_after_a_restart_gets_its_reply() {
-    let cluster = three().start().await;
+    let cluster = three().with_two_rounds().start().await;
     let key = cluster.key_on(&[0, 1, 2]);
     for round in 1..=5 {
         cluster.crash(1);
@@ -86,7 +89,7 @@ async fn an_update_right_after_a_restart_gets_its_reply() {
 /// The preferred proposer cannot reach the other replicas and has changed nothing, so one of those takes over.
 #[tokio::test(start_paused = true)]
 async fn another_replica_proposes_when_the_proposer_is_cut_off() {
-    let cluster = Setup::new(5, (3, 2, 1)).start().await;
+    let cluster = Setup::new(5, (3, 2, 1)).with_two_rounds().start().await;
     let key = cluster.key_on(&[0, 1, 2]);
     for other in [1, 2] {
         cluster.network.cut(index(0), index(other));

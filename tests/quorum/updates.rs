@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::*;
 
-fn sum_of(reply: &ClientReply) -> Option<u64> {
+pub(crate) fn sum_of(reply: &ClientReply) -> Option<u64> {
     match reply {
         ClientReply::Value(Some(text)) => text.strip_prefix(':').and_then(|digits| digits.parse().ok()),
         _ => None,
@@ -228,7 +228,7 @@ async fn an_update_function_that_panics_does_not_block_its_slot() {
 /// version to the others. Once acknowledged, this write must not give way to an update that has not seen it.
 #[tokio::test(start_paused = true)]
 async fn an_update_that_was_cut_short_does_not_undo_a_later_write() {
-    let cluster = Setup::new(4, (3, 2, 2)).skews_ms(&[0, 0, 0, -2500]).start().await;
+    let cluster = Setup::new(4, (3, 2, 2)).skews_ms(&[0, 0, 0, -2500]).with_two_rounds().start().await;
     let key = cluster.key_on(&[0, 1, 2]);
     assert!(cluster.set(0, &key, "0").await.is_done());
     cluster.sleep_ms(3000).await;

@@ -44,6 +44,13 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         Mutation::PromiseIsIgnored => &["updates and writes that race"],
         Mutation::CommitRecordIsIgnored | Mutation::DecisionIsNotWritten => &["transactions across replicas"],
         Mutation::DeltaOnAnyBase => &["transactions whose proposers hang and die", "transactions that race"],
+        Mutation::KeyIsNotReserved
+        | Mutation::AnyBaseIsAccepted
+        | Mutation::OneRoundIgnoresPromises
+        | Mutation::ProposerStoresFirst
+        | Mutation::RetryWithoutRevert
+        | Mutation::EarlierIncarnationIsHeard
+        | Mutation::UnchangedIsNotChecked => &["updates in one round"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
         Mutation::IntentIsIgnored | Mutation::UndecidedIsCopied | Mutation::PartOfTransactionIsAccepted => {
             &["transactions whose proposers hang and die", "transactions that race"]

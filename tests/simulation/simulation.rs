@@ -49,6 +49,9 @@ impl Simulation {
         history.log(scenario.describe());
         let setup = Setup::new(scenario.nodes, scenario.quorum).seed(rng.next()).skews_ms(&scenario.skews_ms);
         let setup = setup.old_release(scenario.refusing().as_slice()).with(|config| scenario.configure(config));
+        // Two rounds would be too rare if only updates that fall back took them.
+        let has_two_rounds = seed % 5 < 2 && !scenario.theme.name.contains("one round");
+        let setup = if has_two_rounds { setup.with_two_rounds() } else { setup };
         let keys = (0..scenario.keys).map(|number| format!("k{number}")).collect();
         let accounts = (0..ACCOUNTS).map(|number| format!("account{number}")).collect();
         let cluster = Setup { disks: scenario.theme.disks, ..setup }.start().await;

@@ -31,7 +31,7 @@ const WRONG_CLOCKS: &[FaultAction] = &[
     FaultInjector::set_clocks_right,
 ];
 
-pub(crate) static THEMES: [Theme; 22] = [
+pub(crate) static THEMES: [Theme; 23] = [
     Theme {
         name: "a bit of everything",
         weight: 1,
@@ -463,8 +463,28 @@ pub(crate) static THEMES: [Theme; 22] = [
         special_node: SpecialNode::ClockAhead,
         disks: None,
     },
+    // Requests are so far apart that keys do not stay with their preferred proposers, and faults make them coincide.
     Theme {
-        name: "updates whose homes hang and die",
+        name: "updates in one round",
+        weight: 3,
+        clusters: &[(3, (3, 2, 2)), (3, (3, 2, 2)), (3, (3, 2, 1)), (4, (3, 2, 2)), (2, (2, 2, 1))],
+        skews_ms: &[1, 1_000, SKEW_MS_MAX],
+        keys: 1..3,
+        clients: 3..7,
+        requests: 20..40,
+        request_intervals_ms: &[100, 400, 800],
+        mix: Mix { reads: 30, deletes: 25, updates: 75, ..MIX },
+        fault_intervals_ms: &[200, 600],
+        wakeup_percent: 60,
+        delays_ms: &[5, 20, 60],
+        reorder_delays_ms: &[50, 300],
+        fault_groups: &[(90, DELAYS), (50, LINK_FAULTS), (40, ONE_WAY_CUTS), (40, LATE_MESSAGES), (30, RESTARTS)],
+        collects_tombstones: false,
+        special_node: SpecialNode::None,
+        disks: None,
+    },
+    Theme {
+        name: "updates whose proposers hang and die",
         weight: 2,
         clusters: &[(3, (3, 2, 2)), (5, (3, 2, 2)), (5, (5, 3, 3)), (3, (3, 3, 1))],
         skews_ms: &[1, 1_000],

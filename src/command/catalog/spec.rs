@@ -89,7 +89,7 @@ pub enum CommandId {
     Function, FunctionFlush, FunctionHelp, FunctionList,
     // Between nodes.
     RHello, RSet, RDel, RCopy, RRevert, RGet, RMark, RKeys, RDigest, RCount, RClock, RBeat, RFlush,
-    RPrepare, RAccept, RBase, RCall, RDone,
+    RPrepare, RAccept, RBase, RCall, RDone, RCas,
     RScan,
     RHold, RPlace, RTake, RSettle,
     RSums,

@@ -7,6 +7,8 @@
 mod events;
 mod setting;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::codec::reply;
@@ -62,7 +64,7 @@ impl Context<'_> {
 }
 
 /// Carries out the updates of MSET or DEL. Replies with the first error, or else `OK` or the number of deleted keys.
-pub(super) async fn update_each(store: &ConsistentHashingKvStore, updates: &[UpdateCommand], out: &mut Vec<u8>) {
+pub(super) async fn update_each(store: &Arc<ConsistentHashingKvStore>, updates: &[UpdateCommand], out: &mut Vec<u8>) {
     let mut deleted = None;
     for updates in updates.chunks(KEYS_AT_ONCE) {
         for reply in store.update(updates.to_vec()).await {

@@ -49,6 +49,18 @@ pub enum Change {
     Delete,
 }
 
+impl Change {
+    /// The value and the expiry of a key after this change.
+    pub(super) fn apply(self, before: impl FnOnce() -> Option<Value>, now: UnixMs) -> (Option<Value>, Option<UnixMs>) {
+        match self {
+            Self::Put { expires_at: Some(at), .. } | Self::Expire(Some(at)) if at <= now => (None, None),
+            Self::Expire(expires_at) => (before(), expires_at),
+            Self::Put { value, expires_at } => (Some(value), expires_at),
+            Self::Delete => (None, None),
+        }
+    }
+}
+
 /// The keys of an update that change, by their positions, and how. All others stay as they are.
 pub type Changes = SmallVec<[(usize, Change); 1]>;
 

@@ -90,9 +90,8 @@ struct ForwardedBatch {
 }
 
 impl ConsistentHashingKvStore {
-    /// Carries out updates and returns their replies, in order. Updates of one slot take effect in order, unless a node
-    /// fails meanwhile.
-    pub async fn update(&self, commands: Vec<UpdateCommand>) -> Vec<Bytes> {
+    /// As [`Self::update`], at the keys' preferred proposers.
+    pub(super) async fn forward_updates(&self, commands: Vec<UpdateCommand>) -> Vec<Bytes> {
         let mut replies: Vec<Option<Bytes>> = vec![None; commands.len()];
         for (command, reply) in commands.iter().zip(&mut replies) {
             *reply = self.check_transaction(&command.slots()).err().map(|error| transaction_error_reply(&error));
@@ -326,7 +325,7 @@ impl ConsistentHashingKvStore {
     }
 
     /// The error for an update whose proposer does not reply any more.
-    fn unknown_outcome(&self, proposer: NodeNumber) -> QuorumError {
+    pub(super) fn unknown_outcome(&self, proposer: NodeNumber) -> QuorumError {
         let reason = Some(format!("{}, which carries it out, does not answer", self.name(proposer)));
         QuorumError::Indeterminate { acks: 0, needed: self.quorum().write, reason }
     }

@@ -4,6 +4,7 @@
 //! where and how often it is called:
 //!
 //! * A key with one replica is changed there, under the lock of its slot (`local.rs`).
+//! * With the default quorums, a replica tries an update of one key in one round (`one_round/`).
 //! * Otherwise the command is forwarded to the key's *proposer*, the first replica of its preference list that is
 //!   reachable and in sync (`forward.rs`). If that one cannot reach the others and has done nothing, the next one is
 //!   asked. A DEL must not fail because another node does, so its coordinator is the proposer until another update gets
@@ -32,6 +33,7 @@ mod commit_record;
 mod distributed;
 mod forward;
 mod local;
+mod one_round;
 mod proposal;
 mod proposer;
 mod query;

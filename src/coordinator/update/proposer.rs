@@ -10,9 +10,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::forward::{REPLY_TIMEOUTS, error_reply, transaction_error_reply};
+use super::one_round::OneRoundSchedule;
 use super::proposal::Proposal;
 use super::queue::{KeyQueues, QueuedUpdate, ReplyTo, UpdateGroup};
-use super::replies::{self, UnconfirmedReplies, UpdateReply};
+use super::replies::{self, PeerReplies, UnconfirmedReplies, UpdateReply};
 use super::settling::Settling;
 use super::{Change, UpdateCommand, UpdateContext, query, repair, slow};
 use crate::codec::{Protocol, reply};
@@ -27,6 +28,7 @@ pub type ParseUpdate = fn(Vec<Bytes>, Protocol) -> Result<UpdateCommand, String>
 /// The updates of which this node is the proposer.
 #[derive(Default)]
 pub(in crate::coordinator) struct UpdateQueue {
+    pub(super) one_round: Mutex<OneRoundSchedule>,
     pub(super) queues: KeyQueues,
     /// The proposals that have to start again.
     retries: Mutex<Vec<Proposal>>,
@@ -43,9 +45,9 @@ pub async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
     tasks.spawn(eviction::run(Arc::clone(&store), parse));
     loop {
         let (forwarded, to_refresh) = (store.replica.forwarded.drain(), store.replica.forwarded.drain_refreshes());
-        let parsed = forwarded.into_iter().filter_map(|call| store.parse_forwarded(call, parse));
+        store.update_for_peers(forwarded.into_iter().filter_map(|call| store.parse_forwarded(call, parse)).collect());
         let (single, several): (Vec<_>, Vec<_>) = to_refresh.into_iter().partition(|keys| keys.len() == 1);
-        let groups = store.updates.queues.next(parsed.chain(single.into_iter().map(refresh)));
+        let groups = store.updates.queues.next(single.into_iter().map(refresh));
         let settling = several.into_iter().filter_map(|keys| store.settle(keys));
         let started = groups.into_iter().filter_map(|group| store.start_proposal(group)).chain(settling).collect();
         let retries = std::mem::take(&mut *store.updates.retries.lock());
@@ -95,20 +97,23 @@ fn refresh(keys: Vec<Bytes>) -> QueuedUpdate {
 
 impl ConsistentHashingKvStore {
     /// The update that a peer has forwarded; `None` if it is answered at once, because it is none or only reads.
-    fn parse_forwarded(&self, forwarded: ForwardedUpdate, parse: ParseUpdate) -> Option<QueuedUpdate> {
+    fn parse_forwarded(
+        &self,
+        forwarded: ForwardedUpdate,
+        parse: ParseUpdate,
+    ) -> Option<(UpdateCommand, NodeNumber, u64)> {
         let ForwardedUpdate { from, id, protocol, command: mut args } = forwarded;
-        let reply_to = ReplyTo::Peer(from, id);
         if repair::is_repair(&args) {
-            return Some(QueuedUpdate::new(repair::command(args.swap_remove(1)), reply_to));
+            return Some((repair::command(args.swap_remove(1)), from, id));
         }
         let version = query::take_version(&mut args);
         let mut out = Vec::new();
         match parse(args, protocol) {
             Ok(command) if version.is_some_and(|version| self.answer_at(&command, version, &mut out)) => {}
-            Ok(command) => return Some(QueuedUpdate::new(command, reply_to)),
+            Ok(command) => return Some((command, from, id)),
             Err(error) => reply::error(&mut out, &error),
         }
-        self.send_reply(reply_to, out.into());
+        self.send_reply(ReplyTo::Peer(from, id), out.into());
         None
     }
 
@@ -203,12 +208,19 @@ impl ConsistentHashingKvStore {
 
     /// Sends replies to the node that has forwarded the updates, once this node's part in them since `began` is on disk
     /// as far as it has to be. If it never is, their clients are told that the outcome is unknown.
-    pub(super) fn send_replies(&self, to: NodeNumber, replies: Vec<UpdateReply>, began: Instant) {
+    fn send_replies(&self, to: NodeNumber, replies: Vec<UpdateReply>, began: Instant) {
         let Some(hold) = self.replica.hold_replies(began) else {
             return self.updates.replies.send(&*self.peers, to, replies);
         };
         self.updates.held.lock().push((hold, to, replies));
         self.replica.forwarded.arrived.notify_one();
+    }
+
+    /// As [`Self::send_replies`], for all nodes.
+    pub(super) fn send_all_replies(&self, replies: &mut PeerReplies, began: Instant) {
+        for (node, replies) in replies.0.drain(..) {
+            self.send_replies(node, replies, began);
+        }
     }
 
     /// Queues updates behind those that wait for their keys.

@@ -6,6 +6,7 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
@@ -17,6 +18,9 @@ use tokio::time::Instant;
 use super::{KeyListings, UpdateCommand};
 use crate::ring::NodeNumber;
 
+/// While these exist, further updates of their keys at this node take two rounds: see `one_round/schedule.rs`.
+pub(super) type KeyClaims = SmallVec<[Arc<()>; 1]>;
+
 /// An update at its proposer.
 pub(super) struct QueuedUpdate {
     pub(super) command: UpdateCommand,
@@ -25,11 +29,25 @@ pub(super) struct QueuedUpdate {
     /// Whether another node is its preferred proposer, which carries it out if other updates are in its way here.
     pub(super) may_forward: bool,
     pub(super) listings: KeyListings,
+    pub(super) claims: KeyClaims,
 }
 
 impl QueuedUpdate {
     pub(super) fn new(command: UpdateCommand, reply_to: ReplyTo) -> Self {
-        Self { command, reply_to, arrived_at: Instant::now(), may_forward: false, listings: KeyListings::default() }
+        Self {
+            command,
+            reply_to,
+            arrived_at: Instant::now(),
+            may_forward: false,
+            listings: KeyListings::default(),
+            claims: KeyClaims::new(),
+        }
+    }
+
+    /// The same update, which holds these claims until it is answered.
+    pub(super) fn holding(mut self, claims: KeyClaims) -> Self {
+        self.claims = claims;
+        self
     }
 }
 
@@ -173,22 +191,26 @@ impl QueueState {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::codec::Protocol;
     use crate::ring::Slot;
 
-    /// An update of these keys, known by its number.
-    fn update(number: u64, keys: &'static str) -> QueuedUpdate {
-        let command = UpdateCommand {
+    /// An update of these keys that does nothing.
+    pub(in crate::coordinator::update) fn command(keys: &'static str) -> UpdateCommand {
+        UpdateCommand {
             slot: Slot::FIRST,
             keys: keys.split(' ').map(Bytes::from).collect(),
             args: Vec::new(),
             protocol: Protocol::Resp2,
             update_fn: |_| {},
             propose_locally: false,
-        };
-        QueuedUpdate::new(command, ReplyTo::Peer(NodeNumber(1), number))
+        }
+    }
+
+    /// An update of these keys, known by its number.
+    fn update(number: u64, keys: &'static str) -> QueuedUpdate {
+        QueuedUpdate::new(command(keys), ReplyTo::Peer(NodeNumber(1), number))
     }
 
     /// The groups that can start after these updates have come, by the numbers of their updates.

@@ -48,7 +48,7 @@ pub(super) async fn request(store: Arc<ConsistentHashingKvStore>, key: Bytes, pr
     let reply =
         match proposer != replica.number && store.peers.exchange(proposer, message).await.replies == [PeerReply::Ok] {
             true => timeout(replica.config.request_timeout() * REPLY_TIMEOUTS, done).await.ok().and_then(Result::ok),
-            false => store.update(vec![command(key.clone())]).await.pop(),
+            false => store.forward_updates(vec![command(key.clone())]).await.pop(),
         };
     tracing::debug!(?reply, "asked for a value whose delta could not be applied");
     replica.forwarded.end_repair(&key);

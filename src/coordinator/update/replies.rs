@@ -34,6 +34,19 @@ pub(super) struct UpdateReply {
     pub(super) made_at: Instant,
 }
 
+/// The replies of a round, by the nodes that have forwarded the updates.
+#[derive(Default)]
+pub(super) struct PeerReplies(pub(super) Vec<(NodeNumber, Vec<UpdateReply>)>);
+
+impl PeerReplies {
+    pub(super) fn push(&mut self, node: NodeNumber, id: u64, bytes: Bytes) {
+        match self.0.iter_mut().find(|(to, _)| *to == node) {
+            Some((_, replies)) => replies.push(UpdateReply { id, bytes, made_at: replies[0].made_at }),
+            None => self.0.push((node, vec![UpdateReply { id, bytes, made_at: Instant::now() }])),
+        }
+    }
+}
+
 /// The replies that peers have not confirmed.
 #[derive(Default)]
 pub(super) struct UnconfirmedReplies(Mutex<Vec<(NodeNumber, NodeReplies)>>);

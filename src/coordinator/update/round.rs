@@ -14,13 +14,12 @@ use tokio::time::{Instant, sleep};
 use super::distributed::DistributedWrites;
 use super::proposal::{AttemptResult, NextWrites, Proposal};
 use super::queue::{QueuedUpdate, ReplyTo};
-use super::replies::UpdateReply;
+use super::replies::PeerReplies;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::hint_collector::HintCollector;
 use crate::coordinator::in_flight_writes::WatermarkGuard;
 use crate::coordinator::operation_state::{Completion, OperationState};
-use crate::ring::NodeNumber;
 
 /// A round of updates of different keys.
 struct Round<'a> {
@@ -33,7 +32,7 @@ struct Round<'a> {
     /// The proposals that can continue.
     ready: Vec<usize>,
     /// The replies for peers.
-    replies: Vec<(NodeNumber, Vec<UpdateReply>)>,
+    replies: PeerReplies,
     /// Keeps the watermark below the round, whose writes may be reverted until it ends.
     guard: Option<WatermarkGuard<'a>>,
 }
@@ -67,7 +66,7 @@ impl ConsistentHashingKvStore {
             batches: SmallVec::new(),
             distributed: Vec::new(),
             ready: Vec::new(),
-            replies: Vec::new(),
+            replies: PeerReplies::default(),
             guard: None,
         };
         let began = Instant::now();
@@ -140,9 +139,7 @@ impl Round<'_> {
                 self.send(keys, states);
             }
         }
-        for (node, replies) in self.replies.drain(..) {
-            self.store.send_replies(node, replies, began);
-        }
+        self.store.send_all_replies(&mut self.replies, began);
     }
 
     /// Answers a proposal's updates, or queues it to start again.
@@ -155,24 +152,15 @@ impl Round<'_> {
         };
         let settles = proposal.settles();
         let (keys, updates) = proposal.into_parts();
-        let made_at = Instant::now();
         for (QueuedUpdate { reply_to, .. }, bytes) in updates.into_iter().zip(replies) {
             match reply_to {
                 // The session may have ended.
                 ReplyTo::Session(session) => drop(session.send(bytes)),
-                ReplyTo::Peer(node, id) => self.replies_to(node).push(UpdateReply { id, bytes, made_at }),
+                ReplyTo::Peer(node, id) => self.replies.push(node, id, bytes),
                 ReplyTo::Discard => {}
             }
         }
         self.store.release_keys(&keys, settles);
-    }
-
-    fn replies_to(&mut self, node: NodeNumber) -> &mut Vec<UpdateReply> {
-        let place = self.replies.iter().position(|(to, _)| *to == node).unwrap_or_else(|| {
-            self.replies.push((node, Vec::new()));
-            self.replies.len() - 1
-        });
-        &mut self.replies[place].1
     }
 
     /// Waits for a response, and handles all that have arrived.

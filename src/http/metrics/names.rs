@@ -58,6 +58,8 @@ pub(super) const NODE: &[Mapping] = &[
     ("tombstones", "ringkv_tombstones", "Tombstones on this node."),
     ("open_records", "ringkv_uncommitted_records", "Writes that may still be reverted."),
     ("forwarded_requests", "ringkv_forwarded_requests_total", "Requests forwarded to other nodes."),
+    ("one_round_updates", "ringkv_one_round_updates_total", "Updates that took one round."),
+    ("one_round_fallbacks", "ringkv_one_round_fallbacks_total", "Updates that were tried in one round and needed two."),
     ("reverted_writes", "ringkv_reverted_writes_total", "Writes that missed their quorum."),
     ("stale_reads", "ringkv_stale_reads_total", "Reads that were found to be stale."),
     ("repairs_by_hint", "ringkv_repairs_by_hint_total", "Records repaired by hints."),

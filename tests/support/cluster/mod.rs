@@ -20,7 +20,7 @@ use ringkv::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, QuorumError, UpdateCommand, run_updates,
 };
 use ringkv::peer::{
-    Capabilities, InMemoryCommunicator, InMemoryNetwork, LinkOptions, LinkState, LocalNode, NodeCommunicator,
+    Capabilities, Features, InMemoryCommunicator, InMemoryNetwork, LinkOptions, LinkState, LocalNode, NodeCommunicator,
     PeerReply, PeerRequest,
 };
 use ringkv::replica::{HintStatus, Replica, janitor, membership};
@@ -68,6 +68,7 @@ pub(crate) struct TestCluster {
     clocks: Vec<SimulatedClock>,
     /// Nodes that know only protocol 5 from their next start on.
     old_release: Mutex<BTreeSet<usize>>,
+    features: Features,
     anti_entropy: Option<Duration>,
     nodes: Mutex<Vec<Option<ClusterNode>>>,
     disks: Vec<Arc<disks::TestDisk>>,
@@ -96,7 +97,7 @@ impl TestCluster {
         let replica = Replica::new(self.config.clone(), index(node), wall);
         let capabilities = match self.is_old_release(node) {
             true => Capabilities::PROTOCOL_5,
-            false => Capabilities::of_this_release(),
+            false => Capabilities { features: self.features, ..Capabilities::of_this_release() },
         };
         let mut replica = replica.with_hint_bytes_max(self.hint_bytes_max).with_capabilities(capabilities);
         if let Some(state) = self.state_at_start(node) {

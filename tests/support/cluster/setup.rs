@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringkv::config::{AppendFsync, ClusterConfig, NodeConfig};
-use ringkv::peer::InMemoryNetwork;
+use ringkv::peer::{Feature, Features, InMemoryNetwork};
 use ringkv::ring::NodeId;
 use ringkv::time::SimulatedClock;
 use tokio::time::Instant;
@@ -24,6 +24,8 @@ pub(crate) struct Setup {
     pub(crate) skews_ms: Vec<i64>,
     /// Nodes that know only protocol 5.
     pub(crate) old_release: BTreeSet<usize>,
+    /// What the other nodes support.
+    pub(crate) features: Features,
     /// How often replicas are compared, if at all.
     pub(crate) anti_entropy: Option<Duration>,
     /// When the nodes sync their logs; `None` if they have no disks.
@@ -54,6 +56,7 @@ impl Setup {
             hint_bytes_max: 1 << 20,
             skews_ms,
             old_release: BTreeSet::new(),
+            features: Features::all(),
             anti_entropy,
             disks: None,
         }
@@ -72,6 +75,12 @@ impl Setup {
     /// Switches anti-entropy off, which would repair what a test is about.
     pub(crate) fn without_anti_entropy(mut self) -> Self {
         self.anti_entropy = None;
+        self
+    }
+
+    /// All updates take two rounds at their preferred proposers, as those do that fall back.
+    pub(crate) fn with_two_rounds(mut self) -> Self {
+        self.features = self.features.without(Feature::OneRoundUpdates);
         self
     }
 
@@ -106,6 +115,7 @@ impl Setup {
             origin,
             clocks: self.skews_ms.iter().map(|&skew_ms| SimulatedClock::new(epoch(skew_ms), origin)).collect(),
             old_release: Mutex::new(self.old_release),
+            features: self.features,
             anti_entropy: self.anti_entropy,
             nodes: Mutex::new(nodes),
         })

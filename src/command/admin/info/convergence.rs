@@ -46,6 +46,8 @@ impl Report<'_> {
         self.counter("repairs_by_anti_entropy", &convergence.repairs_by_anti_entropy);
         self.counter("stale_reads", &convergence.stale_reads);
         self.counter("reverted_writes", &convergence.reverted_writes);
+        self.counter("one_round_updates", &convergence.one_round_updates);
+        self.counter("one_round_fallbacks", &convergence.one_round_fallbacks);
     }
 
     fn add_catch_up(&mut self) {
@@ -120,6 +122,8 @@ mod tests {
             "repairs_by_anti_entropy:0",
             "stale_reads:0",
             "reverted_writes:0",
+            "one_round_updates:0",
+            "one_round_fallbacks:0",
             "tombstones:0",
             "voided_versions:0",
             "open_records:0",

@@ -216,6 +216,9 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             Argument::new("word", ArgumentKind::String).multiple(),
         ],
     ),
+    command(CommandId::RCas, "rcas", 3, "Stores the writes of updates whose keys still have the named versions.")
+        .flags(INTERNAL.union(Flags::FAST))
+        .arguments(&[Argument::new("count", ArgumentKind::Integer), Argument::new("entries", ArgumentKind::String)]),
     command(CommandId::RDone, "rdone", 3, "Returns the reply of an update that was carried out.")
         .flags(INTERNAL.union(Flags::FAST))
         .arguments(&[UPDATE_ID, Argument::new("reply", ArgumentKind::String)]),

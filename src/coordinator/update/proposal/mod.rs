@@ -404,12 +404,7 @@ impl ProposalKey {
     fn apply(&mut self, change: Change, now: UnixMs) {
         self.is_changed = true;
         if let KeyState::Seen { content, .. } = &mut self.state {
-            *content = match change {
-                Change::Put { expires_at: Some(at), .. } | Change::Expire(Some(at)) if at <= now => (None, None),
-                Change::Expire(expires_at) => (content.0.take(), expires_at),
-                Change::Put { value, expires_at } => (Some(value), expires_at),
-                Change::Delete => (None, None),
-            };
+            *content = change.apply(|| content.0.take(), now);
         }
     }
 }

@@ -1,0 +1,100 @@
+//! Computes the updates of one key from this node's own copy.
+
+use smallvec::{SmallVec, smallvec};
+
+use super::submission::Submitted;
+use crate::coordinator::key_write::{KeyContent, delta_of};
+use crate::coordinator::prepare::LONG_BYTES;
+use crate::coordinator::update::command::CurrentValue;
+use crate::coordinator::update::run::{KeyListings, RunScope};
+use crate::peer::{ConditionalWrite, Format, Payload};
+use crate::replica::Replica;
+use crate::store::Record;
+use crate::time::UnixMs;
+use crate::value::Value;
+use crate::version::{Base, Version};
+
+/// The longest value or delta that shares the message of a round.
+pub(super) const PAYLOAD_BYTES_MAX: usize = 32 << 10;
+
+/// The replies of a round's updates, back to back. Each counts once its key is decided.
+#[derive(Default)]
+pub(super) struct Replies {
+    pub(super) bytes: Vec<u8>,
+    /// Where each reply ends.
+    pub(super) ends: Vec<usize>,
+}
+
+/// The result of the updates of one key.
+#[derive(Default)]
+pub(super) struct Computed {
+    pub(super) base: Base,
+    /// What the key holds afterwards; `None` if that is what it held before.
+    pub(super) content: Option<KeyContent>,
+    /// What is sent, unless that is the bytes of the value.
+    encoded: Option<Box<Payload>>,
+}
+
+impl Computed {
+    /// Runs the updates one after the other. `None` if they need two rounds.
+    pub(super) fn new(replica: &Replica, updates: &[Submitted], now: UnixMs, replies: &mut Replies) -> Option<Self> {
+        let first = &updates.first()?.command;
+        let (base, record) = replica.store.base(first.slot, &first.keys[0], now);
+        // The ballot is not drawn yet. To a WATCH, any other version than the base's is a change.
+        let version = Version::of_writer(base.version.hlc().next(), u64::MAX);
+        let mut content: Option<KeyContent> = None;
+        for Submitted { command, .. } in updates {
+            let current = match &content {
+                None => record.as_ref().and_then(CurrentValue::of),
+                Some((value, at)) => {
+                    value.as_ref().map(|value| CurrentValue { value: value.as_ref(), expires_at: *at, version })
+                }
+            };
+            let scope = RunScope { replica, holds_locks: false, may_block: false, listings: &KeyListings::default() };
+            let result = command.with_ref(|update| {
+                let current: SmallVec<[_; 2]> = smallvec![current; update.keys.len()];
+                update.run(&current, scope, now, &mut replies.bytes)
+            });
+            replies.ends.push(replies.bytes.len());
+            // Messages about a key are in order only if one node sends them all.
+            if result.interruption.is_some() || !result.more_keys.is_empty() || !result.messages.is_empty() {
+                return None;
+            }
+            for (_, change) in result.changes {
+                let before = || content.take().map_or_else(|| record.as_ref()?.to_value(), |(value, _)| value);
+                content = Some(change.apply(before, now));
+            }
+        }
+        let mut encoded = None;
+        if let Some((Some(value), _)) = &content {
+            let long =
+                record.as_ref().filter(|record| record.value().is_some_and(|value| value.byte_len() >= LONG_BYTES));
+            encoded = long.and_then(Record::to_value).and_then(|before| delta_of(replica, &before, value));
+            if encoded.as_ref().map_or_else(|| value.as_ref().byte_len(), |delta| delta.bytes.len()) > PAYLOAD_BYTES_MAX
+            {
+                return None;
+            }
+            encoded = encoded.or_else(|| matches!(value, Value::Tree(_)).then(|| Payload::of(value)));
+        }
+        Some(Self { base, content, encoded: encoded.map(Box::new) })
+    }
+
+    /// What the other replicas are sent.
+    pub(super) fn request<'a>(&'a self, key: &'a [u8], ballot: Option<Version>) -> ConditionalWrite<'a> {
+        let value = match (&self.encoded, &self.content) {
+            (Some(encoded), _) => Some(Payload::as_ref(encoded)),
+            (None, Some((Some(Value::String(bytes)), _))) => Some(Payload::string(bytes)),
+            (None, Some((Some(Value::Flat(bytes)), _))) => {
+                Some(Payload { format: Format::Collection, bytes: &bytes[..] })
+            }
+            (None, _) => None,
+        };
+        ConditionalWrite {
+            key,
+            base: self.base,
+            ballot,
+            value,
+            expires_at: self.content.as_ref().and_then(|(_, at)| *at),
+        }
+    }
+}

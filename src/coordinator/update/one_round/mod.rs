@@ -1,0 +1,135 @@
+//! Updates in one round, at about the cost of a write.
+//!
+//! With W = 2 and at most three replicas, any replica may compute an update of one key from its own copy, and send the
+//! result with the version of that copy. The first other replica that shows the same version decides it
+//! (`store/conditional.rs`). An update that changes nothing only has the version checked.
+//!
+//! An update that is refused has had no effect, and *falls back* to two rounds at the key's preferred proposer. So do
+//! those of several keys, slow ones, those that publish messages, and those that would send a large value.
+
+mod computed;
+mod round;
+mod schedule;
+mod submission;
+mod votes;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::command::UpdateCommand;
+use super::forward::error_reply;
+use super::queue::{KeyClaims, QueuedUpdate, ReplyTo};
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::write_coalescer::gather;
+use crate::peer::Feature;
+use crate::ring::NodeNumber;
+
+use schedule::Admitted;
+use submission::{Caller, Resolution, SessionResults, Submitted};
+
+/// The updates of one node that are in a round or wait for one.
+pub(super) type OneRoundSchedule = schedule::Schedule;
+
+impl ConsistentHashingKvStore {
+    /// Carries out updates and returns their replies, in order. Updates of one key take effect in order, unless a node
+    /// fails meanwhile.
+    pub async fn update(self: &Arc<Self>, commands: Vec<UpdateCommand>) -> Vec<Bytes> {
+        if !self.allows_one_round() {
+            return Box::pin(self.forward_updates(commands)).await;
+        }
+        let (results, resolved) = SessionResults::new(commands.len());
+        self.submit_updates(commands.into_iter().enumerate().map(move |(position, command)| Submitted {
+            is_eligible: self.is_eligible_for_one_round(&command),
+            caller: Caller::Session(Arc::clone(&results), position),
+            command,
+        }));
+        let resolutions = resolved.await.unwrap_or_default();
+        let (mut replies, mut commands, mut places) = (Vec::with_capacity(resolutions.len()), Vec::new(), Vec::new());
+        for resolution in resolutions {
+            replies.push(match resolution {
+                Resolution::Reply(reply) => reply,
+                Resolution::Lost => error_reply(&self.unknown_outcome(self.replica.number)),
+                Resolution::TwoRounds(command, claims) => {
+                    commands.push(*command);
+                    places.push((replies.len(), claims));
+                    Bytes::new()
+                }
+            });
+        }
+        if !commands.is_empty() {
+            for (reply, (place, _claims)) in Box::pin(self.forward_updates(commands)).await.into_iter().zip(places) {
+                replies[place] = reply;
+            }
+        }
+        replies
+    }
+
+    /// Carries out updates that peers have forwarded, each with its sender and its id there.
+    pub(super) fn update_for_peers(self: &Arc<Self>, forwarded: Vec<(UpdateCommand, NodeNumber, u64)>) {
+        if !self.allows_one_round() {
+            let queued = |(command, from, id)| QueuedUpdate::new(command, ReplyTo::Peer(from, id));
+            return self.enqueue_updates(forwarded.into_iter().map(queued).collect());
+        }
+        self.submit_updates(forwarded.into_iter().map(|(command, from, id)| Submitted {
+            // A replica has to get the write before the reply, and only two rounds see to that.
+            is_eligible: !self.replica.topology.replicas(command.slot).contains(from)
+                && self.is_eligible_for_one_round(&command),
+            caller: Caller::Peer(from, id),
+            command,
+        }));
+    }
+
+    /// Whether the cluster's quorums and releases allow updates in one round.
+    fn allows_one_round(&self) -> bool {
+        let quorum = self.quorum();
+        quorum.write == 2 && quorum.replicas <= 3 && self.replica.all_support(Feature::OneRoundUpdates)
+    }
+
+    /// Whether an update may be tried in one round, as far as that is known without running it.
+    fn is_eligible_for_one_round(&self, command: &UpdateCommand) -> bool {
+        matches!(&command.keys[..], [key, others @ ..] if others.iter().all(|other| other == key))
+            && self.is_replica(command.slot)
+            && command.args.iter().all(|word| word.len() <= computed::PAYLOAD_BYTES_MAX)
+    }
+
+    fn submit_updates(self: &Arc<Self>, updates: impl Iterator<Item = Submitted>) {
+        self.reschedule(|schedule, now| schedule.admit(updates, now));
+    }
+
+    /// Changes the schedule, and starts what follows.
+    fn reschedule(self: &Arc<Self>, change: impl FnOnce(&mut OneRoundSchedule, Instant) -> Admitted) {
+        let mut schedule = self.updates.one_round.lock();
+        let Admitted { fallbacks, full_rounds, has_begun_round } = change(&mut schedule, Instant::now());
+        // Under the lock, so that the updates of a key keep their order.
+        self.fall_back(fallbacks);
+        drop(schedule);
+        for keys in full_rounds {
+            tokio::spawn(round::run(Arc::clone(self), keys));
+        }
+        if has_begun_round {
+            let store = Arc::clone(self);
+            tokio::spawn(async move {
+                gather(|| store.updates.one_round.lock().gathered()).await;
+                let keys = store.updates.one_round.lock().take_round();
+                round::run(store, keys).await;
+            });
+        }
+    }
+
+    fn fall_back(&self, updates: Vec<(Submitted, KeyClaims)>) {
+        let mut queued = Vec::new();
+        for (Submitted { command, caller, .. }, claims) in updates {
+            match caller {
+                Caller::Session(results, position) => {
+                    results.set(position, Resolution::TwoRounds(Box::new(command), claims))
+                }
+                Caller::Peer(from, id) => {
+                    queued.push(QueuedUpdate::new(command, ReplyTo::Peer(from, id)).holding(claims))
+                }
+            }
+        }
+        self.enqueue_updates(queued);
+    }
+}

@@ -1,0 +1,368 @@
+//! One round: computes its keys, sends each peer one message, and does what the votes decide.
+//!
+//! Each key is answered as soon as it is decided. The round stays until the last peer has replied, to keep hints for
+//! the writes that this has refused or missed.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+use tokio::time::Instant;
+
+use super::computed::{Computed, Replies};
+use super::schedule::KeyUpdates;
+use super::submission::{Caller, Resolution, Submitted};
+use super::votes::{Decision, Vote, decide};
+use crate::coordinator::in_flight_writes::WatermarkGuard;
+use crate::coordinator::key_write::add_hint;
+use crate::coordinator::replica_plan::ReplicaPlan;
+use crate::coordinator::update::forward::error_reply;
+use crate::coordinator::update::replies::PeerReplies;
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{ConditionalWrite, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse};
+use crate::replica::MissedWrites;
+use crate::ring::{NodeNumber, Slot};
+use crate::store::{NewValue, UpdateWrite};
+use crate::time::UnixMs;
+use crate::version::{Hlc, Incarnation, Version};
+
+/// The size of an entry with a short key and value.
+const ENTRY_BYTES: usize = 80;
+
+struct Round<'a> {
+    store: &'a Arc<ConsistentHashingKvStore>,
+    began: Instant,
+    /// The updates of each key, until it is decided.
+    updates: Vec<KeyUpdates>,
+    /// The progress of each key, in the same order.
+    keys: Vec<RoundKey>,
+    undecided: usize,
+    replies: Bytes,
+    reply_ends: Vec<usize>,
+    peers: SmallVec<[RoundPeer; 2]>,
+    in_flight: SmallVec<[InFlight; 2]>,
+}
+
+struct RoundKey {
+    slot: Slot,
+    name: Bytes,
+    /// `None` if the updates need two rounds.
+    computed: Option<Computed>,
+    /// Set once the key is reserved.
+    ballot: Option<Version>,
+    /// The number of the reply of its first update.
+    first_reply: usize,
+    /// Those of the other replicas, in the order of the preference list.
+    votes: [Vote; 2],
+    is_committed: bool,
+}
+
+/// A key's position in its round, and that of one of its votes.
+type VotePlace = (usize, usize);
+
+/// Another replica of some of the keys.
+struct RoundPeer {
+    node: NodeNumber,
+    /// The process that has got the writes, and alone can confirm their reverts.
+    incarnation: Option<Incarnation>,
+    votes: Vec<VotePlace>,
+    /// The encoded entries, until they are sent.
+    entries: Vec<u8>,
+}
+
+struct InFlight {
+    /// A position in [`Round::peers`].
+    peer: usize,
+    /// The writes that the message reverts; `None` for the first message.
+    reverts: Option<Vec<VotePlace>>,
+    exchange: Exchange,
+}
+
+/// Carries out the updates of these keys, or has them fall back.
+pub(super) async fn run(store: Arc<ConsistentHashingKvStore>, updates: Vec<KeyUpdates>) {
+    // A round that was full has left already.
+    if updates.is_empty() {
+        return;
+    }
+    let permit = store.permit().await;
+    let mut round = Round::new(&store, updates);
+    let now = store.replica.wall.now_at(round.began);
+    round.compute(now);
+    let guard = (permit.is_ok() && store.allows_one_round()).then(|| round.send(now));
+    round.advance(now);
+    while round.undecided > 0 {
+        round.receive().await;
+        round.advance(store.replica.wall.now());
+    }
+    drop((guard, permit));
+    loop {
+        round.store_hints();
+        if round.in_flight.is_empty() {
+            return;
+        }
+        round.receive().await;
+    }
+}
+
+impl<'a> Round<'a> {
+    fn new(store: &'a Arc<ConsistentHashingKvStore>, updates: Vec<KeyUpdates>) -> Self {
+        Self {
+            store,
+            began: Instant::now(),
+            keys: Vec::with_capacity(updates.len()),
+            undecided: updates.len(),
+            updates,
+            replies: Bytes::new(),
+            reply_ends: Vec::new(),
+            peers: SmallVec::new(),
+            in_flight: SmallVec::new(),
+        }
+    }
+
+    /// Runs the updates, without any lock.
+    fn compute(&mut self, now: UnixMs) {
+        let count = self.updates.len();
+        let mut replies = Replies { bytes: Vec::with_capacity(16 * count), ends: Vec::with_capacity(count) };
+        for KeyUpdates { updates, .. } in &self.updates {
+            self.keys.push(RoundKey {
+                slot: updates[0].command.slot,
+                name: updates[0].command.keys[0].clone(),
+                first_reply: replies.ends.len(),
+                computed: Computed::new(&self.store.replica, updates, now, &mut replies),
+                ballot: None,
+                votes: [Vote::Absent; 2],
+                is_committed: false,
+            });
+        }
+        (self.replies, self.reply_ends) = (replies.bytes.into(), replies.ends);
+    }
+
+    /// Reserves the keys and sends them to their other replicas. Returns what keeps the watermark below the ballots.
+    fn send(&mut self, now: UnixMs) -> Option<WatermarkGuard<'a>> {
+        let (store, count) = (&**self.store, self.keys.len());
+        let (mut plan, mut stamps) = (ReplicaPlan::new(store), None::<(Hlc, Hlc)>);
+        let mut stamp_lock = store.stamp_lock.lock();
+        for (place, key) in self.keys.iter_mut().enumerate() {
+            let is_sent = store.is_replica(key.slot) && plan.eligible_count(key.slot) >= 2 && key.reserve(store, now);
+            let Some(computed) = key.computed.as_ref().filter(|_| is_sent) else { continue };
+            if let Some(last) = key.ballot.map(Version::hlc) {
+                stamps = Some((stamps.map_or(last, |(first, _)| first), last));
+            }
+            let request = computed.request(&key.name, key.ballot);
+            for (vote, &node) in
+                plan.replicas(key.slot).iter().filter(|&&node| node != store.replica.number).enumerate()
+            {
+                let position = self.peers.iter().position(|peer| peer.node == node).unwrap_or_else(|| {
+                    let (votes, entries) = (Vec::with_capacity(count), Vec::with_capacity(count * ENTRY_BYTES));
+                    self.peers.push(RoundPeer { node, incarnation: plan.peer(node).incarnation, votes, entries });
+                    self.peers.len() - 1
+                });
+                let peer = &mut self.peers[position];
+                peer.votes.push((place, vote));
+                if peer.incarnation.is_some() {
+                    request.encode(&mut peer.entries);
+                    key.votes[vote] = Vote::Awaited;
+                }
+            }
+        }
+        for (position, peer) in self.peers.iter_mut().enumerate().filter(|(_, peer)| peer.incarnation.is_some()) {
+            let entries = std::mem::take(&mut peer.entries);
+            let mut message = PeerMessage::with_capacity(entries.len() + ENTRY_BYTES);
+            message.push_with(|out| ConditionalWrite::encode_request(peer.votes.len(), &entries, out));
+            self.in_flight.push(InFlight {
+                peer: position,
+                reverts: None,
+                exchange: store.peers.exchange(peer.node, message),
+            });
+        }
+        let batch = stamps.map(|(first, last)| stamp_lock.begin(first, last));
+        drop(stamp_lock);
+        store.peers.send_now();
+        batch.map(|batch| WatermarkGuard::new(store, batch, now))
+    }
+
+    /// Waits for a response, and notes its votes.
+    async fn receive(&mut self) {
+        let (position, PeerResponse { incarnation, replies, fault, .. }) = poll_fn(|context| {
+            let mut polls = self.in_flight.iter_mut().enumerate().map(|(position, message)| {
+                Pin::new(&mut message.exchange).poll(context).map(|response| (position, response))
+            });
+            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        })
+        .await;
+        let InFlight { peer, reverts, .. } = self.in_flight.swap_remove(position);
+        let (peer, replica) = (&self.peers[peer], &self.store.replica);
+        for (index, &(key, vote)) in reverts.as_ref().unwrap_or(&peer.votes).iter().enumerate() {
+            let reply = match replies.first() {
+                _ if reverts.is_some() => replies.get(index),
+                Some(PeerReply::WriteReplies(each)) => each.get(index),
+                common => common,
+            };
+            if let Some(PeerReply::Promised(clock)) = reply {
+                // A clock that is too far ahead is reported by the two rounds that follow.
+                let _ = replica.clock.observe(clock.hlc(), replica.wall.now());
+            }
+            self.keys[key].votes[vote] = match reverts {
+                None => Vote::of(reply, fault.as_ref()),
+                Some(_) if reply == Some(&PeerReply::Ok) && peer.incarnation == Some(incarnation) => Vote::Absent,
+                Some(_) => Vote::Kept,
+            };
+        }
+    }
+
+    /// Does what follows from the votes so far.
+    fn advance(&mut self, now: UnixMs) {
+        let (store, replica) = (self.store, &self.store.replica);
+        let (mut ended, mut refused, mut to_revert) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut for_peers, mut committed) = (PeerReplies::default(), 0);
+        for (place, (key, KeyUpdates { hash, updates })) in self.keys.iter_mut().zip(&mut self.updates).enumerate() {
+            match if updates.is_empty() { Decision::Wait } else { key.decide(store, now) } {
+                Decision::Wait => continue,
+                Decision::Revert => {
+                    to_revert.push(place);
+                    continue;
+                }
+                Decision::FallBack => refused.extend(updates.drain(..)),
+                Decision::Commit => {
+                    committed += updates.len() as u64;
+                    for (number, update) in (key.first_reply..).zip(&*updates) {
+                        let begin = number.checked_sub(1).map_or(0, |before| self.reply_ends[before]);
+                        answer(update, self.replies.slice(begin..self.reply_ends[number]), &mut for_peers);
+                    }
+                }
+                Decision::Indeterminate => {
+                    let reason = Some("a replica has not confirmed the revert".to_owned());
+                    let error = error_reply(&QuorumError::Indeterminate { acks: 0, needed: 2, reason });
+                    updates.iter().for_each(|update| answer(update, error.clone(), &mut for_peers));
+                }
+            }
+            updates.clear();
+            ended.reserve(self.undecided);
+            ended.push(*hash);
+            self.undecided -= 1;
+        }
+        if !to_revert.is_empty() {
+            self.revert(&to_revert);
+        }
+        if !ended.is_empty() {
+            replica.convergence.one_round_updates.fetch_add(committed, Ordering::Relaxed);
+            replica.convergence.one_round_fallbacks.fetch_add(refused.len() as u64, Ordering::Relaxed);
+            store.send_all_replies(&mut for_peers, self.began);
+            store.reschedule(|schedule, now| {
+                schedule.release(&ended, refused, now + replica.config.request_timeout(), now)
+            });
+        }
+    }
+
+    /// Reverts the writes of the keys at these ascending positions wherever they may be.
+    #[cold]
+    fn revert(&mut self, places: &[usize]) {
+        for (position, peer) in self.peers.iter().enumerate() {
+            let (mut message, mut reverts) = (PeerMessage::new(), Vec::new());
+            for &(place, vote) in peer.votes.iter().filter(|(place, _)| places.binary_search(place).is_ok()) {
+                let key = &mut self.keys[place];
+                if let (Vote::Unknown, Some(version)) = (key.votes[vote], key.ballot) {
+                    key.votes[vote] = Vote::Reverting;
+                    message.push(&PeerRequest::Revert { key: &key.name, version });
+                    reverts.push((place, vote));
+                }
+            }
+            if !reverts.is_empty() {
+                let exchange = self.store.peers.exchange(peer.node, message);
+                self.in_flight.push(InFlight { peer: position, reverts: Some(reverts), exchange });
+            }
+        }
+    }
+
+    /// Once all keys are decided: keeps hints for the peers that have nothing more to say.
+    fn store_hints(&mut self) {
+        for (position, peer) in self.peers.iter_mut().enumerate() {
+            if self.in_flight.iter().any(|message| message.peer == position) {
+                continue;
+            }
+            let mut missed = None::<MissedWrites>;
+            for (place, vote) in std::mem::take(&mut peer.votes) {
+                if let RoundKey {
+                    is_committed: true, ballot: Some(ballot), computed: Some(computed), name, votes, ..
+                } = &self.keys[place]
+                    && votes[vote] != Vote::Accepted
+                    && let Some((value, expires_at)) = &computed.content
+                {
+                    add_hint(name, value.as_ref(), *ballot, *expires_at, missed.get_or_insert_default());
+                }
+            }
+            if let Some(missed) = missed {
+                self.store.replica.store_hints(peer.node, &missed, |_| true);
+            }
+        }
+    }
+}
+
+impl Drop for Round<'_> {
+    /// If the function of an update panics, the updates of its round are lost, but those that wait behind them are not.
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        for (key, _) in self.keys.iter().zip(&self.updates).filter(|(_, key)| !key.updates.is_empty()) {
+            self.store.replica.store.release(key.slot, &key.name, key.ballot);
+        }
+        let left: Vec<u64> = self.updates.iter().filter(|key| !key.updates.is_empty()).map(|key| key.hash).collect();
+        self.store.reschedule(|schedule, now| schedule.release(&left, Vec::new(), now, now));
+    }
+}
+
+impl RoundKey {
+    /// Draws the ballot and reserves the key, or only confirms its base if it does not change. False if it needs two rounds.
+    fn reserve(&mut self, store: &ConsistentHashingKvStore, now: UnixMs) -> bool {
+        let (Some(Computed { base, content, .. }), replica) = (&self.computed, &store.replica) else { return false };
+        if content.is_none() {
+            return replica.may_serve_reads(self.slot) && replica.store.confirm_base(self.slot, &self.name, *base, now);
+        }
+        let ballot = store.stamp_above(base.version, now);
+        let is_reserved =
+            replica.may_vote(self.slot, now) && replica.store.reserve(self.slot, &self.name, *base, ballot, now);
+        self.ballot = is_reserved.then_some(ballot);
+        is_reserved && (!is_on(Mutation::ProposerStoresFirst) || self.commit(store, now))
+    }
+
+    /// Decides by the votes, and changes the store accordingly.
+    fn decide(&mut self, store: &ConsistentHashingKvStore, now: UnixMs) -> Decision {
+        let decision = decide(self.votes, self.ballot.is_some());
+        match decision {
+            Decision::Commit if self.commit(store, now) => self.is_committed = true,
+            Decision::Commit => {
+                self.votes = self.votes.map(|vote| if vote == Vote::Accepted { Vote::Unknown } else { vote });
+                return decide(self.votes, true);
+            }
+            Decision::FallBack => store.replica.store.release(self.slot, &self.name, None),
+            Decision::Indeterminate => store.replica.store.release(self.slot, &self.name, self.ballot),
+            Decision::Wait | Decision::Revert => {}
+        }
+        decision
+    }
+
+    /// Stores the write here, if there is one. False if this replica cannot count for it any more.
+    fn commit(&self, store: &ConsistentHashingKvStore, now: UnixMs) -> bool {
+        let (Some(ballot), Some(Computed { base, content: Some((value, expires_at)), .. })) =
+            (self.ballot, &self.computed)
+        else {
+            return true;
+        };
+        let (slot, value) = (self.slot, value.as_ref().map(NewValue::from));
+        let write = UpdateWrite { slot, key: &self.name, value, expires_at: *expires_at, base: base.version };
+        store.replica.may_ack(slot) && store.replica.store.commit_reserved(&write, *base, ballot, now)
+    }
+}
+
+fn answer(update: &Submitted, reply: Bytes, for_peers: &mut PeerReplies) {
+    match &update.caller {
+        Caller::Session(results, position) => results.set(*position, Resolution::Reply(reply)),
+        &Caller::Peer(node, id) => for_peers.push(node, id, reply),
+    }
+}

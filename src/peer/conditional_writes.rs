@@ -1,0 +1,158 @@
+//! The request of updates in one round: writes that name the version from which they were computed.
+//!
+//! `RCAS count entries` has all keys of a round in one binary argument, since a replica would spend more on parsing six
+//! arguments for each key than on storing it. The reply is `OK`, or one reply for each entry. Numbers are big-endian:
+//!
+//! ```text
+//! entry = flags:u8 base:version key:bytes [ballot:version [expiry:u64] [value:bytes]]
+//! version = clock:u64 writer:u64        bytes = length:u32 byte...
+//! ```
+
+use bytes::{Buf, BufMut};
+
+use super::payload::{Format, Payload, PayloadRef};
+use super::wire::{ParseError, bulk_number, parse_number, wrong_argument};
+use crate::codec::reply;
+use crate::time::UnixMs;
+use crate::version::{Base, Hlc, Version};
+
+/// The bits of the flags that hold the value's position in [`FORMATS`].
+const FORMAT_BITS: u8 = 0b11;
+const FORMATS: [Option<Format>; 4] = [None, Some(Format::String), Some(Format::Collection), Some(Format::Delta)];
+const HAS_WRITE: u8 = 1 << 2;
+const HAS_EXPIRY: u8 = 1 << 3;
+const BASE_IS_LIVE: u8 = 1 << 4;
+const ENTRY_BYTES_MIN: usize = 21;
+
+/// One key of a round.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ConditionalWrite<'a> {
+    /// The key, of any bytes.
+    pub key: &'a [u8],
+    /// What the replica has to show.
+    pub base: Base,
+    /// The version of the write; `None` if the update changes nothing, and only the base is checked.
+    pub ballot: Option<Version>,
+    /// The value; `None` deletes.
+    pub value: Option<PayloadRef<'a>>,
+    /// When the value expires.
+    pub expires_at: Option<UnixMs>,
+}
+
+impl<'a> ConditionalWrite<'a> {
+    /// Appends the entry.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        let format = (0..).zip(FORMATS).find(|(_, format)| *format == self.value.map(|value| value.format));
+        let flag = |is_set: bool, bit| if is_set { bit } else { 0 };
+        out.push(
+            format.expect("no update writes a summary").0
+                | flag(self.ballot.is_some(), HAS_WRITE)
+                | flag(self.expires_at.is_some(), HAS_EXPIRY)
+                | flag(self.base.is_live, BASE_IS_LIVE),
+        );
+        put_version(self.base.version, out);
+        put_bytes(self.key, out);
+        if let Some(ballot) = self.ballot {
+            put_version(ballot, out);
+        }
+        if let Some(at) = self.expires_at {
+            out.put_u64(at.0);
+        }
+        if let Some(value) = self.value {
+            put_bytes(value.bytes, out);
+        }
+    }
+
+    /// Appends the request for `count` encoded entries.
+    pub(crate) fn encode_request(count: usize, entries: &[u8], out: &mut Vec<u8>) {
+        out.extend_from_slice(b"*3\r\n$4\r\nRCAS\r\n");
+        bulk_number(count as u64, out);
+        reply::bulk(out, entries);
+    }
+
+    /// Reads the arguments of the request.
+    pub(super) fn parse_all(count: &[u8], mut entries: &'a [u8]) -> Result<Vec<Self>, ParseError> {
+        // The entries hold clients' values, which do not belong in an error.
+        let malformed = || wrong_argument("number of the entries that follow", count);
+        let expected = parse_number(count).and_then(|count| usize::try_from(count).ok()).ok_or_else(malformed)?;
+        let mut writes = Vec::with_capacity(expected.min(entries.len() / ENTRY_BYTES_MIN));
+        for _ in 0..expected {
+            writes.push(Self::take(&mut entries).ok_or_else(malformed)?);
+        }
+        if entries.is_empty() { Ok(writes) } else { Err(malformed()) }
+    }
+
+    fn take(input: &mut &'a [u8]) -> Option<Self> {
+        let flags = input.try_get_u8().ok()?;
+        let has = |bit| flags & bit != 0;
+        let base = Base { version: take_version(input)?, is_live: has(BASE_IS_LIVE) };
+        let key = take_bytes(input)?;
+        let ballot = if has(HAS_WRITE) { Some(take_version(input)?) } else { None };
+        let expires_at = if has(HAS_EXPIRY) { Some(UnixMs(input.try_get_u64().ok()?)) } else { None };
+        let value = match FORMATS[usize::from(flags & FORMAT_BITS)] {
+            Some(format) => Some(Payload { format, bytes: take_bytes(input)? }),
+            None => None,
+        };
+        Some(Self { key, base, ballot, value, expires_at })
+    }
+}
+
+fn put_version(version: Version, out: &mut Vec<u8>) {
+    out.put_u64(version.hlc().0);
+    out.put_u64(version.writer_id());
+}
+
+fn take_version(input: &mut &[u8]) -> Option<Version> {
+    Some(Version::of_writer(Hlc(input.try_get_u64().ok()?), input.try_get_u64().ok()?))
+}
+
+fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    out.put_u32(bytes.len().try_into().expect("no argument has 4 GiB"));
+    out.extend_from_slice(bytes);
+}
+
+fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = input.try_get_u32().ok()? as usize;
+    input.split_off(..length)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write() -> ConditionalWrite<'static> {
+        ConditionalWrite {
+            key: b"k",
+            base: Base { version: Version::of_writer(Hlc(5), 7), is_live: true },
+            ballot: Some(Version::of_writer(Hlc(6), 8)),
+            value: Some(Payload::string(b"v")),
+            expires_at: Some(UnixMs(9)),
+        }
+    }
+
+    #[test]
+    fn an_entry_keeps_its_bytes() {
+        let (mut bytes, number) = (Vec::new(), u64::to_be_bytes);
+        write().encode(&mut bytes);
+        let (key, value) = (b"\0\0\0\x01k", b"\0\0\0\x01v");
+        assert_eq!(
+            bytes,
+            [&[0x1d][..], &number(5), &number(7), key, &number(6), &number(8), &number(9), value].concat()
+        );
+    }
+
+    #[test]
+    fn entries_survive_a_round_trip_and_are_refused_if_cut_or_miscounted() {
+        let delete = ConditionalWrite { value: None, expires_at: None, ..write() };
+        let delta = ConditionalWrite { value: Some(Payload { format: Format::Delta, bytes: b"" }), ..write() };
+        let (writes, mut bytes) = ([write(), delete, delta, ConditionalWrite { ballot: None, ..delete }], Vec::new());
+        for write in writes {
+            write.encode(&mut bytes);
+        }
+        assert_eq!(ConditionalWrite::parse_all(b"4", &bytes), Ok(writes.to_vec()));
+        assert!((0..bytes.len()).all(|end| ConditionalWrite::parse_all(b"4", &bytes[..end]).is_err()));
+        for count in ["3", "5", "x", "999999999999999"] {
+            assert!(ConditionalWrite::parse_all(count.as_bytes(), &bytes).is_err(), "{count}");
+        }
+    }
+}

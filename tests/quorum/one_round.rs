@@ -1,0 +1,123 @@
+//! Updates in one round: how long they take, and what happens when they meet.
+
+use std::sync::atomic::Ordering;
+
+use super::updates::sum_of;
+use super::*;
+use crate::support::rng::SeededRng;
+
+const DELAY: Duration = Duration::from_millis(10);
+
+async fn with_delays(setup: Setup) -> Arc<TestCluster> {
+    let cluster = setup.without_anti_entropy().start().await;
+    for (from, to) in cluster.indices().flat_map(|from| cluster.indices().map(move |to| (from, to))) {
+        cluster.network.set_delay(index(from), index(to), DELAY);
+    }
+    cluster
+}
+
+/// The reply to a command, and how many round trips it has taken.
+async fn timed(cluster: &TestCluster, node: usize, command: &str) -> (ClientReply, u128) {
+    let began = Instant::now();
+    (cluster.update(node, command).await, began.elapsed().as_millis() / (2 * DELAY).as_millis())
+}
+
+/// How many updates have taken one round, and how many have fallen back.
+fn counts(cluster: &TestCluster) -> (u64, u64) {
+    cluster.indices().map(|node| cluster.node(node)).fold((0, 0), |(done, refused), node| {
+        let counters = &node.replica().convergence;
+        (
+            done + counters.one_round_updates.load(Ordering::Relaxed),
+            refused + counters.one_round_fallbacks.load(Ordering::Relaxed),
+        )
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_takes_one_round_trip_at_any_replica_and_two_elsewhere() {
+    let cluster = with_delays(Setup::new(4, (3, 2, 1))).await;
+    let key = cluster.key_on(&[0, 1, 2]);
+    for (node, round_trips) in [1, 1, 1, 2].into_iter().enumerate() {
+        let sum = ClientReply::value(&format!(":{}", node + 1));
+        assert_eq!(timed(&cluster, node, &format!("INCR {key}")).await, (sum, round_trips));
+        let version = cluster.version_at(0, &key);
+        assert_eq!(timed(&cluster, node, &format!("SETNX {key} v")).await, (ClientReply::value(":0"), round_trips));
+        assert_eq!(cluster.version_at(0, &key), version, "nothing is written");
+    }
+    assert_eq!(counts(&cluster), (8, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn larger_quorums_keep_two_rounds() {
+    for setup in [Setup::new(3, (3, 3, 1)), Setup::new(5, (5, 3, 3)), three().old_release(&[2])] {
+        let cluster = setup.start().await;
+        assert_eq!(cluster.update(0, "INCR k").await, ClientReply::value(":1"));
+        assert_eq!(counts(&cluster), (0, 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_does_not_wait_for_a_preferred_proposer_that_hangs() {
+    let cluster = with_delays(three()).await;
+    let key = cluster.key_on(&[0, 1, 2]);
+    cluster.network.freeze(index(0));
+    assert_eq!(timed(&cluster, 1, &format!("INCR {key}")).await, (ClientReply::value(":1"), 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_gets_two_updates_in_the_wrong_order_is_sent_the_last_one() {
+    let cluster = with_delays(three()).await;
+    cluster.network.set_delay(index(0), index(2), 6 * DELAY);
+    cluster.update(0, "INCR k").await;
+    assert_eq!(cluster.update(1, "INCR k").await, ClientReply::value(":2"));
+    cluster.sleep_ms(100).await;
+    assert_eq!(cluster.value_at(2, "k").as_deref(), Some("2"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_is_behind_answers_nothing_from_its_copy() {
+    for (command, reply) in [("SETNX k 7", ":0"), ("DEL k", ":1"), ("INCR k", ":6")] {
+        let cluster = with_delays(three()).await;
+        cluster.network.set_delay(index(0), index(2), 4 * DELAY);
+        cluster.set(0, "k", "5").await;
+        assert_eq!(cluster.update(2, command).await, ClientReply::value(reply));
+        assert_eq!(counts(&cluster), (0, 1));
+    }
+}
+
+/// Clients of all nodes count on few keys and read them. The shares of refusals are those in `docs/updates.md`.
+#[tokio::test(start_paused = true)]
+async fn contention_fails_no_update_and_few_are_refused() {
+    const CLIENTS: u64 = 12;
+    const UPDATES: u64 = 200;
+    for (keys, refused_percent_max) in [(1, 2), (100, 10), (10_000, 1)] {
+        let cluster = with_delays(three().with(|config| config.request_timeout_ms = 1000)).await;
+        let mut clients = tokio::task::JoinSet::new();
+        for (client, node) in (0..CLIENTS).zip((0..3).cycle()) {
+            let (cluster, mut rng) = (Arc::clone(&cluster), SeededRng::new(client));
+            clients.spawn(async move {
+                let mut sums = Vec::new();
+                for _ in 0..UPDATES {
+                    cluster.sleep_ms(rng.within(0..20)).await;
+                    let key = format!("k{}", rng.within(0..keys));
+                    let reply = cluster.update(node, &format!("INCR {key}")).await;
+                    let sum = sum_of(&reply).unwrap_or_else(|| panic!("{reply:?}"));
+                    let read = cluster.get(node, &key).await;
+                    assert!(
+                        matches!(&read, ClientReply::Value(Some(read)) if sum <= read.parse().unwrap()),
+                        "{read:?} after {sum}"
+                    );
+                    sums.push((key, sum));
+                }
+                sums
+            });
+        }
+        let sums: std::collections::BTreeSet<_> = clients.join_all().await.into_iter().flatten().collect();
+        assert_eq!(sums.len() as u64, CLIENTS * UPDATES, "each update has a sum of its own");
+        let (done, refused) = counts(&cluster);
+        assert!(
+            100 * refused <= refused_percent_max * CLIENTS * UPDATES,
+            "{keys} keys: {done} done, {refused} refused"
+        );
+    }
+}
