@@ -63,7 +63,7 @@ pub(crate) enum DeferredCommand {
     /// SUBSCRIBE whose confirmations have been written and may leave at this time.
     ConfirmAt(Instant),
     /// RENAME, RENAMENX or COPY in several steps.
-    Rename(Box<Move>),
+    Rename(Box<Move>, Option<UpdateCommand>),
     /// WATCH, of these keys.
     Watch(Vec<Bytes>),
     /// EXEC.
@@ -118,7 +118,7 @@ impl DeferredCommand {
     /// The slots of the keys that it updates.
     pub(crate) fn updated_slots(&self) -> SmallVec<[Slot; 2]> {
         match self {
-            Self::Rename(task) => task.slots().into(),
+            Self::Rename(task, _) => task.slots().into(),
             Self::Exec(execution) => execution.slots(),
             Self::UpdateEach(updates) => updates.iter().map(|update| update.slot).collect(),
             _ => SmallVec::new(),
@@ -159,8 +159,8 @@ pub(crate) async fn run_deferred(
             }
             Err(error) => Err(error),
         },
-        DeferredCommand::Rename(task) => {
-            rename::run(server, *task, out).await;
+        DeferredCommand::Rename(task, transaction) => {
+            rename::run(server, *task, transaction, out).await;
             Ok(())
         }
         DeferredCommand::Watch(keys) => transaction::watch(store, state, keys).await.map(|()| reply::ok(out)),

@@ -73,3 +73,24 @@ fn a_transaction_with_more_keys_than_a_round_can_take_is_refused_and_locks_none(
     assert!(refusal.is_error("ERR not done: more than"), "{refusal:?}");
     assert_eq!(ask(&mut client, "INCR 0"), Reply::Integer(1));
 }
+
+#[test]
+fn a_renamed_key_has_exactly_one_name_at_any_time_and_may_be_large() {
+    let cluster = Cluster::start(&Layout { request_timeout_ms: 5000, ..Layout::of(NODES) });
+    let (mut renamer, mut reader) = (cluster.node(0).client(), cluster.node(1).client());
+    let mut rename_through_all = move |value: &str, rounds: usize| {
+        assert_eq!(renamer.ask(&["SET", "n0", value]), Reply::ok());
+        for step in 0..4 * rounds {
+            assert_eq!(ask(&mut renamer, &format!("RENAME n{} n{}", step % 4, (step + 1) % 4)), Reply::ok());
+        }
+        assert_eq!(ask(&mut renamer, "STRLEN n0"), Reply::Integer(value.len().try_into().unwrap()));
+    };
+    rename_through_all(&"x".repeat(9 << 20), 1);
+    rename_through_all("v", 0);
+    let renaming = std::thread::spawn(move || rename_through_all("v", 20));
+    while !renaming.is_finished() {
+        let count = "return redis.call('EXISTS', unpack(KEYS))";
+        assert_eq!(reader.ask(&["EVAL", count, "4", "n0", "n1", "n2", "n3"]), Reply::Integer(1));
+    }
+    renaming.join().unwrap();
+}

@@ -2,9 +2,8 @@
 //!
 //! What is atomic and what is not:
 //!
-//! * Where both keys have the same replicas, they are one update. No client sees an intermediate state, and all of it
-//!   happens or nothing.
-//! * Otherwise, and while nodes of the first release are left in the cluster, no single update can change both keys, so
+//! * Where a transaction can have both keys, they are one update. All of it happens or nothing.
+//! * Beyond the limits of distributed transactions, and while nodes of the first release are left in the cluster,
 //!   the coordinator runs several, each of one key: it reads the source, writes the destination, deletes the source if
 //!   that still holds what was read, and gives the destination its true expiry. If the source has changed it starts
 //!   over, a few times at most.
@@ -33,6 +32,7 @@ use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::command::updates;
 use crate::command::updates::moves::parse_copy_options;
+use crate::coordinator::UpdateCommand;
 use crate::ring::Slot;
 
 use sequence::{MoveSequence, NextStep};
@@ -81,12 +81,21 @@ impl Context<'_> {
             return served;
         }
         let task = Move { kind, source: request.bytes(1), destination: request.bytes(2) };
-        Ok(Flow::defer(DeferredCommand::Rename(Box::new(task))))
+        let is_distributed = slots[0] != slots[1] && store.check_transaction(&slots).is_ok();
+        let transaction = is_distributed.then(|| self.to_update(self.slot, &[1, 2]));
+        Ok(Flow::defer(DeferredCommand::Rename(Box::new(task), transaction)))
     }
 }
 
-/// Renames or copies in several steps and appends the reply to `out`.
-pub(crate) async fn run(server: &Server, task: Move, out: &mut Vec<u8>) {
+/// Renames or copies by a distributed `transaction`, or else in several steps, and appends the reply to `out`.
+pub(crate) async fn run(server: &Server, task: Move, transaction: Option<UpdateCommand>, out: &mut Vec<u8>) {
+    if let Some(transaction) = transaction {
+        let reply = updates::run(server, transaction).await;
+        // The values are too large for it.
+        if !reply.starts_with(b"-CROSSSLOT") {
+            return out.extend_from_slice(&reply);
+        }
+    }
     let (mut sequence, mut update) = MoveSequence::begin(task, new_id(server));
     loop {
         match sequence.next(updates::run(server, update).await) {
