@@ -137,7 +137,9 @@ impl ConsistentHashingKvStore {
         }
         if is_alone {
             self.apply_local(&mut group.updates, false);
-        } else if let Err(error) = self.check_key_count(group.keys.len()) {
+        } else if let Err(error) = self.check_key_count(group.keys.len())
+            && !group.updates.iter().all(|update| update.command.may_be_divided())
+        {
             for update in group.updates.drain(..) {
                 self.send_reply(update.reply_to, transaction_error_reply(&error));
             }

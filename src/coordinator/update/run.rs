@@ -131,6 +131,13 @@ impl UpdateCommand {
         act(&UpdateRef { slot, keys: &keys, args: &args, protocol, update_fn })
     }
 
+    /// Whether its keys may be written one by one if they are too many for a transaction. The first release did that, with
+    /// any number of keys.
+    pub(super) fn may_be_divided(&self) -> bool {
+        let is_named = |name: &[u8]| self.args.first().is_some_and(|word| word.eq_ignore_ascii_case(name));
+        (is_named(b"MSETNX") || is_named(b"BITOP")) && self.slots().len() == 1
+    }
+
     pub(super) fn is_open(&self) -> bool {
         self.args.first().is_some_and(|name| name == OPEN_UPDATE)
     }

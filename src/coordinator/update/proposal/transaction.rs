@@ -28,7 +28,8 @@ impl Proposal {
     pub(super) fn begin_transaction(&mut self, store: &ConsistentHashingKvStore) {
         let replica = &store.replica;
         // With nodes of an earlier release, keys of one slot are written one by one.
-        if self.keys.len() == 1 || !replica.all_support(Feature::Transactions) {
+        let is_divided = || store.check_key_count(self.keys.len()).is_err() && self.updates[0].command.may_be_divided();
+        if self.keys.len() == 1 || is_divided() || !replica.all_support(Feature::Transactions) {
             self.transaction = None;
             return;
         }
