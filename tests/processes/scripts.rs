@@ -83,3 +83,22 @@ fn a_script_in_a_transaction_is_part_of_its_one_update() {
     assert!(ask(&mut client, "EXEC").is_error("ERR the script was ended"));
     assert_eq!(ask(&mut client, "GET a"), Reply::Null);
 }
+
+#[test]
+fn a_script_lists_and_deletes_keys_of_all_nodes() {
+    const SCAN: &str = "local cursor, count = '0', 0 repeat local page = redis.call('SCAN', cursor, unpack(ARGV)) \
+                        cursor, count = page[1], count + #page[2] until cursor == '0' return count";
+    const CLEAR: &str = "local keys = redis.call('KEYS', 'k1?') for _, key in ipairs(keys) do redis.call('DEL', key) end \
+                         return {#keys, #redis.call('KEYS', 'k1?')}";
+    let cluster = start(5, 3);
+    let mut client = cluster.node(0).client();
+    let pairs: Vec<String> = (0..2500).map(|key| format!("k{key} v")).collect();
+    assert_eq!(ask(&mut client, &format!("MSET {}", pairs.join(" "))), Reply::ok());
+    ask(&mut client, "SADD k2x member");
+    assert_eq!(ask(&mut client, "WAIT 2 0"), Reply::Integer(2));
+    assert_eq!(client.ask(&["EVAL", "return redis.call('DBSIZE')", "1", "k0"]), Reply::Integer(2501));
+    assert_eq!(client.ask(&["EVAL", SCAN, "0"]), Reply::Integer(2501));
+    assert_eq!(client.ask(&["EVAL", SCAN, "0", "MATCH", "k2?", "TYPE", "set"]), Reply::Integer(1));
+    assert_eq!(client.ask(&["EVAL", CLEAR, "0"]), Reply::Array([10, 0].map(Reply::Integer).into()));
+    assert_eq!(ask(&mut client, "KEYS k1?"), Reply::Array(Vec::new()));
+}

@@ -16,6 +16,7 @@ use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange, Scann
 use crate::database::{Database, name_of};
 use crate::ring::Slot;
 use crate::topology::Quorum;
+use crate::value::Kind;
 
 use super::cursor::CursorFormat;
 
@@ -41,6 +42,29 @@ impl ScanRequest {
     /// The request for all keys that match, at once.
     pub(crate) fn all(pattern: Pattern) -> Self {
         Self { range: Some(pattern.range()), count: usize::MAX, pattern, kind: None }
+    }
+
+    /// Whether keys of this type are returned.
+    pub(crate) fn wants(&self, kind: Kind) -> bool {
+        self.kind.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(kind.name().as_bytes()))
+    }
+
+    /// For each key, whether it has the wanted type.
+    pub(crate) async fn check_types(
+        &self,
+        store: &ConsistentHashingKvStore,
+        quorum: Quorum,
+        keys: &[Bytes],
+    ) -> Result<Vec<bool>, QuorumError> {
+        if self.kind.is_none() {
+            return Ok(vec![true; keys.len()]);
+        }
+        let mut are_wanted = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(TYPES_AT_ONCE) {
+            let values = store.read_all(quorum, keys).await?.into_iter().map(|record| record?.value);
+            are_wanted.extend(values.map(|value| value.is_some_and(|value| self.wants(value.kind()))));
+        }
+        Ok(are_wanted)
     }
 }
 
@@ -146,15 +170,8 @@ pub(crate) async fn serve_scan(
     };
     let mut found = scanned.keys;
     found.retain(|key| Database::of(key) == database && request.pattern.matches(name_of(key)));
-    if let Some(wanted) = &request.kind {
-        let mut kinds = Vec::with_capacity(found.len());
-        for keys in found.chunks(TYPES_AT_ONCE) {
-            kinds.extend(store.read_all(quorum, keys).await?.into_iter().map(|record| Some(record?.value?.kind())));
-        }
-        let mut kinds = kinds.into_iter();
-        found
-            .retain(|_| kinds.next().flatten().is_some_and(|kind| wanted.eq_ignore_ascii_case(kind.name().as_bytes())));
-    }
+    let mut are_wanted = request.check_types(store, quorum, &found).await?.into_iter();
+    found.retain(|_| are_wanted.next() == Some(true));
     let cursors = CursorFormat::negotiated(store);
     reply::array(out, 2);
     reply::bulk(out, scanned.next.map_or(0, |place| cursors.encode(place)).to_string().as_bytes());

@@ -91,7 +91,7 @@ impl ConsistentHashingKvStore {
             }
             let (update, store) = (UpdateRef { keys: &keys, ..*update }, &self.replica.store);
             let holds_locks = run.is_multiple_of(RUNS_PER_LOCKED_RUN);
-            let scope = RunScope { replica: &self.replica, holds_locks, may_block, listings };
+            let scope = RunScope { holds_locks, ..RunScope::new(self, may_block, listings) };
             let dropped = match slots[..] {
                 _ if !holds_locks => self.run_unlocked(&update, scope, now, out),
                 [slot] => store.edit(slot, now, |editor| self.run_locked(&update, scope, editor, now, out)),

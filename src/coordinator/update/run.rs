@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 
 use super::{Change, Changes, CurrentValue, UpdateCommand, UpdateContext, UpdateRef};
 use crate::codec::reply;
+use crate::coordinator::ConsistentHashingKvStore;
 use crate::database::Database;
 use crate::peer::Feature;
 use crate::pubsub::OwnedMessage;
@@ -20,7 +21,7 @@ use crate::replica::Replica;
 use crate::ring::Slot;
 use crate::store::Record;
 use crate::time::UnixMs;
-use crate::value::{Kind, Value};
+use crate::value::Value;
 use crate::version::Version;
 
 /// The first word of an *open* update: one that may use keys that it does not name.
@@ -31,12 +32,21 @@ pub const OPEN_UPDATE: &[u8] = b"ROPEN";
 pub struct RunScope<'a> {
     /// The node.
     pub replica: &'a Replica,
+    /// Its coordinator, for a run that may block.
+    pub coordinator: &'a ConsistentHashingKvStore,
     /// Whether slots are locked, so that the store must not be used.
     pub holds_locks: bool,
     /// Whether the thread serves no clients, so that the run may take long.
     pub may_block: bool,
     /// What earlier runs of the same update have listed.
     pub listings: &'a KeyListings,
+}
+
+impl<'a> RunScope<'a> {
+    /// The scope of a run without locks.
+    pub(super) fn new(coordinator: &'a ConsistentHashingKvStore, may_block: bool, listings: &'a KeyListings) -> Self {
+        Self { replica: &coordinator.replica, coordinator, holds_locks: false, may_block, listings }
+    }
 }
 
 /// The results of an update's KEYS, SCAN and DBSIZE, by database and words. All its runs get the same ones; otherwise
@@ -46,8 +56,8 @@ pub type KeyListings = Mutex<BTreeMap<(Database, Vec<Vec<u8>>), Arc<KeyListing>>
 /// Keys of consecutive slots.
 #[derive(Default)]
 pub struct KeyListing {
-    /// The keys that match, with their types.
-    pub keys: Vec<(Bytes, Kind)>,
+    /// The keys that match, each with whether it has the wanted type.
+    pub keys: Vec<(Bytes, bool)>,
     /// How many keys the slots have.
     pub count: usize,
     /// The number of the first slot that is not included.

@@ -101,7 +101,7 @@ impl ConsistentHashingKvStore {
 
     fn run_without_keys(&self, command: &UpdateCommand, may_block: bool) -> (RunResult, Vec<u8>) {
         let (listings, mut out) = (&KeyListings::default(), Vec::new());
-        let scope = RunScope { replica: &self.replica, holds_locks: false, may_block, listings };
+        let scope = RunScope::new(self, may_block, listings);
         (command.with_ref(|update| update.run(&[], scope, self.replica.wall.now(), &mut out)), out)
     }
 }

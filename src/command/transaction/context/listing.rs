@@ -1,18 +1,19 @@
-//! KEYS, SCAN and DBSIZE within an update: what this node's store has, corrected by the working copies.
+//! KEYS, SCAN and DBSIZE within an update: the keys of this node or of the cluster, corrected by the working copies.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
 
 use crate::codec::reply;
 use crate::command::catalog::spec::CommandId;
 use crate::command::errors::CommandError;
 use crate::command::key::cursor::CursorFormat;
 use crate::command::key::scan::{self, Pattern, ScanRequest};
-use crate::coordinator::{Interruption, KeyListing, RunScope, ScanRange};
+use crate::coordinator::{ConsistentHashingKvStore, Interruption, KeyListing, QuorumError, RunScope, ScanRange};
 use crate::database::{Database, name_of};
 use crate::ring::{ScanPosition, Slot};
-use crate::value::Kind;
 
 use super::TransactionContext;
 
@@ -20,8 +21,9 @@ use super::TransactionContext;
 const LISTED_BYTES_MAX: usize = 64 << 20;
 const ENTRY_BYTES: usize = 64;
 
-const NOT_ALL_KEYS: &str = "ERR KEYS, SCAN and DBSIZE work in scripts only where a node keeps all keys and is in sync: \
-                            use SCAN before the script, and pass the keys to it";
+/// A listing from other nodes has at least so many keys, since each costs a round trip to all of them.
+const CLUSTER_PAGE_KEYS: usize = 2048;
+
 const TOO_MANY: &str = "ERR a script can list 64 MB of keys at most: divide its work among several calls";
 
 impl TransactionContext<'_> {
@@ -39,8 +41,7 @@ impl TransactionContext<'_> {
             _ => ScanRequest::all(Pattern::Any),
         };
         let range = request.range.unwrap_or(ScanRange { until: 0, ..ScanRange::ALL });
-        let scope = self.scope.filter(|scope| scope.replica.topology.is_fully_replicated());
-        let scope = scope.ok_or_else(|| CommandError::text(NOT_ALL_KEYS))?;
+        let scope = self.scope.ok_or(CommandError::NotInUpdate("scan"))?;
         let query = (database, args.iter().map(|word| word.to_vec()).collect());
         let known = scope.listings.lock().get(&query).cloned();
         let listing = match known {
@@ -81,11 +82,11 @@ impl TransactionContext<'_> {
             self.interruption = Some(Interruption::NeedsStore);
             return Ok(None);
         }
+        if !scope.replica.topology.is_fully_replicated() || scope.replica.syncing.count() > 0 {
+            return self.fetch_listing(scope, (database, range), wanted);
+        }
         let (store, mut listing) = (&scope.replica.store, KeyListing { end: range.until, ..KeyListing::default() });
         for slot in (range.from.slot().number()..range.until).filter_map(Slot::new) {
-            if !scope.replica.may_serve_reads(slot) {
-                return Err(CommandError::text(NOT_ALL_KEYS));
-            }
             let count = store.live_keys_in(slot, database);
             listing.count += count;
             let Some(request) = wanted.filter(|_| count > 0) else { continue };
@@ -96,12 +97,41 @@ impl TransactionContext<'_> {
             let is_wanted = |key: &[u8]| Database::of(key) == database && request.pattern.matches(name_of(key));
             let found = store.list(slot, self.now, is_wanted);
             self.count_listed(found.iter().map(|(key, _)| key.len() + ENTRY_BYTES).sum())?;
-            listing.keys.extend(found);
+            listing.keys.extend(found.into_iter().map(|(key, kind)| (key, request.wants(kind))));
             if listing.count >= request.count {
                 listing.end = slot.number() + 1;
                 break;
             }
         }
+        Ok(Some(listing))
+    }
+
+    /// As [`Self::read_listing`], from all nodes. That blocks the thread.
+    fn fetch_listing(
+        &mut self,
+        scope: RunScope<'_>,
+        keys: (Database, ScanRange),
+        wanted: Option<&ScanRequest>,
+    ) -> Result<Option<KeyListing>, CommandError> {
+        let (runtime, time_left) = (Handle::current(), self.time_left());
+        let fetch =
+            || runtime.block_on(async { timeout(time_left, list_cluster(scope.coordinator, keys, wanted)).await });
+        // This thread may be driving the update's round, and a runtime cannot be entered twice.
+        let on_other_thread = || {
+            std::thread::scope(|threads| {
+                let thread = std::thread::Builder::new().spawn_scoped(threads, fetch)?;
+                Ok::<_, std::io::Error>(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            })
+        };
+        let fetched = scope.may_block.then(on_other_thread).transpose();
+        let Some(Ok(listed)) = fetched.map_err(|error| CommandError::text(format!("ERR cannot list keys: {error}")))?
+        else {
+            self.time_out();
+            return Ok(None);
+        };
+        // As NOQUORUM, it would say that the whole script has had no effect.
+        let listing = listed.map_err(|error| CommandError::text(format!("ERR cannot list keys: {error}")))?;
+        self.count_listed(listing.keys.iter().map(|(key, _)| key.len() + ENTRY_BYTES).sum())?;
         Ok(Some(listing))
     }
 
@@ -123,27 +153,52 @@ impl TransactionContext<'_> {
         (database, range): (Database, ScanRange),
         request: &ScanRequest,
     ) -> Vec<&'k [u8]> {
-        let kind_at = |position| self.current(position).map(|current| current.value.kind());
-        let listed = listing
-            .keys
-            .iter()
-            .map(|(key, kind)| (&**key, self.positions.get(&**key).map_or(Some(*kind), |&position| kind_at(position))));
+        let has_type = |position| self.current(position).is_some_and(|current| request.wants(current.value.kind()));
+        let listed = listing.keys.iter().map(|(key, had_type)| {
+            (&**key, self.positions.get(&**key).map_or(*had_type, |&position| has_type(position)))
+        });
         let slots = range.from.slot().number()..listing.end;
-        let created = self.created.iter().map(|&position| (&*self.keys[position].name, kind_at(position)));
+        let created = self.created.iter().map(|&position| (&*self.keys[position].name, has_type(position)));
         let created = created.filter(|(key, _)| {
             Database::of(key) == database
                 && slots.contains(&Slot::of_key(key).number())
                 && request.pattern.matches(name_of(key))
         });
-        let is_wanted =
-            |kind: Kind| request.kind.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(kind.name().as_bytes()));
-        let mut names: Vec<&[u8]> = listed
-            .chain(created)
-            .filter(|(_, kind)| kind.is_some_and(is_wanted))
-            .map(|(key, _)| name_of(key))
-            .collect();
+        let mut names: Vec<&[u8]> =
+            listed.chain(created).filter(|(_, is_wanted)| *is_wanted).map(|(key, _)| name_of(key)).collect();
         names.sort_unstable();
         names.dedup();
         names
     }
+}
+
+/// Lists whole slots of the cluster until they have the `wanted` number of keys or too many bytes, or only counts all.
+async fn list_cluster(
+    store: &ConsistentHashingKvStore,
+    (database, range): (Database, ScanRange),
+    wanted: Option<&ScanRequest>,
+) -> Result<KeyListing, QuorumError> {
+    let mut listing = KeyListing { end: range.until, ..KeyListing::default() };
+    let Some(request) = wanted else {
+        listing.count = store.count_keys(database).await?.try_into().unwrap_or(usize::MAX);
+        return Ok(listing);
+    };
+    let (mut keys, mut bytes, mut last_slot) = (Vec::new(), 0, range.from.slot());
+    let visit = |key: &[u8]| {
+        let slot = Slot::of_key(key);
+        if std::mem::replace(&mut last_slot, slot) != slot && listing.count >= request.count.max(CLUSTER_PAGE_KEYS) {
+            listing.end = slot.number();
+            return false;
+        }
+        listing.count += 1;
+        if Database::of(key) == database && request.pattern.matches(name_of(key)) {
+            bytes += key.len() + ENTRY_BYTES;
+            keys.push(Bytes::copy_from_slice(key));
+        }
+        bytes <= LISTED_BYTES_MAX
+    };
+    store.walk(range, visit).await?;
+    let have_type = request.check_types(store, store.quorum(), &keys).await?;
+    listing.keys = keys.into_iter().zip(have_type).collect();
+    Ok(listing)
 }

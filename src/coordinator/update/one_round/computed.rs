@@ -3,12 +3,12 @@
 use smallvec::{SmallVec, smallvec};
 
 use super::submission::Submitted;
+use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::key_write::{KeyContent, delta_of};
 use crate::coordinator::prepare::LONG_BYTES;
 use crate::coordinator::update::command::CurrentValue;
 use crate::coordinator::update::run::{KeyListings, RunScope};
 use crate::peer::{ConditionalWrite, Format, Payload};
-use crate::replica::Replica;
 use crate::store::Record;
 use crate::time::UnixMs;
 use crate::value::Value;
@@ -37,8 +37,13 @@ pub(super) struct Computed {
 
 impl Computed {
     /// Runs the updates one after the other. `None` if they need two rounds.
-    pub(super) fn new(replica: &Replica, updates: &[Submitted], now: UnixMs, replies: &mut Replies) -> Option<Self> {
-        let first = &updates.first()?.command;
+    pub(super) fn new(
+        store: &ConsistentHashingKvStore,
+        updates: &[Submitted],
+        now: UnixMs,
+        replies: &mut Replies,
+    ) -> Option<Self> {
+        let (replica, first) = (&store.replica, &updates.first()?.command);
         let (base, record) = replica.store.base(first.slot, &first.keys[0], now);
         // The ballot is not drawn yet. To a WATCH, any other version than the base's is a change.
         let version = Version::of_writer(base.version.hlc().next(), u64::MAX);
@@ -50,7 +55,8 @@ impl Computed {
                     value.as_ref().map(|value| CurrentValue { value: value.as_ref(), expires_at: *at, version })
                 }
             };
-            let scope = RunScope { replica, holds_locks: false, may_block: false, listings: &KeyListings::default() };
+            let listings = KeyListings::default();
+            let scope = RunScope::new(store, false, &listings);
             let result = command.with_ref(|update| {
                 let current: SmallVec<[_; 2]> = smallvec![current; update.keys.len()];
                 update.run(&current, scope, now, &mut replies.bytes)

@@ -133,7 +133,7 @@ impl<'a> Round<'a> {
                 slot: updates[0].command.slot,
                 name: updates[0].command.keys[0].clone(),
                 first_reply: replies.ends.len(),
-                computed: Computed::new(&self.store.replica, updates, now, &mut replies),
+                computed: Computed::new(self.store, updates, now, &mut replies),
                 ballot: None,
                 votes: [Vote::Absent; 2],
                 is_committed: false,

@@ -12,7 +12,6 @@ use crate::coordinator::prepare::PrepareOptions;
 use crate::coordinator::update::run::{RunResult, RunScope};
 use crate::coordinator::{ConsistentHashingKvStore, CurrentValue};
 use crate::peer::Feature;
-use crate::replica::Replica;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
@@ -24,7 +23,7 @@ impl Proposal {
         if !update.command.is_open() || self.is_slow || self.extensions > 0 {
             return;
         }
-        let scope = RunScope { replica, holds_locks: false, may_block: false, listings: &update.listings };
+        let scope = RunScope::new(store, false, &update.listings);
         let (result, _) =
             update.command.with_ref(|update| update.run_on_copies(scope, replica.wall.now(), &mut Vec::new()));
         if !result.more_keys.is_empty() && self.extend(store, result.more_keys.clone()) {
@@ -38,7 +37,7 @@ impl Proposal {
         let now = self.repeated_time.take().unwrap_or_else(|| store.replica.wall.now());
         let (mut incomplete, mut missing) = (Vec::new(), Vec::new());
         for place in 0..self.updates.len() {
-            let result = self.apply_update(place, &store.replica, now);
+            let result = self.apply_update(place, store, now);
             if result.is_too_slow() {
                 self.repeat_slowly();
                 return false;
@@ -69,7 +68,7 @@ impl Proposal {
 
     /// Runs one update and applies its changes. Those of an incomplete one count, too, so that the updates behind it
     /// find the keys that they will need.
-    fn apply_update(&mut self, place: usize, replica: &Replica, now: UnixMs) -> RunResult {
+    fn apply_update(&mut self, place: usize, store: &ConsistentHashingKvStore, now: UnixMs) -> RunResult {
         let (update, mut out) = (&self.updates[place], Vec::new());
         let positions: SmallVec<[usize; 2]> = match self.keys.len() {
             1 => update.command.keys.iter().map(|_| 0).collect(),
@@ -78,7 +77,7 @@ impl Proposal {
         let mut result = {
             let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
                 positions.iter().map(|&position| self.keys[position].current_value(now)).collect();
-            let scope = RunScope { replica, holds_locks: false, may_block: self.is_slow, listings: &update.listings };
+            let scope = RunScope::new(store, self.is_slow, &update.listings);
             update.command.with_ref(|update| update.run(&current, scope, now, &mut out))
         };
         for (key, change) in result.changes.drain(..) {
