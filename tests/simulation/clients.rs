@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::simulation::Simulation;
+use crate::support::cluster::transfers::OPEN_TRANSFER;
 use crate::support::cluster::{self, ClientReply, TOTAL, TRANSFER};
 use crate::support::history::Action;
 use crate::support::rng::SeededRng;
@@ -75,7 +76,14 @@ impl SimClient {
             false => {
                 let (from, step) = (self.rng.index(accounts.len()), 1 + self.rng.index(accounts.len() - 1));
                 let to = (from + step) % accounts.len();
-                format!("{TRANSFER} {} {} {}", accounts[from], accounts[to], self.rng.within(1..100))
+                let (from, to, amount) = (&accounts[from], &accounts[to], self.rng.within(1..100).cast_signed());
+                match if simulation.has_watchers { amount % 5 } else { 0 } {
+                    1 => return self.watch_and_add(node, &[(from, -amount), (to, amount)]).await,
+                    // This would undo half of a transfer that it had not noticed.
+                    2 => return self.watch_and_add(node, &[(from, 0)]).await,
+                    3 => format!("{OPEN_TRANSFER} {from} {to} {amount}"),
+                    _ => format!("{TRANSFER} {from} {to} {amount}"),
+                }
             }
         };
         let timeout = self.timeout();
@@ -85,6 +93,13 @@ impl SimClient {
         simulation.history.log(format!("client {} gets of {node}: {reply:?}", self.number));
         let is_whole = !matches!(&reply, ClientReply::Value(Some(total)) if total != ":0");
         assert!(is_whole, "transactions took effect in part: {command}: {reply:?}");
+    }
+
+    async fn watch_and_add(&self, node: usize, amounts: &[(&str, i64)]) {
+        let Simulation { cluster, history, .. } = &*self.simulation;
+        history.log(format!("client {} watches at {node}: {amounts:?}", self.number));
+        let reply = cluster.watch_and_add(node, amounts).await;
+        history.log(format!("client {} gets of {node}: {reply:?}", self.number));
     }
 
     async fn read(&mut self, node: usize) {

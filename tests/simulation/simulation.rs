@@ -33,6 +33,8 @@ pub(crate) struct Simulation {
     pub(crate) keys: Vec<String>,
     /// The keys of transfers.
     pub(crate) accounts: Vec<String>,
+    /// Whether transfers also use WATCH and keys that they do not declare.
+    pub(crate) has_watchers: bool,
     /// In every other seed of the themes of transactions, clients work on collections, too.
     pub(crate) collections: Option<Collections>,
     /// Wakes the clients when a fault has happened or is about to.
@@ -62,6 +64,7 @@ impl Simulation {
             history,
             keys,
             accounts,
+            has_watchers: seed % 7 > 3,
             client_wakeup: Notify::new(),
             are_clocks_wrong: AtomicBool::default(),
         });

@@ -7,7 +7,7 @@ pub(crate) mod disks;
 pub(crate) mod members;
 mod reply;
 mod setup;
-mod transfers;
+pub(crate) mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

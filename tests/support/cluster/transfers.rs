@@ -6,15 +6,20 @@ use ringkv::command::parse_update;
 use ringkv::coordinator::{Change, UpdateCommand, UpdateContext};
 use ringkv::ring::Slot;
 
+use super::{ClientReply, TestCluster};
+
 /// Moves an amount from one account to another: `TRANSFER from to amount`.
 pub(crate) const TRANSFER: &str = "TRANSFER";
+/// The same, but like a script it finds out about the second account only when it runs.
+pub(crate) const OPEN_TRANSFER: &str = "OPENTRANSFER";
 /// Adds up accounts: `TOTAL account..`.
 pub(crate) const TOTAL: &str = "TOTAL";
 
-/// As the commands' own parser, which does not know these two.
+/// As the commands' own parser, which does not know these.
 pub(crate) fn parse(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateCommand, String> {
     let (keys, update_fn): (&[Bytes], fn(&mut UpdateContext<'_>)) = match &args[0] {
         name if name == TRANSFER => (&args[1..3], transfer),
+        name if name == OPEN_TRANSFER => (&args[1..2], transfer),
         name if name == TOTAL => (&args[1..], total),
         _ => return parse_update(args, protocol),
     };
@@ -29,6 +34,9 @@ fn balance(context: &UpdateContext<'_>, account: usize) -> i64 {
 }
 
 fn transfer(context: &mut UpdateContext<'_>) {
+    if context.keys.len() < 2 {
+        return context.more_keys.push(Bytes::copy_from_slice(context.args[2]));
+    }
     let amount: i64 = std::str::from_utf8(context.args[3]).expect("digits").parse().expect("a number");
     for (account, change) in [(0, -amount), (1, amount)] {
         let value = (balance(context, account) + change).to_string().into();
@@ -40,4 +48,35 @@ fn transfer(context: &mut UpdateContext<'_>) {
 fn total(context: &mut UpdateContext<'_>) {
     let total = (0..context.current.len()).map(|account| balance(context, account)).sum();
     reply::integer(context.out, total);
+}
+
+impl TestCluster {
+    /// Adds amounts to accounts as a client with WATCH does: it reads them, and writes the sums if they are unchanged.
+    pub(crate) async fn watch_and_add(&self, node: usize, amounts: &[(&str, i64)]) -> ClientReply {
+        let node = self.node(node);
+        let keys: Vec<Bytes> = amounts.iter().map(|(key, _)| Bytes::copy_from_slice(key.as_bytes())).collect();
+        let work = async {
+            let records = match node.store.read_all(node.store.quorum(), &keys).await {
+                Ok(records) => records,
+                Err(error) => return ClientReply::NotWritten(error.to_string()),
+            };
+            let mut words = vec![Bytes::from("REXEC"), format!("{}{}", keys.len(), " 3".repeat(keys.len())).into()];
+            let mut commands = Vec::new();
+            for ((key, record), (_, amount)) in keys.iter().zip(records).zip(amounts) {
+                let found =
+                    record.and_then(|record| Some((record.version.to_string(), record.value?.string()?.clone())));
+                let (version, digits) = found.unwrap_or_else(|| ("-".to_owned(), "0".into()));
+                let balance: i64 = String::from_utf8_lossy(&digits).parse().expect("a number");
+                words.extend([key.clone(), version.into()]);
+                commands.extend(["SET".into(), key.clone(), (balance + amount).to_string().into()]);
+            }
+            let exec = parse_update([words, commands].concat(), Protocol::Resp2).expect("a transaction");
+            match &node.store.update(vec![exec]).await[0][..] {
+                b"*-1\r\n" => ClientReply::nil(),
+                [b'*', ..] => ClientReply::value(":0"),
+                error => ClientReply::of_update(error),
+            }
+        };
+        node.serve(work).await.unwrap_or(ClientReply::Died)
+    }
 }
