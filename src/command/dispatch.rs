@@ -11,12 +11,13 @@ use crate::time::UnixMs;
 
 use super::admin::{cluster, config_get, config_set, info, latency, ready, slowlog};
 use super::batch::RequestBatch;
+use super::blocking::BlockingCommand;
 use super::catalog::spec::{CommandId, CommandSpec, Flags};
 use super::catalog::table;
 use super::catalog::unsupported::Reason;
 use super::client::client_registry::Client;
 use super::client::{client_commands, connection, control, monitor, tracking};
-use super::deferred::Task;
+use super::deferred::{Deferred, DeferredCommand, DeferredContext};
 use super::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
 use super::internal::peer_commands;
 use super::key::expiry::ExpiryUnit;
@@ -29,13 +30,11 @@ use super::server::Server;
 use super::string::lcs;
 use super::transaction::Admission;
 
-pub(super) use super::deferred::DeferredCommand;
-
 /// Serves a command that needs the node or the connection.
 pub(super) type Serve = fn(&mut Context<'_>) -> Result<Flow, CommandError>;
 
 /// What the session does after a command was dispatched.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Flow {
     /// Continues with the next command.
     Next,
@@ -48,6 +47,8 @@ pub(crate) enum Flow {
     Barrier,
     /// Ends the batch and runs this command on its own.
     Defer(Box<DeferredCommand>),
+    /// Ends the batch and waits for other clients.
+    Block(Box<BlockingCommand>),
     /// Ends the batch and waits for other replicas.
     Wait(Box<WaitRequest>),
     /// Ends the batch, sends the replies and closes the connection.
@@ -57,13 +58,18 @@ pub(crate) enum Flow {
 impl Flow {
     /// Creates a [`Flow::Defer`]. The command is boxed to keep `Flow` small, because every command returns one and
     /// hardly any is deferred.
-    pub(super) fn defer(command: DeferredCommand) -> Self {
-        Self::Defer(Box::new(command))
+    pub(super) fn defer(work: impl Deferred) -> Self {
+        Self::Defer(Box::new(DeferredCommand(Box::new(work))))
     }
 
     /// Ends the batch and awaits `reply`, which returns the command's encoded reply.
     pub(super) fn task(reply: impl Future<Output = Vec<u8>> + Send + 'static) -> Self {
-        Self::defer(DeferredCommand::Task(Task::new(reply)))
+        Self::defer(move |DeferredContext { batch, .. }| {
+            Box::pin(async move {
+                batch.out.extend_from_slice(&reply.await);
+                Ok(())
+            })
+        })
     }
 }
 
@@ -223,7 +229,7 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
 #[inline(never)]
 fn record_time(flow: &Flow, elapsed: Option<Duration>, batch: &mut RequestBatch) -> Option<Duration> {
     match flow {
-        Flow::Barrier | Flow::Defer(_) | Flow::Wait(_) => batch.timer.discard_last(),
+        Flow::Barrier | Flow::Defer(_) | Flow::Block(_) | Flow::Wait(_) => batch.timer.discard_last(),
         Flow::Resume(_) => batch.timer.suspend(elapsed.unwrap_or_default()),
         Flow::Next | Flow::Yield | Flow::Close => return elapsed.map(|own| batch.timer.end_timed(own)),
     }
@@ -327,10 +333,10 @@ impl Context<'_> {
             Id::Del | Id::Unlink => Ok(self.delete()),
             Id::Exists | Id::Touch => Ok(self.count_existing()),
             Id::Rename | Id::RenameNx | Id::Copy => self.move_key(spec),
-            Id::DbSize => Ok(Flow::defer(DeferredCommand::CountKeys)),
+            Id::DbSize => Ok(scan::count_keys()),
             Id::Scan => scan::scan(self),
             Id::Keys => Ok(scan::keys(self)),
-            Id::RandomKey => Ok(Flow::defer(DeferredCommand::RandomKey)),
+            Id::RandomKey => Ok(scan::random_key()),
             Id::Wait => wait::parse(self),
             Id::FlushAll | Id::FlushDb => config_get::flush(self),
             Id::Ping => connection::ping(self),

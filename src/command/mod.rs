@@ -57,7 +57,7 @@ pub(crate) use admin::ready::not_ready_reason;
 pub(crate) use admin::slowlog::log_if_slow;
 pub(crate) use blocking::{BlockingCommand, serve_blocking};
 pub(crate) use client::monitor::stop as stop_monitoring;
-pub(crate) use deferred::{DeferredCommand, run_deferred};
+pub(crate) use deferred::{DeferredCommand, DeferredContext};
 pub(crate) use dispatch::{Flow, Invocation, dispatch};
 pub(crate) use key::wait::{WaitRequest, wait};
 pub(crate) use metrics::OpsPerSecond;

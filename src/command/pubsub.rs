@@ -20,7 +20,8 @@ use super::client::client_registry::Client;
 use super::client::connection::SessionState;
 use super::client::control::ReplyMode;
 use super::client::tracking::TrackingOptions;
-use super::dispatch::{Context, DeferredCommand, Flow};
+use super::deferred::DeferredContext;
+use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::server::Server;
 
@@ -128,7 +129,7 @@ pub(super) fn dispatch(context: &mut Context<'_>, spec: &CommandSpec) -> Result<
         CommandId::PubSubShardChannels => channels(context, ShardChannel, "SHARDCHANNELS"),
         CommandId::PubSubNumSub => Ok(subscriber_counts(context, Channel)),
         CommandId::PubSubShardNumSub => Ok(subscriber_counts(context, ShardChannel)),
-        _ => Ok(Flow::defer(DeferredCommand::PubSub(PubSubQuery::PatternCount))),
+        _ => Ok(ask_all_nodes(PubSubQuery::PatternCount)),
     }
 }
 
@@ -191,7 +192,12 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
     if !updated.is_empty() && context.server.store.quorum().replicas > 1 {
         let (channel, payload) = (context.request.bytes(1), context.request.bytes(2));
         let request = PublishRequest { is_sharded, channel, payload, updated };
-        return Flow::defer(DeferredCommand::Publish(request));
+        return Flow::defer(move |DeferredContext { server, state, batch, .. }| {
+            Box::pin(async move {
+                publish_after_updates(&server.store, state, request, &mut batch.out).await;
+                Ok(())
+            })
+        });
     }
     let (channel, payload) = (context.request.arg(1), context.request.arg(2));
     let pending = context.server.store.start_publish(Message { is_sharded, channel, payload });
@@ -247,7 +253,12 @@ fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
     put_subscriber(context, subscriber);
     match spared_until {
         _ if next < request.len() => Flow::Resume(next),
-        Some(until) => Flow::defer(DeferredCommand::ConfirmAt(until)),
+        Some(until) => Flow::defer(move |_| {
+            Box::pin(async move {
+                tokio::time::sleep_until(until).await;
+                Ok(())
+            })
+        }),
         None => Flow::Next,
     }
 }
@@ -357,13 +368,13 @@ fn channels(context: &Context<'_>, kind: SubscriptionKind, name: &'static str) -
         3 => Some(context.request.bytes(2)),
         _ => return Err(CommandError::SubcommandArguments { name, container: "PUBSUB" }),
     };
-    Ok(Flow::defer(DeferredCommand::PubSub(PubSubQuery::Names(kind, pattern))))
+    Ok(ask_all_nodes(PubSubQuery::Names(kind, pattern)))
 }
 
 /// PUBSUB NUMSUB and SHARDNUMSUB.
 fn subscriber_counts(context: &Context<'_>, kind: SubscriptionKind) -> Flow {
     let names = (2..context.request.len()).map(|index| context.request.bytes(index)).collect();
-    Flow::defer(DeferredCommand::PubSub(PubSubQuery::Counts(kind, names)))
+    ask_all_nodes(PubSubQuery::Counts(kind, names))
 }
 
 /// Serves PUBSUB.
@@ -404,6 +415,17 @@ pub(super) async fn serve_query(
         PubSubQuery::PatternCount => reply::integer(out, i64::try_from(found.len()).unwrap_or(i64::MAX)),
     }
     Ok(())
+}
+
+fn ask_all_nodes(query: PubSubQuery) -> Flow {
+    Flow::defer(move |DeferredContext { server, batch, .. }| {
+        Box::pin(async move {
+            if let Err(error) = serve_query(&server.store, &query, &mut batch.out).await {
+                reply::error(&mut batch.out, &error.to_string());
+            }
+            Ok(())
+        })
+    })
 }
 
 #[cfg(test)]

@@ -18,8 +18,8 @@ use crate::time::{UnixMs, WallClock};
 use crate::version::Incarnation;
 
 use super::{
-    Client, Clients, DeferredCommand, Flow, Invocation, KillToken, Pause, RejectedPeers, RequestBatch, RuntimeConfig,
-    Server, SessionState, Statistics, dispatch, run_deferred,
+    Client, Clients, DeferredCommand, DeferredContext, Flow, Invocation, KillToken, Pause, RejectedPeers, RequestBatch,
+    RuntimeConfig, Server, SessionState, Statistics, dispatch,
 };
 
 /// The time of all commands.
@@ -162,7 +162,8 @@ impl TestBench {
     /// The reply to a deferred command.
     pub(super) async fn run_deferred(&mut self, command: DeferredCommand) -> Vec<u8> {
         let (mut batch, quorum) = (RequestBatch::default(), self.state.quorum);
-        run_deferred(&self.server, &self.client, &mut self.state, quorum, command, &mut batch).await;
+        let Self { server, client, state, .. } = self;
+        command.run(DeferredContext { server, client, state, quorum, batch: &mut batch }).await;
         batch.out
     }
 

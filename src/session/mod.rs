@@ -27,8 +27,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::codec::{ProtocolError, Request, reply};
 use crate::command::{
-    self, Client, DeferredCommand, Flow, Invocation, KillToken, LargeValue, PauseScope, ReplyMode, RequestBatch,
-    RuntimeConfig, Server, SessionState, Statistics, WaitRequest,
+    self, BlockingCommand, Client, DeferredCommand, Flow, Invocation, KillToken, LargeValue, PauseScope, ReplyMode,
+    RequestBatch, RuntimeConfig, Server, SessionState, Statistics, WaitRequest,
 };
 use crate::coordinator::SpeculativeRetry;
 use crate::peer::HELLO_COMMAND;
@@ -89,6 +89,8 @@ enum BatchEnd {
     Continue,
     /// A command has to ask the whole cluster.
     Deferred(Box<DeferredCommand>),
+    /// A command may have to wait for other clients.
+    Blocked(Box<BlockingCommand>),
     /// CLIENT PAUSE makes the next command wait.
     Paused,
     /// A WAIT command waits for other replicas.
@@ -203,7 +205,7 @@ impl Session {
             match end {
                 BatchEnd::Drained | BatchEnd::Close => return Ok(end),
                 // After long work for one client, other sessions run first.
-                BatchEnd::Continue | BatchEnd::Deferred(_) | BatchEnd::Wait(_) => {
+                BatchEnd::Continue | BatchEnd::Deferred(_) | BatchEnd::Blocked(_) | BatchEnd::Wait(_) => {
                     prefetch::disable_briefly();
                     tokio::task::yield_now().await;
                 }
@@ -251,7 +253,8 @@ impl Session {
         }
         self.record_metrics(began);
         match end {
-            BatchEnd::Deferred(request) => end = Box::pin(self.run_deferred(*request, killed)).await,
+            BatchEnd::Deferred(request) => end = Box::pin(self.run_deferred(*request)).await,
+            BatchEnd::Blocked(command) => end = Box::pin(self.block(*command, killed)).await,
             BatchEnd::Wait(request) => end = Box::pin(self.wait(*request, killed)).await,
             BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close => {}
         }
@@ -376,7 +379,7 @@ impl Session {
                     self.resume_at = Some(argument);
                     break BatchEnd::Continue;
                 }
-                Flow::Defer(_) | Flow::Wait(_) | Flow::Close => {}
+                Flow::Defer(_) | Flow::Block(_) | Flow::Wait(_) | Flow::Close => {}
             }
             served += 1;
             if (state.peer, state.authenticated) != identity {
@@ -384,6 +387,7 @@ impl Session {
             }
             match flow {
                 Flow::Defer(deferred) => break BatchEnd::Deferred(deferred),
+                Flow::Block(command) => break BatchEnd::Blocked(command),
                 Flow::Next if self.state.reply_mode != ReplyMode::Skipping => self.requests.advance(store),
                 flow => {
                     self.requests.advance(store);

@@ -5,9 +5,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{BatchEnd, Session};
-use crate::command::{self, BlockingCommand, DeferredCommand, KillToken, RequestBatch, WaitRequest};
-use crate::coordinator::{ConsistentHashingKvStore, Outcomes};
-use crate::ring::Slot;
+use crate::command::{self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, WaitRequest};
+use crate::coordinator::Outcomes;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 
@@ -30,7 +29,7 @@ impl Session {
             false => Box::pin(async { tokio::join!(operation_outcomes, store.update(updates)) }).await,
         };
         if !updated_slots.is_empty() {
-            record_updates(batch, store, updated_slots);
+            batch.note_updates(store, &updated_slots);
         }
         let to_retry = batch.reads_to_retry(&outcomes);
         let retried = match to_retry.is_empty() {
@@ -51,23 +50,21 @@ impl Session {
         batch.finish(outcomes, updated);
     }
 
+    /// The quorum with which a read of any key sees the connection's own updates.
+    fn read_quorum(&self) -> Quorum {
+        let store = &self.server.store;
+        match self.batch.recent_updates.is_recent(store.replica.wall.now()) {
+            true => self.state.quorum.after_updates(store.quorum()),
+            false => self.state.quorum,
+        }
+    }
+
     /// Runs the command that was dispatched last, which has to ask the whole cluster. It is timed alone.
-    pub(super) async fn run_deferred(&mut self, request: DeferredCommand, killed: &KillToken) -> BatchEnd {
+    pub(super) async fn run_deferred(&mut self, request: DeferredCommand) -> BatchEnd {
         let (began, reply_at) = (Instant::now(), self.batch.out.len());
+        let (quorum, spec) = (self.read_quorum(), self.batch.timer.current());
         let Self { server, client, state, batch, .. } = self;
-        let (store, updated_slots, spec) = (&server.store, request.updated_slots(), batch.timer.current());
-        let quorum = match batch.recent_updates.is_recent(store.replica.wall.now()) {
-            true => state.quorum.after_updates(store.quorum()),
-            false => state.quorum,
-        };
-        if let DeferredCommand::Block(command) = request {
-            return self.block(*command, quorum, killed).await;
-        }
-        command::run_deferred(server, client, state, quorum, request, batch).await;
-        if !updated_slots.is_empty() {
-            updated_slots.iter().for_each(|&slot| batch.written_slots.insert(slot));
-            record_updates(batch, store, updated_slots);
-        }
+        request.run(DeferredContext { server, client, state, quorum, batch }).await;
         let elapsed = began.elapsed();
         self.server.metrics.add_deferred(spec.id, elapsed, &self.batch.out[reply_at..]);
         if let Some((request, _)) = self.requests.current() {
@@ -79,8 +76,8 @@ impl Session {
 
     /// Serves a blocking command: until it is done, or the client leaves or is killed. As in Redis, the wait counts
     /// neither as the command's time nor for the slow log.
-    async fn block(&mut self, command: BlockingCommand, quorum: Quorum, killed: &KillToken) -> BatchEnd {
-        let (slots, connection) = (command.slots(), &self.connection);
+    pub(super) async fn block(&mut self, command: BlockingCommand, killed: &KillToken) -> BatchEnd {
+        let (quorum, slots, connection) = (self.read_quorum(), command.slots(), &self.connection);
         let left = || async {
             tokio::select! {
                 () = killed.killed() => {}
@@ -90,8 +87,7 @@ impl Session {
         let Some(reply) = command::serve_blocking(&self.server, &self.client, quorum, command, left).await else {
             return BatchEnd::Close;
         };
-        slots.iter().for_each(|&slot| self.batch.written_slots.insert(slot));
-        record_updates(&mut self.batch, &self.server.store, slots);
+        self.batch.note_updates(&self.server.store, &slots);
         self.server.metrics.add_deferred(self.batch.timer.current().id, Duration::ZERO, &reply);
         self.client.record_command(self.state.last_command, self.server.store.replica.wall.now());
         self.batch.out.extend_from_slice(&reply);
@@ -112,10 +108,4 @@ impl Session {
             () = self.connection.client_closed() => BatchEnd::Close,
         }
     }
-}
-
-/// Makes the later reads of this connection see these updates, which were answered just now. A replica that has not
-/// received them after `request_timeout` is known to be down.
-fn record_updates(batch: &mut RequestBatch, store: &ConsistentHashingKvStore, slots: impl IntoIterator<Item = Slot>) {
-    batch.recent_updates.add(slots, store.replica.wall.now(), store.replica.config.request_timeout());
 }

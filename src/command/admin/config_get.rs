@@ -10,9 +10,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::codec::reply;
-use crate::command::dispatch::{Context, DeferredCommand, Flow};
+use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::glob::{self, Case};
+use crate::command::key::databases;
 use crate::command::server::Server;
 use crate::time::UnixMs;
 use crate::value::limits;
@@ -68,7 +69,7 @@ pub(crate) fn flush(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         _ => return Err(CommandError::Syntax),
     }
     let is_all = context.request.arg(0).eq_ignore_ascii_case(b"flushall");
-    Ok(if is_all { Flow::defer(DeferredCommand::FlushAll) } else { context.flush_database() })
+    Ok(if is_all { databases::flush_all() } else { context.flush_database() })
 }
 
 /// The name under which a setting is shown if it matches one of `patterns`. A pattern that is the plain name, in any
@@ -180,15 +181,13 @@ mod tests {
         assert_eq!(bench.ask("TIME"), "*2\r\n$10\r\n1700000000\r\n$6\r\n123000\r\n");
     }
 
-    #[test]
-    fn flush_is_for_the_whole_cluster_in_either_mode() {
+    #[tokio::test]
+    async fn flush_is_for_the_whole_cluster_in_either_mode() {
         let mut bench = TestBench::single_node();
         for request in ["FLUSHALL", "FLUSHALL ASYNC", "flushall sync"] {
-            assert_eq!(
-                bench.ask_with_flow(request),
-                (String::new(), Flow::defer(DeferredCommand::FlushAll)),
-                "{request}"
-            );
+            bench.ask("SET k v");
+            assert_eq!(bench.ask_and_wait(request).await, "+OK\r\n", "{request}");
+            assert_eq!(bench.ask("EXISTS k"), ":0\r\n", "{request}");
         }
         for request in ["FLUSHALL FOO", "FLUSHALL ASYNC SYNC", "FLUSHDB a b c"] {
             assert_eq!(bench.ask_with_flow(request), ("-ERR syntax error\r\n".to_owned(), Flow::Next), "{request}");

@@ -363,9 +363,21 @@ impl RequestBatch {
 
     /// Takes the updates that have to be started, and the slots of their keys.
     pub(crate) fn take_updates(&mut self) -> (Vec<UpdateCommand>, SmallVec<[Slot; 4]>) {
-        self.updated_slots.iter().for_each(|&slot| self.written_slots.insert(slot));
         self.assigned_updates = 0;
         (std::mem::take(&mut self.updates), std::mem::take(&mut self.updated_slots))
+    }
+
+    /// Makes the connection's later reads, messages and WAIT see updates of these slots, which were answered just now. A
+    /// replica that has not received them after `request_timeout` is known to be down.
+    pub(crate) fn note_updates(&mut self, store: &ConsistentHashingKvStore, slots: &[Slot]) {
+        for &slot in slots {
+            self.written_slots.insert(slot);
+        }
+        self.recent_updates.add(
+            slots.iter().copied(),
+            store.replica.wall.now(),
+            store.replica.config.request_timeout(),
+        );
     }
 
     /// The reads that replicas have to answer after all, because the write that should have answered them failed.

@@ -21,7 +21,7 @@ use std::sync::atomic::AtomicU64;
 use parking_lot::Mutex;
 
 use super::catalog::spec::CommandSpec;
-use super::dispatch::{Context, DeferredCommand, Flow};
+use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 
 use queues::WaitQueues;
@@ -66,7 +66,7 @@ impl Context<'_> {
             Some(_) if !self.batch.is_empty() => Ok(Flow::Barrier),
             Some(command) => {
                 self.require_collections()?;
-                Ok(Flow::defer(DeferredCommand::Block(Box::new(command))))
+                Ok(Flow::Block(Box::new(command)))
             }
         }
     }

@@ -2,8 +2,6 @@
 //!
 //! That step comes before all else, so no handler knows of databases: see [`crate::database`].
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
@@ -12,6 +10,7 @@ use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
 };
 use crate::command::client::connection::SessionState;
+use crate::command::deferred::DeferredContext;
 use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
@@ -113,16 +112,18 @@ impl Context<'_> {
 
     /// FLUSHDB, whose options were checked.
     pub(crate) fn flush_database(&self) -> Flow {
-        let (store, database) = (Arc::clone(&self.server.store), self.state.database);
-        Flow::task(async move {
-            let mut out = Vec::new();
-            match flush(&store, database).await {
-                Ok(()) => reply::ok(&mut out),
-                Err(error) => reply::error(&mut out, &error.to_string()),
-            }
-            out
+        let database = self.state.database;
+        Flow::defer(move |DeferredContext { server, batch, .. }| {
+            Box::pin(async move { flush(&server.store, database).await.map(|()| reply::ok(&mut batch.out)) })
         })
     }
+}
+
+/// FLUSHALL, whose options were checked.
+pub(crate) fn flush_all() -> Flow {
+    Flow::defer(move |DeferredContext { server, batch, .. }| {
+        Box::pin(async move { server.store.flush_all().await.map(|()| reply::ok(&mut batch.out)) })
+    })
 }
 
 /// Deletes the keys of a database: by a flush marker if it is the only one in use, and otherwise one by one.

@@ -7,9 +7,11 @@ use smallvec::SmallVec;
 use crate::codec::{LARGE_BULK_BYTES, Request, reply};
 use crate::command::batch::{PartialReply, ReplyKind};
 use crate::command::catalog::spec::{CommandId, CommandSpec};
-use crate::command::dispatch::{Context, DeferredCommand, Flow};
+use crate::command::deferred::DeferredContext;
+use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::string::bitfield;
+use crate::command::string::read::read_strings;
 use crate::command::string::value_query::ValueQuery;
 use crate::command::updates;
 use crate::ring::Slot;
@@ -81,7 +83,18 @@ impl Context<'_> {
         Ok(match local_reply {
             Some(Some(())) => Flow::Next,
             Some(None) => return Err(CommandError::WrongType),
-            None => Flow::defer(DeferredCommand::ReadFields { key: request.bytes(1), fields }),
+            None => {
+                let key = request.bytes(1);
+                Flow::defer(move |DeferredContext { server, quorum, batch, .. }| {
+                    Box::pin(async move {
+                        match read_strings(&server.store, quorum, [key]).await? {
+                            [Some(value)] => bitfield::write_reply(&fields, &value, &mut batch.out),
+                            [None] => reply::error(&mut batch.out, &CommandError::WrongType.to_string()),
+                        }
+                        Ok(())
+                    })
+                })
+            }
         })
     }
 

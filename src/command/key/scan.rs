@@ -8,7 +8,8 @@ use std::hash::{BuildHasher, RandomState};
 use bytes::Bytes;
 
 use crate::codec::{Protocol, reply};
-use crate::command::dispatch::{Context, DeferredCommand, Flow};
+use crate::command::deferred::DeferredContext;
+use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::glob::{Case, matches};
 use crate::command::integer::parse_i64;
@@ -80,12 +81,35 @@ pub(crate) fn scan(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let args: Vec<&[u8]> = context.request.args().collect();
     let cursors = CursorFormat::negotiated(&context.server.store);
     let request = parse(&args[1..], cursors, |index| context.request.bytes(index + 1))?;
-    Ok(Flow::defer(DeferredCommand::Scan(request)))
+    Ok(Flow::defer(move |DeferredContext { server, state, quorum, batch, .. }| {
+        Box::pin(async move { serve_scan(&server.store, quorum, state.database, request, &mut batch.out).await })
+    }))
 }
 
 /// KEYS pattern.
 pub(crate) fn keys(context: &mut Context<'_>) -> Flow {
-    Flow::defer(DeferredCommand::Keys(Pattern::new(context.request.bytes(1))))
+    let pattern = Pattern::new(context.request.bytes(1));
+    Flow::defer(move |DeferredContext { server, state, batch, .. }| {
+        Box::pin(async move { serve_keys(&server.store, state.database, &pattern, &mut batch.out).await })
+    })
+}
+
+/// RANDOMKEY.
+pub(crate) fn random_key() -> Flow {
+    Flow::defer(move |DeferredContext { server, state, batch, .. }| {
+        Box::pin(async move { serve_random_key(&server.store, state.database, state.protocol, &mut batch.out).await })
+    })
+}
+
+/// DBSIZE.
+pub(crate) fn count_keys() -> Flow {
+    Flow::defer(move |DeferredContext { server, state, batch, .. }| {
+        Box::pin(async move {
+            let keys = server.store.count_keys(state.database).await?;
+            reply::integer(&mut batch.out, i64::try_from(keys).unwrap_or(i64::MAX));
+            Ok(())
+        })
+    })
 }
 
 /// Parses the arguments after the command's name; `owned` copies one of them.
@@ -157,7 +181,7 @@ fn slot_of(glob: &[u8]) -> Option<Slot> {
 }
 
 /// Serves SCAN.
-pub(crate) async fn serve_scan(
+async fn serve_scan(
     store: &ConsistentHashingKvStore,
     quorum: Quorum,
     database: Database,
@@ -183,7 +207,7 @@ pub(crate) async fn serve_scan(
 }
 
 /// Serves KEYS. Matching keys are collected in encoded form, up to [`KEYS_BYTES_MAX`].
-pub(crate) async fn serve_keys(
+async fn serve_keys(
     store: &ConsistentHashingKvStore,
     database: Database,
     pattern: &Pattern,
@@ -208,7 +232,7 @@ pub(crate) async fn serve_keys(
 }
 
 /// Serves RANDOMKEY.
-pub(crate) async fn serve_random_key(
+async fn serve_random_key(
     store: &ConsistentHashingKvStore,
     database: Database,
     protocol: Protocol,

@@ -16,7 +16,8 @@ use crate::coordinator::{ConsistentHashingKvStore, UpdateCommand};
 use crate::ring::Slot;
 
 use super::catalog::spec::{CommandId, CommandSpec};
-use super::dispatch::{Context, DeferredCommand, Flow};
+use super::deferred::DeferredContext;
+use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::updates;
 
@@ -53,18 +54,25 @@ impl Context<'_> {
             ..updates::deletion(Slot::of_key(request.arg(key)), request.bytes(key), protocol)
         };
         let is_single_node = self.server.store.replica.topology.is_single_node();
-        let each = match spec.id {
+        let each: Vec<UpdateCommand> = match spec.id {
             CommandId::MSet if request.len().is_multiple_of(2) => return Err(CommandError::WrongArity("mset")),
             CommandId::MSet if !is_single_node => (1..request.len()).step_by(2).map(set).collect::<Result<_, _>>()?,
             CommandId::Del | CommandId::Unlink if !is_single_node => (1..request.len()).map(delete).collect(),
             _ => return self.update(spec).expect("plain writes have handlers"),
         };
-        Ok(Flow::defer(DeferredCommand::UpdateEach(each)))
+        Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
+            Box::pin(async move {
+                update_each(&server.store, &each, &mut batch.out).await;
+                let slots: Vec<_> = each.iter().map(|update| update.slot).collect();
+                batch.note_updates(&server.store, &slots);
+                Ok(())
+            })
+        }))
     }
 }
 
 /// Carries out the updates of MSET or DEL. Replies with the first error, or else `OK` or the number of deleted keys.
-pub(super) async fn update_each(store: &Arc<ConsistentHashingKvStore>, updates: &[UpdateCommand], out: &mut Vec<u8>) {
+async fn update_each(store: &Arc<ConsistentHashingKvStore>, updates: &[UpdateCommand], out: &mut Vec<u8>) {
     let mut deleted = None;
     for updates in updates.chunks(KEYS_AT_ONCE) {
         for reply in store.update(updates.to_vec()).await {

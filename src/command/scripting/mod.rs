@@ -25,7 +25,8 @@ use crate::script::{self, ScriptDigest};
 use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::client::connection::SessionState;
-use super::dispatch::{Context, DeferredCommand, Flow};
+use super::deferred::DeferredContext;
+use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::integer::parse_i64;
 use super::server::Server;
@@ -54,11 +55,28 @@ pub(crate) enum ScriptCall {
     Unknown(CommandId, Vec<Bytes>),
 }
 
+/// Changes the caches of all nodes before the reply.
+fn defer_change(change: CacheChange) -> Flow {
+    Flow::defer(move |DeferredContext { server, batch, .. }| {
+        Box::pin(async move {
+            change_caches(server, change, &mut batch.out).await;
+            Ok(())
+        })
+    })
+}
+
 impl Context<'_> {
     /// EVAL, EVALSHA, `EVAL_RO` and `EVALSHA_RO`.
     pub(super) fn eval(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
         let Self { server, request, now, .. } = *self;
-        let alone = |call| Ok(Flow::defer(DeferredCommand::Script(Box::new(call))));
+        let alone = |call| {
+            Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
+                Box::pin(async move {
+                    run_alone(server, state, call, batch).await;
+                    Ok(())
+                })
+            }))
+        };
         let is_single_node = server.store.replica.topology.is_single_node();
         let mut words: Vec<Bytes> = (0..request.len()).map(|argument| request.bytes(argument)).collect();
         match prepare(server, self.state, (spec.id, self.state.database), &mut words) {
@@ -87,7 +105,7 @@ impl Context<'_> {
         let source = self.request.arg(2);
         script::check(source).map_err(CommandError::Script)?;
         self.server.scripts.insert(source);
-        Ok(Flow::defer(DeferredCommand::ChangeScripts(CacheChange::Add(Bytes::copy_from_slice(source)))))
+        Ok(defer_change(CacheChange::Add(Bytes::copy_from_slice(source))))
     }
 
     /// SCRIPT EXISTS.
@@ -95,7 +113,12 @@ impl Context<'_> {
         let Self { server, request, .. } = *self;
         let digests: Vec<Bytes> = (2..request.len()).map(|argument| request.bytes(argument)).collect();
         if linked_nodes(server).next().is_some() && !unknown_digests(server, request.args().skip(2)).is_empty() {
-            return Flow::defer(DeferredCommand::FindScripts(digests));
+            return Flow::defer(move |DeferredContext { server, batch, .. }| {
+                Box::pin(async move {
+                    find(server, &digests, &mut batch.out).await;
+                    Ok(())
+                })
+            });
         }
         write_known(server, &digests, &mut self.batch.out);
         Flow::Next
@@ -108,7 +131,7 @@ impl Context<'_> {
             return Err(CommandError::ScriptFlushMode);
         }
         self.server.scripts.clear();
-        Ok(Flow::defer(DeferredCommand::ChangeScripts(CacheChange::Clear)))
+        Ok(defer_change(CacheChange::Clear))
     }
 
     /// SCRIPT KILL: a script ends by itself after a second, and the node is not busy meanwhile.

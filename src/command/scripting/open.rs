@@ -42,8 +42,7 @@ pub(in crate::command) async fn run(server: &Server, update: UpdateCommand, batc
         let line = reply.split_to(end + 1);
         let line = String::from_utf8_lossy(&line[1..]);
         let slots = line.split_ascii_whitespace().filter_map(|number| Slot::new(number.parse().ok()?));
-        slots.clone().for_each(|slot| batch.written_slots.insert(slot));
-        batch.recent_updates.add(slots, store.replica.wall.now(), store.replica.config.request_timeout());
+        batch.note_updates(store, &slots.collect::<Vec<_>>());
     }
     reply
 }

@@ -8,9 +8,12 @@
 mod table;
 
 use crate::codec::{Protocol, reply};
-use crate::command::dispatch::{Context, DeferredCommand, Flow};
+use crate::command::deferred::DeferredContext;
+use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+
+use super::read::read_strings;
 
 use table::{LcsTable, Match};
 
@@ -37,7 +40,16 @@ pub(crate) struct LcsOptions {
 pub(crate) fn lcs(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let request = context.request;
     let options = parse_options(request.args().skip(3))?;
-    Ok(Flow::defer(DeferredCommand::Lcs { keys: [request.bytes(1), request.bytes(2)], options }))
+    let keys = [request.bytes(1), request.bytes(2)];
+    Ok(Flow::defer(move |DeferredContext { server, state, quorum, batch, .. }| {
+        Box::pin(async move {
+            match read_strings(&server.store, quorum, keys).await? {
+                [Some(one), Some(other)] => compare(&one, &other, options, state.protocol, &mut batch.out).await,
+                _ => reply::error(&mut batch.out, NO_STRINGS),
+            }
+            Ok(())
+        })
+    }))
 }
 
 /// Reads the arguments of LCS after its keys.

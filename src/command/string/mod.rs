@@ -4,4 +4,5 @@ pub(super) mod bitfield;
 pub(super) mod bits;
 pub(super) mod lcs;
 pub(super) mod long_double;
+pub(super) mod read;
 pub(super) mod value_query;

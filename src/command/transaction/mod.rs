@@ -23,7 +23,8 @@ use crate::ring::Slot;
 use super::catalog::spec::{CommandId, CommandSpec, Flags};
 use super::client::connection::{SessionState, requires_auth_for};
 use super::client::monitor;
-use super::dispatch::{Context, DeferredCommand, Flow};
+use super::deferred::DeferredContext;
+use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::key::databases;
 use super::server::Server;
@@ -32,8 +33,9 @@ use super::{acl, pubsub, updates};
 use queue::QueuedCommands;
 
 pub(super) use queue::{COMMANDS_MAX, QUEUE_BYTES_MAX};
-pub(super) use run::{Execution, ScriptedExecution, run, run_scripted};
-pub(super) use watch::{WATCHED_MAX, Watch, watch};
+use run::{Execution, ScriptedExecution, run, run_scripted};
+use watch::watch;
+pub(super) use watch::{WATCHED_MAX, Watch};
 pub(super) use words::{REPLY_BYTES_MAX, apply, parse_update};
 
 /// After so many commands at once, other clients are served.
@@ -213,7 +215,9 @@ impl Context<'_> {
         watch::check_room(self.state, self.request.len() - 1)?;
         // They are kept for long, and their buffer is not.
         let keys = self.request.args().skip(1).map(Bytes::copy_from_slice).collect();
-        Ok(Flow::defer(DeferredCommand::Watch(keys)))
+        Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
+            Box::pin(async move { watch(&server.store, state, keys).await.map(|()| reply::ok(&mut batch.out)) })
+        }))
     }
 
     /// EXEC: an update of this batch if its keys share a slot or are all kept by this node alone. Otherwise it runs on
@@ -235,13 +239,25 @@ impl Context<'_> {
         let (transaction, watched) = (self.state.transaction.take().unwrap_or_default(), self.state.unwatch());
         if transaction.queue.has_scripts {
             let execution = ScriptedExecution { watched, queue: transaction.queue };
-            return Ok(Flow::defer(DeferredCommand::ExecScripts(Box::new(execution))));
+            return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
+                Box::pin(async move {
+                    run_scripted(server, client, state, execution, batch).await;
+                    Ok(())
+                })
+            }));
         }
         let execution = Execution::new(watched, transaction.queue);
         let store = &self.server.store;
         let is_alone = store.replica.topology.is_single_node();
         if slots == KeySlots::Several && !is_alone || !execution.is_one_update() {
-            return Ok(Flow::defer(DeferredCommand::Exec(Box::new(execution))));
+            return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
+                Box::pin(async move {
+                    let slots = execution.slots();
+                    run(server, client, state, execution, batch).await;
+                    batch.note_updates(&server.store, &slots);
+                    Ok(())
+                })
+            }));
         }
         let commands = execution.commands();
         let update = execution.into_update(self.state.protocol);

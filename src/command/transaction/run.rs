@@ -13,7 +13,7 @@ use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
 use crate::command::client::client_registry::Client;
 use crate::command::client::connection::SessionState;
-use crate::command::deferred::run_deferred;
+use crate::command::deferred::DeferredContext;
 use crate::command::dispatch::{Flow, Invocation, dispatch};
 use crate::command::errors::CommandError;
 use crate::command::key::wait;
@@ -185,6 +185,7 @@ async fn serve_alone(
                 client.kill_token.kill();
                 break None;
             }
+            Flow::Block(_) => unreachable!("commands on keys are part of the update"),
             Flow::Barrier => unreachable!("no command is before this one in its batch"),
         }
     };
@@ -195,7 +196,7 @@ async fn serve_alone(
     }
     if let Some(command) = deferred {
         let (spec, quorum) = (batch.timer.current(), state.quorum);
-        Box::pin(run_deferred(server, client, state, quorum, *command, &mut batch)).await;
+        command.run(DeferredContext { server, client, state, quorum, batch: &mut batch }).await;
         server.metrics.add_deferred(spec.id, began.elapsed(), &batch.out);
     }
     session_batch.recent_updates = batch.recent_updates;

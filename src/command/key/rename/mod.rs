@@ -27,7 +27,8 @@ use bytes::Bytes;
 use foldhash::quality::FixedState;
 
 use crate::command::catalog::spec::{CommandId, CommandSpec};
-use crate::command::dispatch::{Context, DeferredCommand, Flow};
+use crate::command::deferred::DeferredContext;
+use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::command::updates;
@@ -43,13 +44,6 @@ pub(crate) struct Move {
     kind: MoveKind,
     source: Bytes,
     destination: Bytes,
-}
-
-impl Move {
-    /// The slots of the keys that it updates.
-    pub(crate) fn slots(&self) -> [Slot; 2] {
-        [Slot::of_key(&self.source), Slot::of_key(&self.destination)]
-    }
 }
 
 /// What distinguishes the three commands.
@@ -83,12 +77,18 @@ impl Context<'_> {
         let task = Move { kind, source: request.bytes(1), destination: request.bytes(2) };
         let is_distributed = slots[0] != slots[1] && store.check_transaction(&slots).is_ok();
         let transaction = is_distributed.then(|| self.to_update(self.slot, &[1, 2]));
-        Ok(Flow::defer(DeferredCommand::Rename(Box::new(task), transaction)))
+        Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
+            Box::pin(async move {
+                run(server, task, transaction, &mut batch.out).await;
+                batch.note_updates(&server.store, &slots);
+                Ok(())
+            })
+        }))
     }
 }
 
 /// Renames or copies by a distributed `transaction`, or else in several steps, and appends the reply to `out`.
-pub(crate) async fn run(server: &Server, task: Move, transaction: Option<UpdateCommand>, out: &mut Vec<u8>) {
+async fn run(server: &Server, task: Move, transaction: Option<UpdateCommand>, out: &mut Vec<u8>) {
     if let Some(transaction) = transaction {
         let reply = updates::run(server, transaction).await;
         // The values are too large for it.
