@@ -45,7 +45,7 @@ use crate::replica::{HintStatus, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
 use crate::time::UnixMs;
-use crate::topology::{JOINS_MAX, Quorum};
+use crate::topology::Quorum;
 use crate::version::Version;
 
 use in_flight_writes::InFlightWrites;
@@ -235,7 +235,7 @@ impl ConsistentHashingKvStore {
             next_group: Mutex::default(),
             forwarded: AtomicU64::new(0),
             updates: UpdateQueue::default(),
-            idle_nodes: IdleNodes::new(config.nodes.len() + JOINS_MAX),
+            idle_nodes: IdleNodes::new(config.nodes.len()),
             read_repair,
             replica,
         }

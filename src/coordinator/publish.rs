@@ -17,7 +17,7 @@ use super::{ConsistentHashingKvStore, WrittenSlots};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::peer::{Exchange, Feature, Health, LinkState, PeerMessage, PeerReply, PeerRequest};
 use crate::pubsub::{IDLE_PROMISE, Message, OwnedMessage, SubscriberCount, SubscriptionQuery};
-use crate::ring::{NodeNumber, Slot};
+use crate::ring::{NodeNumber, NodeTable, Slot};
 
 /// How long to wait for other nodes' subscribers to be counted, as a fraction of `request_timeout`.
 const ANSWER_DIVISOR: u32 = 4;
@@ -32,12 +32,12 @@ pub(super) struct IdleNodes {
     /// The times below are in microseconds after this one.
     origin: Instant,
     /// Until when each node is spared.
-    until: Box<[AtomicU64]>,
+    until: NodeTable<AtomicU64>,
 }
 
 impl IdleNodes {
     pub(super) fn new(nodes: usize) -> Self {
-        Self { origin: Instant::now(), until: (0..nodes).map(|_| AtomicU64::new(0)).collect() }
+        Self { origin: Instant::now(), until: NodeTable::new(nodes) }
     }
 
     fn micros(&self, time: Instant) -> u64 {

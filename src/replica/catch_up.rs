@@ -72,7 +72,7 @@ async fn notify_peers(replica: &Replica, peers: &dyn NodeCommunicator) {
 struct CatchUpState {
     replica: Arc<Replica>,
     peers: Arc<dyn NodeCommunicator>,
-    /// By slot, then node.
+    /// By slot, then in the order of its replicas.
     sources: Vec<SourceState>,
     /// The number of the current round.
     round: u32,
@@ -81,9 +81,9 @@ struct CatchUpState {
 
 impl CatchUpState {
     fn new(replica: &Arc<Replica>, peers: Arc<dyn NodeCommunicator>) -> Self {
-        let nodes = replica.topology.number_limit();
+        let replicas = replica.topology.ring.replicas();
         Self {
-            sources: vec![SourceState::Unfetched; usize::from(SLOT_COUNT) * nodes],
+            sources: vec![SourceState::Unfetched; usize::from(SLOT_COUNT) * replicas],
             round: 0,
             fetcher: Fetcher::new(Arc::clone(replica), Arc::clone(&peers), Purpose::CatchUp),
             replica: Arc::clone(replica),
@@ -111,9 +111,10 @@ impl CatchUpState {
     /// no more than N-W of them could have been empty one after the other, and still have caught up in between.
     fn record_empty_nodes(&mut self) {
         let all_along = SyncingSpan { incarnation: Incarnation::default(), first_round: 0, last_round: u32::MAX };
-        let empty: Vec<_> = self.replica.topology.numbers().filter(|&node| self.replica.was_peer_empty(node)).collect();
+        let replica = Arc::clone(&self.replica);
+        let empty: Vec<_> = replica.topology.numbers().filter(|&node| replica.was_peer_empty(node)).collect();
         for slot in self.replica.syncing.iter().collect::<Vec<_>>() {
-            for &node in &empty {
+            for &node in replica.topology.replicas(slot).iter().filter(|node| empty.contains(node)) {
                 *self.source(slot, node) = SourceState::Syncing(all_along);
             }
             self.check_in_sync(slot);
@@ -232,6 +233,8 @@ impl CatchUpState {
     }
 
     fn position(&self, slot: Slot, node: NodeNumber) -> usize {
-        slot.as_usize() * self.replica.topology.number_limit() + node.as_usize()
+        let replicas = self.replica.topology.replicas(slot);
+        let place = replicas.iter().position(|&replica| replica == node);
+        slot.as_usize() * replicas.len() + place.expect("the catch-up begins anew with each topology")
     }
 }

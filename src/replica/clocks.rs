@@ -10,6 +10,7 @@
 //! fall back to its wrong clock because the others restart, one by one or at once. If the machine's clock cannot be
 //! right at all, the node keeps the time that was last agreed on.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -81,9 +82,8 @@ pub(super) struct Clocks {
 /// The measured clocks, each as what it showed when this process began, so that they can be compared.
 #[derive(Default)]
 struct Measurements {
-    /// By node, with the time of the measurement. `None` for this node, and for clocks that were not measured lately or
-    /// cannot be right.
-    peers: Vec<Option<(UnixMs, Instant)>>,
+    /// By node, with the time of the measurement. Clocks that were not measured lately or cannot be right are left out.
+    peers: BTreeMap<NodeNumber, (UnixMs, Instant)>,
     /// The time that most clocks last agreed on.
     agreed_time: Option<UnixMs>,
     /// The machine's clock minus the agreed time, in milliseconds.
@@ -93,9 +93,8 @@ struct Measurements {
 }
 
 impl Clocks {
-    pub(super) fn new(machine: WallClock, nodes: usize, limit_ms: u64) -> Self {
-        let measurements = Measurements { peers: vec![None; nodes], ..Measurements::default() };
-        Self { agreed: Arc::new(AgreedClock::new(machine, limit_ms)), limit_ms, measurements: Mutex::new(measurements) }
+    pub(super) fn new(machine: WallClock, limit_ms: u64) -> Self {
+        Self { agreed: Arc::new(AgreedClock::new(machine, limit_ms)), limit_ms, measurements: Mutex::default() }
     }
 
     /// The clock that this node uses.
@@ -120,19 +119,19 @@ impl Clocks {
     /// Records that a peer's clock is ahead of the machine's by `offset_ms`, and updates the agreed time.
     fn record_offset(&self, peer: NodeNumber, offset_ms: i64) {
         let theirs = UnixMs(self.system_now().0.saturating_add_signed(offset_ms));
-        self.measurements.lock().peers[peer.as_usize()] =
-            self.plausible_at_origin(theirs).map(|clock| (clock, Instant::now()));
+        match self.plausible_at_origin(theirs) {
+            Some(clock) => self.measurements.lock().peers.insert(peer, (clock, Instant::now())),
+            None => self.measurements.lock().peers.remove(&peer),
+        };
         self.compare();
     }
 
     /// Updates the agreed time from the clocks that were measured lately.
     fn compare(&self) {
         let mut measurements = self.measurements.lock();
-        for peer in &mut measurements.peers {
-            peer.take_if(|(_, measured_at)| measured_at.elapsed() >= MEASUREMENT_TTL);
-        }
+        measurements.peers.retain(|_, (_, measured_at)| measured_at.elapsed() < MEASUREMENT_TTL);
         let (peers, ours) =
-            (measurements.peers.iter().flatten().map(|(clock, _)| *clock), self.plausible_at_origin(self.system_now()));
+            (measurements.peers.values().map(|(clock, _)| *clock), self.plausible_at_origin(self.system_now()));
         let clocks: Vec<UnixMs> = peers.chain(ours).collect();
         measurements.agreed_time = match (measurements.has_peer_clock(), ours) {
             (true, _) => majority_time(&clocks, measurements.agreed_time, self.limit_ms),
@@ -156,7 +155,7 @@ impl Clocks {
 impl Measurements {
     /// Whether the clock of any peer counts.
     fn has_peer_clock(&self) -> bool {
-        self.peers.iter().any(Option::is_some)
+        !self.peers.is_empty()
     }
 }
 

@@ -50,12 +50,12 @@ use crate::peer::{
     BatchedWrite, Capabilities, Format, ListedRecord, PayloadRef, PeerReply, PeerRequest, SyncState, Watermark,
 };
 use crate::pubsub::Subscriptions;
-use crate::ring::{NodeNumber, Slot};
+use crate::ring::{NodeNumber, NodeTable, Slot};
 use crate::store::{
     CopyResult, LocalKvStore, PREFETCH_KEYS_MAX, Prior, RecordMeta, RecordPage, RevertResult, StoreOptions, WriteResult,
 };
 use crate::time::{UnixMs, WallClock};
-use crate::topology::{CurrentTopology, JOINS_MAX, Topology, Versioned};
+use crate::topology::{CurrentTopology, Topology, Versioned};
 use crate::version::{Hlc, Incarnation, LogPosition, Version};
 
 pub use clocks::{ClockState, ClockStatus};
@@ -150,7 +150,7 @@ pub struct Replica {
     incarnation: AtomicU64,
     /// The watermark: the lowest version of this incarnation that this node's coordinator may still revert.
     lowest_uncommitted: AtomicU64,
-    peers: Box<[PeerInfo]>,
+    peers: NodeTable<PeerInfo>,
     capabilities: Capabilities,
     /// The slots shared with each peer.
     shared: Versioned<SharedSlots>,
@@ -165,8 +165,8 @@ impl Replica {
     #[must_use]
     pub fn new(config: ClusterConfig, index: NodeNumber, machine: WallClock) -> Self {
         let topology = CurrentTopology::new(Topology::from_config(&config));
-        let numbers = config.nodes.len() + JOINS_MAX;
-        let clocks = Clocks::new(machine, numbers, config.max_clock_drift_ms);
+        let numbers = config.nodes.len();
+        let clocks = Clocks::new(machine, config.max_clock_drift_ms);
         let wall = clocks.wall();
         let replicated = config.replication_factor > 1;
         let store = LocalKvStore::new(StoreOptions {
@@ -194,7 +194,7 @@ impl Replica {
             cluster_changed: Notify::new(),
             incarnation: AtomicU64::new(incarnation.get()),
             lowest_uncommitted: AtomicU64::new(0),
-            peers: (0..numbers).map(|_| PeerInfo::default()).collect(),
+            peers: NodeTable::new(numbers),
             capabilities: Capabilities::of_this_release(),
             shared: Versioned::new(SharedSlots::new(&topology.ring, index)),
             membership: membership::Membership::new(&config),
@@ -344,15 +344,10 @@ impl Replica {
         }
     }
 
-    /// Whether a node that is not in cluster.toml may have this number, perhaps in an epoch that is not installed here yet.
-    #[cold]
-    fn may_have_joined(&self, node: NodeNumber) -> bool {
-        self.membership.is_active() && node.as_usize() < self.peers.len()
-    }
-
     /// Refuses a version or expiry that no record of this cluster can have; otherwise the clock follows the version.
     fn observe_version(&self, version: Version, expires_at: Option<UnixMs>, now: UnixMs) -> Result<(), PeerReply> {
-        if version.node().as_usize() >= self.config.nodes.len() && !self.may_have_joined(version.node()) {
+        // A node may have joined in an epoch that is not installed here yet.
+        if version.node().as_usize() >= self.config.nodes.len() && !self.membership.is_active() {
             return Err(PeerReply::Refused(format!("ERR version {version} is of no node of this cluster")));
         }
         if expires_at.is_some_and(|at| i64::try_from(at.0).is_err()) {

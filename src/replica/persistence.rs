@@ -50,7 +50,7 @@ impl Replica {
         self.forwarded = ForwardedUpdates::new(self.incarnation());
         self.restore_promises(disk.loaded.newest.hlc(), now);
         for node in self.topology.numbers() {
-            *self.peers[node.as_usize()].log_position.get_mut() = disk.position_of(node);
+            *self.peers[node.as_usize()].log_position.lock() = disk.position_of(node);
         }
         self.disk = Some(disk);
         if self.loaded_up_to().is_some() && !is_on(Mutation::SyncingHoldNothing) {

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 
 use super::undo::shrink;
-use crate::ring::{NodeNumber, Slot};
+use crate::ring::{NodeNumber, NodeTable, Slot};
 use crate::time::UnixMs;
 use crate::version::{Hlc, Incarnation, Version};
 
@@ -25,25 +25,19 @@ struct UncommittedWrite {
 /// Uncommitted writes by coordinator, oldest first. Nearly all versions of a coordinator arrive in order; one that does
 /// not merely waits for a later watermark.
 pub(super) struct UncommittedIndex {
-    queues: Box<[Mutex<VecDeque<UncommittedWrite>>]>,
+    queues: NodeTable<Mutex<VecDeque<UncommittedWrite>>>,
 }
 
 impl UncommittedIndex {
     pub(super) fn new(nodes: usize) -> Self {
-        Self { queues: (0..nodes).map(|_| Mutex::default()).collect() }
+        Self { queues: NodeTable::new(nodes) }
     }
 
     /// Adds an uncommitted write of `version` in `slot`.
     #[inline]
     pub(super) fn push(&self, version: Version, slot: Slot, arrived_at: UnixMs) {
-        if let Some(queue) = self.queues.get(version.node().as_usize()) {
-            queue.lock().push_back(UncommittedWrite {
-                incarnation: version.incarnation(),
-                hlc: version.hlc(),
-                arrived_at,
-                slot,
-            });
-        }
+        let write = UncommittedWrite { incarnation: version.incarnation(), hlc: version.hlc(), arrived_at, slot };
+        self.queues[version.node().as_usize()].lock().push_back(write);
     }
 
     /// Removes the writes of `node` below its watermark and passes their slots to `visit`, many at a time. If there are
@@ -55,7 +49,7 @@ impl UncommittedIndex {
         at_least: usize,
         visit: impl FnMut(&[Slot]),
     ) {
-        let Some(queue) = self.queues.get(node.as_usize()) else { return };
+        let queue = &self.queues[node.as_usize()];
         let is_due = |write: &UncommittedWrite| (write.incarnation, write.hlc) < (incarnation, lowest_uncommitted);
         if queue.lock().get(at_least.saturating_sub(1)).is_some_and(is_due) {
             drain(queue, is_due, visit);
@@ -65,7 +59,7 @@ impl UncommittedIndex {
     /// Removes the writes that have timed out, which commits them whatever their coordinators say. Also returns the
     /// memory of a past burst, which watermarks leave for the next one.
     pub(super) fn drain_timed_out(&self, is_timed_out: impl Fn(UnixMs) -> bool) {
-        for queue in &self.queues {
+        for queue in self.queues.entries() {
             drain(queue, |write| is_timed_out(write.arrived_at), |_| {});
             shrink(&mut queue.lock());
         }

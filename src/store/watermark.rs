@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::ring::NodeNumber;
+use crate::ring::{NodeNumber, NodeTable};
 use crate::version::{Hlc, Incarnation, Version};
 
 /// One watermark per node of the cluster.
 pub(super) struct Watermarks {
-    by_node: Box<[AtomicWatermark]>,
+    by_node: NodeTable<AtomicWatermark>,
 }
 
 /// Invariant: `incarnation` never falls, `lowest_uncommitted` never falls within one `incarnation`, and it is 0 from
@@ -33,21 +33,17 @@ struct AtomicWatermark {
 impl Watermarks {
     /// Watermarks of `nodes` nodes, which commit nothing yet.
     pub(super) fn new(nodes: usize) -> Self {
-        Self { by_node: (0..nodes).map(|_| AtomicWatermark::default()).collect() }
+        Self { by_node: NodeTable::new(nodes) }
     }
 
-    /// Raises the watermark of a node. An older one, or one of an unknown node, changes nothing.
+    /// Raises the watermark of a node. An older one changes nothing.
     pub(super) fn advance(&self, node: NodeNumber, incarnation: Incarnation, lowest_uncommitted: Hlc) {
-        if let Some(watermark) = self.by_node.get(node.as_usize()) {
-            watermark.advance(incarnation.get(), lowest_uncommitted.0);
-        }
+        self.by_node[node.as_usize()].advance(incarnation.get(), lowest_uncommitted.0);
     }
 
     /// Whether the watermark of its coordinator has committed `version`.
     pub(super) fn is_committed(&self, version: Version) -> bool {
-        self.by_node
-            .get(version.node().as_usize())
-            .is_some_and(|watermark| watermark.is_committed(version.incarnation().get(), version.hlc().0))
+        self.by_node[version.node().as_usize()].is_committed(version.incarnation().get(), version.hlc().0)
     }
 }
 
@@ -119,9 +115,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_outside_the_cluster_commits_nothing() {
+    fn a_node_that_joins_later_has_a_watermark() {
         let watermarks = Watermarks::new(1);
-        advance(&watermarks, 7, 5, 10);
-        assert!(!watermarks.is_committed(version(1, 7, 5)));
+        assert!(!watermarks.is_committed(version(1, 700, 5)));
+        advance(&watermarks, 700, 5, 10);
+        assert!(watermarks.is_committed(version(1, 700, 5)));
     }
 }

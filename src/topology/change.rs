@@ -96,7 +96,7 @@ impl ClusterState {
         }
         let (number, role) = (self.next_number, Role::Joining);
         self.members.push(MemberState { number, name, address, tls_address, label, role, process: None });
-        self.next_number += 1;
+        self.next_number = number.checked_add(1).ok_or("the cluster has had 65535 members, and has no number left")?;
         Ok(())
     }
 

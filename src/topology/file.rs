@@ -102,12 +102,11 @@ impl TopologyFile {
     /// Why it is invalid.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
         let file: Self = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-        let nodes = file.initial.nodes.len();
-        if nodes > NODES_MAX || file.node >= file.state.next_number {
+        if file.initial.nodes.len() > NODES_MAX || file.node >= file.state.next_number {
             return Err("the numbers of the members are invalid".to_owned());
         }
-        ClusterState::initial(&file.config(ClusterConfig::single_node())).check(nodes)?;
-        file.state.check(nodes).map(|()| file)
+        ClusterState::initial(&file.config(ClusterConfig::single_node())).check()?;
+        file.state.check().map(|()| file)
     }
 
     /// Reads the file in `directory`, if there is one.

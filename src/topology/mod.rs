@@ -19,7 +19,7 @@ pub use change::{ChangeRequest, NewMember};
 pub use current::{CurrentTopology, Permit};
 pub use file::TopologyFile;
 pub use quorum::Quorum;
-pub use state::{Change, ClusterState, JOINS_MAX, MemberState, Role, Settings};
+pub use state::{Change, ClusterState, MemberState, Role, Settings};
 pub use versioned::Versioned;
 
 /// A node of the cluster.

@@ -5,12 +5,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Member, Quorum, Topology};
-use crate::config::{ClusterConfig, NodeConfig, VIRTUAL_NODES};
+use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, VIRTUAL_NODES};
 use crate::ring::{HashRing, NodeId, NodeNumber};
-
-/// How many nodes can join in the life of a cluster. Tables by number have room for them from the start, so that
-/// requests read them without a lock.
-pub const JOINS_MAX: usize = 256;
 
 /// The cluster in one epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -158,14 +154,14 @@ impl ClusterState {
         Self { epoch: 0, switched_at: 0, clock: 0, next_number, members, settings, change: None }
     }
 
-    /// Checks a state of the cluster that began with so many nodes.
+    /// Checks a state that comes from outside.
     ///
     /// # Errors
     ///
     /// Why no node could work with it.
-    pub fn check(&self, initial_nodes: usize) -> Result<(), String> {
-        if usize::from(self.next_number) > initial_nodes + JOINS_MAX {
-            return Err(format!("at most {JOINS_MAX} nodes can join in the life of a cluster"));
+    pub fn check(&self) -> Result<(), String> {
+        if self.members.len() > NODES_MAX {
+            return Err(format!("a cluster has at most {NODES_MAX} members"));
         }
         let numbers = self.members.iter().map(|member| member.number).chain([self.next_number]);
         if !numbers.is_sorted_by(|a, b| a < b) || i64::try_from(self.epoch).is_err() {

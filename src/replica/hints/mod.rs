@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerMessage, PeerReply};
-use crate::ring::NodeNumber;
+use crate::ring::{NodeNumber, NodeTable};
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -41,7 +41,7 @@ const BYTES_MAX: usize = 64 << 20;
 #[derive(Debug)]
 pub struct Hints {
     /// By node.
-    peers: Box<[PeerHints]>,
+    peers: NodeTable<PeerHints>,
     /// The limit for one peer, in bytes; 0 disables hints.
     peer_bytes_max: usize,
     /// Memory of all hints, in bytes. Changed under the lock of the queue that changes.
@@ -85,8 +85,7 @@ impl Replica {
 impl Hints {
     /// No hints yet, for a cluster of so many nodes.
     pub(super) fn new(nodes: usize) -> Self {
-        let peers = (0..nodes).map(|_| PeerHints::default()).collect();
-        Self { peers, peer_bytes_max: BYTES_MAX, bytes: AtomicUsize::new(0) }
+        Self { peers: NodeTable::new(nodes), peer_bytes_max: BYTES_MAX, bytes: AtomicUsize::new(0) }
     }
 
     /// Whether this node keeps hints.
@@ -113,7 +112,7 @@ impl Hints {
     }
 
     pub(super) fn drop_older_than(&self, flush_marker: Version) {
-        for peer_hints in &self.peers {
+        for peer_hints in self.peers.entries() {
             self.change(peer_hints, |queue, _| queue.drop_older_than(flush_marker));
         }
     }

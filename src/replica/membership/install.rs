@@ -181,7 +181,7 @@ impl Replica {
             }
         }
         // That a peer was empty proves something only right after a start.
-        self.peers.iter().for_each(|peer| peer.seen_empty.store(false, Ordering::Release));
+        self.peers.entries().for_each(|peer| peer.seen_empty.store(false, Ordering::Release));
         self.topology.numbers().filter(|&node| topology.member(node).is_none()).for_each(|node| self.hints.clear(node));
         self.store.set_replicated();
         self.shared.replace(SharedSlots::new(&topology.ring, self.number));

@@ -68,9 +68,9 @@ impl Replica {
         let serve = |request| match request {
             Request::Pull(pull) => Ok(self.serve_pull(from, pull)),
             Request::Step { incarnation, state, step } => {
-                state.check(self.config.nodes.len())?;
+                state.check()?;
                 if let Step::Accept(_, next) = &step {
-                    next.check(self.config.nodes.len())?;
+                    next.check()?;
                 }
                 self.learn(from, incarnation, &state);
                 Ok(PeerReply::Text(to_json(&self.take_step(state.epoch, &step)).into()))
@@ -131,7 +131,7 @@ mod tests {
         let replica = Replica::new(ClusterConfig::single_node(), NodeNumber(0), WallClock::System);
         for (right, wrong) in [
             ("next_number\":2", "next_number\":1"),
-            ("next_number\":2", "next_number\":999"),
+            ("next_number\":2", "next_number\":99999"),
             (":8", ":0"),
             ("active", "joining"),
             ("{", "["),

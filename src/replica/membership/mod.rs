@@ -158,7 +158,7 @@ impl Replica {
             Some(json) => serde_json::from_slice(json).map_err(|error| HandshakeError::Malformed(error.to_string()))?,
             None => ClusterState::initial(&self.config),
         };
-        state.check(self.config.nodes.len()).map_err(HandshakeError::Malformed)?;
+        state.check().map_err(HandshakeError::Malformed)?;
         let peer = state.named(theirs.node.as_str()).ok_or_else(|| HandshakeError::UnknownNode(name()))?.number();
         // With a later epoch it asks for the current one, and then ends.
         if state.epoch == 0 && self.topology.member(peer).is_none() {

@@ -66,7 +66,7 @@ impl Proposer<'_> {
                     (next.members[0].address, next.members[0].tls_address) = addresses.clone();
                 }
                 self.register(&mut next, &statuses);
-                next.check(replica.config.nodes.len()).map_err(|reason| format!("ERR {reason}"))?;
+                next.check().map_err(|reason| format!("ERR {reason}"))?;
                 if to_json(&next).len() > STATE_BYTES_MAX
                     && (state.epoch == 0 || matches!(request, ChangeRequest::Join(_)))
                 {
@@ -214,7 +214,7 @@ impl Proposer<'_> {
     pub(super) fn receive(self, node: NodeNumber, mut response: PeerResponse) -> Option<Status> {
         let PeerReply::Text(json) = response.replies.pop()? else { return None };
         let status = serde_json::from_slice::<Status>(&json).map_err(|error| error.to_string());
-        let status = status.and_then(|status| status.state.check(self.replica.config.nodes.len()).map(|()| status));
+        let status = status.and_then(|status| status.state.check().map(|()| status));
         let status = status.inspect_err(|error| tracing::warn!(%error, "a peer has sent an invalid topology")).ok()?;
         // A former member of the same name may answer at that address.
         status.state.member(node)?;
