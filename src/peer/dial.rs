@@ -50,7 +50,7 @@ pub(super) async fn dial(
     link: &LinkStatusCell,
     options: &LinkOptions,
 ) -> Result<(Connection, HelloReply, ClockSample), ConnectError> {
-    let timeout = options.request_timeout;
+    let timeout = options.timeout(link);
     let mut connection = within(timeout, Connection::open(link.address(), options)).await?;
     let secret = within(timeout, connection.prove_secret(link)).await?;
     let mut hello = Vec::new();

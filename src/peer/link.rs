@@ -13,7 +13,7 @@ use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
@@ -25,6 +25,7 @@ use super::link_status::LinkStatusCell;
 use super::links::PeerLink;
 use super::pipeline::{FinishedExchange, Pipeline, UnexpectedReply};
 use super::reply_reader::{ReadError, ReplyReader};
+use super::ticker::Ticker;
 use super::values::{TransferQueue, ValueTransfer};
 use super::write_buffer::WriteBuffer;
 use super::{
@@ -71,9 +72,14 @@ impl LinkOptions {
         Self { request_timeout, queue_bytes_max: Self::QUEUE_BYTES_MAX, limits, clock, tls: None, users: None }
     }
 
+    /// The timeout in force.
+    pub(super) fn timeout(&self, link: &LinkStatusCell) -> Duration {
+        link.node().request_timeout().unwrap_or(self.request_timeout)
+    }
+
     /// How often a link checks for timeouts.
-    pub(super) fn tick(&self) -> Duration {
-        (self.request_timeout / TICKS_PER_TIMEOUT).max(Duration::from_millis(1))
+    pub(super) fn tick(&self, link: &LinkStatusCell) -> Duration {
+        (self.timeout(link) / TICKS_PER_TIMEOUT).max(Duration::from_millis(1))
     }
 }
 
@@ -120,7 +126,7 @@ impl TcpLink {
     async fn close(&self, fault: &LinkFault) {
         let Some(pipeline) = self.pipeline.lock().take() else { return };
         let last_reply_ticks = u32::try_from(pipeline.liveness().last_reply_ticks).unwrap_or(u32::MAX);
-        self.status_cell.disconnected(fault, self.options.tick() * last_reply_ticks);
+        self.status_cell.disconnected(fault, self.options.tick(&self.status_cell) * last_reply_ticks);
         self.transfers.close();
         let mut finished = pipeline.close(fault).into_iter();
         while finished.len() > 0 {
@@ -264,11 +270,10 @@ impl TcpLink {
 
     /// Ends overdue exchanges, and the connection if the peer shows no activity.
     async fn monitor_liveness(&self) -> LinkFault {
-        let tick = self.options.tick();
-        let mut interval = tokio::time::interval_at(Instant::now() + tick, tick);
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let length = || self.options.tick(&self.status_cell);
+        let mut ticker = Ticker::new(length());
         loop {
-            interval.tick().await;
+            ticker.tick(length).await;
             let outcome = self.pipeline.lock().as_mut().map(Pipeline::tick).unwrap_or_default();
             self.finish_exchanges(outcome.finished);
             if !outcome.unused_values.is_empty() {
@@ -348,7 +353,7 @@ impl PeerLink for TcpLink {
 
     fn status(&self) -> LinkStatus {
         let liveness = self.pipeline.lock().as_ref().map(Pipeline::liveness);
-        self.status_cell.status(liveness, self.options.tick())
+        self.status_cell.status(liveness, self.options.tick(&self.status_cell))
     }
 
     fn can_piggyback(&self) -> bool {

@@ -69,6 +69,7 @@ mod secret_proof;
 mod suite;
 #[cfg(test)]
 mod testing;
+mod ticker;
 mod transaction_request;
 mod update_request;
 mod values;
@@ -168,6 +169,16 @@ pub trait LocalNode: Send + Sync + 'static {
     ///
     /// If this node must not communicate with the node that replied, for example because that node is not `peer`.
     fn finish_handshake(&self, peer: NodeNumber, hello_reply: &HelloReply) -> Result<(), HandshakeError>;
+
+    /// The timeout that outranks [`LinkOptions::request_timeout`], if the node has one that can be set.
+    fn request_timeout(&self) -> Option<Duration> {
+        None
+    }
+
+    /// While the secret is being changed, the next one. Peers that have switched already prove that they know it.
+    fn next_secret(&self) -> Option<Vec<u8>> {
+        None
+    }
 
     /// This node's watermark. A link sends it before the requests.
     fn watermark(&self) -> Watermark;

@@ -195,9 +195,11 @@ impl HandshakeResponder {
                 Ok(None)
             }
             (Stage::Challenged(transcript), [_, b"proof", proof, b"target", target]) => {
-                let ours = node.hello();
-                let macs = transcript.macs(&ours.secret.ok_or(HandshakeError::Secret)?, &ours.cluster, &ours.node);
-                verify(macs.initiator, proof, HandshakeError::Secret)?;
+                let (next, ours) = (node.next_secret(), node.hello());
+                let macs = (ours.secret.iter().chain(&next))
+                    .map(|secret| transcript.macs(secret, &ours.cluster, &ours.node))
+                    .find(|macs| verify(macs.initiator, proof, HandshakeError::Secret).is_ok())
+                    .ok_or(HandshakeError::Secret)?;
                 verify(macs.target, target, HandshakeError::WrongTarget)?;
                 out.extend(encode(&[b"PROOF", macs.responder.as_ref()]));
                 self.stage = Stage::Proven;

@@ -75,7 +75,6 @@ pub struct ClockStatus {
 /// What this node knows about its own clock and those of its peers.
 pub(super) struct Clocks {
     agreed: Arc<AgreedClock>,
-    limit_ms: u64,
     measurements: Mutex<Measurements>,
 }
 
@@ -94,7 +93,11 @@ struct Measurements {
 
 impl Clocks {
     pub(super) fn new(machine: WallClock, limit_ms: u64) -> Self {
-        Self { agreed: Arc::new(AgreedClock::new(machine, limit_ms)), limit_ms, measurements: Mutex::default() }
+        Self { agreed: Arc::new(AgreedClock::new(machine, limit_ms)), measurements: Mutex::default() }
+    }
+
+    pub(super) fn set_limit_ms(&self, limit_ms: u64) {
+        self.agreed.set_limit_ms(limit_ms);
     }
 
     /// The clock that this node uses.
@@ -134,7 +137,7 @@ impl Clocks {
             (measurements.peers.values().map(|(clock, _)| *clock), self.plausible_at_origin(self.system_now()));
         let clocks: Vec<UnixMs> = peers.chain(ours).collect();
         measurements.agreed_time = match (measurements.has_peer_clock(), ours) {
-            (true, _) => majority_time(&clocks, measurements.agreed_time, self.limit_ms),
+            (true, _) => majority_time(&clocks, measurements.agreed_time, self.agreed.limit_ms()),
             (false, Some(_)) => None,
             (false, None) => measurements.agreed_time,
         };

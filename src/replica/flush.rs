@@ -1,6 +1,6 @@
 //! A replica's part in FLUSHALL: applies flush markers, and catches up on those that it has missed.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
@@ -32,7 +32,7 @@ const REFRESHED_AT_ONCE: usize = 256;
 pub(super) struct PromisePauses {
     pauses: Mutex<Vec<PromisePause>>,
     /// After so many milliseconds the coordinator must be dead.
-    timeout_ms: u64,
+    timeout_ms: AtomicU64,
     last_step: LastClockStep,
     /// The length of `pauses`, to be read without the lock.
     count: AtomicUsize,
@@ -46,8 +46,13 @@ struct PromisePause {
 
 impl PromisePauses {
     pub(super) fn new(config: &ClusterConfig, last_step: LastClockStep) -> Self {
-        let timeout_ms = u64::from(PAUSE_TIMEOUTS) * config.request_timeout_ms;
-        Self { pauses: Mutex::default(), timeout_ms, last_step, count: AtomicUsize::new(0) }
+        let pauses = Self { pauses: Mutex::default(), timeout_ms: 0.into(), last_step, count: 0.into() };
+        pauses.set_timeout(config);
+        pauses
+    }
+
+    pub(super) fn set_timeout(&self, config: &ClusterConfig) {
+        self.timeout_ms.store(u64::from(PAUSE_TIMEOUTS) * config.request_timeout_ms, Ordering::Relaxed);
     }
 
     /// Begins a pause. False if there are too many already.
@@ -85,7 +90,7 @@ impl PromisePauses {
     }
 
     fn is_active(&self, pause: &PromisePause, now: UnixMs) -> bool {
-        self.last_step.age_ms(pause.began, now) < self.timeout_ms
+        self.last_step.age_ms(pause.began, now) < self.timeout_ms.load(Ordering::Relaxed)
     }
 }
 

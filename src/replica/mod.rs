@@ -82,6 +82,8 @@ use shared::SharedSlots;
 /// Bytes of bookkeeping for uncommitted records above which the oldest are committed early: about half a million small
 /// writes.
 const UNCOMMITTED_BYTES_MAX: usize = 256 << 20;
+/// After so many `request_timeout`s a replica commits a record on its own.
+const COMMIT_TIMEOUTS: u64 = 2;
 
 /// What this node knows about one peer, from handshakes and watermarks.
 #[derive(Debug, Default)]
@@ -113,8 +115,9 @@ struct PeerInfo {
 
 /// This node as a replica: its store, clocks and ring, and what it knows about its peers.
 pub struct Replica {
-    /// The configuration that all nodes share. Its nodes and quorums are those of epoch 0: see [`Self::topology`].
-    pub config: ClusterConfig,
+    /// The configuration that all nodes share, with the times and the secret in force. Its nodes and quorums are those of
+    /// epoch 0: see [`Self::topology`].
+    pub config: Versioned<ClusterConfig>,
     /// This node's number.
     pub number: NodeNumber,
     /// Who is in the cluster and who keeps what.
@@ -172,7 +175,7 @@ impl Replica {
         let store = LocalKvStore::new(StoreOptions {
             nodes: numbers,
             replicated,
-            commit_timeout_ms: 2 * config.request_timeout_ms,
+            commit_timeout_ms: COMMIT_TIMEOUTS * config.request_timeout_ms,
             uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
         })
         .with_clock(clocks.last_step().clone());
@@ -203,8 +206,16 @@ impl Replica {
             topology,
             wall,
             clocks,
-            config,
+            config: Versioned::new(config),
         }
+    }
+
+    /// Puts other times, or another secret, in force. Calls must not overlap.
+    pub fn reconfigure(&self, config: ClusterConfig) {
+        self.store.set_commit_timeout_ms(COMMIT_TIMEOUTS * config.request_timeout_ms);
+        self.promise_pauses.set_timeout(&config);
+        self.clocks.set_limit_ms(config.max_clock_drift_ms);
+        self.config.replace(config);
     }
 
     /// The incarnation of this process, part of every version that this node stamps.
@@ -347,7 +358,7 @@ impl Replica {
     /// Refuses a version or expiry that no record of this cluster can have; otherwise the clock follows the version.
     fn observe_version(&self, version: Version, expires_at: Option<UnixMs>, now: UnixMs) -> Result<(), PeerReply> {
         // A node may have joined in an epoch that is not installed here yet.
-        if version.node().as_usize() >= self.config.nodes.len() && !self.membership.is_active() {
+        if version.node().as_usize() >= self.config.first().nodes.len() && !self.membership.is_active() {
             return Err(PeerReply::Refused(format!("ERR version {version} is of no node of this cluster")));
         }
         if expires_at.is_some_and(|at| i64::try_from(at.0).is_err()) {

@@ -1,6 +1,7 @@
 //! What links need from the node that they serve: its part in the handshake, and what it does with requests.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -17,7 +18,7 @@ use crate::version::{Hlc, Incarnation};
 
 impl LocalNode for Replica {
     fn hello(&self) -> Hello {
-        let settings = self.config.peer_settings();
+        let settings = self.config.first().peer_settings();
         Hello {
             cluster: self.config.name.clone(),
             node: self.topology.name(self.number).into(),
@@ -101,6 +102,10 @@ impl LocalNode for Replica {
         self.apply_missed_flushes(hello_reply.flush_markers, now);
         self.set_peer_sync_state(peer, hello_reply.sync_state);
         Ok(())
+    }
+
+    fn request_timeout(&self) -> Option<Duration> {
+        Some(self.config.request_timeout())
     }
 
     fn watermark(&self) -> Watermark {

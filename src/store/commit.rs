@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use foldhash::fast::RandomState;
 
-use super::StoreOptions;
 use super::journal::Journal;
 use super::max_hlc::MaxHlc;
 use super::observers::Observers;
 use super::record::Record;
 use super::watermark::Watermarks;
+use super::{LocalKvStore, StoreOptions};
 use crate::time::{LastClockStep, UnixMs};
 use crate::version::{Hlc, Version};
 
@@ -23,7 +23,7 @@ use crate::version::{Hlc, Version};
 pub(super) struct CommitRules {
     /// False if each key has one replica: then every write is committed at once, and deletes leave no tombstone.
     pub(super) replicated: AtomicBool,
-    pub(super) commit_timeout_ms: u64,
+    commit_timeout_ms: AtomicU64,
     /// When the node's clock was last set.
     pub(super) monotonic_since: LastClockStep,
     pub(super) watermarks: Watermarks,
@@ -53,12 +53,17 @@ impl CommitRules {
         Self {
             monotonic_since: LastClockStep::default(),
             replicated: options.replicated.into(),
-            commit_timeout_ms: options.commit_timeout_ms,
+            commit_timeout_ms: options.commit_timeout_ms.into(),
             watermarks: Watermarks::new(options.nodes),
             journal: None,
             observers: Observers::default(),
             locally_committed: AtomicU64::new(0),
         }
+    }
+
+    #[inline]
+    pub(super) fn commit_timeout_ms(&self) -> u64 {
+        self.commit_timeout_ms.load(Ordering::Relaxed)
     }
 
     #[inline]
@@ -74,6 +79,13 @@ impl CommitRules {
     /// Whether a version could have been here and be gone without a trace.
     pub(super) fn may_have_forgotten(&self, version: Version) -> bool {
         self.watermarks.is_committed(version) || version.hlc() <= Hlc(self.locally_committed.load(Ordering::Relaxed))
+    }
+}
+
+impl LocalKvStore {
+    /// Changes [`StoreOptions::commit_timeout_ms`].
+    pub(crate) fn set_commit_timeout_ms(&self, timeout_ms: u64) {
+        self.commit_rules.commit_timeout_ms.store(timeout_ms, Ordering::Relaxed);
     }
 }
 
@@ -113,13 +125,13 @@ impl SlotContext<'_> {
     /// it early costs nothing but that a revert may be refused.
     #[inline]
     pub(super) fn is_timed_out(&self, arrived_at: UnixMs) -> bool {
-        self.now.0.abs_diff(arrived_at.0) >= self.commit_rules.commit_timeout_ms
+        self.now.0.abs_diff(arrived_at.0) >= self.commit_rules.commit_timeout_ms()
     }
 
     /// Whether the commit timeout has certainly passed since then, whatever the clock did.
     pub(super) fn is_surely_timed_out(&self, started_at: UnixMs) -> bool {
         let last_step = &self.commit_rules.monotonic_since;
-        last_step.age_ms(started_at, self.now) >= last_step.with_margin(self.commit_rules.commit_timeout_ms)
+        last_step.age_ms(started_at, self.now) >= last_step.with_margin(self.commit_rules.commit_timeout_ms())
     }
 }
 

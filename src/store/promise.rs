@@ -332,7 +332,7 @@ impl LocalKvStore {
             return PrepareResult::Conflict(transaction);
         }
         let newest = table.version_of(key);
-        let promise = Promise { ballot, newest, slot, made_at: now, timeout_ms: self.commit_rules.commit_timeout_ms };
+        let promise = Promise { ballot, newest, slot, made_at: now, timeout_ms: self.commit_rules.commit_timeout_ms() };
         self.promises.insert(key.hash, promise, now);
         // The record is about to change, so it is withheld. The promise lets this replica accept what the others decide.
         if let Some(reserved) = self.promises.reservations.ballot(key.hash) {

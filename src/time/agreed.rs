@@ -36,7 +36,7 @@ pub struct AgreedClock {
     /// The time that the nodes' clocks agree on, as of the origin, in microseconds, or [`NONE`].
     agreed: AtomicU64,
     /// How far the machine's clock may be off, in microseconds.
-    limit: u64,
+    limit: AtomicU64,
     /// Whether the machine's clock was off when the nodes' clocks were compared last.
     is_off: AtomicBool,
     /// This node's time, calculated back to the origin, in microseconds. Changes only when the time steps.
@@ -59,12 +59,23 @@ impl AgreedClock {
             origin,
             system_at_origin: system_now,
             agreed: AtomicU64::new(NONE),
-            limit: limit_ms.saturating_mul(1000),
+            limit: AtomicU64::new(limit_ms.saturating_mul(1000)),
             is_off: AtomicBool::new(false),
             epoch: AtomicU64::new(epoch),
             stepped_after: Mutex::default(),
             last_step: LastClockStep::with_threshold(STEP_MICROS_MIN / 1000),
         }
+    }
+
+    /// How far the machine's clock may be off, in milliseconds.
+    #[must_use]
+    pub fn limit_ms(&self) -> u64 {
+        self.limit.load(Ordering::Relaxed) / 1000
+    }
+
+    /// Changes how far the machine's clock may be off.
+    pub fn set_limit_ms(&self, limit_ms: u64) {
+        self.limit.store(limit_ms.saturating_mul(1000), Ordering::Relaxed);
     }
 
     /// The last step of this node's time.
@@ -153,7 +164,8 @@ impl AgreedClock {
     /// The present limit, in microseconds. Lower once the clock was off, so that near it the time does not jump back and
     /// forth.
     fn tolerance(&self) -> u64 {
-        if self.is_off() { self.limit / 2 } else { self.limit }
+        let limit = self.limit.load(Ordering::Relaxed);
+        if self.is_off() { limit / 2 } else { limit }
     }
 }
 

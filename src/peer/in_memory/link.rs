@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, MissedTickBehavior, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::trace;
 
@@ -24,6 +24,7 @@ use crate::peer::clock_probe::{self, ClockRequest, ClockSample};
 use crate::peer::link_status::LinkStatusCell;
 use crate::peer::links::PeerLink;
 use crate::peer::reply_reader::{ReadError, ReplyReader};
+use crate::peer::ticker::Ticker;
 use crate::peer::{
     Exchange, HandshakeError, Health, HelloReply, LinkFault, LinkOptions, LinkStatus, LocalNode, PeerMessage,
     PeerReply, PeerRequest, PeerResponse, reply_to_hello,
@@ -101,10 +102,9 @@ impl MemoryLink {
     async fn keep_connected(&self) {
         let mut backoff = Backoff::new(self.network.seed());
         loop {
-            match tokio::time::timeout(self.options.request_timeout, self.dial()).await {
-                Err(_) => self
-                    .status_cell
-                    .connect_failed(&format_args!("no welcome within {:?}", self.options.request_timeout)),
+            let timeout = self.options.timeout(&self.status_cell);
+            match tokio::time::timeout(timeout, self.dial()).await {
+                Err(_) => self.status_cell.connect_failed(&format_args!("no welcome within {timeout:?}")),
                 Ok(Err(error)) => self.status_cell.connect_failed(&error),
                 Ok(Ok((hello_reply, process_id, clock))) => {
                     let opened = Instant::now();
@@ -169,7 +169,7 @@ impl MemoryLink {
     fn close(&self, fault: &LinkFault) {
         let Some(connection) = self.queue.lock().connection.take() else { return };
         let last_reply_ticks = u32::try_from(connection.liveness().last_reply_ticks).unwrap_or(u32::MAX);
-        self.status_cell.disconnected(fault, self.options.tick() * last_reply_ticks);
+        self.status_cell.disconnected(fault, self.options.tick(&self.status_cell) * last_reply_ticks);
         connection.close(fault, &self.status_cell);
         self.closed.notify_one();
     }
@@ -177,9 +177,8 @@ impl MemoryLink {
     /// Transports messages until this node's process ends.
     async fn run_network(&self) {
         let mut transit = MessagesInTransit::default();
-        let tick = self.options.tick();
-        let mut ticks = tokio::time::interval_at(Instant::now() + tick, tick);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let length = || self.options.tick(&self.status_cell);
+        let mut ticker = Ticker::new(length());
         while self.network.process_id(self.local) == Some(self.local_process) {
             let changed = self.network.changed();
             transit.release();
@@ -192,7 +191,7 @@ impl MemoryLink {
             let next = transit.in_transit.peek().map(|Reverse(message)| message.at);
             tokio::select! {
                 biased;
-                _ = ticks.tick() => self.tick(),
+                () = ticker.tick(length) => self.tick(),
                 () = changed => {}
                 () = self.sender_wakeup.notified() => {}
                 reply = transit.next_unsent() => match reply {
@@ -317,7 +316,7 @@ impl PeerLink for MemoryLink {
 
     fn status(&self) -> LinkStatus {
         let liveness = self.queue.lock().connection.as_ref().map(SimConnection::liveness);
-        self.status_cell.status(liveness, self.options.tick())
+        self.status_cell.status(liveness, self.options.tick(&self.status_cell))
     }
 
     fn can_piggyback(&self) -> bool {
