@@ -47,7 +47,6 @@ pub(super) async fn run(server: Arc<Server>, listeners: Listeners, sessions: Tas
         server,
         sessions,
         stop,
-        peers,
         peer_candidates,
         keepalive_incident: Incident::default(),
         tls_refusals: Arc::new(Semaphore::new(TLS_REFUSALS_MAX)),
@@ -60,8 +59,6 @@ struct Acceptor {
     server: Arc<Server>,
     sessions: TaskTracker,
     stop: KillToken,
-    /// How many other nodes there are.
-    peers: usize,
     peer_candidates: PeerCandidates,
     /// Connections whose keepalive could not be set.
     keepalive_incident: Incident,
@@ -69,6 +66,11 @@ struct Acceptor {
 }
 
 impl Acceptor {
+    /// How many other nodes there are.
+    fn peers(&self) -> usize {
+        self.server.store.replica.topology.members().len() - 1
+    }
+
     async fn run(&mut self, mut listeners: Listeners) {
         let mut shortage = Incident::default();
         let stop = self.stop.clone();
@@ -80,7 +82,7 @@ impl Acceptor {
                 () = stop.killed() => return,
                 (connection, is_peer) = self.peer_candidates.next() => {
                     match connection.refusal {
-                        refusal if is_peer => self.serve(connection, RuntimeConfig::connections_max(self.peers), Admission::PeersOnly(refusal)),
+                        refusal if is_peer => self.serve(connection, RuntimeConfig::connections_max(self.peers()), Admission::PeersOnly(refusal)),
                         _ => self.reject(connection),
                     }
                     continue;
@@ -123,7 +125,7 @@ impl Acceptor {
             return self.serve(connection, runtime_config.max_clients(), Admission::Open);
         }
         // Without a secret any client could claim to be a node, so a protected node does not wait for an `RHELLO`.
-        let may_be_peer = self.peers > 0 && (!is_denied || store.replica.config.secret.is_some());
+        let may_be_peer = self.peers() > 0 && (!is_denied || store.replica.config.secret.is_some());
         let refused = if may_be_peer { self.peer_candidates.add(connection) } else { Some(connection) };
         if let Some(refused) = refused {
             self.reject(refused);
