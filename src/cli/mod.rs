@@ -14,6 +14,7 @@ mod report;
 mod serve;
 mod simulate;
 mod status;
+mod tls_arguments;
 mod transfer;
 
 use std::error::Error;

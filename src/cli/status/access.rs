@@ -1,10 +1,11 @@
 //! How `ringkv status` gets into the nodes: as which user, and whether with TLS.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::Args;
 
 use super::Failure;
+use crate::cli::tls_arguments::TlsArguments;
 use crate::config::{ClusterConfig, Secret, TlsConfig};
 use crate::ring::NodeNumber;
 use crate::tls::{ClientOptions, Connector};
@@ -15,21 +16,8 @@ pub struct AccessArguments {
     /// The user to log in as, who needs INFO, or READY for --ready
     #[arg(long, value_name = "NAME", requires = "password")]
     user: Option<String>,
-    /// Connect with TLS [default: only if the nodes of --config have no plain port, and then with their certificate]
-    #[arg(long)]
-    tls: bool,
-    /// The certificates to trust [default: those of --config, else those of the system]
-    #[arg(long, value_name = "FILE", requires = "tls")]
-    cacert: Option<PathBuf>,
-    /// The client certificate to present
-    #[arg(long, value_name = "FILE", requires_all = ["tls", "key"])]
-    cert: Option<PathBuf>,
-    /// The private key of --cert
-    #[arg(long, value_name = "FILE", requires = "cert")]
-    key: Option<PathBuf>,
-    /// The name that the nodes' certificates must have [default: the host of each address]
-    #[arg(long, value_name = "NAME", requires = "tls")]
-    sni: Option<String>,
+    #[command(flatten)]
+    tls: TlsArguments,
 }
 
 /// What a connection to a node needs.
@@ -43,12 +31,7 @@ pub(in crate::cli) struct Access {
 impl AccessArguments {
     /// Combines these arguments with the file at `config`, if there is one.
     pub(in crate::cli) fn resolve(&self, password: Option<Secret>, config: Option<&Path>) -> Result<Access, Failure> {
-        let mut options = ClientOptions {
-            ca_cert_file: self.cacert.clone(),
-            cert_file: self.cert.clone(),
-            key_file: self.key.clone(),
-            server_name: self.sni.clone(),
-        };
+        let mut options = self.tls.options();
         let tls = match config.map(|file| self.tls_of_nodes(file)).transpose()?.flatten() {
             Some(of_nodes) if options == ClientOptions::default() && of_nodes.ca_cert_file.is_some() => {
                 Some(Connector::of_node(&of_nodes))
@@ -57,7 +40,7 @@ impl AccessArguments {
                 options.ca_cert_file = options.ca_cert_file.or(of_nodes.ca_cert_file);
                 Some(Connector::new(&options))
             }
-            None => self.tls.then(|| Connector::new(&options)),
+            None => self.tls.is_on.then(|| Connector::new(&options)),
         };
         let tls = tls.transpose().map_err(|error| Failure::usage_error(error.to_string()))?;
         Ok(Access { user: self.user.clone(), password, tls })
@@ -67,7 +50,7 @@ impl AccessArguments {
     fn tls_of_nodes(&self, file: &Path) -> Result<Option<TlsConfig>, Failure> {
         let mut config = ClusterConfig::load(file)?;
         config.select_node(NodeNumber(0));
-        Ok(config.server.tls().filter(|tls| self.tls || tls.port == config.cluster.nodes[0].port()))
+        Ok(config.server.tls().filter(|tls| self.tls.is_on || tls.port == config.cluster.nodes[0].port()))
     }
 
     /// The cluster in `file`, with the TLS ports in its nodes' addresses if TLS is asked for.
@@ -75,7 +58,7 @@ impl AccessArguments {
         let mut config = ClusterConfig::load(file)?;
         config.select_node(NodeNumber(0));
         let mut cluster = config.cluster;
-        for number in cluster.node_numbers().filter(|_| self.tls) {
+        for number in cluster.node_numbers().filter(|_| self.tls.is_on) {
             let (announce, node) = (cluster.tls_address(number), &mut cluster.nodes[number.as_usize()]);
             if let Some(port) = cluster.ports.get(&node.id).and_then(|ports| ports.tls_port) {
                 (node.addr, node.announce) = (node.bind_address(port), announce);

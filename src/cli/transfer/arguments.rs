@@ -1,6 +1,6 @@
 //! The arguments of import, export and backup.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
@@ -9,6 +9,7 @@ use super::client::Client;
 use super::endpoint::{Endpoint, Url, address};
 use crate::cli::Failure;
 use crate::cli::arguments::password;
+use crate::cli::tls_arguments::TlsArguments;
 use crate::config::Secret;
 use crate::tls::{ClientOptions, Connector};
 
@@ -25,18 +26,8 @@ pub struct ClusterArguments {
     /// The password. Other users of this machine can read arguments, so the environment variable is better
     #[arg(long, value_name = "PASSWORD", env = "RINGKV_PASSWORD", hide_env_values = true, value_parser = password)]
     password: Option<Secret>,
-    /// Connect with TLS
-    #[arg(long)]
-    tls: bool,
-    /// The certificates to trust [default: those of the system]
-    #[arg(long, value_name = "FILE", requires = "tls")]
-    cacert: Option<PathBuf>,
-    /// The client certificate to present
-    #[arg(long, value_name = "FILE", requires_all = ["tls", "key"])]
-    cert: Option<PathBuf>,
-    /// The private key of --cert
-    #[arg(long, value_name = "FILE", requires = "cert")]
-    key: Option<PathBuf>,
+    #[command(flatten)]
+    tls: TlsArguments,
     /// How long to repeat requests after a lost connection or a missing quorum
     #[arg(long, value_name = "SECONDS", default_value = "60")]
     retry_for: u32,
@@ -44,10 +35,7 @@ pub struct ClusterArguments {
 
 impl ClusterArguments {
     pub(super) fn connect(&self) -> Result<Client, Failure> {
-        let tls = self
-            .tls
-            .then(|| connector(self.cacert.as_deref(), self.cert.as_deref(), self.key.as_deref()))
-            .transpose()?;
+        let tls = self.tls.is_on.then(|| connector(&self.tls.options())).transpose()?;
         let endpoints = self.addresses.iter().map(|address| Endpoint {
             address: address.clone(),
             user: self.user.clone(),
@@ -116,9 +104,10 @@ impl ImportArguments {
         if url.user.is_some() && password.is_none() {
             return Err(mistake("a user needs a password; a password alone is written redis://:PASSWORD@HOST"));
         }
-        let tls = url
-            .uses_tls
-            .then(|| connector(self.from_cacert.as_deref(), self.from_cert.as_deref(), self.from_key.as_deref()));
+        let [ca_cert_file, cert_file, key_file] =
+            [&self.from_cacert, &self.from_cert, &self.from_key].map(Clone::clone);
+        let tls =
+            url.uses_tls.then(|| connector(&ClientOptions { ca_cert_file, cert_file, key_file, server_name: None }));
         Ok(Endpoint { address: url.address, user: url.user, password, tls: tls.transpose()? })
     }
 }
@@ -133,8 +122,6 @@ pub struct BackupArguments {
     pub(super) cluster: ClusterArguments,
 }
 
-fn connector(ca_cert: Option<&Path>, cert: Option<&Path>, key: Option<&Path>) -> Result<Connector, Failure> {
-    let [ca_cert_file, cert_file, key_file] = [ca_cert, cert, key].map(|path| path.map(Path::to_owned));
-    Connector::new(&ClientOptions { ca_cert_file, cert_file, key_file, ..ClientOptions::default() })
-        .map_err(|error| Failure::usage_error(format!("ringkv: {error}")))
+fn connector(options: &ClientOptions) -> Result<Connector, Failure> {
+    Connector::new(options).map_err(|error| Failure::usage_error(format!("ringkv: {error}")))
 }
