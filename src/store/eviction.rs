@@ -108,6 +108,15 @@ impl LocalKvStore {
         self.used_bytes.load(Ordering::Relaxed)
     }
 
+    /// The memory of the keys of a slot. A node that has never had a limit estimates it from a few of them.
+    pub fn slot_bytes(&self, slot: Slot) -> usize {
+        const SAMPLES: usize = 8;
+        let table = &mut *self.slots[slot.as_usize()].lock();
+        let (counted, records) = (table.extras.usage().map(|usage| usage.bytes), &table.records);
+        let sampled = || records.iter().take(SAMPLES).map(used_bytes).sum::<usize>();
+        counted.unwrap_or_else(|| sampled() * records.len() / records.len().clamp(1, SAMPLES))
+    }
+
     /// Adds the candidates of the next page to `found`. Returns how many records it has looked at.
     pub(crate) fn find_candidates(
         &self,
