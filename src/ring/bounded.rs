@@ -9,15 +9,19 @@
 //!
 //! The price is that a node that joins or leaves also moves some of what had not fitted: with 256 positions and N = 3 up
 //! to 1.2 times the least possible for 200 nodes. With N = 1 there is no list to stay in: up to 1.25 times for 50 nodes,
-//! 1.45 times for 100 (`ringkv ring --simulate`).
+//! 1.45 times for 100 (`ringkv ring --simulate`). A running cluster puts such moves off (`transition.rs`).
 
 use super::hash_ring::{VirtualNode, successor};
+use super::layout::Layout;
+use super::zones::Zones;
 use super::{NodeNumber, SLOT_COUNT, Slot, Token};
 
 /// The name of this rule in a ring's fingerprint: nodes that place keys by another rule have another fingerprint.
 pub(super) const RULE: &[u8] = b"bounded loads 21/20";
 /// The largest share that a node takes, relative to the mean, as a fraction.
 const BOUND: (usize, usize) = (21, 20);
+/// A zone lags if it has less than was due so many slots before.
+const ZONE_LAG_SLOTS: usize = 400;
 
 /// The most slots that a node may keep if each slot is kept by `replicas` of `node_count` nodes.
 pub(super) fn capacity(replicas: usize, node_count: usize) -> usize {
@@ -25,7 +29,49 @@ pub(super) fn capacity(replicas: usize, node_count: usize) -> usize {
 }
 
 /// The preference lists of all slots, one behind the other.
-pub(super) fn preference_lists(positions: &[VirtualNode], node_count: usize, replicas: usize) -> Box<[NodeNumber]> {
+pub(super) fn preference_lists(positions: &[VirtualNode], layout: &Layout) -> Box<[NodeNumber]> {
+    match Zones::new(layout) {
+        zones if zones.count() > 1 => lists_across_zones(positions, layout, &zones),
+        _ => lists_in_one_zone(positions, layout.nodes.len(), layout.replicas()),
+    }
+}
+
+/// Each further replica is the first node clockwise that the zones admit and that has room, or else the least overfull.
+/// A zone that lags behind its share goes first: it gets few replicas of a slot, so it could not make up for that at the end.
+fn lists_across_zones(positions: &[VirtualNode], layout: &Layout, zones: &Zones) -> Box<[NodeNumber]> {
+    let means = zones.mean_shares(layout.replicas());
+    let capacity = |node| (means[zones.of(node)] * BOUND.0).div_ceil(BOUND.1);
+    let primaries: Vec<NodeNumber> = primaries(positions, layout.nodes.len()).collect();
+    let (mut lists, mut kept) = (Vec::new(), vec![0; layout.number_limit()]);
+    let mut listed = vec![0; zones.count()];
+    for primary in &primaries {
+        kept[primary.as_usize()] += 1;
+    }
+    for (slot, primary) in Slot::all().zip(primaries) {
+        let start = lists.len();
+        lists.push(primary);
+        let due = slot.as_usize().saturating_sub(ZONE_LAG_SLOTS);
+        let lags = |zone: usize| listed[zone] < means[zone] * due / usize::from(SLOT_COUNT) * zones.size(zone);
+        let any_lags = (0..zones.count()).any(lags);
+        for _ in 1..layout.replicas() {
+            let admits = |node| zones.admits(&lists[start..], node);
+            let is_urgent = |node| lags(zones.of(node)) && admits(node);
+            let has_urgent = any_lags && layout.numbers().any(is_urgent);
+            let is_admitted = |&node: &NodeNumber| if has_urgent { is_urgent(node) } else { admits(node) };
+            let excess = |node: NodeNumber| (kept[node.as_usize()] + 1_usize).saturating_sub(capacity(node));
+            let excesses = || layout.numbers().filter(is_admitted).map(excess);
+            let least = excesses().find(|&excess| excess == 0).or_else(|| excesses().min());
+            let next = clockwise(positions, slot).filter(is_admitted).find(|&node| Some(excess(node)) == least);
+            let next = next.expect("there are at least as many nodes as replicas");
+            kept[next.as_usize()] += 1;
+            lists.push(next);
+        }
+        lists[start..].iter().for_each(|&node| listed[zones.of(node)] += 1);
+    }
+    lists.into_boxed_slice()
+}
+
+fn lists_in_one_zone(positions: &[VirtualNode], node_count: usize, replicas: usize) -> Box<[NodeNumber]> {
     let mut room = FreeCapacity::new(positions, replicas, node_count);
     let primaries: Vec<NodeNumber> = primaries(positions, node_count).collect();
     for &primary in &primaries {

@@ -9,28 +9,36 @@ use std::hash::Hasher;
 use fnv::FnvHasher;
 
 use super::bounded::RULE;
+use super::layout::{Layout, RingNode};
 use super::token::avalanche;
-use super::{NodeId, NodeNumber};
 
 /// A hash of everything that a ring is computed from. Displays as 16 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct RingFingerprint(pub u64);
 
 impl RingFingerprint {
-    /// The fingerprint of the ring over `nodes`. Each id ends with a byte that no text contains, so that no two lists
+    /// The fingerprint of a ring. Each name ends with a byte that no text contains, so that no two lists
     /// give the same bytes.
-    pub(super) fn of(nodes: &[(NodeNumber, NodeId)], virtual_nodes: u32, replication_factor: u16) -> Self {
+    pub(super) fn of(Layout { nodes, virtual_nodes, replication_factor, overrides }: &Layout) -> Self {
         let mut hasher = FnvHasher::default();
         hasher.write(RULE);
         hasher.write(&virtual_nodes.to_le_bytes());
         hasher.write(&replication_factor.to_le_bytes());
-        for (place, (number, id)) in nodes.iter().enumerate() {
-            hasher.write(id.as_str().as_bytes());
+        for (place, RingNode { number, label, zone }) in nodes.iter().enumerate() {
+            hasher.write(label.as_bytes());
             hasher.write(&[0xff]);
             // The numbers that a file gives go without saying.
             if number.as_usize() != place {
                 hasher.write(&number.0.to_le_bytes());
             }
+            if let Some(zone) = zone {
+                hasher.write(zone.as_bytes());
+                hasher.write(&[0xfe]);
+            }
+        }
+        for &(distance, node) in &overrides.0 {
+            hasher.write(&(distance as u64).to_le_bytes());
+            hasher.write(&node.0.to_le_bytes());
         }
         Self(avalanche(hasher.finish()))
     }
@@ -47,8 +55,8 @@ mod tests {
     use super::*;
 
     fn fingerprint(nodes: &[&str], virtual_nodes: u32, replication_factor: u16) -> RingFingerprint {
-        let nodes: Vec<_> = (0..).map(NodeNumber).zip(nodes.iter().copied().map(NodeId::from)).collect();
-        RingFingerprint::of(&nodes, virtual_nodes, replication_factor)
+        let nodes: Vec<_> = nodes.iter().map(|&id| id.into()).collect();
+        RingFingerprint::of(&Layout::new(&nodes, virtual_nodes, replication_factor))
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! behind the other in a single allocation: afterwards a lookup is an array index.
 
 use super::bounded::preference_lists;
-use super::{NodeId, NodeNumber, PreferenceList, RingFingerprint, Slot, Token};
+use super::{Layout, NodeId, NodeNumber, PreferenceList, RingFingerprint, Slot, Token};
 
 /// One of the positions of a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -59,28 +59,26 @@ impl HashRing {
     #[must_use]
     pub fn new(nodes: &[NodeId], virtual_nodes: u32, replication_factor: u16) -> Self {
         assert!(nodes.is_sorted_by(|a, b| a < b), "node ids are sorted and distinct");
-        let numbered: Vec<_> = (0..).map(NodeNumber).zip(nodes.iter().cloned()).collect();
-        Self::with_numbers(&numbered, virtual_nodes, replication_factor)
+        Self::of(&Layout::new(nodes, virtual_nodes, replication_factor))
     }
 
-    /// The same for nodes that have their numbers.
+    /// The ring that `layout` describes.
     ///
     /// # Panics
-    /// If `nodes` is empty, not sorted by number or has a number twice, or if one of the other numbers is 0.
+    /// Unless it [is valid](Layout::is_valid) and has at most 65535 nodes.
     #[must_use]
-    pub fn with_numbers(nodes: &[(NodeNumber, NodeId)], virtual_nodes: u32, replication_factor: u16) -> Self {
-        assert!(nodes.is_sorted_by(|(a, _), (b, _)| a < b), "node numbers are sorted and distinct");
-        assert!(!nodes.is_empty() && virtual_nodes > 0 && replication_factor > 0, "a ring has nodes and replicas");
-        let node_count = u16::try_from(nodes.len()).expect("a node number has 16 bits");
-        let positions = positions(nodes, virtual_nodes);
-        let replicas = node_count.min(replication_factor).into();
+    pub fn of(layout: &Layout) -> Self {
+        assert!(layout.is_valid(), "a ring has replicas, positions, and nodes that are sorted by number");
+        let positions = positions(layout);
+        let mut lists = preference_lists(&positions, layout);
+        layout.apply_overrides(&mut lists);
         Self {
-            lists: preference_lists(&positions, node_count.into(), replicas),
+            lists,
             positions,
-            replicas,
-            node_count,
-            number_limit: nodes.last().map_or(0, |(number, _)| number.as_usize() + 1),
-            fingerprint: RingFingerprint::of(nodes, virtual_nodes, replication_factor),
+            replicas: layout.replicas(),
+            node_count: u16::try_from(layout.nodes.len()).expect("a node number has 16 bits"),
+            number_limit: layout.number_limit(),
+            fingerprint: RingFingerprint::of(layout),
         }
     }
 
@@ -147,12 +145,12 @@ impl HashRing {
 }
 
 /// All positions of all nodes, clockwise.
-fn positions(nodes: &[(NodeNumber, NodeId)], virtual_nodes: u32) -> Box<[VirtualNode]> {
-    let of_node = |(node, id): &(NodeNumber, NodeId)| {
-        let (node, id) = (*node, id.clone());
-        (0..virtual_nodes).map(move |number| VirtualNode { token: Token::of_label(&format!("{id}#{number}")), node })
-    };
-    let mut positions: Box<[VirtualNode]> = nodes.iter().flat_map(of_node).collect();
+fn positions(layout: &Layout) -> Box<[VirtualNode]> {
+    let positions = layout.nodes.iter().flat_map(|node| {
+        let token = |number| Token::of_label(&format!("{}#{number}", node.label));
+        (0..layout.virtual_nodes).map(move |number| VirtualNode { token: token(number), node: node.number })
+    });
+    let mut positions: Box<[VirtualNode]> = positions.collect();
     positions.sort_unstable();
     positions
 }

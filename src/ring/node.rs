@@ -29,7 +29,7 @@ impl fmt::Display for NodeId {
 
 /// A node's number, which stands for its name in versions and messages. A node has the same number for as long as the cluster
 /// lives, and no other node ever gets it. Nodes that share a ring fingerprint number all nodes alike.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, serde::Serialize, serde::Deserialize)]
 pub struct NodeNumber(pub u16);
 
 impl NodeNumber {

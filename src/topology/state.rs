@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Member, Quorum, Topology};
 use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, VIRTUAL_NODES};
-use crate::ring::{HashRing, NodeId, NodeNumber};
+use crate::ring::{HashRing, Layout, NodeId, NodeNumber, Overrides, RingNode};
 
 /// The cluster in one epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -247,15 +247,16 @@ impl ClusterState {
         };
         let Settings { replication_factor: replicas, write_quorum: write, read_quorum, virtual_nodes, .. } =
             self.settings;
-        let labels: Vec<_> =
-            self.with_role(Role::keeps_slots).map(|member| (member.number(), member.label().into())).collect();
+        let node = |member: &MemberState| RingNode { number: member.number(), label: member.label().into(), zone: None };
+        let nodes = self.with_role(Role::keeps_slots).map(node).collect();
+        let layout = Layout { nodes, virtual_nodes, replication_factor: replicas, overrides: Overrides::default() };
         let mut places = vec![None; self.next_number.into()];
         for (place, member) in (0..).zip(&self.members) {
             places[member.number().as_usize()] = Some(place);
         }
         Topology {
             epoch: self.switched_at,
-            ring: HashRing::with_numbers(&labels, virtual_nodes, replicas),
+            ring: HashRing::of(&layout),
             quorum: Quorum { replicas, write, read: read_quorum.unwrap_or(config.read_quorum).min(replicas) },
             members: self.members.iter().map(member).collect(),
             places: places.into(),
