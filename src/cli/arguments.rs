@@ -1,5 +1,7 @@
 //! The arguments and their environment variables, declared once for parsing and for `--help`.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -8,7 +10,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
 use super::join::JoinArguments;
 use super::log_filter::log_filter;
-use super::membership::{ChangeArguments, setting};
+use super::membership::{ChangeArguments, LeaveArguments, RecoverArguments, SetArguments};
 use super::simulate::SimulateArguments;
 use super::status::StatusArguments;
 use super::transfer::{BackupArguments, ClusterArguments, ImportArguments};
@@ -29,6 +31,7 @@ Examples:
   ringkv ring --simulate --nodes 3..1000         What rings of other sizes would come to
   ringkv status --addr 127.0.0.1:7001 --watch    The running cluster at a glance, over and over
   ringkv status --config cluster.toml --wait ready Until another node may be restarted
+  ringkv join --seed 10.0.0.1:7001 --node node-4 A further member of a running cluster
   ringkv import dump.rdb --addr 127.0.0.1:7001   The keys of a Redis snapshot into the cluster
 
 Exit codes: 0 done, 1 failed, 2 a mistake in the arguments or the file";
@@ -104,23 +107,11 @@ pub enum Command {
         arguments: JoinArguments,
     },
     /// Move the keys of members to the others and remove them; their processes end
-    Leave {
-        /// Their names
-        #[arg(value_name = "MEMBER", required = true)]
-        members: Vec<String>,
-        /// The cluster.
-        #[command(flatten)]
-        arguments: ChangeArguments,
-    },
-    /// Change `replication_factor`, `write_quorum`, `read_quorum` or `virtual_nodes` of a running cluster
-    Set {
-        /// The settings with their new values
-        #[arg(value_name = "NAME=VALUE", required = true, value_parser = setting)]
-        settings: Vec<[String; 2]>,
-        /// The cluster.
-        #[command(flatten)]
-        arguments: ChangeArguments,
-    },
+    Leave(LeaveArguments),
+    /// Change the quorums, times, zones, `move_rate` or the secret of a running cluster
+    Set(SetArguments),
+    /// Go on without members that are lost for good, even the majority; writes that they alone had are lost
+    Recover(RecoverArguments),
     /// Give up the join, leave, replacement or change of settings that is under way
     Cancel(ChangeArguments),
     /// Copy keys into a cluster from an RDB file, a backup or a running Redis
@@ -164,6 +155,9 @@ pub struct ServeArguments {
     /// arguments, so the environment variable is better
     #[arg(long, value_name = "PASSWORD", env = "RINGKV_REQUIREPASS", hide_env_values = true, value_parser = password)]
     pub requirepass: Option<Secret>,
+    /// A file with the secret that nodes prove to each other, instead of the file's `secret`
+    #[arg(long, value_name = "FILE", env = "RINGKV_SECRET_FILE", value_parser = secret_file)]
+    pub secret_file: Option<Secret>,
     /// Whether a node without a password refuses clients of other machines, instead of the file's `protected_mode`
     /// [default: yes]
     #[arg(long, value_name = "yes|no", env = "RINGKV_PROTECTED_MODE", hide_possible_values = true)]
@@ -246,10 +240,13 @@ pub enum Switch {
 
 /// Parses a password. The error text does not repeat it.
 pub(super) fn password(text: &str) -> Result<Secret, String> {
-    match text.len() {
-        1..=SECRET_BYTES_MAX => Ok(Secret::new(text.to_owned())),
-        len => Err(format!("it has {len} bytes; write 1 to {SECRET_BYTES_MAX}")),
-    }
+    Secret::parse(text)
+}
+
+/// Reads a secret from a file, without the line break at its end.
+pub(super) fn secret_file(path: &str) -> Result<Secret, String> {
+    let text = File::open(path).and_then(|file| io::read_to_string(file.take(2 * SECRET_BYTES_MAX as u64)));
+    Secret::parse(text.map_err(|error| format!("it cannot be read: {error}"))?.trim_end_matches(['\r', '\n']))
 }
 
 /// Parses the path of a redis.conf. A plain word is more likely a mistyped subcommand.

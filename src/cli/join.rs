@@ -1,6 +1,6 @@
 //! `ringkv join` and `ringkv replace`: a node becomes a member of a running cluster, and serves.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::path::{self, Path};
 
 use clap::Args;
@@ -25,9 +25,16 @@ pub struct JoinArguments {
     /// Any member, at its TLS port with --tls-replication; may be repeated
     #[arg(long = "seed", value_name = "HOST:PORT", env = "RINGKV_SEED", value_delimiter = ',', required = true)]
     seeds: Vec<String>,
-    /// Where nodes and clients reach this node [default: what it binds, or its address on the way to the seed]
+    /// Where nodes and clients reach this node [default: what it binds, or its address on the way to the seed, which it
+    /// then also binds unless --bind says otherwise]
     #[arg(long, value_name = "HOST:PORT", env = "RINGKV_ANNOUNCE")]
     announce: Option<String>,
+    /// The zone of this node, if the members have zones [default: with `replace`, that of the replaced]
+    #[arg(long, value_name = "NAME", env = "RINGKV_ZONE", value_parser = |name: &str| check_name(name).map(|()| name.to_owned()))]
+    zone: Option<String>,
+    /// Even if that takes this node or another one above its maxmemory
+    #[arg(long)]
+    anyway: bool,
     /// The user to log in as at the seed, who needs CLUSTER JOIN
     #[arg(long, value_name = "NAME", requires = "password")]
     user: Option<String>,
@@ -53,14 +60,23 @@ impl JoinArguments {
     /// settings of the server, the secret and the users count.
     pub(super) fn options(self, replaces: Option<String>, config: Option<&Path>) -> Result<ServeOptions, Failure> {
         let own = self.own_config(config)?;
-        let node = own.cluster.nodes[0].clone();
+        let mut node = own.cluster.nodes[0].clone();
         let saved = own.server.disk().map(|disk| TopologyFile::load(&disk.dir)).transpose().map_err(failure)?.flatten();
         let topology = match saved {
             Some(saved) => saved,
             None => self.ask_seeds(own.clone(), replaces, config.is_some())?,
         };
-        if let Some(other) = topology.state.member(topology.node()).filter(|member| member.name != node.id.as_str()) {
-            return Err(failure(format!("the directory is that of {}; choose an empty one", other.name)));
+        let member =
+            topology.state.member(topology.node()).ok_or_else(|| failure("the seed has not admitted this node"))?;
+        if member.name != node.id.as_str() {
+            return Err(failure(format!("the directory is that of {}; choose an empty one", member.name)));
+        }
+        // At a restart the seeds may be gone.
+        if self.serve.bind.is_none()
+            && self.announce.is_none()
+            && let Ok(known) = member.address.parse::<SocketAddr>()
+        {
+            node.addr = SocketAddr::new(known.ip(), node.port()).to_string();
         }
         Ok(ServeOptions {
             cluster: topology.config(own.cluster),
@@ -79,6 +95,10 @@ impl JoinArguments {
             node.as_deref().ok_or_else(|| Failure::usage_error("give the new node a name with --node".to_owned()))?;
         check_name(name).map_err(Failure::usage_error)?;
         let port = port.map_or(DEFAULT_PORT, |port| if port == 0 { tls_port.unwrap_or(0) } else { port });
+        let toward =
+            |any| self.seeds.iter().filter(|_| self.announce.is_none()).find_map(|seed| host_toward(seed, any));
+        let bind =
+            bind.or_else(|| toward(Ipv4Addr::UNSPECIFIED.into())).or_else(|| toward(Ipv6Addr::UNSPECIFIED.into()));
         let addr = SocketAddr::new(bind.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)), port).to_string();
         let mut own = match config {
             Some(file) => ClusterConfig::load(file)?,
@@ -111,16 +131,25 @@ impl JoinArguments {
         }
         check_announced(node.announced()).map_err(Failure::usage_error)?;
         let mut words = vec![node.id.to_string(), node.announced().to_owned()];
-        for (option, value) in [("TLS", own.cluster.tls_address(ALONE)), ("REPLACE", replaces)] {
+        for (option, value) in
+            [("TLS", own.cluster.tls_address(ALONE)), ("REPLACE", replaces), ("ZONE", self.zone.clone())]
+        {
             words.extend(value.into_iter().flat_map(|value| [option.to_owned(), value]));
         }
-        words.extend(has_file.then(|| "CONFIGURED".to_owned()));
+        let has_only_secret = !has_file && self.serve.secret_file.is_some();
+        let flags = [("CONFIGURED", has_file), ("WITHSECRET", has_only_secret), ("ANYWAY", self.anyway)];
+        words.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()));
+        let with_limit = [&words[..], &["MAXMEMORY".to_owned(), own.server.maxmemory.to_string()]].concat();
         let tls = own.server.tls().filter(|tls| tls.replication).map(|tls| Connector::of_node(&tls));
         let password = self.password.clone().or(own.server.requirepass);
         let access = Access { user: self.user.clone(), password, tls: tls.transpose().map_err(failure)? };
         let mut errors = Vec::new();
         for seed in &self.seeds {
-            match block_on(ask(seed, &access, "JOIN", &words)) {
+            let join = |words| block_on(ask(seed, &access, "JOIN", words));
+            // An earlier release does not ask for the limit.
+            match join(&with_limit)
+                .or_else(|error| if error.message.ends_with("syntax error") { join(&words) } else { Err(error) })
+            {
                 Ok(json) => return TopologyFile::parse(json.as_bytes()).map_err(failure),
                 Err(error) => errors.push(error.message),
             }

@@ -1,4 +1,4 @@
-//! `ringkv leave`, `set`, `cancel` and `status --wait stable`: clients of the CLUSTER commands that change a cluster.
+//! `ringkv leave`, `set`, `recover`, `cancel` and `status --wait stable`: clients of the CLUSTER commands that change a cluster.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -7,11 +7,13 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::arguments::password;
+use super::arguments::{password, secret_file};
 use super::status::{Access, AccessArguments, DEFAULT_ADDRESS, send_request, survey};
 use super::{FAILURE, Failure, print};
 use crate::codec::{ReplyFrame, reply};
 use crate::config::{ClusterConfig, Secret};
+use crate::replica::membership::CANCELLED;
+use crate::topology::Setting;
 
 /// How long a node may take to have a change agreed on, and to say how far it has come.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
@@ -19,6 +21,8 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may take to name the others.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The progress is shown at most this often.
+const SHOW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where a change is asked for.
 #[derive(Args, Debug)]
@@ -37,10 +41,83 @@ pub struct ChangeArguments {
     access: AccessArguments,
 }
 
-/// Parses `NAME=VALUE`.
-pub(super) fn setting(text: &str) -> Result<[String; 2], String> {
-    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, such as write_quorum=3")?;
-    Ok([name, value].map(String::from))
+/// Arguments of `ringkv leave`.
+#[derive(Args, Debug)]
+pub struct LeaveArguments {
+    /// The names of the members
+    #[arg(value_name = "MEMBER", required = true)]
+    members: Vec<String>,
+    /// How long they go on serving clients once their keys have moved, such as 60 or 60s [default: 10]
+    #[arg(long, value_name = "SECONDS", value_parser = |text: &str| text.strip_suffix('s').unwrap_or(text).parse::<u32>())]
+    drain: Option<u32>,
+    /// Even if that takes a node above its maxmemory
+    #[arg(long)]
+    anyway: bool,
+    #[command(flatten)]
+    cluster: ChangeArguments,
+}
+
+/// Arguments of `ringkv set`.
+#[derive(Args, Debug)]
+pub struct SetArguments {
+    /// `replication_factor`, `write_quorum`, `read_quorum`, `virtual_nodes`, `request_timeout_ms`, `max_clock_drift_ms`,
+    /// `sync_timeout_ms`, `hint_ttl_ms`, `move_rate` or `zone.MEMBER`, with the new value
+    #[arg(value_name = "NAME=VALUE", required_unless_present = "secret_file")]
+    settings: Vec<String>,
+    /// A file with the new secret of the nodes
+    #[arg(long, value_name = "FILE", value_parser = secret_file)]
+    secret_file: Option<Secret>,
+    /// Even if that takes a node above its maxmemory
+    #[arg(long)]
+    anyway: bool,
+    #[command(flatten)]
+    cluster: ChangeArguments,
+}
+
+/// Arguments of `ringkv recover`.
+#[derive(Args, Debug)]
+pub struct RecoverArguments {
+    /// The members that will never run again. All others have to be up
+    #[arg(long, value_name = "MEMBER,..", value_delimiter = ',', num_args = 1.., required = true)]
+    dead: Vec<String>,
+    #[command(flatten)]
+    cluster: ChangeArguments,
+}
+
+impl LeaveArguments {
+    pub(super) fn run(self, config: Option<&Path>) -> Result<(), Failure> {
+        let mut words = self.members;
+        words.extend(self.drain.into_iter().flat_map(|seconds| ["DRAIN".to_owned(), seconds.to_string()]));
+        words.extend(self.anyway.then(|| "ANYWAY".to_owned()));
+        self.cluster.run("LEAVE", &words, config)
+    }
+}
+
+impl SetArguments {
+    pub(super) fn run(mut self, config: Option<&Path>) -> Result<(), Failure> {
+        let mistake = |reason: &str| Failure::usage_error(format!("ringkv: {reason}"));
+        let (mut words, mut needs_switch) = (Vec::new(), self.secret_file.is_some());
+        // Not left to clap, which would repeat a secret.
+        for text in &self.settings {
+            let (name, value) =
+                text.split_once('=').ok_or_else(|| mistake("write NAME=VALUE, such as write_quorum=3"))?;
+            match Setting::parse(name, value).map_err(|reason| mistake(&reason))? {
+                Setting::Secret(_) => return Err(mistake("other users can read arguments; use --secret-file")),
+                setting => needs_switch |= !matches!(setting, Setting::MoveRate(_)),
+            }
+            words.extend([name, value].map(String::from));
+        }
+        words.extend(self.secret_file.iter().flat_map(|secret| ["secret", secret.reveal()]).map(String::from));
+        words.extend(self.anyway.then(|| "ANYWAY".to_owned()));
+        self.cluster.no_wait |= !needs_switch;
+        self.cluster.run("SET", &words, config)
+    }
+}
+
+impl RecoverArguments {
+    pub(super) fn run(self, config: Option<&Path>) -> Result<(), Failure> {
+        self.cluster.run("RECOVER", &self.dead, config)
+    }
 }
 
 impl ChangeArguments {
@@ -56,8 +133,19 @@ impl ChangeArguments {
         };
         block_on(async {
             let addresses = members(seeds, &access).await;
+            let before = ask(&addresses[0], &access, "PROGRESS", &[]).await.unwrap_or_default();
             ask(&addresses[0], &access, subcommand, words).await?;
-            if self.no_wait { Ok(()) } else { wait_until_stable(addresses, &access, None).await }
+            if self.no_wait {
+                return Ok(());
+            }
+            // An earlier cancel does not concern a request that changes nothing.
+            let line = wait_until_stable(addresses, &access, None).await?;
+            match line.contains(CANCELLED) && subcommand != "CANCEL" && line != before {
+                true => {
+                    Err(Failure { exit_code: FAILURE, message: format!("ringkv: the change was cancelled; {line}") })
+                }
+                false => print(&format!("{line}\n")),
+            }
         })
     }
 }
@@ -95,22 +183,22 @@ pub(super) async fn ask(address: &str, access: &Access, subcommand: &str, words:
 }
 
 /// Reports the progress on standard error until no change is under way. The node that is asked may be one that leaves,
-/// so the next one takes over.
+/// so the next one takes over. Returns the line about the stable cluster.
 pub(super) async fn wait_until_stable(
     addresses: Vec<String>,
     access: &Access,
     limit: Option<Duration>,
-) -> Result<(), Failure> {
+) -> Result<String, Failure> {
+    let mut next_show = Instant::now();
     let (began, mut shown, mut asked, mut failures) = (Instant::now(), String::new(), 0, 0);
     loop {
         match ask(&addresses[asked % addresses.len()], access, "PROGRESS", &[]).await {
-            Ok(line) if line.starts_with("stable") => return print(&format!("{line}\n")),
+            Ok(line) if line.starts_with("stable") => return Ok(line),
+            Ok(line) if line == shown || Instant::now() < next_show => failures = 0,
             Ok(line) => {
-                if line != shown {
-                    // If standard error is closed, the exit code still tells.
-                    let _ = writeln!(io::stderr(), "{line}");
-                }
-                (shown, failures) = (line, 0);
+                // If standard error is closed, the exit code still tells.
+                let _ = writeln!(io::stderr(), "{line}");
+                (shown, failures, next_show) = (line, 0, Instant::now() + SHOW_INTERVAL);
             }
             Err(failure) if failures >= addresses.len() && limit.is_none() => return Err(failure),
             Err(failure) => (shown, asked, failures) = (failure.message, asked + 1, failures + 1),

@@ -30,7 +30,7 @@ use crate::config::{ClusterConfig, ConfigError};
 pub use arguments::{Cli, Command, ServeArguments};
 pub use join::{JoinArguments, JoinedNode};
 pub use log_filter::{is_foreign_log_filter, log_filter};
-pub use membership::ChangeArguments;
+pub use membership::{ChangeArguments, LeaveArguments, RecoverArguments, SetArguments};
 pub use serve::ServeOptions;
 pub use simulate::{SimulateArguments, Sizes};
 pub use status::StatusArguments;
@@ -84,8 +84,9 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         Some(Command::Ring { keys, .. }) => print(&report::ring(&ClusterConfig::load(file)?.cluster, &keys))?,
         Some(Command::Join(arguments)) => serve(arguments.options(None, config)?)?,
         Some(Command::Replace { member, arguments }) => serve(arguments.options(Some(member), config)?)?,
-        Some(Command::Leave { members, arguments }) => arguments.run("LEAVE", &members, config)?,
-        Some(Command::Set { settings, arguments }) => arguments.run("SET", settings.as_flattened(), config)?,
+        Some(Command::Leave(arguments)) => arguments.run(config)?,
+        Some(Command::Set(arguments)) => arguments.run(config)?,
+        Some(Command::Recover(arguments)) => arguments.run(config)?,
         Some(Command::Cancel(arguments)) => arguments.run("CANCEL", &[], config)?,
         Some(Command::Import(arguments)) => transfer::import(&arguments)?,
         Some(Command::Export(arguments)) => transfer::export(&arguments)?,

@@ -28,6 +28,7 @@ pub(super) fn check(file: &Path, arguments: &ServeArguments) -> Result<String, F
         lines.extend(optional_features(&own).map(|features| format!("{}: {features}\n", node.id)));
     }
     config.server.requirepass = arguments.requirepass.clone().or(config.server.requirepass);
+    config.cluster.secret = arguments.secret_file.clone().or(config.cluster.secret);
     config.apply_default_secret();
     Users::check_config(&config.cluster)
         .map_err(|error| Failure::usage_error(format!("{}: {error}", file.display())))?;
@@ -56,7 +57,13 @@ fn summary(config: &LoadedConfig, file: &Path) -> String {
         ),
     ];
     let width = id_width(cluster);
-    lines.extend(cluster.nodes.iter().map(|node| format!("  {:width$}  {}", node.id.as_str(), node.announced())));
+    let zone = |id| cluster.zones.get(id).map(|zone| format!("  in {zone}")).unwrap_or_default();
+    lines.extend(
+        cluster
+            .nodes
+            .iter()
+            .map(|node| format!("  {:width$}  {}{}", node.id.as_str(), node.announced(), zone(&node.id))),
+    );
     text(&lines)
 }
 

@@ -100,6 +100,7 @@ impl ServeArguments {
         if let Some(port) = self.tls_port {
             loaded.set_tls_port(node, port);
         }
+        loaded.cluster.secret = self.secret_file.or(loaded.cluster.secret.take());
         loaded.apply_default_secret();
         loaded.check(node)
     }

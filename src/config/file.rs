@@ -3,23 +3,21 @@
 mod warnings;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use toml::{Spanned, Value};
 
+use super::nodes::NodeTables;
 use super::numeric_setting::{
     ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES,
     NAME_BYTES_MAX, NumericSetting, REQUEST_TIMEOUT_MS, SECRET_BYTES_MAX, SYNC_TIMEOUT_MS, TCP_KEEPALIVE, TIMEOUT,
     TLS_PORT, VIRTUAL_NODES, WORKER_THREADS,
 };
 use super::raw::{Document, Entry, RawCluster, RawServer, Table, decode, line_number_at};
-use super::values::{parse_http_address, parse_memory, parse_path, parse_switch};
-use super::{
-    ClusterConfig, ConfigError, NodeConfig, NodePorts, OutputLimits, Secret, ServerConfig, UserConfig, defaults,
-};
-use crate::ring::{NodeId, NodeNumber};
+use super::values::{parse_http_address, parse_memory, parse_move_rate, parse_path, parse_switch};
+use super::{ClusterConfig, ConfigError, OutputLimits, Secret, ServerConfig, UserConfig, defaults};
+use crate::ring::NodeNumber;
 
 /// What one file says: the cluster, which is the same on every node, and the server.
 #[derive(Clone, Debug)]
@@ -96,10 +94,10 @@ impl ClusterConfig {
         let document = Document { file: file_name, text };
         let raw = document.read()?;
         let server = document.server(table_or_default(raw.server))?;
-        let (nodes, ports) = document.nodes(raw.nodes)?;
+        let nodes = document.nodes(raw.nodes)?;
         let users = document.users(raw.users.unwrap_or_default())?;
         let mut config =
-            LoadedConfig { cluster: document.cluster(table_or_default(raw.cluster), nodes, ports, users)?, server };
+            LoadedConfig { cluster: document.cluster(table_or_default(raw.cluster), nodes, users)?, server };
         config.apply_default_secret();
         Ok(config)
     }
@@ -129,8 +127,7 @@ impl Document<'_> {
     fn cluster(
         self,
         raw: RawCluster,
-        nodes: Vec<NodeConfig>,
-        ports: BTreeMap<NodeId, NodePorts>,
+        NodeTables { nodes, ports, zones }: NodeTables,
         users: Vec<UserConfig>,
     ) -> Result<ClusterConfig, ConfigError> {
         let node_count = u16::try_from(nodes.len()).expect("at most NODES_MAX nodes");
@@ -166,6 +163,8 @@ impl Document<'_> {
             secret: self.secret("secret", raw.secret)?,
             nodes,
             ports,
+            zones,
+            move_rate: self.parsed("move_rate", raw.move_rate, parse_move_rate)?.unwrap_or(defaults::MOVE_RATE),
             maxmemory_policy: self.parsed("maxmemory_policy", raw.maxmemory_policy, str::parse)?.unwrap_or_default(),
             users,
         })

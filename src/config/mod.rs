@@ -21,11 +21,11 @@ mod tls;
 mod users;
 mod values;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::ring::{HashRing, NodeId, NodeNumber};
+use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
 
 pub use choices::{AppendFsync, MaxmemoryPolicy, Supervised, TlsAuthClients};
 pub use consistency::Consistency;
@@ -42,7 +42,7 @@ pub use output_limits::{OutputLimit, OutputLimits, parse_bytes};
 pub use secret::Secret;
 pub use tls::TlsConfig;
 pub use users::UserConfig;
-pub use values::{check_announced, check_name, parse_http_address, parse_memory};
+pub use values::{check_announced, check_name, parse_http_address, parse_memory, parse_move_rate};
 
 /// The cluster: the tables `[cluster]` and `[[nodes]]`. Every node has the same.
 #[derive(Clone, Debug)]
@@ -87,6 +87,10 @@ pub struct ClusterConfig {
     pub nodes: Vec<NodeConfig>,
     /// The further ports of the nodes that have any.
     pub ports: BTreeMap<NodeId, NodePorts>,
+    /// The zone of each node, or of none. The replicas of a slot lie in as many zones as there are.
+    pub zones: BTreeMap<NodeId, String>,
+    /// How many bytes a node copies in a second when members change. Nodes may differ in it. 32 MiB by default.
+    pub move_rate: u64,
     /// What a node does at its `maxmemory`. It is not among [`Self::peer_settings`], so it can be changed node by node.
     pub maxmemory_policy: MaxmemoryPolicy,
     /// The users of the `[[users]]` tables.
@@ -263,6 +267,8 @@ impl ClusterConfig {
             secret: None,
             nodes: vec![node],
             ports: BTreeMap::new(),
+            zones: BTreeMap::new(),
+            move_rate: defaults::MOVE_RATE,
             maxmemory_policy: MaxmemoryPolicy::default(),
             users: Vec::new(),
         }
@@ -294,14 +300,18 @@ impl ClusterConfig {
     #[must_use]
     pub fn ring(&self) -> HashRing {
         let ids: Vec<NodeId> = self.nodes.iter().map(|node| node.id.clone()).collect();
-        HashRing::new(&ids, self.virtual_nodes, self.replication_factor)
+        let mut layout = Layout::new(&ids, self.virtual_nodes, self.replication_factor);
+        for (node, id) in layout.nodes.iter_mut().zip(&ids) {
+            node.zone = self.zones.get(id).cloned();
+        }
+        HashRing::of(&layout)
     }
 
     /// The settings, by key, that two nodes must share before they exchange data: with different ones they would place
     /// keys, count acknowledgements, commit writes or drop tombstones differently. (Names are compared before.)
     #[must_use]
     pub fn peer_settings(&self) -> Vec<(&'static str, String)> {
-        vec![
+        let mut settings = vec![
             ("replication_factor", self.replication_factor.to_string()),
             ("write_quorum", self.write_quorum.to_string()),
             ("virtual_nodes", self.virtual_nodes.to_string()),
@@ -309,7 +319,11 @@ impl ClusterConfig {
             ("hint_ttl_ms", self.hint_ttl_ms.to_string()),
             ("max_clock_drift_ms", self.max_clock_drift_ms.to_string()),
             ("nodes", self.id_list(",")),
-        ]
+        ];
+        // Which node is in which zone shows in the fingerprint of the ring.
+        let zones = self.zones.values().collect::<BTreeSet<_>>().len();
+        settings.extend((zones > 0).then(|| ("zones", zones.to_string())));
+        settings
     }
 
     /// [`Self::request_timeout_ms`] as a duration.
@@ -346,6 +360,7 @@ mod defaults {
     pub(super) const MAX_CLOCK_DRIFT_MS: u64 = 60_000;
     pub(super) const SYNC_TIMEOUT_MS: u64 = 30_000;
     pub(super) const HINT_TTL_MS: u64 = 600_000;
+    pub(super) const MOVE_RATE: u64 = 32 << 20;
     pub(super) const READ_REPAIR_CHANCE: f64 = 0.01;
 
     /// The smallest quorum that overlaps every other of its kind.

@@ -9,12 +9,16 @@ use super::raw::{Document, RawNode, Table};
 use super::{ConfigError, NodeConfig, NodePorts, address, parse_http_address};
 use crate::ring::NodeId;
 
+/// What the `[[nodes]]` tables say.
+pub(super) struct NodeTables {
+    /// Sorted by id.
+    pub(super) nodes: Vec<NodeConfig>,
+    pub(super) ports: BTreeMap<NodeId, NodePorts>,
+    pub(super) zones: BTreeMap<NodeId, String>,
+}
+
 impl Document<'_> {
-    /// All nodes, sorted by id, and their further ports.
-    pub(super) fn nodes(
-        self,
-        raw: Option<Spanned<Vec<Spanned<Table<RawNode>>>>>,
-    ) -> Result<(Vec<NodeConfig>, BTreeMap<NodeId, NodePorts>), ConfigError> {
+    pub(super) fn nodes(self, raw: Option<Spanned<Vec<Spanned<Table<RawNode>>>>>) -> Result<NodeTables, ConfigError> {
         const ADVICE: &str =
             "write `[[nodes]]`, `id = \"node-1\"` and `addr = \"127.0.0.1:7001\"` on lines of their own instead";
         let end = self.text.trim_end().len();
@@ -33,11 +37,13 @@ impl Document<'_> {
             addresses: HashMap::new(),
             wildcards: Vec::new(),
             ports: BTreeMap::new(),
+            has_zones: raw.iter().any(|node| node.get_ref().0.zone.is_some()),
+            zones: BTreeMap::new(),
         };
         let mut nodes = raw.into_iter().map(|node| parser.parse_node(node)).collect::<Result<Vec<_>, _>>()?;
         parser.check_self_connections(&nodes)?;
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
-        Ok((nodes, parser.ports))
+        Ok(NodeTables { nodes, ports: parser.ports, zones: parser.zones })
     }
 }
 
@@ -52,6 +58,9 @@ struct NodeParser<'a> {
     /// Those that stand for all addresses of a machine.
     wildcards: Vec<(NodeId, Spanned<String>)>,
     ports: BTreeMap<NodeId, NodePorts>,
+    /// Whether any node has a zone. Then all need one.
+    has_zones: bool,
+    zones: BTreeMap<NodeId, String>,
 }
 
 impl NodeParser<'_> {
@@ -65,10 +74,14 @@ impl NodeParser<'_> {
         };
         let id = raw.id.ok_or_else(|| missing("id", "node-1"))?;
         let addr = raw.addr.ok_or_else(|| missing("addr", "127.0.0.1:7001"))?;
+        let zone = self.has_zones.then(|| raw.zone.ok_or_else(|| missing("zone", "rack-1"))).transpose()?;
         let id_at = id.span().start;
         let id = self.document.name("id", id, "node-1")?;
         self.register_id(&id, id_at)?;
         let id = NodeId::from(id.as_str());
+        if let Some(zone) = zone {
+            self.zones.insert(id.clone(), self.document.name("zone", zone, "rack-1")?);
+        }
 
         let addr = self.address("addr", addr)?;
         let announce = raw.announce.map(|entry| self.address("announce", entry)).transpose()?;

@@ -71,6 +71,14 @@ impl NumericSetting {
         self.min..=self.max
     }
 
+    /// Parses a value of it.
+    ///
+    /// # Errors
+    /// What to write instead.
+    pub fn parse(&self, text: &str) -> Result<u64, String> {
+        text.parse().ok().filter(|value| self.range().contains(value)).ok_or_else(|| self.advice())
+    }
+
     /// What to write for it.
     pub(super) fn advice(&self) -> String {
         let Self { min, max, .. } = self;

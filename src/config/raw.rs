@@ -44,6 +44,7 @@ pub(super) struct RawCluster {
     pub(super) sync_timeout_ms: Entry,
     pub(super) hint_ttl_ms: Entry,
     pub(super) read_repair_chance: Entry,
+    pub(super) move_rate: Entry,
     pub(super) secret: Entry,
     #[serde(alias = "maxmemory-policy")]
     pub(super) maxmemory_policy: Entry,
@@ -96,6 +97,7 @@ pub(super) struct RawNode {
     #[serde(alias = "tls-port")]
     pub(super) tls_port: Entry,
     pub(super) http: Entry,
+    pub(super) zone: Entry,
 }
 
 /// `[[users]]`.

@@ -4,8 +4,10 @@ use std::fmt;
 
 use subtle::ConstantTimeEq;
 
+use super::numeric_setting::SECRET_BYTES_MAX;
+
 /// What a node must present to be accepted as a peer, or a client to be served. Never logged: its debug form is `***`.
-#[derive(Clone)]
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub struct Secret(String);
 
 impl Secret {
@@ -17,6 +19,17 @@ impl Secret {
     #[must_use]
     pub fn new(text: String) -> Self {
         Self(text)
+    }
+
+    /// The secret `text`, as a user has given it.
+    ///
+    /// # Errors
+    /// If it is empty or too long. The error does not repeat it.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        match text.len() {
+            1..=SECRET_BYTES_MAX => Ok(Self(text.to_owned())),
+            len => Err(format!("it has {len} bytes; write 1 to {SECRET_BYTES_MAX}")),
+        }
     }
 
     /// Whether `candidate` is the secret. Takes equally long wherever the two differ, so that a client cannot find it out

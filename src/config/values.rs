@@ -14,6 +14,15 @@ pub fn parse_memory(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "write a whole number of bytes, k, kb, m, mb, g or gb instead, such as \"4gb\"".to_owned())
 }
 
+/// Parses `move_rate`, in bytes per second.
+///
+/// # Errors
+/// If it is no amount of memory, or too small.
+pub fn parse_move_rate(text: &str) -> Result<u64, String> {
+    let advice = "write the bytes per second instead, at least 1kb, such as \"32mb\"";
+    parse_bytes(text).filter(|&rate| rate >= 1 << 10).ok_or_else(|| advice.to_owned())
+}
+
 /// Parses the address of the HTTP port, in which port 0 stands for a free one.
 ///
 /// # Errors
@@ -43,7 +52,7 @@ pub(super) fn parse_switch(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Checks the name of a node that joins.
+/// Checks the name of a node that joins, or of a zone.
 ///
 /// # Errors
 /// What to write instead.

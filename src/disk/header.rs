@@ -67,8 +67,13 @@ pub(crate) struct Identity {
 impl Identity {
     pub(crate) fn new(config: &ClusterConfig, topology: &Topology, node: NodeNumber) -> Self {
         // Later epochs are in a file of their own.
-        let members: Vec<_> =
-            config.nodes.iter().enumerate().map(|(number, node)| format!("{number}={}", node.id)).collect();
+        let zone = |id| config.zones.get(id).map(|zone| format!(" in {zone}")).unwrap_or_default();
+        let members: Vec<_> = config
+            .nodes
+            .iter()
+            .enumerate()
+            .map(|(number, node)| format!("{number}={}{}", node.id, zone(&node.id)))
+            .collect();
         let fields = [
             ("cluster", config.name.clone()),
             ("node", topology.name(node).to_owned()),

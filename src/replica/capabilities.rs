@@ -126,7 +126,7 @@ impl Replica {
         if theirs.features == self.capabilities.features {
             return Ok(());
         }
-        let changes = self.membership.is_active().then_some(Feature::Membership);
+        let changes = self.membership.needed_feature();
         match self.features_in_use().chain(changes).find(|&feature| !theirs.features.contains(feature)) {
             Some(feature) => {
                 Err(HandshakeError::LacksFeature { node: self.topology.name(peer).into(), feature: feature.name() })

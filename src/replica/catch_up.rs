@@ -76,6 +76,8 @@ struct CatchUpState {
     sources: Vec<SourceState>,
     /// The number of the current round.
     round: u32,
+    /// The members that an operator has declared dead. They are not waited for.
+    dead: Vec<NodeNumber>,
     fetcher: Fetcher,
 }
 
@@ -85,6 +87,7 @@ impl CatchUpState {
         Self {
             sources: vec![SourceState::Unfetched; usize::from(SLOT_COUNT) * replicas],
             round: 0,
+            dead: Vec::new(),
             fetcher: Fetcher::new(Arc::clone(replica), Arc::clone(&peers), Purpose::CatchUp),
             replica: Arc::clone(replica),
             peers,
@@ -131,6 +134,10 @@ impl CatchUpState {
         }
         let (mut changed, replica) = (false, Arc::clone(&self.replica));
         let topology = &*replica.topology;
+        if replica.membership.is_recovering() {
+            self.dead = replica.membership.state().dead().to_vec();
+            replica.syncing.iter().for_each(|slot| self.check_in_sync(slot));
+        }
         for node in topology.numbers() {
             if node == self.replica.number
                 || self.peers.link_state(node) == LinkState::Down
@@ -223,7 +230,7 @@ impl CatchUpState {
     /// What is known about the other replicas of `slot`.
     fn others(&self, slot: Slot) -> SmallVec<[SourceState; 4]> {
         let replicas = self.replica.topology.replicas(slot);
-        let others = replicas.iter().filter(|&&node| node != self.replica.number);
+        let others = replicas.iter().filter(|&&node| node != self.replica.number && !self.dead.contains(&node));
         others.map(|&node| self.sources[self.position(slot, node)]).collect()
     }
 

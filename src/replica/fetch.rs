@@ -91,7 +91,6 @@ pub(super) struct Fetcher {
     slots: AdaptiveBatchSize,
     records: AdaptiveBatchSize,
     limiter: RateLimiter,
-    is_limited: bool,
     began: Instant,
 }
 
@@ -102,17 +101,7 @@ impl Fetcher {
         let (slots, records) = (AdaptiveBatchSize::new(slots_max), AdaptiveBatchSize::new(RECORDS_PER_REQUEST_MAX));
         let loaded_at = loaded.unwrap_or_default().hlc().wall();
         let since = Hlc::first_of(UnixMs(loaded_at.0.saturating_sub(replica.config.request_timeout_ms)));
-        Self {
-            replica,
-            peers,
-            purpose,
-            since,
-            slots,
-            records,
-            limiter: RateLimiter::default(),
-            is_limited: true,
-            began: Instant::now(),
-        }
+        Self { replica, peers, purpose, since, slots, records, limiter: RateLimiter::default(), began: Instant::now() }
     }
 
     /// How many slots to pass to [`Self::fetch_slots`] at once.
@@ -262,17 +251,12 @@ impl Fetcher {
         self.fetch_all(source, wanted).await
     }
 
-    /// Fetches those records of any slots that are missing here, from the process that has listed them, and within the rate
-    /// limit if it `is_limited`. Returns whether all are here.
+    /// Fetches records of any slots from the process that has listed them, at the caller's pace. Returns whether all are here.
     pub(super) async fn fetch_listed(
         &mut self,
         (node, incarnation): (NodeNumber, Incarnation),
-        mut listed: Vec<ListedRecord>,
-        is_limited: bool,
+        listed: Vec<ListedRecord>,
     ) -> bool {
-        let now = self.replica.wall.now();
-        listed.retain(|record| self.is_lacking(Slot::of_key(&record.key), record, now));
-        self.is_limited = is_limited;
         self.fetch_all(Source { node, incarnation, is_syncing: false }, listed)
             .await
             .is_some_and(|page| page.is_complete)
@@ -365,7 +349,7 @@ impl Fetcher {
             reply => listed(reply).len() / LISTED_PER_RECORD,
         });
         let bytes = listed_bytes(replies) + value_bytes(replies);
-        if self.is_limited
+        if self.purpose != Purpose::Move
             && let Some(until) = self.limiter.spend(records.sum(), bytes, self.began.elapsed())
         {
             sleep_until(self.began + until).await;
@@ -388,7 +372,10 @@ impl Replica {
             Some(ReadValue::Summary(_)) => return PeerReply::Refused("ERR a summary cannot be stored".to_owned()),
         };
         let slot = Slot::of_key(key);
-        let copied = match purpose == Purpose::Move && !self.topology.replicas(slot).contains(self.number) {
+        // Without a quorum no refresh could lift a record above the promises here.
+        let ignores_promises =
+            || !self.topology.replicas(slot).contains(self.number) || self.membership.is_recovering();
+        let copied = match purpose == Purpose::Move && ignores_promises() {
             true => self.store.copy_moved(slot, key, value, *expires_at, *version, now),
             false => self.store.copy_fetched(slot, key, value, *expires_at, *version, now),
         };

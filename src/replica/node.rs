@@ -10,7 +10,7 @@ use super::{MissedWrites, Replica};
 use crate::clock::latest_possible;
 use crate::peer::{
     BASE_PROTOCOL, HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerRequest, PeerResponse, ReplyHold,
-    Watermark,
+    Watermark, check_compatible,
 };
 use crate::ring::{NodeId, NodeNumber};
 use crate::time::UnixMs;
@@ -35,7 +35,12 @@ impl LocalNode for Replica {
     }
 
     fn handshake(&self, theirs: &Hello) -> Result<(NodeNumber, HelloReply), HandshakeError> {
-        crate::peer::check_compatible(&self.hello(), theirs)?;
+        match (check_compatible(&self.hello(), theirs), self.next_secret()) {
+            (Err(HandshakeError::Secret), secret @ Some(_)) => {
+                check_compatible(&Hello { secret, ..self.hello() }, theirs)?;
+            }
+            (checked, _) => checked?,
+        }
 
         let now = self.wall.now();
         // A restarted peer must exceed the highest incarnation that it ever had: the largest number of all would lock
@@ -106,6 +111,10 @@ impl LocalNode for Replica {
 
     fn request_timeout(&self) -> Option<Duration> {
         Some(self.config.request_timeout())
+    }
+
+    fn next_secret(&self) -> Option<Vec<u8>> {
+        self.membership.state().next_secret(self.config.secret.as_ref()).map(|secret| secret.reveal().into())
     }
 
     fn watermark(&self) -> Watermark {

@@ -9,37 +9,52 @@ use super::ServeError;
 use crate::command::Server;
 use crate::config::{ClusterConfig, ServerConfig};
 use crate::ring::NodeNumber;
-use crate::topology::{ClusterState, TopologyFile};
+use crate::topology::TopologyFile;
 
-/// How long a node that keeps no slots any more goes on serving the clients that it has.
-const DRAIN_TIME: Duration = Duration::from_secs(10);
+/// For how many seconds a node that keeps no slots any more goes on serving its clients, unless `--drain` says otherwise.
+const DRAIN_SECONDS: u32 = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The epoch in the directory of a node of cluster.toml, if the cluster has ever changed.
-pub(super) fn saved_state(
+pub(super) fn saved_topology(
     cluster: &ClusterConfig,
     node: NodeNumber,
     settings: &ServerConfig,
-) -> Result<Option<ClusterState>, ServeError> {
+) -> Result<Option<TopologyFile>, ServeError> {
     let Some(disk) = settings.disk() else { return Ok(None) };
     match TopologyFile::load(&disk.dir).map_err(ServeError::Topology)? {
         Some(file) if !file.is_of(cluster, node) => Err(ServeError::Topology(format!(
             "the directory {} is of another node or cluster; start each node with the command and the file of its first start",
             disk.dir.display()
         ))),
-        file => Ok(file.map(|file| file.state)),
+        file => Ok(file),
     }
 }
 
-/// Returns when the node has left the cluster, and its clients have gone or have had their time.
+/// Returns when the node has left the cluster, and its clients have gone or have had their time. Blocked ones get nil.
 pub(super) async fn until_left(server: &Server) {
     let replica = &server.store.replica;
     replica.membership.until(|state| state.has_left(replica.number)).await;
-    tracing::info!(seconds = DRAIN_TIME.as_secs(), "this node has left the cluster, and gives its clients time to go");
-    let deadline = Instant::now() + DRAIN_TIME;
+    // A repeated request may change it.
+    let seconds = || {
+        replica
+            .membership
+            .state()
+            .member(replica.number)
+            .and_then(|member| member.drain_seconds)
+            .unwrap_or(DRAIN_SECONDS)
+    };
+    tracing::info!(seconds = seconds(), "this node has left the cluster, and gives its clients time to go");
+    let left_at = Instant::now();
     // It may be the proposer of updates that were forwarded before the switch.
     sleep(replica.config.request_timeout()).await;
-    while Instant::now() < deadline && server.clients.all().iter().any(|client| client.info().peer.is_none()) {
+    while left_at.elapsed().as_secs() < seconds().into()
+        && server.clients.all().iter().any(|client| client.info().peer.is_none())
+    {
+        sleep(POLL_INTERVAL).await;
+    }
+    if server.clients.blocked.time_out_all() > 0 {
+        // Their sessions write the replies before they are stopped.
         sleep(POLL_INTERVAL).await;
     }
 }

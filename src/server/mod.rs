@@ -151,9 +151,9 @@ impl Node {
     /// [`ServeError::Bind`] if the address cannot be bound.
     pub async fn start(options: ServeOptions) -> Result<Self, ServeError> {
         let ServeOptions { cluster, node: index, server: mut settings, config_file, joined, .. } = options;
-        let (own, state) = match joined {
-            Some(joined) => (joined.node, Some(joined.topology.state)),
-            None => (cluster.nodes[index.as_usize()].clone(), membership::saved_state(&cluster, index, &settings)?),
+        let (own, saved) = match joined {
+            Some(joined) => (joined.node, Some(joined.topology)),
+            None => (cluster.nodes[index.as_usize()].clone(), membership::saved_topology(&cluster, index, &settings)?),
         };
         let tls = settings.tls().map(Tls::new).transpose()?.map(Arc::new);
         let runtime_config = RuntimeConfig::new(&settings);
@@ -162,8 +162,8 @@ impl Node {
         let http_listener = bind_http(&mut settings).await?;
         let wall = WallClock::System;
         let mut replica = Replica::new(cluster, index, wall.clone()).with_hint_bytes_max(settings.hint_bytes_max);
-        if let Some(state) = state {
-            replica = replica.with_state(state);
+        if let Some(file) = saved {
+            replica = replica.with_state(file.state, file.secret);
         }
         let writer = settings.disk().map(|disk| {
             let dir = disk.dir.clone();

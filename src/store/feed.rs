@@ -64,11 +64,12 @@ pub(crate) struct FeedBatch {
     pub(crate) has_more: bool,
     visited: usize,
     key_bytes: usize,
+    value_room: usize,
 }
 
 impl FeedBatch {
     fn has_room(&self) -> bool {
-        self.visited < BATCH_RECORDS && self.key_bytes < BATCH_KEY_BYTES
+        self.visited < BATCH_RECORDS && self.key_bytes < BATCH_KEY_BYTES && self.value_room > 0
     }
 }
 
@@ -99,16 +100,21 @@ impl LocalKvStore {
     }
 
     /// The next records of a feed. Fetching a record keeps it from being reverted, so uncommitted ones are put off
-    /// unless the batch `is_final`.
-    pub(crate) fn read_feed(&self, feed: &mut Feed, is_final: bool, now: UnixMs) -> FeedBatch {
-        let (mut batch, Feed { changed, unlisted }) = (FeedBatch::default(), feed);
+    /// unless the batch `is_final`. It ends early once its values have `value_bytes`.
+    pub(crate) fn read_feed(&self, feed: &mut Feed, is_final: bool, value_bytes: usize, now: UnixMs) -> FeedBatch {
+        let (mut batch, Feed { changed, unlisted }) =
+            (FeedBatch { value_room: value_bytes.max(1), ..FeedBatch::default() }, feed);
         let add = |batch: &mut FeedBatch, (slot, table): (Slot, &SlotTable), record: &Record| {
             (batch.visited, batch.key_bytes) = (batch.visited + 1, batch.key_bytes + record.key().len());
             let entry = table.pending.position(self.hashed(record.key()).hash, record.version());
             let is_uncommitted = entry.is_some_and(|at| table.pending.is_uncommitted(at, &self.context(slot, now)));
             match is_uncommitted && (!is_final || is_on(Mutation::UncommittedStaysBehind)) {
                 true => changed.note(slot, record.key()),
-                false => batch.records.push(meta(record, now)),
+                false => {
+                    let meta = meta(record, now);
+                    batch.value_room = batch.value_room.saturating_sub(meta.value_bytes);
+                    batch.records.push(meta);
+                }
             }
         };
         while batch.has_room()

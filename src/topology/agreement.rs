@@ -8,7 +8,7 @@
 //!   has learned or may still learn is among these votes.
 //!
 //! The second kind does without members that are *excused*: unreachable, and removed by an operator. A majority has to
-//! vote all the same.
+//! vote all the same, but members that an operator has declared dead are not counted.
 
 use std::collections::BTreeMap;
 
@@ -72,6 +72,8 @@ pub struct Attempt<'a> {
     pub ballot: Ballot,
     /// The members that need not vote.
     pub excused: Vec<NodeNumber>,
+    /// Those among them that are declared dead, in the current epoch or by the proposal.
+    pub dead: Vec<NodeNumber>,
 }
 
 impl Attempt<'_> {
@@ -81,12 +83,13 @@ impl Attempt<'_> {
         let voter = |member: &MemberState| {
             votes.get(&member.number()).filter(|(_, vote)| vote.promised == self.ballot).map(|&(process, _)| process)
         };
-        let owners = || self.state.with_role(Role::keeps_slots);
-        let voters = || owners().filter(|member| voter(member).is_some());
-        let is_majority = |count: usize| 2 * count > owners().count();
+        let is_majority = |dead: &[NodeNumber], counts: &dyn Fn(&MemberState) -> bool| {
+            let owners = || self.state.with_role(Role::keeps_slots).filter(|member| !dead.contains(&member.number()));
+            2 * owners().filter(|member| voter(member).is_some() && counts(member)).count() > owners().count()
+        };
         let is_heard = |member: &MemberState| voter(member).is_some() || self.excused.contains(&member.number());
-        is_majority(voters().filter(|member| voter(member) == member.process).count())
-            || is_majority(voters().count()) && self.state.members.iter().all(is_heard)
+        is_majority(self.state.dead(), &|member| voter(member) == member.process)
+            || is_majority(&self.dead, &|_| true) && self.state.members.iter().all(is_heard)
     }
 
     /// What has to be proposed after a quorum of promises: the latest accepted state, or else `wanted`.
@@ -162,7 +165,7 @@ mod tests {
         fn advance(&mut self, node: NodeNumber, wanted: ClusterState, requests: &mut Vec<Request>) {
             let (ballot, value) = self.asking.clone().unwrap();
             let votes = self.votes.iter().map(|(node, (process, vote))| (*node, (*process, vote))).collect();
-            if !(Attempt { state: &wanted, ballot, excused: Vec::new() }).has_quorum(&votes) {
+            if !(Attempt { state: &wanted, ballot, excused: Vec::new(), dead: Vec::new() }).has_quorum(&votes) {
                 return;
             }
             let next = Attempt::choose(&votes, wanted);

@@ -2,12 +2,16 @@
 //!
 //! There is at most one change. A further request alters its aim, and one that is fulfilled already alters nothing.
 
-use super::{Change, ClusterState, MemberState, Role, Settings, Topology};
+use super::sealed_secret::SealedSecret;
+use super::{Change, ClusterState, MemberState, Role, Setting, Topology};
+use crate::config::Secret;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, Slot};
 
-/// The N that a cluster grows to by itself if it began as one node.
-const GROWN_REPLICAS: usize = 3;
+/// How many members that have left are remembered by name.
+const LEAVERS_MAX: usize = 16;
+/// A recovery skips so many epochs. So it outranks all that the dead may have decided, and they end if they return.
+const RECOVERY_EPOCHS: u64 = 1_000_000;
 
 /// A node that wants to join.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -20,6 +24,10 @@ pub struct NewMember {
     pub tls_address: Option<String>,
     /// The member whose positions it takes, and which leaves.
     pub replaces: Option<String>,
+    /// Its zone. By default a replacement has that of the replaced.
+    pub zone: Option<String>,
+    /// Its `maxmemory`; 0 is no limit.
+    pub maxmemory: u64,
 }
 
 /// A request of an operator.
@@ -29,49 +37,89 @@ pub enum ChangeRequest {
     Join(NewMember),
     /// Removes the members with these names.
     Leave(Vec<String>),
-    /// Changes settings, by their names in cluster.toml.
-    Set(Vec<(String, u16)>),
+    /// Changes settings.
+    Set(Vec<Setting>),
+    /// Removes the members with these names although they may be the majority, or have the only copies of writes.
+    Recover(Vec<String>),
     /// Gives up the change that is under way.
     Cancel,
 }
 
+/// How a request is carried out.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ChangeOptions {
+    /// Whether nodes may get more than their `maxmemory`.
+    pub is_forced: bool,
+    /// For how long the members that it removes go on serving their clients.
+    pub drain_seconds: Option<u32>,
+}
+
+/// The next epoch, while a request is applied to it.
+struct Draft {
+    state: ClusterState,
+    change: Change,
+    options: ChangeOptions,
+}
+
 impl ClusterState {
-    /// The next epoch, in which `request` is being carried out; `None` if it is so in this one.
+    /// The next epoch, in which `request` is being carried out; `None` if it is so in this one. `secret` is the one in force.
     ///
     /// # Errors
     ///
     /// Why the request cannot be carried out.
-    pub fn after(&self, request: &ChangeRequest) -> Result<Option<Self>, String> {
-        let (mut next, mut settings) = (self.next(), self.next_settings());
+    pub fn after(
+        &self,
+        request: &ChangeRequest,
+        options: ChangeOptions,
+        secret: Option<&Secret>,
+    ) -> Result<Option<Self>, String> {
+        let unchanged = || Change { settings: self.settings.clone(), ..Change::default() };
+        let aim = self.change.clone().unwrap_or_else(unchanged);
+        let mut draft = Draft { state: self.next(), change: aim.clone(), options };
         match request {
-            ChangeRequest::Join(member) => next.add(member)?,
-            ChangeRequest::Leave(names) => names.iter().try_for_each(|name| next.remove(name))?,
-            ChangeRequest::Set(values) => settings.set(values)?,
+            ChangeRequest::Join(member) => draft.add(member)?,
+            ChangeRequest::Leave(names) => names.iter().try_for_each(|name| draft.remove(name))?,
+            ChangeRequest::Set(settings) => draft.set(settings, secret)?,
+            ChangeRequest::Recover(names) => draft.recover(names)?,
+            ChangeRequest::Cancel if !aim.dead.is_empty() => {
+                return Err("a recovery cannot be cancelled; `leave` removes a node that was to join".to_owned());
+            }
             ChangeRequest::Cancel => {
-                settings = self.settings;
-                for member in &mut next.members {
+                draft.change = unchanged();
+                for member in &mut draft.state.members {
                     member.role = if member.role.keeps_slots() { Role::Active } else { Role::Draining };
+                    member.drain_seconds.take_if(|_| member.role == Role::Active);
                 }
             }
         }
-        if settings.grows {
-            let grown: u16 = next.with_role(Role::stays).take(GROWN_REPLICAS).map(|_| 1).sum();
-            settings.set_replicas(grown.max(self.settings.replication_factor));
-        }
-        settings.check(next.with_role(Role::stays).count())?;
-        if next.members == self.members && settings == self.next_settings() {
-            return Ok(None);
-        }
-        let moves_slots = next.members.iter().any(|member| member.role.keeps_slots() != member.role.stays());
-        next.change = (moves_slots || settings != self.settings).then_some(Change { began: next.epoch, settings });
+        draft.fit_settings();
+        draft.change.is_forced |= options.is_forced && draft.needs_switch();
+        let mut next = match draft.state.members != self.members || draft.change != aim {
+            true => draft.finish()?,
+            false if draft.state.move_rate != self.move_rate => draft.state,
+            false => return Ok(None),
+        };
+        next.was_cancelled = *request == ChangeRequest::Cancel;
         Ok(Some(next))
     }
 
+    fn no_such_member(&self, name: &str) -> String {
+        let names: Vec<&str> = self.members.iter().map(|member| member.name.as_str()).collect();
+        format!("no member is named {name}; the members are {}", names.join(", "))
+    }
+}
+
+impl Draft {
     fn add(&mut self, new: &NewMember) -> Result<(), String> {
-        let NewMember { name, address, tls_address, replaces } = new.clone();
-        match self.named(&name) {
+        let NewMember { name, address, tls_address, replaces, mut zone, .. } = new.clone();
+        match self.state.named(&name) {
             Some(_) if replaces.as_ref() == Some(&name) => {
                 return Err(format!("the replacement of {name} needs another name"));
+            }
+            Some(known) if self.state.has_left(known.number()) => {
+                return Err(format!(
+                    "{name} is being removed; wait until the cluster is stable, or choose another name"
+                ));
             }
             Some(known) if known.address == address => return Ok(()),
             Some(known) => return Err(format!("{name} is a member at {}; choose another name", known.address)),
@@ -80,64 +128,130 @@ impl ClusterState {
         let label = match replaces {
             Some(replaced) => {
                 self.remove(&replaced)?;
-                let replaced = self.named(&replaced).filter(|&member| !self.is_replaced(member));
-                Some(replaced.ok_or("that member has a replacement already")?.label().to_owned())
+                let Some(member) = self.state.named(&replaced) else {
+                    return Err(format!("{replaced} was removed already; use `join`"));
+                };
+                if self.state.is_replaced(member) {
+                    return Err(format!("{replaced} has a replacement already"));
+                }
+                zone = zone.or_else(|| {
+                    self.change.settings.zones.get(&replaced).or(self.state.settings.zones.get(&replaced)).cloned()
+                });
+                Some(member.label().to_owned())
             }
             // Names have no spaces.
-            None => {
-                self.members.iter().any(|member| member.label() == name).then(|| format!("{name} {}", self.next_number))
-            }
+            None => self
+                .state
+                .members
+                .iter()
+                .any(|member| member.label() == name)
+                .then(|| format!("{name} {}", self.state.next_number)),
         };
-        if let Some(other) = self.with_role(Role::stays).find(|member| member.address == address) {
+        if let Some(other) = self.state.with_role(Role::stays).find(|member| member.address == address) {
             return Err(format!(
                 "{address} is the address of {}; choose another one, or replace that member",
                 other.name
             ));
         }
-        let (number, role) = (self.next_number, Role::Joining);
-        self.members.push(MemberState { number, name, address, tls_address, label, role, process: None });
-        self.next_number = number.checked_add(1).ok_or("the cluster has had 65535 members, and has no number left")?;
+        let (number, role) = (self.state.next_number, Role::Joining);
+        self.state.next_number =
+            number.checked_add(1).ok_or("the cluster has had 65535 members, and has no number left")?;
+        self.change.settings.zones.extend(zone.map(|zone| (name.clone(), zone)));
+        self.state.members.push(MemberState {
+            number,
+            name,
+            address,
+            tls_address,
+            label,
+            role,
+            process: None,
+            drain_seconds: None,
+        });
         Ok(())
     }
 
-    fn remove(&mut self, name: &str) -> Result<(), String> {
-        let Some(member) = self.members.iter_mut().find(|member| member.name == name) else {
-            let names: Vec<&str> = self.members.iter().map(|member| member.name.as_str()).collect();
-            return Err(format!("no member is named {name}; the members are {}", names.join(", ")));
+    fn remove(&mut self, name: &String) -> Result<(), String> {
+        let ClusterState { members, leavers, .. } = &mut self.state;
+        let Some(member) = members.iter_mut().find(|member| member.name == *name) else {
+            return if leavers.contains(name) { Ok(()) } else { Err(self.state.no_such_member(name)) };
         };
         member.role = if member.role.keeps_slots() { Role::Leaving } else { Role::Draining };
+        member.drain_seconds = self.options.drain_seconds.or(member.drain_seconds);
+        leavers.retain(|other| other != name);
+        leavers.insert(0, name.clone());
+        leavers.truncate(LEAVERS_MAX);
         Ok(())
     }
-}
 
-impl Settings {
-    fn set(&mut self, values: &[(String, u16)]) -> Result<(), String> {
-        let mut write_quorum = None;
-        for &(ref name, value) in values {
-            match name.as_str() {
-                "replication_factor" => {
-                    self.grows = false;
-                    self.set_replicas(value);
+    fn recover(&mut self, names: &[String]) -> Result<(), String> {
+        for name in names {
+            self.remove(name)?;
+            let owner = self.state.named(name).filter(|member| member.role.keeps_slots()).map(MemberState::number);
+            let dead = owner.filter(|number| !self.change.dead.contains(number));
+            self.change.dead.extend(dead);
+        }
+        if self.change.dead != self.state.dead() {
+            let settings = &mut self.change.settings;
+            settings.full_quorum.get_or_insert((settings.replication_factor, settings.write_quorum));
+            (self.state.epoch, self.change.is_forced) = (self.state.epoch + RECOVERY_EPOCHS, true);
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, values: &[Setting], secret: Option<&Secret>) -> Result<(), String> {
+        let (Self { state, change: Change { settings, secret: sealed, .. }, .. }, mut write_quorum) = (self, None);
+        for value in values.iter().cloned() {
+            if matches!(value, Setting::ReplicationFactor(_) | Setting::WriteQuorum(_)) {
+                (settings.grows, settings.full_quorum) = (false, None);
+            }
+            match value {
+                Setting::ReplicationFactor(replicas) => settings.set_replicas(replicas),
+                Setting::WriteQuorum(quorum) => write_quorum = Some(quorum),
+                Setting::ReadQuorum(quorum) => settings.read_quorum = Some(quorum),
+                Setting::VirtualNodes(count) => settings.virtual_nodes = count.into(),
+                Setting::Time(key, millis) => _ = settings.times.insert(key.to_owned(), millis),
+                Setting::MoveRate(rate) => state.move_rate = Some(rate),
+                Setting::Zone(name, _) if state.named(&name).is_none() => return Err(state.no_such_member(&name)),
+                Setting::Zone(name, Some(zone)) => _ = settings.zones.insert(name, zone),
+                Setting::Zone(name, None) => _ = settings.zones.remove(&name),
+                Setting::Secret(next) if secret == Some(&next) => {
+                    (*sealed, settings.secret_epoch) = (None, state.settings.secret_epoch);
                 }
-                "write_quorum" => (write_quorum, self.grows) = (Some(value), false),
-                "read_quorum" => self.read_quorum = Some(value),
-                "virtual_nodes" => self.virtual_nodes = value.into(),
-                _ => {
-                    return Err(format!(
-                        "{name} cannot be set; write replication_factor, write_quorum, read_quorum or virtual_nodes"
-                    ));
+                Setting::Secret(next) => {
+                    if sealed.as_ref().and_then(|sealed| sealed.open(secret)).as_ref() != Some(&next) {
+                        (*sealed, settings.secret_epoch) = (Some(SealedSecret::new(&next, secret)), Some(state.epoch));
+                    }
                 }
             }
         }
-        self.write_quorum = write_quorum.unwrap_or(self.write_quorum);
+        settings.write_quorum = write_quorum.unwrap_or(settings.write_quorum);
         Ok(())
     }
 
-    /// Sets N. If that changes it, W becomes its majority.
-    fn set_replicas(&mut self, replicas: u16) {
-        if replicas != self.replication_factor {
-            (self.replication_factor, self.write_quorum) = (replicas, replicas / 2 + 1);
+    /// Adapts the settings to the members that stay. Only a recovery lowers N by itself.
+    fn fit_settings(&mut self) {
+        let Self { state, change, .. } = self;
+        let at_least = if change.dead.is_empty() { state.settings.replication_factor } else { 1 };
+        change.settings.fit(state.with_role(Role::stays).map(|_| 1).sum(), at_least);
+        change.settings.zones.retain(|name, _| state.named(name).is_some_and(|member| member.role.stays()));
+    }
+
+    fn needs_switch(&self) -> bool {
+        self.change.settings != self.state.settings
+            || self.state.members.iter().any(|member| member.role.keeps_slots() != member.role.stays())
+    }
+
+    /// The epoch in which the change has its new aim, or has become needless.
+    fn finish(mut self) -> Result<ClusterState, String> {
+        self.change.settings.overrides.clone_from(&self.state.settings.overrides);
+        let change = self.needs_switch().then_some(Change { began: self.state.epoch, ..self.change });
+        let mut next = ClusterState { change, ..self.state };
+        next.check()?;
+        let overrides = next.switched(0).layout().overrides_after(&next.layout());
+        if let Some(change) = &mut next.change {
+            change.settings.overrides = overrides;
         }
+        Ok(next)
     }
 }
 

@@ -17,18 +17,19 @@ pub(in crate::topology) fn config(nodes: u16) -> ClusterConfig {
 
 fn join(name: &str, replaces: Option<&str>) -> ChangeRequest {
     let (address, replaces) = (format!("{name}:1"), replaces.map(String::from));
-    ChangeRequest::Join(NewMember { name: name.into(), address, replaces, tls_address: None })
+    ChangeRequest::Join(NewMember { name: name.into(), address, replaces, ..NewMember::default() })
 }
 
 fn set(name: &str, value: u16) -> ChangeRequest {
-    ChangeRequest::Set(vec![(name.into(), value)])
+    ChangeRequest::Set(vec![Setting::parse(name, &value.to_string()).unwrap()])
 }
 
 fn done(state: &ClusterState, request: &ChangeRequest) -> ClusterState {
-    let begun = state.after(request).unwrap().unwrap();
-    assert_eq!(begun.after(request), Ok(None), "a request may be repeated");
+    let begun = state.after(request, ChangeOptions::default(), None).unwrap().unwrap();
+    assert_eq!(begun.after(request, ChangeOptions::default(), None), Ok(None), "a request may be repeated");
     let mut done = begun.switched(0);
     done.members.retain(|member| member.role.stays());
+    assert_eq!(done.after(request, ChangeOptions::default(), None), Ok(None), "also when it is done");
     done
 }
 
@@ -55,7 +56,7 @@ fn a_join_copies_little_more_than_the_share_of_the_new_node() {
         let (before, after) = (state.topology(&config), done(&state, &join("new", None)).topology(&config));
         let copied = |slot| after.replicas(slot).iter().filter(|&&node| before.must_copy(&after, node, slot)).count();
         let (copies, share) = (Slot::all().map(copied).sum::<usize>(), 3 * 16384 / usize::from(nodes + 1));
-        assert!(100 * copies <= 110 * share, "{nodes} nodes: {copies} copies for a share of {share}");
+        assert!(100 * copies <= 105 * share, "{nodes} nodes: {copies} copies for a share of {share}");
     }
 }
 
@@ -83,9 +84,45 @@ fn impossible_requests_are_refused_with_the_reason() {
         (set("write_quorum", 4), "write_quorum would be 4"),
         (set("read_quorum", 0), "read_quorum would be 0"),
         (set("virtual_nodes", 0), "virtual_nodes must be"),
-        (set("secret", 1), "cannot be set"),
+        (set("zone.x", 1), "no member is named x"),
+        (ChangeRequest::Recover(["n0", "n1", "n2"].map(String::from).into()), "restore a backup"),
     ] {
-        let error = state.after(&request).unwrap_err();
+        let error = state.after(&request, ChangeOptions::default(), None).unwrap_err();
         assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn invalid_settings_are_refused_with_advice() {
+    for (name, value, advice) in [
+        ("name", "x", "name cannot be set"),
+        ("Request-Timeout-MS", "9", "from 10 to 600000"),
+        ("move_rate", "0", "at least 1kb"),
+        ("write_quorum", "-1", "a whole number"),
+        ("secret", "", "write 1 to 1024"),
+        ("zone.n1", "a b", "without spaces"),
+    ] {
+        let error = Setting::parse(name, value).unwrap_err();
+        assert!(error.contains(advice), "{error}");
+    }
+}
+
+#[test]
+fn numbers_last_for_65535_members() {
+    let state = ClusterState { next_number: u16::MAX - 1, ..ClusterState::initial(&config(3)) };
+    let state = done(&done(&state, &join("last", None)), &ChangeRequest::Leave(vec!["n0".into()]));
+    assert!(state.after(&join("more", None), ChangeOptions::default(), None).unwrap_err().contains("no number left"));
+}
+
+#[test]
+fn an_earlier_release_finds_no_settings_in_a_state_that_it_would_misread() {
+    let state = ClusterState::initial(&config(1));
+    for (name, is_readable) in
+        [("virtual_nodes", true), ("hint_ttl_ms", false), ("zone.n0", false), ("secret", false), ("move_rate", false)]
+    {
+        let next = state.after(&set(name, 2000), ChangeOptions::default(), None).unwrap().unwrap();
+        let json = serde_json::to_value(&next).unwrap();
+        assert_eq!(json.get("settings").is_some(), is_readable, "{name}");
+        assert_eq!(serde_json::from_value::<ClusterState>(json).unwrap(), next);
     }
 }

@@ -1,6 +1,7 @@
 //! What a node must know to be a member of a cluster that has changed. A node that joins is told it, and every node
 //! keeps it in its directory.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -8,8 +9,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::ClusterState;
-use crate::config::{ClusterConfig, NODES_MAX, NodeConfig};
+use super::{ClusterState, Settings};
+use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret};
 use crate::ring::NodeNumber;
 
 /// The name of the file in a node's directory.
@@ -22,6 +23,9 @@ pub struct TopologyFile {
     initial: InitialCluster,
     /// The latest epoch that the node knows.
     pub state: ClusterState,
+    /// The secret in force, if one was set or is being set. It outranks that of cluster.toml, and no client is told it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<Secret>,
 }
 
 /// What cluster.toml said. Handshakes compare it for as long as the cluster lives.
@@ -37,6 +41,8 @@ struct InitialCluster {
     max_clock_drift_ms: u64,
     sync_timeout_ms: u64,
     hint_ttl_ms: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    zones: BTreeMap<String, String>,
 }
 
 impl TopologyFile {
@@ -54,8 +60,15 @@ impl TopologyFile {
             max_clock_drift_ms: config.max_clock_drift_ms,
             sync_timeout_ms: config.sync_timeout_ms,
             hint_ttl_ms: config.hint_ttl_ms,
+            zones: Settings::of(config).zones,
         };
-        Self { node: node.0, initial, state }
+        Self { node: node.0, initial, state, secret: None }
+    }
+
+    /// The same with the secret in force, for the node's own directory.
+    #[must_use]
+    pub fn with_secret(self, secret: Option<Secret>) -> Self {
+        Self { secret: secret.filter(|_| self.state.next_settings().secret_epoch.is_some()), ..self }
     }
 
     /// The node that it belongs to.
@@ -91,6 +104,7 @@ impl TopologyFile {
             max_clock_drift_ms: initial.max_clock_drift_ms,
             sync_timeout_ms: initial.sync_timeout_ms,
             hint_ttl_ms: initial.hint_ttl_ms,
+            zones: initial.zones.iter().map(|(name, zone)| (name.as_str().into(), zone.clone())).collect(),
             ..own
         }
     }

@@ -8,6 +8,8 @@ mod change;
 mod current;
 mod file;
 mod quorum;
+mod sealed_secret;
+mod settings;
 mod state;
 mod versioned;
 
@@ -15,11 +17,12 @@ use crate::config::{ClusterConfig, NodeConfig};
 use crate::ring::{HashRing, NodeId, NodeNumber, PreferenceList, Slot};
 
 pub use agreement::{Acceptor, Attempt, Ballot, Votes};
-pub use change::{ChangeRequest, NewMember};
+pub use change::{ChangeOptions, ChangeRequest, NewMember};
 pub use current::{CurrentTopology, Permit};
 pub use file::TopologyFile;
 pub use quorum::Quorum;
-pub use state::{Change, ClusterState, MemberState, Role, Settings};
+pub use settings::{Setting, Settings};
+pub use state::{Change, ClusterState, MemberState, Role};
 pub use versioned::Versioned;
 
 /// A node of the cluster.

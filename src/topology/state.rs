@@ -2,16 +2,19 @@
 //!
 //! It is small, because the ring follows from it. So it always travels whole, as JSON, whose names never change.
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
 
+use super::sealed_secret::SealedSecret;
+use super::settings::Settings;
 use super::{Member, Quorum, Topology};
-use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, VIRTUAL_NODES};
-use crate::ring::{HashRing, Layout, NodeId, NodeNumber, Overrides, RingNode};
+use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret};
+use crate::ring::{HashRing, Layout, NodeId, NodeNumber, RingNode};
 
 /// The cluster in one epoch.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 pub struct ClusterState {
-    /// 0 for what cluster.toml says; one more with each decision.
+    /// 0 for what cluster.toml says; one more with each decision, and many more with a recovery.
     pub epoch: u64,
     /// The epoch since which placement and quorums are as they are.
     pub switched_at: u64,
@@ -22,9 +25,54 @@ pub struct ClusterState {
     /// Sorted by number.
     pub members: Vec<MemberState>,
     /// The settings in force.
+    #[serde(alias = "extended_settings")]
     pub settings: Settings,
     /// The change that is under way.
     pub change: Option<Change>,
+    /// The `move_rate` that outranks that of cluster.toml. It needs no switch.
+    pub move_rate: Option<u64>,
+    /// The last members that were told to leave, so that a repeated request can be told from a mistyped one.
+    #[serde(default)]
+    pub(super) leavers: Vec<String>,
+    /// Whether the last request has cancelled a change.
+    #[serde(default)]
+    pub was_cancelled: bool,
+}
+
+impl Serialize for ClusterState {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self {
+            epoch,
+            switched_at,
+            clock,
+            next_number,
+            members,
+            settings,
+            change,
+            move_rate,
+            leavers,
+            was_cancelled,
+        } = self;
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("epoch", epoch)?;
+        map.serialize_entry("switched_at", switched_at)?;
+        map.serialize_entry("clock", clock)?;
+        map.serialize_entry("next_number", next_number)?;
+        map.serialize_entry("members", members)?;
+        // An earlier release would pass over the fields that it does not know, and place keys elsewhere. It refuses this name.
+        map.serialize_entry(if self.is_extended() { "extended_settings" } else { "settings" }, settings)?;
+        map.serialize_entry("change", change)?;
+        if move_rate.is_some() {
+            map.serialize_entry("move_rate", move_rate)?;
+        }
+        if !leavers.is_empty() {
+            map.serialize_entry("leavers", leavers)?;
+        }
+        if *was_cancelled {
+            map.serialize_entry("was_cancelled", was_cancelled)?;
+        }
+        map.end()
+    }
 }
 
 /// One member.
@@ -45,6 +93,9 @@ pub struct MemberState {
     pub role: Role,
     /// The incarnation of its *registered* process: the one that votes, and that alone may serve during a change.
     pub process: Option<u64>,
+    /// For how many seconds it serves its clients after it has left, if an operator has said so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drain_seconds: Option<u32>,
 }
 
 /// Whether a member keeps slots, now and after the change.
@@ -61,28 +112,22 @@ pub enum Role {
     Draining,
 }
 
-/// The settings that can be changed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Settings {
-    /// N.
-    pub replication_factor: u16,
-    /// W.
-    pub write_quorum: u16,
-    /// R; until it is set, each node has that of its own configuration.
-    pub read_quorum: Option<u16>,
-    /// The positions of each node on the ring.
-    pub virtual_nodes: u32,
-    /// Whether N and W grow with the members, as in a cluster that began as one node.
-    pub grows: bool,
-}
-
 /// Where a change leads, together with the roles of the members.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Change {
     /// The epoch since which it has had this aim.
     pub began: u64,
     /// The settings afterwards.
     pub settings: Settings,
+    /// The secret afterwards, if it is another one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) secret: Option<SealedSecret>,
+    /// Whether nodes copy beyond their `maxmemory`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_forced: bool,
+    /// The members that an operator has declared dead. They have no vote, and what they alone had is given up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) dead: Vec<NodeNumber>,
 }
 
 impl Role {
@@ -111,28 +156,6 @@ impl MemberState {
     }
 }
 
-impl Settings {
-    /// Checks the settings for so many nodes that keep slots.
-    pub(super) fn check(self, nodes: usize) -> Result<(), String> {
-        let replicas = self.replication_factor;
-        if !(1..=nodes).contains(&replicas.into()) {
-            return Err(format!(
-                "replication_factor would be {replicas}, but must be from 1 to the {nodes} nodes that stay"
-            ));
-        }
-        for (name, quorum) in [("write_quorum", self.write_quorum), ("read_quorum", self.read_quorum.unwrap_or(1))] {
-            if !(1..=replicas).contains(&quorum) {
-                return Err(format!("{name} would be {quorum}, but must be from 1 to replication_factor, {replicas}"));
-            }
-        }
-        let range = VIRTUAL_NODES.range();
-        match range.contains(&self.virtual_nodes.into()) {
-            true => Ok(()),
-            false => Err(format!("virtual_nodes must be from {} to {}", range.start(), range.end())),
-        }
-    }
-}
-
 impl ClusterState {
     /// Epoch 0.
     #[must_use]
@@ -145,13 +168,11 @@ impl ClusterState {
             label: None,
             role: Role::Active,
             process: None,
+            drain_seconds: None,
         };
         let members: Vec<_> = config.node_numbers().zip(&config.nodes).map(member).collect();
-        let ClusterConfig { replication_factor, write_quorum, virtual_nodes, .. } = *config;
-        let grows = members.len() == 1;
-        let settings = Settings { replication_factor, write_quorum, read_quorum: None, virtual_nodes, grows };
         let next_number = members.last().map_or(0, |last| last.number + 1);
-        Self { epoch: 0, switched_at: 0, clock: 0, next_number, members, settings, change: None }
+        Self { next_number, members, settings: Settings::of(config), ..Self::default() }
     }
 
     /// Checks a state that comes from outside.
@@ -167,8 +188,41 @@ impl ClusterState {
         if !numbers.is_sorted_by(|a, b| a < b) || i64::try_from(self.epoch).is_err() {
             return Err("the epoch or the numbers of the members are invalid".to_owned());
         }
-        self.settings.check(self.with_role(Role::keeps_slots).count())?;
-        self.next_settings().check(self.with_role(Role::stays).count())
+        if self.with_role(Role::keeps_slots).all(|member| self.dead().contains(&member.number())) {
+            return Err("no member that keeps keys would be left; restore a backup into a new cluster".to_owned());
+        }
+        let names = |role| self.with_role(role).map(|member| member.name.as_str()).collect::<Vec<_>>();
+        self.settings.check(&names(Role::keeps_slots))?;
+        self.next_settings().check(&names(Role::stays))
+    }
+
+    /// Whether it has anything that the first release with changes of members does not know and must not pass over.
+    #[must_use]
+    pub fn is_extended(&self) -> bool {
+        let is_extended =
+            |change: &Change| change.settings.is_extended() || change.is_forced || !change.dead.is_empty();
+        self.settings.is_extended()
+            || self.change.as_ref().is_some_and(is_extended)
+            || self.move_rate.is_some()
+            || self.members.iter().any(|member| member.drain_seconds.is_some())
+    }
+
+    /// The epoch since which the change has had its aim.
+    #[must_use]
+    pub fn change_began(&self) -> Option<u64> {
+        self.change.as_ref().map(|change| change.began)
+    }
+
+    /// The members that are declared dead, while the cluster recovers from that.
+    #[must_use]
+    pub fn dead(&self) -> &[NodeNumber] {
+        self.change.as_ref().map_or(&[], |change| &change.dead)
+    }
+
+    /// The secret that the change leads to, for a node that has the `present` one.
+    #[must_use]
+    pub fn next_secret(&self, present: Option<&Secret>) -> Option<Secret> {
+        self.change.as_ref()?.secret.as_ref()?.open(present)
     }
 
     /// The member with this number.
@@ -203,7 +257,7 @@ impl ClusterState {
     /// Whether a node keeps no slots and never will again.
     #[must_use]
     pub fn has_left(&self, node: NodeNumber) -> bool {
-        self.member(node).is_none_or(|member| member.role == Role::Draining)
+        self.member(node).is_none_or(|member| member.role == Role::Draining) || self.dead().contains(&node)
     }
 
     /// Whether nothing is left to do.
@@ -214,8 +268,8 @@ impl ClusterState {
 
     /// The settings after the change, if there is one.
     #[must_use]
-    pub fn next_settings(&self) -> Settings {
-        self.change.map_or(self.settings, |change| change.settings)
+    pub fn next_settings(&self) -> &Settings {
+        self.change.as_ref().map_or(&self.settings, |change| &change.settings)
     }
 
     /// The next epoch, in which nothing else differs.
@@ -227,12 +281,26 @@ impl ClusterState {
     /// The next epoch, in which the change is in force. No hybrid clock is above `clock`.
     #[must_use]
     pub fn switched(&self, clock: u64) -> Self {
-        let settings = self.next_settings();
+        let settings = self.next_settings().clone();
         let mut next = Self { switched_at: self.epoch + 1, clock, settings, change: None, ..self.next() };
+        next.members.retain(|member| !self.dead().contains(&member.number()));
         for member in &mut next.members {
             member.role = if member.role.stays() { Role::Active } else { Role::Draining };
         }
         next
+    }
+
+    /// The ring in force.
+    #[must_use]
+    pub fn layout(&self) -> Layout {
+        let Settings { virtual_nodes, replication_factor, ref zones, ref overrides, .. } = self.settings;
+        let node = |member: &MemberState| RingNode {
+            number: member.number(),
+            label: member.label().to_owned(),
+            zone: zones.get(&member.name).cloned(),
+        };
+        let nodes = self.with_role(Role::keeps_slots).map(node).collect();
+        Layout { nodes, virtual_nodes, replication_factor, overrides: overrides.clone() }
     }
 
     /// The topology in force. For the nodes of `config`, its addresses count.
@@ -245,18 +313,14 @@ impl ClusterState {
             let tls_address = configured.and_then(|_| config.tls_address(number)).or(member.tls_address.clone());
             Member { number, node: configured.cloned().unwrap_or_else(joined), tls_address }
         };
-        let Settings { replication_factor: replicas, write_quorum: write, read_quorum, virtual_nodes, .. } =
-            self.settings;
-        let node = |member: &MemberState| RingNode { number: member.number(), label: member.label().into(), zone: None };
-        let nodes = self.with_role(Role::keeps_slots).map(node).collect();
-        let layout = Layout { nodes, virtual_nodes, replication_factor: replicas, overrides: Overrides::default() };
+        let Settings { replication_factor: replicas, write_quorum: write, read_quorum, .. } = self.settings;
         let mut places = vec![None; self.next_number.into()];
         for (place, member) in (0..).zip(&self.members) {
             places[member.number().as_usize()] = Some(place);
         }
         Topology {
             epoch: self.switched_at,
-            ring: HashRing::of(&layout),
+            ring: HashRing::of(&self.layout()),
             quorum: Quorum { replicas, write, read: read_quorum.unwrap_or(config.read_quorum).min(replicas) },
             members: self.members.iter().map(member).collect(),
             places: places.into(),

@@ -1,9 +1,14 @@
 //! Members that join, leave and are replaced, and quorums that change.
 
+#[path = "members/recovery.rs"]
+mod recovery;
+#[path = "members/settings.rs"]
+mod settings;
+
 use ringkv::topology::ChangeRequest;
 use tokio_util::sync::CancellationToken;
 
-use super::support::cluster::members::{join, leave, set_quorum};
+use super::support::cluster::members::{join, leave, recover, set, set_quorum};
 use super::support::cluster::{TOTAL, TRANSFER};
 use super::*;
 
@@ -33,15 +38,6 @@ async fn filled(nodes: u16, quorum: (u16, u16, u16)) -> Arc<TestCluster> {
     cluster
 }
 
-/// Carries out a change, and gives the nodes time to drop what they do not keep.
-async fn change(cluster: &TestCluster, request: ChangeRequest) {
-    cluster.request(0, &request).await.unwrap();
-    cluster.wait_until("the switch", |cluster| cluster.state().change.is_none()).await;
-    cluster.sleep_ms(50).await;
-    cluster.until_stable().await;
-    cluster.sleep_ms(300).await;
-}
-
 /// Counts, writes, reads and transfers at node 0 until `stop`. No request may fail.
 async fn load(cluster: Arc<TestCluster>, accounts: &'static str, stop: CancellationToken) {
     for count in (1..u64::MAX).take_while(|_| !stop.is_cancelled()) {
@@ -63,7 +59,7 @@ async fn change_under_load(
     let stop = CancellationToken::new();
     let load = tokio::spawn(load(Arc::clone(cluster), accounts, stop.clone()));
     for request in requests {
-        change(cluster, request).await;
+        cluster.change(request).await;
         assert_placed(cluster, Some("v"));
         assert_eq!(cluster.count(0).await, Ok(44));
     }
@@ -92,7 +88,7 @@ async fn a_dead_node_is_replaced_and_transactions_go_on() {
     cluster.crash(2);
     let refusal = cluster.request(0, &join(3, None)).await.unwrap_err();
     assert!(refusal.starts_with("NOQUORUM") && refusal.contains("node-3 does not answer"), "{refusal}");
-    change(&cluster, join(3, Some(2))).await;
+    cluster.change(join(3, Some(2))).await;
     assert_placed(&cluster, Some("v"));
     cluster.crash(0);
     cluster.until_unlinked(0).await;
@@ -108,7 +104,7 @@ async fn a_larger_write_quorum_holds_for_earlier_writes() {
     cluster.network.heal_all();
     cluster.until_linked().await;
     assert_eq!(cluster.value_at(2, "k0").as_deref(), Some("v"));
-    change(&cluster, set_quorum((3, 3, 1))).await;
+    cluster.change(set_quorum((3, 3, 1))).await;
     assert_placed(&cluster, Some("w"));
 }
 
@@ -120,7 +116,7 @@ async fn a_change_says_what_it_waits_for_and_can_be_cancelled() {
     cluster.sleep_ms(1000).await;
     assert!(cluster.progress(2).await.ends_with("; node-4 does not answer"));
     set_all(&cluster, 2, Some("w")).await;
-    change(&cluster, ChangeRequest::Cancel).await;
+    cluster.change(ChangeRequest::Cancel).await;
     assert!(cluster.progress(2).await.ends_with("nodes = 3, N=3, W=2, R=1"));
     assert_placed(&cluster, Some("w"));
 }
@@ -158,7 +154,7 @@ async fn deletes_and_flushes_reach_what_was_copied_already() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_restarts_with_cluster_toml_catches_up_on_its_present_slots() {
     let cluster = filled(4, (3, 2, 1)).await;
-    change(&cluster, leave(3)).await;
+    cluster.change(leave(3)).await;
     cluster.start(1);
     cluster.until_stable().await;
     cluster.until_in_sync().await;
@@ -168,7 +164,7 @@ async fn a_node_that_restarts_with_cluster_toml_catches_up_on_its_present_slots(
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_replaced_while_it_was_cut_off_is_refused_and_told() {
     let cluster = filled(3, (3, 2, 1)).await;
-    change(&cluster, set_quorum((3, 2, 2))).await;
+    cluster.change(set_quorum((3, 2, 2))).await;
     cluster.isolate(2);
     cluster.network.cut(index(2), index(3));
     cluster.request(0, &join(3, Some(2))).await.unwrap();

@@ -91,7 +91,7 @@ pub(super) fn run(arguments: &StatusArguments, config: Option<&Path>) -> Result<
         }
         if arguments.wait.as_ref().is_some_and(|words| words[0] == "stable") {
             let members = membership::members(seeds, access).await;
-            return membership::wait_until_stable(members, access, limit).await.map(|()| 0);
+            return show_once((membership::wait_until_stable(members, access, limit).await? + "\n", 0));
         }
         if let Some(limit) = limit {
             return wait::wait_ready(seeds, access, timeout, limit).await;

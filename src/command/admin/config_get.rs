@@ -124,6 +124,7 @@ pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("max-clock-drift-ms", cluster.max_clock_drift_ms.to_string()),
         ("sync-timeout-ms", cluster.sync_timeout_ms.to_string()),
         ("hint-ttl-ms", cluster.hint_ttl_ms.to_string()),
+        ("move-rate", replica.membership.state().move_rate.unwrap_or(cluster.move_rate).to_string()),
         ("read-repair-chance", cluster.read_repair_chance.to_string()),
         ("hint-bytes-max", server_config.hint_bytes_max.to_string()),
         ("anti-entropy-interval-ms", server_config.anti_entropy_interval_ms.to_string()),

@@ -1,4 +1,4 @@
-//! CLUSTER JOIN, LEAVE, SET, CANCEL and PROGRESS: changes of the members and the quorums. Each replies as soon as the
+//! CLUSTER JOIN, LEAVE, SET, RECOVER, CANCEL and PROGRESS: changes of the members and the settings. Each replies as soon as the
 //! members have agreed to carry the change out.
 
 use std::net::SocketAddr;
@@ -7,25 +7,30 @@ use std::sync::Arc;
 use crate::codec::reply;
 use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::config::{check_announced, check_name};
+use crate::config::{SECRET_BYTES_MAX, check_announced, check_name};
 use crate::replica::membership::Proposer;
-use crate::topology::{ChangeRequest, NewMember, TopologyFile};
+use crate::topology::{ChangeOptions, ChangeRequest, NewMember, Setting, TopologyFile};
 
-/// `CLUSTER JOIN name address [TLS address] [REPLACE member] [CONFIGURED]`: replies with what the new node needs to start.
+/// `CLUSTER JOIN name address [TLS address] [REPLACE member] [ZONE zone] [MAXMEMORY bytes] [CONFIGURED | WITHSECRET] [ANYWAY]`:
+/// replies with what the new node needs to start. It says whether it has the file of the cluster, or only its secret.
 pub(crate) fn join(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let invalid = |reason| CommandError::text(format!("ERR {reason}"));
     let mut words = words(context)?.into_iter();
     let (name, address) = words.next().zip(words.next()).ok_or(CommandError::Syntax)?;
     let (mut member, mut is_configured) = (NewMember { name, address, ..NewMember::default() }, false);
+    let (mut options, mut has_secret) = (ChangeOptions::default(), false);
     while let Some(option) = words.next() {
         match option.to_ascii_uppercase().as_str() {
             "TLS" => member.tls_address = Some(words.next().ok_or(CommandError::Syntax)?),
             "REPLACE" => member.replaces = Some(words.next().ok_or(CommandError::Syntax)?),
+            "ZONE" => member.zone = Some(words.next().ok_or(CommandError::Syntax)?),
+            "MAXMEMORY" => member.maxmemory = number(&words.next().ok_or(CommandError::Syntax)?)?,
+            "ANYWAY" => options.is_forced = true,
+            "WITHSECRET" => has_secret = true,
             "CONFIGURED" => is_configured = true,
             _ => return Err(CommandError::Syntax),
         }
     }
-    check_name(&member.name).map_err(invalid)?;
+    member.zone.iter().chain([&member.name]).try_for_each(|name| check_name(name)).map_err(invalid)?;
     member
         .tls_address
         .iter()
@@ -33,39 +38,59 @@ pub(crate) fn join(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         .try_for_each(|address| check_announced(address))
         .map_err(invalid)?;
     let (config, settings) = (&context.server.store.replica.config, &context.server.settings);
-    if !is_configured && (!config.users.is_empty() || config.secret != settings.requirepass) {
-        return Err(CommandError::text(
-            "ERR this cluster has a secret or users; start the new node with --config and their file",
-        ));
+    if !is_configured && !config.users.is_empty() {
+        return Err(invalid("this cluster has users; start the new node with --config and their file"));
+    }
+    if !is_configured && !has_secret && config.secret != settings.requirepass {
+        return Err(invalid("this cluster has a secret; start the new node with --secret-file or --config"));
     }
     if settings.tls_replication && member.tls_address.is_none() {
         return Err(CommandError::text("ERR the nodes of this cluster use TLS; start the new node with --tls-port"));
     }
-    request(context, ChangeRequest::Join(member))
+    request(context, ChangeRequest::Join(member), options)
 }
 
-/// `CLUSTER LEAVE name [name ...]`.
+/// `CLUSTER LEAVE name [name ...] [DRAIN seconds] [ANYWAY]`.
 pub(crate) fn leave(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    request(context, ChangeRequest::Leave(words(context)?))
+    let state = context.server.store.replica.membership.state();
+    let (mut words, mut names, mut options) = (words(context)?.into_iter(), Vec::new(), ChangeOptions::default());
+    while let Some(word) = words.next() {
+        let may_be_option = !names.is_empty() && state.named(&word).is_none();
+        match word.to_ascii_uppercase().as_str() {
+            "DRAIN" if may_be_option => {
+                options.drain_seconds = Some(number(&words.next().ok_or(CommandError::Syntax)?)?);
+            }
+            "ANYWAY" if may_be_option => options.is_forced = true,
+            _ => names.push(word),
+        }
+    }
+    request(context, ChangeRequest::Leave(names), options)
 }
 
-/// `CLUSTER SET setting value [setting value ...]`.
+/// `CLUSTER SET setting value [setting value ...] [ANYWAY]`.
 pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let words = words(context)?;
-    let (pairs, []) = words.as_chunks() else { return Err(CommandError::Syntax) };
-    let parse = |[name, value]: &[String; 2]| Some((name.to_ascii_lowercase().replace('-', "_"), value.parse().ok()?));
-    request(
-        context,
-        ChangeRequest::Set(pairs.iter().map(parse).collect::<Option<_>>().ok_or(CommandError::NotAnInteger)?),
-    )
+    let (pairs, is_forced) = match words.as_chunks() {
+        (pairs, []) => (pairs, false),
+        (pairs, [last]) if last.eq_ignore_ascii_case("ANYWAY") => (pairs, true),
+        _ => return Err(CommandError::Syntax),
+    };
+    let settings = pairs.iter().map(|[name, value]| Setting::parse(name, value)).collect::<Result<_, _>>();
+    request(context, ChangeRequest::Set(settings.map_err(invalid)?), ChangeOptions { is_forced, drain_seconds: None })
+}
+
+/// `CLUSTER RECOVER name [name ...]`.
+pub(crate) fn recover(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    request(context, ChangeRequest::Recover(words(context)?), ChangeOptions::default())
 }
 
 /// `CLUSTER CANCEL`.
 pub(crate) fn cancel(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    if context.server.store.replica.membership.state().change.is_none() {
+    let state = context.server.store.replica.membership.state();
+    if state.change.is_none() && !state.was_cancelled {
         return Err(CommandError::text("ERR no change is under way"));
     }
-    request(context, ChangeRequest::Cancel)
+    request(context, ChangeRequest::Cancel, ChangeOptions::default())
 }
 
 /// `CLUSTER PROGRESS`.
@@ -88,13 +113,20 @@ pub(crate) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError
 
 /// The arguments of the subcommand. Errors repeat them, so they must be short and printable.
 fn words(context: &Context<'_>) -> Result<Vec<String>, CommandError> {
-    const WORD_BYTES_MAX: usize = 300;
-    let is_plain = |word: &&str| word.len() <= WORD_BYTES_MAX && !word.contains(char::is_control);
+    let is_plain = |word: &&str| word.len() <= SECRET_BYTES_MAX && !word.contains(char::is_control);
     let text = |word| str::from_utf8(word).ok().filter(is_plain).map(String::from).ok_or(CommandError::Syntax);
     context.request.args().skip(2).map(text).collect()
 }
 
-fn request(context: &Context<'_>, request: ChangeRequest) -> Result<Flow, CommandError> {
+fn number<T: std::str::FromStr>(word: &str) -> Result<T, CommandError> {
+    word.parse().map_err(|_| CommandError::NotAnInteger)
+}
+
+fn invalid(reason: impl std::fmt::Display) -> CommandError {
+    CommandError::text(format!("ERR {reason}"))
+}
+
+fn request(context: &Context<'_>, request: ChangeRequest, options: ChangeOptions) -> Result<Flow, CommandError> {
     let (store, reached_at) = (Arc::clone(&context.server.store), reached_at(context));
     // It would come back in epoch 0 and acknowledge writes alone.
     if store.replica.config.replication_factor == 1 && store.replica.disk.is_none() {
@@ -104,11 +136,11 @@ fn request(context: &Context<'_>, request: ChangeRequest) -> Result<Flow, Comman
     }
     Ok(Flow::task(async move {
         let (replica, mut out) = (&*store.replica, Vec::new());
-        match (Proposer { replica, peers: &*store.peers }.request(&request, reached_at).await, &request) {
+        match (Proposer { replica, peers: &*store.peers }.request(&request, options, reached_at).await, &request) {
             (Err(error), _) => reply::error(&mut out, &error),
             (Ok(state), ChangeRequest::Join(new)) => {
                 let number = state.named(&new.name).expect("it has joined").number();
-                let file = TopologyFile::new(&replica.config, number, Arc::unwrap_or_clone(state));
+                let file = TopologyFile::new(replica.config.first(), number, Arc::unwrap_or_clone(state));
                 reply::bulk(&mut out, &serde_json::to_vec(&file).expect("it consists of numbers, strings and lists"));
             }
             (Ok(_), _) => reply::ok(&mut out),

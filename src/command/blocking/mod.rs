@@ -50,6 +50,11 @@ impl Blocked {
         self.clients.lock().len()
     }
 
+    /// Ends all waits as their timeouts would. Returns how many there were.
+    pub fn time_out_all(&self) -> usize {
+        self.clients.lock().values().inspect(|mailbox| mailbox.unblock(Unblock::Timeout)).count()
+    }
+
     /// CLIENT UNBLOCK: ends the wait of a client. False if it does not wait.
     pub(super) fn unblock(&self, client: u64, how: Unblock) -> bool {
         self.clients.lock().get(&client).map(|mailbox| mailbox.unblock(how)).is_some()

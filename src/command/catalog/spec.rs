@@ -79,7 +79,7 @@ pub enum CommandId {
     Acl, AclHelp, AclList, AclUsers, AclWhoAmI, ConfigRewrite, ConfigSet, Shutdown, Quorum, Ready,
     ClientCaching, ClientGetRedir, ClientPause, ClientReply, ClientTracking, ClientTrackingInfo, ClientUnblock,
     ClientUnpause, ClusterGetKeysInSlot, ClusterLinks, ClusterReplicas,
-    ClusterCancel, ClusterJoin, ClusterLeave, ClusterProgress, ClusterSet,
+    ClusterCancel, ClusterJoin, ClusterLeave, ClusterProgress, ClusterRecover, ClusterSet,
     // Publish/subscribe.
     Publish, SPublish, Subscribe, PSubscribe, SSubscribe, Unsubscribe, PUnsubscribe, SUnsubscribe,
     PubSub, PubSubChannels, PubSubHelp, PubSubNumPat, PubSubNumSub, PubSubShardChannels, PubSubShardNumSub,

@@ -15,6 +15,7 @@ pub(crate) fn redact_arg<'a>(spec: &CommandSpec, request: &Request<'a>, index: u
         // A request that is tried may hold a password, too.
         CommandId::AclSetUser | CommandId::AclDryRun => index > 1,
         CommandId::Hello => follows(1, is_auth) || follows(2, is_auth),
+        CommandId::ClusterSet => follows(1, is_secret_setting),
         // Settings come in pairs of a name and a value.
         _ if spec.name == "config|set" => index % 2 == 1 && index > 2 && follows(1, is_secret_setting),
         _ => false,
@@ -55,6 +56,7 @@ mod tests {
             ("HELLO 3 AUTH default pw SETNAME bob", "HELLO 3 AUTH (redacted) (redacted) SETNAME bob"),
             ("HELLO 3 SETNAME bob", "HELLO 3 SETNAME bob"),
             ("ACL SETUSER app >pw", "ACL SETUSER (redacted) (redacted)"),
+            ("CLUSTER SET read_quorum 2 secret pw", "CLUSTER SET read_quorum 2 secret (redacted)"),
             ("SET auth pw", "SET auth pw"),
         ] {
             assert_eq!(redacted_words(request), shown);

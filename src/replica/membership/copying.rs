@@ -10,22 +10,28 @@ use tokio::time::{Instant, sleep, timeout};
 use super::driver::POLL_INTERVAL;
 use super::feeds::Pull;
 use super::messages::Request;
+use super::pace::{Meter, Pace};
 use super::progress::Stage;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Exchange, NodeCommunicator, PeerReply, PeerRequest, PeerResponse};
+use crate::peer::{Exchange, ListedRecord, NodeCommunicator, PeerReply, PeerRequest, PeerResponse};
 use crate::replica::Replica;
 use crate::replica::fetch::{Fetcher, Purpose};
 use crate::replica::tombstone_gc::{grace_ms, in_flight_ms};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::GcPolicy;
 use crate::topology::ClusterState;
-use crate::version::Version;
+use crate::version::{Incarnation, Version};
 
 /// How often a feed with nothing left is asked again, as a fraction of `request_timeout`.
 const IDLE_DIVISOR: u32 = 32;
-/// If writes come faster than they are copied, a switch is tried all the same after so many `request_timeout`s: during
-/// its pause the copies gain on them.
-const FOLLOWING_TIMEOUTS: u32 = 4;
+/// Once all slots are listed, the copies have to gain on the writes. So the rate doubles each time that this fraction of the
+/// time of the listing has passed, or `request_timeout` if that is longer.
+const DOUBLING_DIVISOR: u32 = 8;
+/// If writes come faster than they can be copied, a switch is tried all the same after so many doublings: during its pause
+/// there are none.
+const DOUBLINGS_BEFORE_SWITCH: u32 = 4;
+/// A batch has no more values than the rate allows in this fraction of a second.
+const BATCHES_PER_SECOND_MIN: u64 = 8;
 /// Records that are dropped before other tasks run.
 const DROPPED_AT_ONCE: usize = 2000;
 
@@ -51,11 +57,24 @@ struct Copier<'a> {
     fetcher: Fetcher,
     /// The epochs in which the change and this copier began.
     began: (u64, u64),
+    /// Whether it copies beyond `maxmemory`.
+    is_forced: bool,
+    pace: Pace,
+    /// Whether the pace has delayed the current round.
+    was_delayed: bool,
+    meter: Meter,
+    started_at: Instant,
+    /// When all slots were listed.
+    listed_at: Option<Instant>,
 }
 
 /// Does what `state` asks of this node, until it is dropped.
 pub(super) async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>, state: Arc<ClusterState>) {
-    let Some(change) = state.change else {
+    // A node that was removed in its absence may have the only copy of something.
+    if state.member(replica.number).is_none() {
+        return;
+    }
+    let Some(change) = &state.change else {
         sleep(replica.config.request_timeout()).await;
         // Hints and late messages may bring further records.
         loop {
@@ -74,8 +93,24 @@ pub(super) async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>,
         replica.change_view(|view| view.prepared_for = Some(change.began));
     }
     let fetcher = Fetcher::new(Arc::clone(&replica), Arc::clone(&peers), Purpose::Move);
-    let copier = Copier { replica: &replica, peers: &*peers, fetcher, began: (change.began, state.epoch) };
-    copier.run(sources(&replica, &state)).await;
+    let (sources, now) = (sources(&replica, &state), Instant::now());
+    let copier = Copier {
+        replica: &replica,
+        peers: &*peers,
+        fetcher,
+        began: (change.began, state.epoch),
+        is_forced: change.is_forced,
+        pace: Pace::new(now),
+        was_delayed: false,
+        meter: Meter::new(slots_left(&sources), now),
+        started_at: now,
+        listed_at: None,
+    };
+    copier.run(sources).await;
+}
+
+fn slots_left(sources: &[Source]) -> usize {
+    sources.iter().filter_map(|source| source.slots_left).sum()
 }
 
 fn sources(replica: &Replica, state: &ClusterState) -> Vec<Source> {
@@ -103,10 +138,9 @@ fn sources(replica: &Replica, state: &ClusterState) -> Vec<Source> {
 impl Copier<'_> {
     async fn run(mut self, mut sources: Vec<Source>) {
         let (membership, request_timeout) = (&self.replica.membership, self.replica.config.request_timeout());
-        let slots_left = |sources: &[Source]| sources.iter().filter_map(|source| source.slots_left).sum::<usize>();
-        let (slots, mut listed_at, mut is_synced) = (slots_left(&sources), None, false);
+        let (slots, mut is_synced) = (slots_left(&sources), false);
         loop {
-            if !sources.is_empty() && !is_synced && self.replica.is_full() {
+            if !sources.is_empty() && !is_synced && !self.is_forced && self.replica.is_full() {
                 self.replica.change_view(|view| view.stage = Stage::Full);
                 sleep(request_timeout).await;
                 continue;
@@ -115,17 +149,18 @@ impl Copier<'_> {
             let is_busy = self.round(&mut sources, finishing).await;
             let left = slots_left(&sources);
             let is_near = left == 0 && {
-                let followed = listed_at.get_or_insert_with(Instant::now).elapsed();
+                self.listed_at.get_or_insert_with(Instant::now);
                 sources.iter().all(|source| source.slots_left.is_none())
-                    || followed > request_timeout * FOLLOWING_TIMEOUTS
+                    || self.doublings() >= DOUBLINGS_BEFORE_SWITCH && !self.was_delayed
             };
             // The bulk goes to the disk before the pause.
             is_synced = is_synced || is_near && self.sync_log(&sources).await;
             let is_finished = finishing.is_some()
                 && sources.iter().all(|source| source.finished_in == finishing)
-                && self.replica.store.undecided_transactions().is_empty()
+                && !self.replica.awaits_transactions()
                 && self.sync_log(&sources).await;
             self.replica.change_view(|view| {
+                view.speed = Some(self.meter.speed(left, Instant::now()));
                 view.stage = match is_synced {
                     _ if is_finished && finishing == Some(view.state.epoch) => Stage::Finished,
                     true => Stage::Copied,
@@ -149,8 +184,10 @@ impl Copier<'_> {
 
     /// Copies a batch from each source. Returns whether the next round can follow at once.
     async fn round(&mut self, sources: &mut [Source], finishing: Option<u64>) -> bool {
+        self.was_delayed = false;
+        let bytes = self.wait_for_pace().await.and_then(|rate| usize::try_from(rate / BATCHES_PER_SECOND_MIN).ok());
         let due = sources.iter_mut().filter(|source| finishing.is_none() || source.finished_in != finishing);
-        let exchanges: Vec<_> = due.map(|source| (self.pull(source, finishing), source)).collect();
+        let exchanges: Vec<_> = due.map(|source| (self.pull(source, finishing, bytes), source)).collect();
         let mut is_busy = false;
         for (exchange, source) in exchanges {
             is_busy |= self.merge(source, exchange.await).await;
@@ -158,12 +195,12 @@ impl Copier<'_> {
         is_busy
     }
 
-    fn pull(&self, source: &mut Source, finishing: Option<u64>) -> Exchange {
+    fn pull(&self, source: &mut Source, finishing: Option<u64>, bytes: Option<usize>) -> Exchange {
         if !std::mem::replace(&mut source.is_asked, true) {
             source.final_in = finishing;
         }
         let ((change, feed), is_final) = (self.began, finishing.is_some());
-        let mut message = Request::Pull(Pull { change, feed, batch: source.batch, is_final }).message();
+        let mut message = Request::Pull(Pull { change, feed, batch: source.batch, is_final, bytes }).message();
         // Its reply has the flush markers.
         message.push(&PeerRequest::SlotDigests { slots: vec![Slot::FIRST] });
         self.peers.exchange(source.node, message)
@@ -178,9 +215,9 @@ impl Copier<'_> {
             return false;
         };
         self.replica.apply_missed_flushes(flush_markers, self.replica.wall.now());
-        let (has_records, is_listing) = (!records.is_empty(), next.is_some_and(|slots| slots > 0));
+        let has_records = !records.is_empty();
         if response.incarnation.get() != source.incarnation
-            || !self.fetcher.fetch_listed((source.node, response.incarnation), records, is_listing).await
+            || !self.fetch((source.node, response.incarnation), records).await
         {
             return false;
         }
@@ -188,6 +225,44 @@ impl Copier<'_> {
         source.slots_left = next.map(|slots| slots as usize);
         source.finished_in = source.final_in.filter(|_| next.is_none());
         has_records && next.is_some()
+    }
+
+    /// Fetches those of `records` that are missing here, within `move_rate`. Returns whether all are here.
+    async fn fetch(&mut self, source: (NodeNumber, Incarnation), mut records: Vec<ListedRecord>) -> bool {
+        let (store, now, mut is_complete) = (&self.replica.store, self.replica.wall.now(), true);
+        self.pace.add_listed(records.len());
+        records.retain(|ListedRecord { key, version, .. }| store.needs_copy(Slot::of_key(key), key, *version, now));
+        while !records.is_empty() {
+            let rate = self.wait_for_pace().await;
+            let count = rate.map_or(records.len(), |rate| self.pace.take(&records, rate));
+            self.meter.add(&records[..count]);
+            is_complete &= self.fetcher.fetch_listed(source, records.drain(..count).collect()).await;
+        }
+        is_complete
+    }
+
+    /// Waits until more may be copied, and returns the rate; there is none during a pause.
+    async fn wait_for_pace(&mut self) -> Option<u64> {
+        let membership = &self.replica.membership;
+        loop {
+            let set = Some(membership.view.lock()).filter(|view| view.paused_at.is_none())?.state.move_rate;
+            let rate =
+                set.unwrap_or(self.replica.config.move_rate).saturating_mul(2_u64.saturating_pow(self.doublings()));
+            let delay = self.pace.delay(rate, Instant::now());
+            if delay.is_zero() {
+                return Some(rate);
+            }
+            self.was_delayed = true;
+            let changed =
+                membership.wait_for(|view| (view.paused_at.is_some() || view.state.move_rate != set).then_some(()));
+            _ = timeout(delay, changed).await;
+        }
+    }
+
+    fn doublings(&self) -> u32 {
+        let Some(listed_at) = self.listed_at else { return 0 };
+        let period = ((listed_at - self.started_at) / DOUBLING_DIVISOR).max(self.replica.config.request_timeout());
+        (listed_at.elapsed().as_millis() / period.as_millis()).try_into().unwrap_or(u32::MAX)
     }
 
     /// Makes the copies durable if this node has a log, because their sources may drop them. Returns whether they are.

@@ -3,6 +3,7 @@
 //! The *driver* is the reachable member with the lowest number that keeps slots and stays. No rule depends on that: each
 //! step is a decision, so two drivers only cost time, and any node ends a pause whose driver has vanished.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -26,24 +27,27 @@ impl Proposer<'_> {
     pub(super) async fn drive(self) {
         let membership = &self.replica.membership;
         membership.until(|state| state.epoch > 0).await;
-        let first_limit = self.timeout() / FIRST_PAUSE_DIVISOR;
-        let (mut pause_limit, mut next_pause) = (first_limit, Instant::now());
+        let first_limit = || self.timeout() / FIRST_PAUSE_DIVISOR;
+        let (mut pause_limit, mut next_pause) = (first_limit(), Instant::now());
         loop {
             sleep(self.tick()).await;
             let (state, paused_at) = {
                 let view = membership.view.lock();
-                (ClusterState::clone(&view.state), view.paused_at)
+                (Arc::clone(&view.state), view.paused_at)
             };
             if let Some(paused_at) = paused_at {
                 if self.is_driver(&state) || paused_at.elapsed() > self.timeout() + self.tick() {
                     self.decide(&state, state.next()).await;
                 }
             } else if state.is_stable() {
-                pause_limit = first_limit;
+                pause_limit = first_limit();
             } else if self.is_driver(&state) && self.is_ready(&state).await && Instant::now() >= next_pause {
-                self.switch(&state, pause_limit).await;
-                next_pause = Instant::now() + pause_limit * SERVING_FACTOR;
-                pause_limit = (2 * pause_limit).min(self.timeout());
+                if self.switch(&state, pause_limit).await {
+                    pause_limit = first_limit();
+                } else {
+                    next_pause = Instant::now() + pause_limit * SERVING_FACTOR;
+                    pause_limit = (2 * pause_limit).min(self.timeout());
+                }
             }
         }
     }
@@ -85,8 +89,9 @@ impl Proposer<'_> {
         state.change.is_some() && obstacles(state, &self.replica.topology, &statuses).is_empty()
     }
 
-    /// Pauses the members and has the switch decided. If that takes longer than `limit`, they go on as before.
-    async fn switch(self, state: &ClusterState, limit: Duration) {
+    /// Pauses the members and has the switch decided. If that takes longer than `limit`, they go on as before. Returns
+    /// whether they have switched.
+    async fn switch(self, state: &ClusterState, limit: Duration) -> bool {
         let began = Instant::now();
         let finished = async {
             self.reach(state, Step::Pause, Stage::Drained, began + limit).await?;
@@ -99,7 +104,7 @@ impl Proposer<'_> {
                 state.next()
             }
         };
-        self.decide(state, next).await;
+        self.decide(state, next).await.is_some_and(|decided| decided.change.is_none())
     }
 
     /// Repeats `step` until all members have reached `stage`.
@@ -112,7 +117,9 @@ impl Proposer<'_> {
     ) -> Result<Statuses, Vec<String>> {
         let mut statuses = Statuses::new();
         loop {
-            statuses.extend(self.ask(state, step.clone(), deadline, |_| false).await);
+            let members = state.members.iter().filter(|member| member.process.is_some()).map(MemberState::number);
+            let due = members.filter(|node| statuses.get(node).is_none_or(|status| status.stage < stage)).collect();
+            statuses.extend(self.ask_some(state, step.clone(), due, deadline, |_| false).await);
             let laggards = laggards(state, &statuses, stage);
             if laggards.is_empty() {
                 return Ok(statuses);

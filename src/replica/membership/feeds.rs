@@ -22,6 +22,9 @@ pub(super) struct Pull {
     pub(super) batch: u64,
     /// Whether all members are drained.
     pub(super) is_final: bool,
+    /// The batch ends with the page in which it exceeds so many bytes, so that a slow reader sees its progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) bytes: Option<usize>,
 }
 
 /// The feeds by reader.
@@ -34,14 +37,18 @@ pub(super) struct OpenFeed {
 }
 
 impl Replica {
+    /// Whether deciding a transaction may still change records. Without the dead, that may have to wait for the next replicas.
+    pub(super) fn awaits_transactions(&self) -> bool {
+        !self.membership.is_recovering() && !self.store.undecided_transactions().is_empty()
+    }
+
     pub(super) fn serve_pull(&self, from: NodeNumber, pull: Pull) -> PeerReply {
         let mut feeds = self.membership.feeds.lock();
         let (state, prepared_for) = (self.membership.state(), self.membership.view.lock().prepared_for);
-        if prepared_for != Some(pull.change) || state.change.map(|change| change.began) != prepared_for {
+        if prepared_for != Some(pull.change) || state.change_began() != prepared_for {
             return other_epoch();
         }
-        // Deciding a transaction may still change records.
-        if self.syncing.count() > 0 || pull.is_final && !self.store.undecided_transactions().is_empty() {
+        if self.syncing.count() > 0 || pull.is_final && self.awaits_transactions() {
             return PeerReply::Syncing;
         }
         if feeds.get(&from).is_none_or(|open| open.latest.0.feed < pull.feed) {
@@ -59,7 +66,7 @@ impl Replica {
             return other_epoch();
         };
         if pull.batch == latest.0.batch + 1 {
-            let batch = self.store.read_feed(feed, pull.is_final, self.wall.now());
+            let batch = self.store.read_feed(feed, pull.is_final, pull.bytes.unwrap_or(usize::MAX), self.wall.now());
             let next = batch.has_more.then(|| u32::try_from(feed.slots_left()).unwrap_or(u32::MAX));
             *latest = (pull, PeerReply::Keys { records: listed(batch.records), next });
         }

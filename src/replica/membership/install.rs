@@ -12,6 +12,7 @@ use super::driver::POLL_INTERVAL;
 use super::messages::Step;
 use super::progress::{Stage, aims};
 use super::{Proposer, copying};
+use crate::config::{ClusterConfig, Secret};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::NodeCommunicator;
 use crate::replica::shared::SharedSlots;
@@ -58,7 +59,7 @@ impl Installer<'_> {
         let restored = self.replica.membership.state();
         if restored.epoch > 0 {
             self.peers.set_members(self.replica.number, self.replica.topology.members());
-            self.save(&restored).await;
+            self.save(&restored, &self.replica.config).await;
             self.copying.spawn(copying::run(Arc::clone(self.replica), Arc::clone(self.peers), restored));
         }
         loop {
@@ -86,7 +87,8 @@ impl Installer<'_> {
             is_switch || !has_same_members || before.epoch == 0 || next.next_number != before.next_number;
         let is_new_work = is_new_topology || next.change != before.change || next.members != before.members;
         let topology = is_new_topology.then(|| next.topology(&replica.config));
-        self.save(&next).await;
+        let config = replica.config_in(&next, &before);
+        self.save(&next, config.as_ref().unwrap_or(&replica.config)).await;
         if is_switch {
             replica.topology.until_drained().await;
         }
@@ -99,6 +101,9 @@ impl Installer<'_> {
         }
         let (paused_at, is_announcing) = replica.change_view(|view| {
             let paused_at = view.paused_at;
+            if let Some(config) = config {
+                replica.reconfigure(config);
+            }
             if let Some(topology) = topology {
                 let has_copied = paused_at.is_some() && next.is_registered(replica.number, replica.incarnation().get());
                 replica.set_topology(topology, Hlc(next.clock), has_copied);
@@ -106,7 +111,7 @@ impl Installer<'_> {
             view.install(&next);
             view.is_announcing = replica.topology.is_paused();
             if is_new_work {
-                view.stage = Stage::Copying(0);
+                (view.stage, view.speed) = (Stage::Copying(0), None);
             }
             (paused_at, view.is_announcing)
         });
@@ -122,7 +127,7 @@ impl Installer<'_> {
         }
         replica.cluster_changed.notify_waiters();
         let paused_ms = paused_at.map(|at| at.elapsed().as_millis());
-        let (epoch, members, change) = (next.epoch, next.members.len(), aims(&next).join("; "));
+        let (epoch, members, change) = (next.epoch, next.members.len(), aims(&next, &replica.topology).join("; "));
         tracing::info!(epoch, members, change, paused_ms, "the cluster is in a new epoch");
     }
 
@@ -135,9 +140,11 @@ impl Installer<'_> {
         }
         let (deadline, membership) = (Instant::now() + proposer.tick(), &self.replica.membership);
         let is_behind = |node| membership.view.lock().peers.get(&node).is_some_and(|peer| peer.epoch < state.epoch);
+        let mut due: Vec<_> = members().collect();
         loop {
-            proposer.ask(state, Step::Report, deadline, |_| false).await;
-            if Instant::now() >= deadline || !members().any(|node| proposer.is_up(node) && is_behind(node)) {
+            proposer.ask_some(state, Step::Report, due, deadline, |_| false).await;
+            due = members().filter(|&node| proposer.is_up(node) && is_behind(node)).collect();
+            if Instant::now() >= deadline || due.is_empty() {
                 return self.replica.change_view(|view| view.is_announcing = false);
             }
             sleep(POLL_INTERVAL).await;
@@ -145,9 +152,10 @@ impl Installer<'_> {
     }
 
     /// Writes the epoch to the directory. If that fails, the node goes on like one without a directory.
-    async fn save(&self, state: &ClusterState) {
+    async fn save(&self, state: &ClusterState, config: &ClusterConfig) {
         let Some(directory) = self.directory.map(Path::to_owned) else { return };
-        let file = TopologyFile::new(&self.replica.config, self.replica.number, state.clone());
+        let file = TopologyFile::new(self.replica.config.first(), self.replica.number, state.clone())
+            .with_secret(config.secret.clone());
         let saved = tokio::task::spawn_blocking(move || file.save(&directory)).await;
         if let Err(error) = saved.unwrap_or_else(|panic| Err(panic.into())) {
             tracing::error!(%error, "cannot save the topology; after a restart this node has to learn it from the others");
@@ -162,12 +170,35 @@ fn report_panic(ended: Result<(), JoinError>) {
 }
 
 impl Replica {
-    /// The same node in a later epoch than 0, before it has loaded or served anything.
+    /// The same node in a later epoch than 0, before it has loaded or served anything. `secret` is the one in its
+    /// directory.
     #[must_use]
-    pub fn with_state(self, state: ClusterState) -> Self {
+    pub fn with_state(self, state: ClusterState, secret: Option<Secret>) -> Self {
+        let mut config = self.config.clone();
+        if secret.is_some() && secret != config.secret {
+            tracing::warn!(
+                "the secret that was set outranks the configured one; configure the same, for a start without this directory"
+            );
+            config.secret = secret;
+        }
+        state.settings.apply_times(&mut config);
+        self.reconfigure(config);
         self.set_topology(state.topology(&self.config), Hlc(state.clock), false);
         self.change_view(|view| view.install(&Arc::new(state)));
         self
+    }
+
+    /// The configuration in the epoch `next`, if it differs. A node that has not seen the secret change was started with the
+    /// new one, or it would not have been told that epoch.
+    fn config_in(&self, next: &ClusterState, before: &ClusterState) -> Option<ClusterConfig> {
+        let is_awaited = before.next_settings().secret_epoch == next.settings.secret_epoch;
+        let secret = before.next_secret(self.config.secret.as_ref()).filter(|_| is_awaited);
+        (secret.is_some() || next.settings.times != before.settings.times).then(|| {
+            let mut config = self.config.clone();
+            config.secret = secret.or(config.secret);
+            next.settings.apply_times(&mut config);
+            config
+        })
     }
 
     /// Puts a topology in force. Unless this process `has_copied` for its placement, it catches up as after a start.

@@ -5,7 +5,9 @@
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::capacity::Forecast;
 use super::feeds::Pull;
+use super::pace::Speed;
 use super::progress::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerMessage, PeerReply, PeerRequest};
@@ -31,6 +33,8 @@ pub(super) enum Request {
 pub(super) enum Step {
     /// Only report.
     Report,
+    /// Report what memory the change in this epoch, which is not proposed yet, would take.
+    Forecast(Box<ClusterState>),
     Promise(Ballot),
     Accept(Ballot, Box<ClusterState>),
     /// Begin no more operations in this epoch.
@@ -48,6 +52,13 @@ pub(super) struct Status {
     pub(super) stage: Stage,
     /// Its hybrid clock.
     pub(super) clock: u64,
+    /// 0 is no limit.
+    #[serde(default)]
+    pub(super) maxmemory: u64,
+    #[serde(default, skip_serializing_if = "Forecast::is_empty")]
+    pub(super) forecast: Forecast,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) speed: Option<Speed>,
 }
 
 impl Request {
@@ -69,7 +80,7 @@ impl Replica {
             Request::Pull(pull) => Ok(self.serve_pull(from, pull)),
             Request::Step { incarnation, state, step } => {
                 state.check()?;
-                if let Step::Accept(_, next) = &step {
+                if let Step::Accept(_, next) | Step::Forecast(next) = &step {
                     next.check()?;
                 }
                 self.learn(from, incarnation, &state);
@@ -83,12 +94,13 @@ impl Replica {
     pub(super) fn take_step(&self, epoch: u64, step: &Step) -> Status {
         self.change_view(|view| match step {
             _ if view.state.epoch != epoch => {}
-            Step::Report => {}
+            Step::Report | Step::Forecast(_) => {}
             Step::Promise(ballot) => view.acceptor.promise(*ballot),
             Step::Accept(ballot, next) => _ = view.acceptor.accept(*ballot, next),
             Step::Pause => _ = view.paused_at.get_or_insert_with(Instant::now),
             Step::Finish => view.is_finishing = view.paused_at.is_some(),
         });
+        let forecast = if let Step::Forecast(next) = step { self.forecast(next) } else { Forecast::new() };
         let view = self.membership.view.lock();
         let is_drained = self.topology.is_drained() || is_on(Mutation::SwitchWithoutDraining);
         let stage = match view.stage {
@@ -97,7 +109,16 @@ impl Replica {
             stage => stage,
         };
         let (state, vote) = (ClusterState::clone(&view.state), view.acceptor.clone());
-        Status { incarnation: self.incarnation().get(), state, vote, stage, clock: self.clock.last().0 }
+        Status {
+            incarnation: self.incarnation().get(),
+            state,
+            vote,
+            stage,
+            clock: self.clock.last().0,
+            maxmemory: self.memory.limit() as u64,
+            forecast,
+            speed: view.speed,
+        }
     }
 }
 

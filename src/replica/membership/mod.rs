@@ -6,13 +6,16 @@
 //!
 //! In a cluster that has never changed, none of this sends a message or sets a timer.
 
+mod capacity;
 mod copying;
 mod driver;
 mod feeds;
 mod install;
 mod messages;
+mod pace;
 mod progress;
 mod proposer;
+mod requests;
 mod view;
 
 use std::sync::Arc;
@@ -25,12 +28,13 @@ use self::feeds::Feeds;
 use self::view::{PeerEpoch, View};
 use super::Replica;
 use crate::config::ClusterConfig;
-use crate::peer::{HandshakeError, Hello, PeerReply, PeerRequest, UpdateRequest};
+use crate::peer::{Feature, HandshakeError, Hello, PeerReply, PeerRequest, UpdateRequest};
 use crate::ring::NodeNumber;
 use crate::topology::ClusterState;
 
 pub use install::run;
 pub use proposer::Proposer;
+pub use requests::CANCELLED;
 
 /// What a node knows of its cluster's epochs.
 pub struct Membership {
@@ -68,6 +72,18 @@ impl Membership {
     #[inline]
     pub fn is_active(&self) -> bool {
         self.is_active.load(Ordering::Acquire)
+    }
+
+    /// What a peer has to support because of the epochs so far.
+    pub(super) fn needed_feature(&self) -> Option<Feature> {
+        let feature =
+            || if self.view.lock().newest().is_extended() { Feature::MemberSettings } else { Feature::Membership };
+        self.is_active().then(feature)
+    }
+
+    /// Whether some slots may have no quorum until the switch, because members are declared dead.
+    pub(super) fn is_recovering(&self) -> bool {
+        !self.view.lock().state.dead().is_empty()
     }
 
     /// Whether requests for this node's share of all slots have to be refused, because their sender may have switched.
@@ -160,8 +176,12 @@ impl Replica {
         };
         state.check().map_err(HandshakeError::Malformed)?;
         let peer = state.named(theirs.node.as_str()).ok_or_else(|| HandshakeError::UnknownNode(name()))?.number();
+        // It may have been admitted by members that were declared dead, and so have a number that is not its own here.
+        let ours = self.membership.state();
+        let is_stranger =
+            ours.member(peer).map_or(peer.0 >= ours.next_number, |member| member.name != theirs.node.as_str());
         // With a later epoch it asks for the current one, and then ends.
-        if state.epoch == 0 && self.topology.member(peer).is_none() {
+        if state.epoch == 0 && self.topology.member(peer).is_none() || state.epoch < ours.epoch && is_stranger {
             return Err(HandshakeError::Removed(name()));
         }
 

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::capacity::amount;
 use super::messages::Status;
+use super::pace::Speed;
 use crate::mutation::{Mutation, is_on};
-use crate::ring::{NodeNumber, Slot};
+use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::topology::{ClusterState, MemberState, Role, Settings, Topology};
 
 /// The replies of the members that have installed the same epoch.
@@ -40,7 +42,9 @@ pub(super) fn laggards(state: &ClusterState, statuses: &Statuses, stage: Stage) 
                 reached if reached >= stage => return None,
                 Stage::Syncing => "has not caught up".to_owned(),
                 Stage::Full => "has reached its maxmemory".to_owned(),
-                Stage::Copying(percent) => format!("has copied {percent} %"),
+                Stage::Copying(percent) => {
+                    format!("has copied {percent} %{}", status.speed.map(speed).unwrap_or_default())
+                }
                 Stage::Copied => "has operations in flight".to_owned(),
                 Stage::Drained | Stage::Finished => "has not copied the last writes".to_owned(),
             },
@@ -50,23 +54,46 @@ pub(super) fn laggards(state: &ClusterState, statuses: &Statuses, stage: Stage) 
     state.members.iter().filter(|member| member.role.stays() || member.process.is_some()).filter_map(describe).collect()
 }
 
+fn speed(Speed { keys_per_second, bytes_per_second, seconds_left }: Speed) -> String {
+    let left = match seconds_left {
+        None => String::new(),
+        Some(seconds @ ..120) => format!(", {seconds} s left"),
+        Some(seconds) => format!(", {} min left", seconds / 60),
+    };
+    format!(" ({keys_per_second} keys/s, {}/s{left})", amount(bytes_per_second))
+}
+
 /// What has to end before the members are paused for a switch.
 pub(super) fn obstacles(state: &ClusterState, topology: &Topology, statuses: &Statuses) -> Vec<String> {
     let mut obstacles = laggards(state, statuses, Stage::Copied);
     let absent: Vec<_> =
         state.with_role(|role| role == Role::Leaving).filter(|member| member.process.is_none()).collect();
     // With W = 1, a dead node could never be removed otherwise.
-    let is_given_up = matches!(absent[..], [only] if state.is_replaced(only));
-    let may_lose_writes = |slot: Slot| {
-        absent.iter().filter(|member| topology.replicas(slot).contains(member.number())).count()
-            >= topology.quorum.write.into()
-    };
-    let is_checked = absent.len() >= topology.quorum.write.into() && !is_given_up;
-    if is_checked && Slot::all().any(may_lose_writes) {
+    let is_given_up = matches!(absent[..], [only] if state.is_replaced(only))
+        || absent.iter().all(|member| state.dead().contains(&member.number()));
+    let numbers: Vec<_> = absent.iter().map(|member| member.number()).collect();
+    if !is_given_up && slots_on(topology, &numbers, topology.quorum.write) > 0 {
         let names: Vec<&str> = absent.iter().map(|member| member.name.as_str()).collect();
-        obstacles.push(format!("some writes may be only on {}, which cannot be reached", names.join(" and ")));
+        obstacles.push(format!(
+            "some writes may be only on {}, which cannot be reached (`recover --dead` gives them up)",
+            names.join(" and ")
+        ));
     }
     obstacles
+}
+
+/// How many slots have `at_least` so many of their replicas among `nodes`.
+fn slots_on(topology: &Topology, nodes: &[NodeNumber], at_least: u16) -> usize {
+    let among = |slot| topology.replicas(slot).iter().filter(|node| nodes.contains(node)).count();
+    if nodes.len() < at_least.into() { 0 } else { Slot::all().filter(|&slot| among(slot) >= at_least.into()).count() }
+}
+
+/// What a recovery gives up, in words.
+fn losses(state: &ClusterState, topology: &Topology) -> Option<String> {
+    let [some, all] =
+        [topology.quorum.write, topology.quorum.replicas].map(|copies| slots_on(topology, state.dead(), copies));
+    (some > 0)
+        .then(|| format!("of {SLOT_COUNT} slots, {all} lose all keys and {} may lose their latest writes", some - all))
 }
 
 /// The stage that all have to reach for a switch.
@@ -75,17 +102,37 @@ pub(super) fn last_stage() -> Stage {
 }
 
 /// What the change is about, in words.
-pub(super) fn aims(state: &ClusterState) -> Vec<String> {
+pub(super) fn aims(state: &ClusterState, topology: &Topology) -> Vec<String> {
     let of_member = |member: &MemberState| match member.role {
         Role::Active => None,
         Role::Joining => Some(format!("{} joins", member.name)),
+        Role::Leaving if state.has_left(member.number()) => Some(format!("{} is declared dead", member.name)),
         Role::Leaving => Some(format!("{} leaves", member.name)),
         Role::Draining => Some(format!("{} keeps no slots and lets its clients go", member.name)),
     };
-    let settings = (state.next_settings() != state.settings).then(|| "the settings change".to_owned());
-    let keep_all = |role, settings: Settings| state.with_role(role).count() == usize::from(settings.replication_factor);
-    let is_split = keep_all(Role::keeps_slots, state.settings) && !keep_all(Role::stays, state.next_settings());
+    let settings = changed_settings(&state.settings, state.next_settings());
+    let keep_all =
+        |role, settings: &Settings| state.with_role(role).count() == usize::from(settings.replication_factor);
+    let is_split = keep_all(Role::keeps_slots, &state.settings) && !keep_all(Role::stays, state.next_settings());
     let note = is_split
         .then(|| "afterwards no node keeps all keys, as CLIENT TRACKING and scripts that list keys need".to_owned());
-    state.members.iter().filter_map(of_member).chain(settings).chain(note).collect()
+    state.members.iter().filter_map(of_member).chain(losses(state, topology)).chain(settings).chain(note).collect()
+}
+
+fn changed_settings(now: &Settings, next: &Settings) -> Vec<String> {
+    let numbers = |settings: &Settings| {
+        let mut numbers = settings.times.clone();
+        numbers.insert("replication_factor".to_owned(), settings.replication_factor.into());
+        numbers.insert("write_quorum".to_owned(), settings.write_quorum.into());
+        numbers.insert("virtual_nodes".to_owned(), settings.virtual_nodes.into());
+        numbers.extend(settings.read_quorum.map(|quorum| ("read_quorum".to_owned(), quorum.into())));
+        numbers
+    };
+    let before = numbers(now);
+    let numbers = numbers(next).into_iter().filter(|(key, value)| before.get(key) != Some(value));
+    let zones = next.zones.iter().filter(|&(name, zone)| now.zones.get(name) != Some(zone));
+    (numbers.map(|(key, value)| format!("{key} becomes {value}")))
+        .chain(zones.map(|(name, zone)| format!("{name} goes to zone {zone}")))
+        .chain((next.secret_epoch != now.secret_epoch).then(|| "the secret changes".to_owned()))
+        .collect()
 }

@@ -1,24 +1,23 @@
-//! Asks all members for a step, has them decide the next epoch, and serves the requests of operators.
+//! Asks all members for a step, and has them decide the next epoch.
 
+use std::cell::LazyCell;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::messages::{Request, Status, Step, to_json};
-use super::progress::{self, Statuses};
+use super::messages::{Request, Status, Step};
+use super::progress::Statuses;
+use crate::config::REQUEST_TIMEOUT_MS;
 use crate::peer::{Exchange, Feature, LinkState, NodeCommunicator, PeerReply, PeerResponse};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
-use crate::topology::{Attempt, ChangeRequest, ClusterState, MemberState, Quorum, Role, Votes};
+use crate::topology::{Attempt, ClusterState, MemberState, Role, Votes};
 
-/// How long the request of an operator is tried, in `request_timeout`s.
-const REQUEST_TIMEOUTS: u32 = 3;
-/// The longest state. It is part of a handshake, which may have about 80 KiB.
-const STATE_BYTES_MAX: usize = 48 << 10;
+/// Ticks grow with `request_timeout` up to this one.
+const TICK_TIMEOUT_MAX: Duration = Duration::from_secs(2);
 
 /// A node that speaks to all members.
 #[derive(Clone, Copy)]
@@ -30,90 +29,15 @@ pub struct Proposer<'a> {
 }
 
 impl Proposer<'_> {
-    /// Has the members agree to carry out `request`, and returns the epoch in which they do. `reached_at` is this node's
-    /// address and its TLS address, if its configuration does not tell them.
-    ///
-    /// # Errors
-    ///
-    /// The error for the client.
-    pub async fn request(
-        self,
-        request: &ChangeRequest,
-        reached_at: Option<(String, Option<String>)>,
-    ) -> Result<Arc<ClusterState>, String> {
-        let replica = self.replica;
-        replica.require(Feature::Membership)?;
-        let deadline = Instant::now() + self.timeout() * REQUEST_TIMEOUTS;
-        let mut was_proposed = false;
-        loop {
-            let state = replica.membership.state();
-            let statuses = self.survey(&state).await;
-            let is_outdated = replica.membership.view.lock().newest().epoch > state.epoch;
-            if !is_outdated {
-                let next = match (state.after(request), request) {
-                    // A node that keeps no slots and is down is removed at once.
-                    (Err(_), ChangeRequest::Leave(names))
-                        if was_proposed && names.iter().all(|name| state.named(name).is_none()) =>
-                    {
-                        None
-                    }
-                    (next, _) => next.map_err(|reason| format!("ERR {reason}"))?,
-                };
-                let Some(mut next) = next else { return Ok(state) };
-                if let ([only], Some(addresses)) = (&state.members[..], &reached_at)
-                    && only.number() == replica.number
-                {
-                    (next.members[0].address, next.members[0].tls_address) = addresses.clone();
-                }
-                self.register(&mut next, &statuses);
-                next.check().map_err(|reason| format!("ERR {reason}"))?;
-                if to_json(&next).len() > STATE_BYTES_MAX
-                    && (state.epoch == 0 || matches!(request, ChangeRequest::Join(_)))
-                {
-                    return Err(format!("ERR the list of members would be longer than {STATE_BYTES_MAX} bytes"));
-                }
-                was_proposed = true;
-                if self.decide(&state, next.clone()).await.as_ref() == Some(&next) {
-                    return Ok(Arc::new(next));
-                }
-            }
-            if Instant::now() >= deadline {
-                let silent = state.members.iter().filter(|member| !statuses.contains_key(&member.number()));
-                let silent: Vec<String> = silent.map(|member| format!("; {} does not answer", member.name)).collect();
-                return Err(format!("NOQUORUM the members have not agreed on the change{}", silent.concat()));
-            }
-            sleep(self.tick()).await;
-        }
-    }
-
-    /// One line about the change that is under way. It begins with `stable` if there is none.
-    pub async fn describe(self) -> String {
-        let state = self.replica.membership.state();
-        let statuses = self.survey(&state).await;
-        let mut parts = progress::aims(&state);
-        if state.change.is_some() {
-            parts.extend(progress::obstacles(&state, &self.replica.topology, &statuses));
-        } else if self.replica.membership.is_active() {
-            let others = state.members.iter().filter(|member| !statuses.contains_key(&member.number()));
-            let others = others.filter(|member| self.is_up(member.number()));
-            parts.extend(others.map(|member| format!("{} is in another epoch", member.name)));
-        }
-        let (Quorum { replicas, write, read }, epoch) = (self.replica.topology.quorum, state.epoch);
-        match parts.is_empty() {
-            true => {
-                format!("stable in epoch {epoch}: nodes = {}, N={replicas}, W={write}, R={read}", state.members.len())
-            }
-            false => format!("changing in epoch {epoch}: {}", parts.join("; ")),
-        }
-    }
-
+    /// `request_timeout`, or the next one if that is longer: one that is too short for a switch can still be raised.
     pub(super) fn timeout(self) -> Duration {
-        self.replica.config.request_timeout()
+        let next = self.replica.membership.state().next_settings().times.get(REQUEST_TIMEOUT_MS.key).copied();
+        self.replica.config.request_timeout().max(Duration::from_millis(next.unwrap_or(0)))
     }
 
     /// The time between two attempts. It differs between nodes, so that two proposers do not keep meeting.
     pub(super) fn tick(self) -> Duration {
-        self.timeout() * (8 + u32::from(self.replica.number.0 % 8)) / 64
+        self.timeout().min(TICK_TIMEOUT_MAX) * (8 + u32::from(self.replica.number.0 % 8)) / 64
     }
 
     pub(super) fn is_up(self, node: NodeNumber) -> bool {
@@ -122,8 +46,11 @@ impl Proposer<'_> {
 
     /// Registers the processes that have replied, and does without those that are down and do not stay.
     pub(super) fn register(self, next: &mut ClusterState, statuses: &Statuses) {
+        let dead = next.dead().to_vec();
         for member in &mut next.members {
-            if let Some(status) = statuses.get(&member.number()) {
+            if dead.contains(&member.number()) {
+                member.process = None;
+            } else if let Some(status) = statuses.get(&member.number()) {
                 member.process = Some(status.incarnation);
             } else if !member.role.stays() && !self.is_up(member.number()) {
                 member.process = None;
@@ -140,12 +67,13 @@ impl Proposer<'_> {
             member.role.stays() && wanted.member(member.number()).is_some_and(|next| next.role.stays())
         };
         let excused = state.members.iter().filter(|member| !stays(member) && !self.is_up(member.number()));
-        let excused: Vec<NodeNumber> = excused.map(MemberState::number).collect();
+        let dead = [state.dead(), wanted.dead()].concat();
+        let excused: Vec<NodeNumber> = excused.map(MemberState::number).chain(dead.iter().copied()).collect();
         for member in wanted.members.iter_mut().filter(|member| excused.contains(&member.number())) {
             member.process = None;
         }
         let ballot = replica.change_view(|view| view.acceptor.draw(replica.number, replica.incarnation().get()));
-        let attempt = Attempt { state, ballot, excused };
+        let attempt = Attempt { state, ballot, excused, dead };
         let promises = self.vote(&attempt, Step::Promise(ballot)).await?;
         let next = Attempt::choose(&votes(&promises), wanted);
         self.vote(&attempt, Step::Accept(ballot, Box::new(next.clone()))).await?;
@@ -186,9 +114,21 @@ impl Proposer<'_> {
         deadline: Instant,
         is_enough: impl Fn(&Statuses) -> bool,
     ) -> Statuses {
+        self.ask_some(state, step, state.members.iter().map(MemberState::number).collect(), deadline, is_enough).await
+    }
+
+    /// The same for this node and `nodes`.
+    pub(super) async fn ask_some(
+        self,
+        state: &ClusterState,
+        step: Step,
+        nodes: Vec<NodeNumber>,
+        deadline: Instant,
+        is_enough: impl Fn(&Statuses) -> bool,
+    ) -> Statuses {
         let own = Some(self.replica.take_step(state.epoch, &step)).filter(|own| own.state.epoch == state.epoch);
         let mut statuses: Statuses = own.map(|own| (self.replica.number, own)).into_iter().collect();
-        let mut exchanges = self.send(state, step, state.members.iter().map(MemberState::number));
+        let mut exchanges = self.send(state, step, nodes.into_iter());
         while !exchanges.is_empty() && !is_enough(&statuses) {
             let Ok((node, response)) = timeout_at(deadline, next_response(&mut exchanges)).await else { break };
             let status = self.receive(node, response).filter(|status| status.state.epoch == state.epoch);
@@ -204,9 +144,10 @@ impl Proposer<'_> {
         step: Step,
         nodes: impl Iterator<Item = NodeNumber>,
     ) -> Vec<(NodeNumber, Exchange)> {
-        let (incarnation, state) = (self.replica.incarnation().get(), Box::new(state.clone()));
-        let message = Request::Step { incarnation, state, step }.message();
-        let nodes = nodes.filter(|&node| self.replica.peer_supports(node, Feature::Membership));
+        let feature = if state.is_extended() { Feature::MemberSettings } else { Feature::Membership };
+        let incarnation = self.replica.incarnation().get();
+        let message = LazyCell::new(|| Request::Step { incarnation, state: Box::new(state.clone()), step }.message());
+        let nodes = nodes.filter(|&node| self.replica.peer_supports(node, feature));
         nodes.map(|node| (node, self.peers.exchange(node, message.clone()))).collect()
     }
 

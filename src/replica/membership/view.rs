@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use super::pace::Speed;
 use super::progress::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
@@ -41,6 +42,7 @@ pub(super) struct View {
     pub(super) is_announcing: bool,
     /// How far it has come with its copies.
     pub(super) stage: Stage,
+    pub(super) speed: Option<Speed>,
     /// The change for which it has cleared the slots that it does not keep.
     pub(super) prepared_for: Option<u64>,
 }
@@ -56,6 +58,7 @@ impl View {
             is_finishing: false,
             is_announcing: false,
             stage: Stage::Copying(0),
+            speed: None,
             prepared_for: None,
         }
     }

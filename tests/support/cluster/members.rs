@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use ringkv::replica::Replica;
 use ringkv::replica::membership::Proposer;
-use ringkv::topology::{ChangeRequest, ClusterState, NewMember};
+use ringkv::topology::{ChangeOptions, ChangeRequest, ClusterState, NewMember, Setting, TopologyFile};
 
 use super::{ClusterNode, TestCluster, index};
 
@@ -19,8 +20,8 @@ pub(crate) fn join(node: usize, replaces: Option<usize>) -> ChangeRequest {
     ChangeRequest::Join(NewMember {
         name: name(node),
         address: name(node),
-        tls_address: None,
         replaces: replaces.map(name),
+        ..NewMember::default()
     })
 }
 
@@ -29,7 +30,23 @@ pub(crate) fn leave(node: usize) -> ChangeRequest {
 }
 
 pub(crate) fn set_quorum((n, w, r): (u16, u16, u16)) -> ChangeRequest {
-    ChangeRequest::Set(vec![("replication_factor".into(), n), ("write_quorum".into(), w), ("read_quorum".into(), r)])
+    ChangeRequest::Set(vec![Setting::ReplicationFactor(n), Setting::WriteQuorum(w), Setting::ReadQuorum(r)])
+}
+
+/// The request of `ringkv set` with these arguments.
+pub(crate) fn set(arguments: &str) -> ChangeRequest {
+    let pairs = arguments.split(' ').map(|pair| pair.split_once('=').unwrap());
+    ChangeRequest::Set(pairs.map(|(name, value)| Setting::parse(name, value).unwrap()).collect())
+}
+
+pub(crate) fn recover(dead: &[usize]) -> ChangeRequest {
+    ChangeRequest::Recover(dead.iter().copied().map(name).collect())
+}
+
+/// What a node with a directory has saved there.
+pub(super) fn topology_file(replica: &Replica) -> TopologyFile {
+    let state = Arc::unwrap_or_clone(replica.membership.state());
+    TopologyFile::new(replica.config.first(), replica.number, state).with_secret(replica.config.secret.clone())
 }
 
 impl TestCluster {
@@ -37,14 +54,16 @@ impl TestCluster {
     pub(crate) fn state(&self) -> Arc<ClusterState> {
         let (nodes, saved) = (self.nodes.lock().unwrap(), self.saved_states.lock().unwrap());
         let installed = nodes.iter().flatten().map(|node| node.replica().membership.state());
-        let latest = saved.values().cloned().chain(installed).max_by_key(|state| state.epoch);
+        let latest =
+            saved.values().map(|file| Arc::new(file.state.clone())).chain(installed).max_by_key(|state| state.epoch);
         latest.unwrap_or_else(|| Arc::new(ClusterState::initial(&self.config)))
     }
 
     /// What a process of `node` starts with: the epoch on its disk, or that of a seed if it has joined.
-    pub(super) fn state_at_start(&self, node: usize) -> Option<Arc<ClusterState>> {
+    pub(super) fn state_at_start(&self, node: usize) -> Option<TopologyFile> {
         let saved = self.saved_states.lock().unwrap().get(&node).cloned();
-        saved.or_else(|| (node >= self.config.nodes.len()).then(|| self.state())).filter(|state| state.epoch > 0)
+        let of_seed = || TopologyFile::new(&self.config, index(node), Arc::unwrap_or_clone(self.state()));
+        saved.or_else(|| (node >= self.config.nodes.len()).then(of_seed)).filter(|file| file.state.epoch > 0)
     }
 
     pub(crate) fn has_left(&self, node: usize) -> bool {
@@ -53,8 +72,17 @@ impl TestCluster {
 
     /// Asks `node` for a change, and starts the node that joins by it.
     pub(crate) async fn request(&self, node: usize, request: &ChangeRequest) -> Result<(), String> {
+        self.request_with(node, request, ChangeOptions::default()).await
+    }
+
+    pub(crate) async fn request_with(
+        &self,
+        node: usize,
+        request: &ChangeRequest,
+        options: ChangeOptions,
+    ) -> Result<(), String> {
         let ClusterNode { store, died } = self.find(node).ok_or("it is down")?;
-        let asked = Proposer { replica: &store.replica, peers: &*store.peers }.request(request, None);
+        let asked = Proposer { replica: &store.replica, peers: &*store.peers }.request(request, options, None);
         let state = died.run_until_cancelled(asked).await.ok_or("it has died")??;
         if let ChangeRequest::Join(new) = request {
             let new = state.named(&new.name).unwrap().number().as_usize();
@@ -63,6 +91,15 @@ impl TestCluster {
             }
         }
         Ok(())
+    }
+
+    /// Has node 0 carry out a change, and gives the nodes time to drop what they do not keep.
+    pub(crate) async fn change(&self, request: ChangeRequest) {
+        self.request(0, &request).await.unwrap();
+        self.wait_until("the switch", |cluster| cluster.state().change.is_none()).await;
+        self.sleep_ms(50).await;
+        self.until_stable().await;
+        self.sleep_ms(300).await;
     }
 
     /// CLUSTER PROGRESS.

@@ -26,7 +26,7 @@ use ringkv::peer::{
 use ringkv::replica::{HintStatus, Replica, janitor, membership};
 use ringkv::ring::{NodeNumber, Slot};
 use ringkv::time::{SimulatedClock, UnixMs, WallClock};
-use ringkv::topology::{ClusterState, Topology};
+use ringkv::topology::{Topology, TopologyFile};
 use ringkv::version::Version;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -74,7 +74,7 @@ pub(crate) struct TestCluster {
     disks: Vec<Arc<disks::TestDisk>>,
     appendfsync: AppendFsync,
     /// The last epoch of each ended process that had a disk.
-    saved_states: Mutex<BTreeMap<usize, Arc<ClusterState>>>,
+    saved_states: Mutex<BTreeMap<usize, TopologyFile>>,
 }
 
 impl TestCluster {
@@ -100,8 +100,8 @@ impl TestCluster {
             false => Capabilities { features: self.features, ..Capabilities::of_this_release() },
         };
         let mut replica = replica.with_hint_bytes_max(self.hint_bytes_max).with_capabilities(capabilities);
-        if let Some(state) = self.state_at_start(node) {
-            replica = replica.with_state(Arc::unwrap_or_clone(state));
+        if let Some(file) = self.state_at_start(node) {
+            replica = replica.with_state(file.state, file.secret);
         }
         self.disks[node].open(&mut replica, self.appendfsync);
         let replica = Arc::new(replica);
@@ -129,7 +129,7 @@ impl TestCluster {
             self.network.crash(index(node));
             gone.died.cancel();
             if gone.replica().disk.is_some() {
-                self.saved_states.lock().unwrap().insert(node, gone.replica().membership.state());
+                self.saved_states.lock().unwrap().insert(node, members::topology_file(gone.replica()));
             }
         }
     }

@@ -14,8 +14,16 @@ const REDIS: &str = include_str!("redis_7_0_15.txt");
 const LATER: [&str; 3] = ["client|no-touch", "client|setinfo", "waitaof"];
 
 /// Commands that Redis does not have.
-const OURS: [&str; 7] =
-    ["quorum", "ready", "cluster|cancel", "cluster|join", "cluster|leave", "cluster|progress", "cluster|set"];
+const OURS: [&str; 8] = [
+    "quorum",
+    "ready",
+    "cluster|cancel",
+    "cluster|join",
+    "cluster|leave",
+    "cluster|progress",
+    "cluster|recover",
+    "cluster|set",
+];
 
 /// A frame in the notation of the recorded replies.
 fn render(frame: &BytesFrame) -> String {

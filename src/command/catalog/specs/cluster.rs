@@ -57,7 +57,10 @@ const CLUSTER: &[CommandSpec] = &[
         .documented(Group::Cluster, "3.0.0", "O(N), N being the length of the key")
         .arguments(&[Argument::new("key", ArgumentKind::String)]),
     change(CommandId::ClusterLeave, "cluster|leave", -3, "Moves the slots of members to the others, and removes them.")
-        .arguments(&[Argument::new("name", ArgumentKind::String).multiple()])
+        .arguments(&[
+            Argument::new("name", ArgumentKind::String).multiple(),
+            Argument::new("option", ArgumentKind::String).optional().multiple(),
+        ])
         .served_by(membership::leave),
     subcommand(
         CommandId::ClusterLinks,
@@ -75,12 +78,15 @@ const CLUSTER: &[CommandSpec] = &[
         .flags(Flags::STALE.union(Flags::NOSCRIPT))
         .tips(NONDETERMINISTIC)
         .served_by(membership::progress),
+    change(CommandId::ClusterRecover, "cluster|recover", -3, "Goes on without members that are lost for good.")
+        .arguments(&[Argument::new("name", ArgumentKind::String).multiple()])
+        .served_by(membership::recover),
     subcommand(CommandId::ClusterReplicas, "cluster|replicas", 3, "Returns nothing, since every node is a master.")
         .documented(Group::Cluster, "5.0.0", PER_NODE)
         .flags(Flags::STALE.union(Flags::ADMIN))
         .tips(NONDETERMINISTIC)
         .arguments(&[Argument::new("node-id", ArgumentKind::String)]),
-    change(CommandId::ClusterSet, "cluster|set", -4, "Changes the number of replicas or the quorums.")
+    change(CommandId::ClusterSet, "cluster|set", -4, "Changes settings that all members share.")
         .arguments(&[
             Argument::new("setting", ArgumentKind::String),
             Argument::new("value", ArgumentKind::String),
