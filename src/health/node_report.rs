@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use super::placement::Placement;
+
 /// State of a node, from good to bad.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum NodeState {
@@ -40,6 +42,10 @@ pub(crate) struct NodeReport {
     pub(crate) read_quorum: u16,
     pub(crate) virtual_nodes: u32,
     pub(crate) ring_fingerprint: String,
+    /// The ring, unless it follows from the names.
+    pub(crate) placement: Option<Placement>,
+    /// Whether members or settings are being changed.
+    pub(crate) is_changing: bool,
     /// Changes when the node restarts.
     pub(crate) incarnation: Option<u64>,
     pub(crate) keys_held: Option<u64>,
@@ -119,6 +125,8 @@ impl NodeReport {
             read_quorum: number(&fields, "read_quorum").unwrap_or(1),
             virtual_nodes: number(&fields, "virtual_nodes").unwrap_or(0),
             ring_fingerprint: fields.get("ring_fingerprint").map(|text| (*text).to_owned()).unwrap_or_default(),
+            placement: fields.get("ring_layout").and_then(|text| Placement::decode(text)),
+            is_changing: number(&fields, "topology_changing") == Some(1),
             incarnation: number(&fields, "start_number"),
             keys_held: number(&fields, "keys_held"),
             slots_owned: number(&fields, "slots_owned"),
@@ -213,7 +221,7 @@ fn state(word: &str) -> NodeState {
 }
 
 /// Makes a name safe for a terminal, since the reply may contain anything. INFO writes a colon within a value as `%3A`.
-fn sanitize(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     text.replace("%3A", ":").chars().filter(|character| !character.is_control()).collect()
 }
 

@@ -3,15 +3,16 @@
 //! * A node has the state that most replying nodes report of it, itself included. If they are divided, its own report
 //!   decides, and without one the worse state.
 //! * A key is available if one of the replying nodes reaches enough replicas of it that count. This is computed slot by
-//!   slot on the ring, which follows from the nodes' names, `virtual_nodes` and `replication_factor`.
+//!   slot on the ring.
 //! * A node that replies, but reaches too few others, is `noquorum`: it refuses its own clients, whatever others do.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Survey;
-use super::node_report::{NodeReport, NodeState, ReportedClock};
+use super::node_report::{NodeReport, NodeState, ReportedClock, sanitize};
+use super::placement::Placement;
 use crate::config::{NODES_MAX, VIRTUAL_NODES};
-use crate::ring::{HashRing, NodeId, SLOT_COUNT};
+use crate::ring::{HashRing, Layout, NodeId, NodeNumber, SLOT_COUNT};
 
 /// The cluster at a glance.
 #[derive(Clone, PartialEq, Debug)]
@@ -30,6 +31,7 @@ pub(crate) struct Assessment {
 pub(crate) struct Row {
     pub(crate) id: String,
     pub(crate) address: String,
+    pub(crate) zone: Option<String>,
     pub(crate) state: NodeState,
     /// Why it did not answer, if it did not.
     pub(crate) error: Option<String>,
@@ -117,7 +119,7 @@ struct Availability<'a> {
 }
 
 impl<'a> Availability<'a> {
-    fn of(reports: &[&'a NodeReport], rows: &[Row], ring: Option<&HashRing>) -> Self {
+    fn of(reports: &[&'a NodeReport], rows: &[Row], ring: Option<&Ring>) -> Self {
         let best = |at: &[(&str, UnavailableSlots)]| {
             [0, 1].map(|kind| at.iter().map(|(_, lacking)| lacking[kind]).min().unwrap_or(SLOT_COUNT))
         };
@@ -176,17 +178,33 @@ fn names(report: &NodeReport) -> impl Iterator<Item = &str> {
     std::iter::once(report.id.as_str()).chain(report.peers.keys().map(String::as_str))
 }
 
+/// The ranges of slots that have the same replicas: how many slots, and the rows of the replicas.
+type Ring = Vec<(u16, Vec<usize>)>;
+
 /// The ring of the nodes; `None` if this program computes another one than they do.
-fn ring(report: &NodeReport, ids: &BTreeSet<&str>) -> Option<HashRing> {
-    if ids.len() > NODES_MAX || !VIRTUAL_NODES.range().contains(&report.virtual_nodes.into()) {
+fn ring(report: &NodeReport, ids: &BTreeSet<&str>) -> Option<Ring> {
+    let by_names = || {
+        let ids: Vec<NodeId> = ids.iter().take(NODES_MAX).map(|id| NodeId::from(*id)).collect();
+        let layout = Layout::new(&ids, report.virtual_nodes, report.replication_factor);
+        Placement { numbers: layout.nodes.iter().map(|node| (node.label.clone(), node.number)).collect(), layout }
+    };
+    let Placement { numbers, layout } = report.placement.clone().unwrap_or_else(by_names);
+    if !layout.is_valid() || layout.nodes.len() > NODES_MAX || u64::from(layout.virtual_nodes) > VIRTUAL_NODES.max {
         return None;
     }
-    let ids: Vec<NodeId> = ids.iter().map(|id| NodeId::from(*id)).collect();
-    let ring = HashRing::new(&ids, report.virtual_nodes, report.replication_factor);
-    (ring.fingerprint().to_string() == report.ring_fingerprint).then_some(ring)
+    let ring = Some(HashRing::of(&layout)).filter(|ring| ring.fingerprint().to_string() == report.ring_fingerprint)?;
+    let rows: BTreeMap<NodeNumber, usize> =
+        ids.iter().zip(0..).filter_map(|(&id, row)| Some((*numbers.get(id)?, row))).collect();
+    let rows_of = |nodes: &[NodeNumber]| nodes.iter().filter_map(|node| rows.get(node).copied()).collect();
+    Some(ring.ranges().map(|(first, last, list)| (last.number() - first.number() + 1, rows_of(&list))).collect())
 }
 
-fn row(survey: &Survey, reports: &[&NodeReport], ring: Option<&HashRing>, index: usize, id: &str) -> Row {
+/// How many slots have such replicas.
+fn count_slots(ring: &Ring, is_counted: impl Fn(&[usize]) -> bool) -> u16 {
+    ring.iter().filter(|(_, rows)| is_counted(rows)).map(|(slots, _)| slots).sum()
+}
+
+fn row(survey: &Survey, reports: &[&NodeReport], ring: Option<&Ring>, index: usize, id: &str) -> Row {
     let own = reports.iter().find(|report| report.id == id);
     let views = || reports.iter().filter_map(|report| report.peers.get(id));
     let queried_address = survey.reports.iter().find(|(_, report)| report.id == id).map(|(address, _)| address.clone());
@@ -195,9 +213,11 @@ fn row(survey: &Survey, reports: &[&NodeReport], ring: Option<&HashRing>, index:
     let sum = |hints: Vec<(u64, u64)>| {
         hints.iter().fold((0_u64, 0_u64), |sum, hint| (sum.0.saturating_add(hint.0), sum.1.saturating_add(hint.1)))
     };
-    let share = ring.and_then(|ring| ring.shares().get(index).map(|share| share.primary_slots + share.replica_slots));
+    let share = ring.map(|ring| count_slots(ring, |rows| rows.contains(&index)));
+    let zone = reports.iter().filter_map(|report| report.placement.as_ref()).find_map(|placement| placement.zone(id));
     Row {
         id: id.to_owned(),
+        zone: zone.map(sanitize),
         state: majority(reports, id),
         error: own.is_none().then(|| survey.errors.get(&address).cloned().unwrap_or_default()),
         address,
@@ -237,16 +257,13 @@ fn lag_ms(reports: &[&NodeReport], id: &str) -> Option<u64> {
 }
 
 /// Slots with fewer than `needed` replicas that count for the node of `report`; `counts` has a flag for each node.
-fn unavailable_slots(report: &NodeReport, counts: &[bool], ring: Option<&HashRing>, needed: u16) -> u16 {
+fn unavailable_slots(report: &NodeReport, counts: &[bool], ring: Option<&Ring>, needed: u16) -> u16 {
     let Some(ring) = ring else {
         // Without the ring any N of the nodes may be the replicas of some key.
         let missing = counts.iter().filter(|&&counts| !counts).count();
         return if missing + usize::from(needed) > usize::from(report.replication_factor) { SLOT_COUNT } else { 0 };
     };
-    let lacks =
-        |nodes: &[crate::ring::NodeNumber]| nodes.iter().filter(|node| counts[node.as_usize()]).count() < needed.into();
-    let ranges = ring.ranges().filter(|(_, _, list)| lacks(list.as_slice()));
-    ranges.map(|(first, last, _)| last.number() - first.number() + 1).sum()
+    count_slots(ring, |rows| rows.iter().filter(|&&row| counts[row]).count() < needed.into())
 }
 
 fn verdict(first: &NodeReport, reports: &[&NodeReport], rows: &[Row], availability: &Availability<'_>) -> Verdict {

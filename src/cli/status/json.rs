@@ -6,19 +6,20 @@ use super::table;
 use crate::health::Survey;
 use crate::health::verdict::{Assessment, Row};
 
-/// The cluster at a glance.
-pub(super) fn text(assessment: &Assessment) -> String {
+/// The cluster at a glance, with the line about the `change` that is under way.
+pub(super) fn text(assessment: &Assessment, change: Option<&str>) -> String {
     let Assessment { cluster, quorum: (n, w, r), rows, warnings, verdict } = assessment;
     let nodes: Vec<String> = rows.iter().map(node).collect();
     let warnings: Vec<String> = warnings.iter().map(|warning| string(warning)).collect();
     format!(
-        "{{\"verdict\":{},\"reason\":{},\"exit_code\":{},\"cluster\":{},\"n\":{n},\"w\":{w},\"r\":{r},\"nodes\":[{}],\"warnings\":[{}]}}\n",
+        "{{\"verdict\":{},\"reason\":{},\"exit_code\":{},\"cluster\":{},\"n\":{n},\"w\":{w},\"r\":{r},\"nodes\":[{}],\"warnings\":[{}]{}}}\n",
         string(verdict.word()),
         string(verdict.reason()),
         verdict.exit_code(),
         string(cluster),
         nodes.join(","),
-        warnings.join(",")
+        warnings.join(","),
+        optional("change", change)
     )
 }
 
@@ -35,10 +36,11 @@ pub(super) fn no_reply(survey: &Survey) -> String {
 }
 
 fn node(row: &Row) -> String {
-    let Row { id, address, state, error, keys_held, slots_owned, sync_percent, clock_offset_ms, hints, lag_ms } = row;
+    let Row { id, address, zone, state, error, keys_held, slots_owned, sync_percent, clock_offset_ms, hints, lag_ms } =
+        row;
     format!(
         "{{\"id\":{},\"address\":{},\"state\":{},\"answered\":{},\"keys_held\":{},\"slots_owned\":{},\"sync_percent\":{},\
-         \"clock_offset_ms\":{},\"hints\":{},\"hint_bytes\":{},\"lag_ms\":{}}}",
+         \"clock_offset_ms\":{},\"hints\":{},\"hint_bytes\":{},\"lag_ms\":{}{}}}",
         string(id),
         string(address),
         string(state.word()),
@@ -49,8 +51,14 @@ fn node(row: &Row) -> String {
         or_null(*clock_offset_ms),
         or_null(hints.map(|(count, _)| count)),
         or_null(hints.map(|(_, bytes)| bytes)),
-        or_null(*lag_ms)
+        or_null(*lag_ms),
+        optional("zone", zone.as_deref())
     )
+}
+
+/// A further field, if there is such a thing.
+fn optional(name: &str, text: Option<&str>) -> String {
+    text.map(|text| format!(",\"{name}\":{}", string(text))).unwrap_or_default()
 }
 
 fn or_null(number: Option<impl Display>) -> String {
@@ -81,6 +89,7 @@ mod tests {
         let row = Row {
             id: "node-2".to_owned(),
             address: "h:7002".to_owned(),
+            zone: None,
             state: NodeState::Down,
             error: Some("no answer".to_owned()),
             keys_held: None,
@@ -97,7 +106,7 @@ mod tests {
                         \"n\":3,\"w\":2,\"r\":1,\"nodes\":[{\"id\":\"node-2\",\"address\":\"h:7002\",\"state\":\"down\",\
                         \"answered\":false,\"keys_held\":null,\"slots_owned\":16384,\"sync_percent\":null,\
                         \"clock_offset_ms\":-3,\"hints\":12,\"hint_bytes\":3456,\"lag_ms\":null}],\"warnings\":[\"late\"]}\n";
-        assert_eq!(text(&assessment), expected);
+        assert_eq!(text(&assessment, None), expected);
     }
 
     #[test]

@@ -23,6 +23,7 @@ use super::arguments::password;
 use super::membership;
 use crate::config::{ClusterConfig, Secret};
 use crate::health::UNAVAILABLE;
+use crate::health::node_report::sanitize;
 use crate::health::verdict::assess;
 
 pub(super) use access::{Access, AccessArguments};
@@ -177,9 +178,20 @@ async fn watch(fetch: impl AsyncFn() -> String, period: Duration) -> Result<u8, 
 /// The text to show now, and the exit code that goes with it.
 async fn fetch_status(seeds: &[String], access: &Access, timeout: Duration, form: OutputFormat) -> (String, u8) {
     let survey = survey(seeds, access, timeout).await;
+    let change = match survey.reports.iter().find(|(_, report)| report.is_changing) {
+        Some((address, _)) => {
+            let line = membership::ask(address, access, "PROGRESS", &[]).await;
+            Some(sanitize(&line.unwrap_or_else(|failure| format!("changing; {}", failure.message))))
+        }
+        None => None,
+    };
     match (assess(&survey), form) {
-        (Some(assessment), OutputFormat::Table) => (table::text(&assessment), assessment.verdict.exit_code()),
-        (Some(assessment), OutputFormat::Json) => (json::text(&assessment), assessment.verdict.exit_code()),
+        (Some(assessment), OutputFormat::Table) => {
+            (table::text(&assessment, change.as_deref()), assessment.verdict.exit_code())
+        }
+        (Some(assessment), OutputFormat::Json) => {
+            (json::text(&assessment, change.as_deref()), assessment.verdict.exit_code())
+        }
         (None, OutputFormat::Table) => (table::no_reply(&survey), UNAVAILABLE),
         (None, OutputFormat::Json) => (json::no_reply(&survey), UNAVAILABLE),
     }

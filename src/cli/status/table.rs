@@ -15,15 +15,16 @@ const COLUMNS: usize = 9;
 /// Columns with text, aligned left; the others are numbers, aligned right.
 const TEXT_COLUMNS: usize = 3;
 
-/// The cluster at a glance.
-pub(super) fn text(assessment: &Assessment) -> String {
+/// The cluster at a glance, with the line about the `change` that is under way.
+pub(super) fn text(assessment: &Assessment, change: Option<&str>) -> String {
     let Assessment { cluster, quorum: (n, w, r), rows, warnings, verdict } = assessment;
     let mut lines = vec![HEADS.map(str::to_owned)];
     lines.extend(rows.iter().map(cells));
     let table = aligned(&lines);
     let warnings: String = warnings.iter().flat_map(|warning| ["warning: ", warning, "\n"]).collect();
+    let change = change.map(|line| format!("{line}\n")).unwrap_or_default();
     let verdict = format!("{}: {}", verdict.word(), verdict.reason());
-    format!("cluster {cluster}: nodes = {}, N={n}, W={w}, R={r}\n\n{table}\n{warnings}{verdict}\n", rows.len())
+    format!("cluster {cluster}: nodes = {}, N={n}, W={w}, R={r}\n\n{table}\n{change}{warnings}{verdict}\n", rows.len())
 }
 
 /// If no node replied: what to do, and the addresses asked.
@@ -35,7 +36,7 @@ pub(super) fn no_reply(survey: &Survey) -> String {
 fn cells(row: &Row) -> [String; COLUMNS] {
     let or_unknown = |text: Option<String>| text.unwrap_or_else(|| UNKNOWN.to_owned());
     [
-        row.id.clone(),
+        row.zone.as_ref().map_or_else(|| row.id.clone(), |zone| format!("{} ({zone})", row.id)),
         row.address.clone(),
         state(row),
         or_unknown(row.keys_held.map(|keys| keys.to_string())),
@@ -96,6 +97,7 @@ mod tests {
         let known = Row {
             id: "node-1".to_owned(),
             address: "127.0.0.1:7001".to_owned(),
+            zone: None,
             state: NodeState::Alive,
             error: None,
             keys_held: Some(12_345),
@@ -130,7 +132,7 @@ b       127.0.0.1:7001  down       -       -          -      -           -      
 warning: a clock is wrong
 degraded: b is down
 ";
-        assert_eq!(text(&assessment), expected);
+        assert_eq!(text(&assessment, None), expected);
     }
 
     #[test]
@@ -138,6 +140,7 @@ degraded: b is down
         let row = |state, error: Option<&str>| Row {
             id: String::new(),
             address: String::new(),
+            zone: None,
             state,
             error: error.map(str::to_owned),
             keys_held: None,

@@ -31,6 +31,7 @@ use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::database::Database;
+use crate::health::placement::Placement;
 use crate::peer::{Health, LinkState, LinkStatus};
 use crate::pubsub::SubscriptionKind;
 use crate::replica::Replica;
@@ -242,6 +243,10 @@ impl<'a> Report<'a> {
         self.field("topology_changing", u8::from(!state.is_stable()));
         self.counter("records_moved", &replica.convergence.records_moved);
         self.field("ring_fingerprint", replica.topology.ring.fingerprint());
+        if state.epoch > 0 || !state.settings.zones.is_empty() {
+            let numbers = state.members.iter().map(|member| (member.name.clone(), member.number())).collect();
+            self.field("ring_layout", Placement { numbers, layout: state.layout() }.encode());
+        }
         self.field("start_number", replica.incarnation().get());
         self.add_record_counts();
         self.field("clock", clock(replica.clock.last()));
