@@ -11,31 +11,47 @@ use crate::ring::NodeNumber;
 use crate::topology::Topology;
 use crate::version::Incarnation;
 
-/// The format that this release writes.
+/// The format of logs, and of a snapshot in one file.
 const FORMAT: &str = "1";
+/// The same bytes, in a file that has only some slots. A release that knows no parts must not take it for all data.
+const FORMAT_WITH_PARTS: &str = "2";
 /// Ends the name of a file that is not complete yet.
 pub(super) const TEMPORARY: &str = ".tmp";
 
 /// The name of a file. A snapshot has the number of the log that began with it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum FileName {
+    /// The last or only file of a snapshot, by which that is complete.
     Snapshot(u64),
+    /// An earlier file of a snapshot, with the slots from `first` on and below `end`.
+    Part {
+        number: u64,
+        first: u16,
+        end: u16,
+    },
     Log(u64),
 }
 
 impl FileName {
     pub(super) fn parse(name: &str) -> Option<Self> {
-        let number = name.split_once('-')?.1.parse().ok().filter(|&number| i64::try_from(number).is_ok())?;
-        [Self::Snapshot(number), Self::Log(number)].into_iter().find(|known| known.to_string() == name)
+        let mut numbers = name.split('-').skip(1);
+        let number = numbers.next()?.parse().ok().filter(|&number| i64::try_from(number).is_ok())?;
+        let mut slot = || numbers.next().and_then(|slot| slot.parse().ok()).unwrap_or_default();
+        let part = Self::Part { number, first: slot(), end: slot() };
+        [Self::Snapshot(number), part, Self::Log(number)].into_iter().find(|known| known.to_string() == name)
     }
 
     pub(super) fn number(self) -> u64 {
-        let (Self::Snapshot(number) | Self::Log(number)) = self;
+        let (Self::Snapshot(number) | Self::Part { number, .. } | Self::Log(number)) = self;
         number
     }
 
+    /// Its name while it is written. Whether a file of a snapshot is the last one shows only at its end.
     pub(super) fn temporary(self) -> String {
-        format!("{self}{TEMPORARY}")
+        match self {
+            Self::Part { number, .. } => Self::Snapshot(number).temporary(),
+            _ => format!("{self}{TEMPORARY}"),
+        }
     }
 }
 
@@ -43,6 +59,7 @@ impl fmt::Display for FileName {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Snapshot(number) => write!(formatter, "snapshot-{number:08}"),
+            Self::Part { number, first, end } => write!(formatter, "part-{number:08}-{first:05}-{end:05}"),
             Self::Log(number) => write!(formatter, "log-{number:08}"),
         }
     }
@@ -94,14 +111,18 @@ pub(super) struct Header {
     pub(super) incarnation: Incarnation,
     /// The log that this one continues. `None` for a snapshot, and for a log that is of use only with its snapshot.
     pub(super) previous: Option<LogEnd>,
+    /// The slots below this one are in other files of the snapshot. 0 for a log.
+    pub(super) first_slot: u16,
 }
 
 impl Header {
     pub(super) fn encode(self, identity: &Identity) -> Vec<u8> {
         let (release, incarnation) = (env!("CARGO_PKG_VERSION"), self.incarnation.get());
-        let mut text = format!("\nformat {FORMAT}\nwriter ringkv {release}\nincarnation {incarnation}\n");
+        let first_slot = (self.first_slot > 0).then(|| ("first_slot", self.first_slot.to_string()));
+        let format = if first_slot.is_some() { FORMAT_WITH_PARTS } else { FORMAT };
+        let mut text = format!("\nformat {format}\nwriter ringkv {release}\nincarnation {incarnation}\n");
         let previous = self.previous.map(|LogEnd { number, bytes }| ("previous", format!("{number} {bytes}")));
-        for (name, value) in identity.fields.iter().chain(&previous) {
+        for (name, value) in identity.fields.iter().chain(&previous).chain(&first_slot) {
             writeln!(text, "{name} {value}").expect("a string takes any text");
         }
         text.into_bytes()
@@ -113,9 +134,11 @@ impl Header {
         let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         let shown = |name| field(name).unwrap_or("?").to_owned();
         let unknown = || OpenError::Format { file: file.to_string(), format: shown("format"), writer: shown("writer") };
-        if field("format") != Some(FORMAT) {
-            return Err(unknown());
-        }
+        let first_slot = match field("format") {
+            Some(FORMAT) => 0,
+            Some(FORMAT_WITH_PARTS) => field("first_slot").and_then(|slot| slot.parse().ok()).ok_or_else(unknown)?,
+            _ => return Err(unknown()),
+        };
         if let Some((name, ours)) = identity.fields.iter().find(|(name, ours)| field(name) != Some(ours)) {
             return Err(OpenError::Foreign { file: file.to_string(), name, theirs: shown(name), ours: ours.clone() });
         }
@@ -125,6 +148,6 @@ impl Header {
             Some(LogEnd { number: number.parse().ok()?, bytes: bytes.parse().ok()? })
         };
         let previous = field("previous").map(|text| log_end(text).ok_or_else(unknown)).transpose()?;
-        Ok(Self { incarnation: Incarnation::new(incarnation), previous })
+        Ok(Self { incarnation: Incarnation::new(incarnation), previous, first_slot })
     }
 }

@@ -1,4 +1,4 @@
-//! Loads a directory: the newest snapshot, then the logs from its number on. No file is changed.
+//! Loads a directory: the newest snapshot, the parts of later ones, then the logs from its number on. No file is changed.
 //!
 //! Each log names the one before it and that one's length, and a snapshot ends with the length of its log. So a file
 //! that is missing or too short is noticed like one with a wrong checksum. Only the end of the last log may be torn.
@@ -40,8 +40,8 @@ struct Loader<'a> {
     loaded: Loaded,
     /// Whether changes are missing from the log so far, so that older values may be left.
     has_gap: bool,
-    /// How long the snapshot says that its log is at least.
-    first_log_bytes: Option<u64>,
+    /// How long the file that is being loaded says that its log is at least.
+    stated_log_bytes: Option<u64>,
 }
 
 /// Fills an empty store from a directory.
@@ -55,21 +55,36 @@ pub(super) fn load(
     names.sort_unstable();
     let last_number = names.iter().map(|name| name.number()).max().unwrap_or_default();
     let (replay, loaded) = (Replay::new(store, now), Loaded { last_number, ..Loaded::default() });
-    let mut loader = Loader { directory, identity, replay, loaded, has_gap: false, first_log_bytes: None };
+    let mut loader = Loader { directory, identity, replay, loaded, has_gap: false, stated_log_bytes: None };
 
     let snapshot = names.iter().copied().rfind(|name| matches!(name, FileName::Snapshot(_)));
     let first = snapshot.map_or(0, FileName::number);
-    let mut logs = Vec::new();
-    for name in names {
+    let (mut logs, mut first_slot) = (Vec::new(), 0);
+    for &name in &names {
         let header = loader.read_header(name)?;
+        if Some(name) == snapshot {
+            first_slot = header.map_or(0, |header| header.first_slot);
+        }
         // A log that continues none was begun for a snapshot, which was not finished if older logs are still in use.
         let is_unfinished = !logs.is_empty() && header.is_some_and(|header| header.previous.is_none());
         if name >= FileName::Log(first) && !is_unfinished {
             logs.push((name, header.and_then(|header| header.previous)));
         }
     }
+    // A part of a later snapshot is of use only if the logs lead up to it.
+    let is_reached = |number| number == first || logs.iter().any(|(log, _)| log.number() == number);
+    let mut parts = names;
+    parts.retain(|name| matches!(*name, FileName::Part { number, .. } if is_reached(number)));
+    let mut stated_bytes = BTreeMap::new();
+    for &name in snapshot.iter().chain(&parts) {
+        let known = stated_bytes.entry(name.number()).or_default();
+        *known = loader.load_snapshot(name)?.max(*known);
+    }
     if let Some(snapshot) = snapshot {
-        loader.load_snapshot(snapshot)?;
+        let missing = first_missing_slot(&parts);
+        if missing < first_slot {
+            loader.report(snapshot, &format!("lacks the part with slot {missing}"));
+        }
         if logs.first().is_none_or(|(name, _)| name.number() != first) {
             loader.report(FileName::Log(first), "is missing");
         }
@@ -79,9 +94,20 @@ pub(super) fn load(
             loader.report(name, "does not continue the files before it");
         }
         let end = logs.get(index + 1).and_then(|(_, previous)| *previous).filter(|end| end.number == name.number());
-        loader.load_log(name, end.map(|end| end.bytes))?;
+        loader.load_log(name, end.map(|end| end.bytes), stated_bytes.remove(&name.number()).flatten())?;
     }
     Ok(Loaded { newest: loader.replay.finish(), ..loader.loaded })
+}
+
+/// The first slot that none of these parts has.
+fn first_missing_slot(parts: &[FileName]) -> u16 {
+    let end_of_part_with = |slot: &u16| {
+        parts.iter().find_map(|part| match *part {
+            FileName::Part { first, end, .. } if (first..end).contains(slot) => Some(end),
+            _ => None,
+        })
+    };
+    std::iter::successors(Some(0), end_of_part_with).last().unwrap_or_default()
 }
 
 impl Loader<'_> {
@@ -99,22 +125,24 @@ impl Loader<'_> {
         Ok(Some(header))
     }
 
-    fn load_snapshot(&mut self, name: FileName) -> Result<(), OpenError> {
+    /// Loads a file of a snapshot. Returns how long it says that its log is at least.
+    fn load_snapshot(&mut self, name: FileName) -> Result<Option<u64>, OpenError> {
         let mut reader = self.open(name)?;
-        self.loaded.snapshot_bytes = reader.limit;
-        self.load_blocks(name, &mut reader, self.loaded.snapshot_bytes);
-        if self.first_log_bytes.is_none() {
+        let bytes = reader.limit;
+        self.loaded.snapshot_bytes += bytes;
+        self.load_blocks(name, &mut reader, bytes);
+        if self.stated_log_bytes.is_none() {
             self.report(name, "lacks its end");
         }
-        Ok(())
+        Ok(self.stated_log_bytes.take())
     }
 
-    /// Loads a log, up to the length that the next one names.
-    fn load_log(&mut self, name: FileName, length: Option<u64>) -> Result<(), OpenError> {
+    /// Loads a log, up to the length that the next one names. A snapshot may have stated a least length.
+    fn load_log(&mut self, name: FileName, length: Option<u64>, stated: Option<u64>) -> Result<(), OpenError> {
         let mut reader = self.open(name)?;
         reader.limit = reader.limit.min(length.unwrap_or(u64::MAX));
         // A log gets its name only when its header is synced.
-        let synced_bytes = length.max(self.first_log_bytes.take()).unwrap_or(1);
+        let synced_bytes = length.max(stated).unwrap_or(1);
         let bytes = self.load_blocks(name, &mut reader, synced_bytes);
         if (synced_bytes..reader.limit).contains(&bytes) {
             tracing::info!(file = %name, bytes = reader.limit - bytes, "left out the torn end of the log");
@@ -149,7 +177,7 @@ impl Loader<'_> {
         while !payload.is_empty() {
             match Entry::decode(&mut payload) {
                 None => return false,
-                Some(Entry::End { log_bytes }) => self.first_log_bytes = Some(log_bytes),
+                Some(Entry::End { log_bytes }) => self.stated_log_bytes = Some(log_bytes),
                 Some(Entry::Position { node, position }) => {
                     let is_own = node == self.identity.node;
                     if is_own {

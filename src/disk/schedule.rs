@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::DiskStatus;
 use crate::config::{AppendFsync, DiskConfig};
 
-/// Logs are replaced by a snapshot when they are as large as the last one, but not below this size.
+/// Logs are replaced by a snapshot when they have two thirds of the size of the last one, but not below this size.
 const LOG_BYTES_MIN: u64 = 64 << 20;
 /// They are also replaced when there are this many. Each start begins one.
 const LOGS_MAX: usize = 32;
@@ -38,7 +38,7 @@ pub(super) struct SinceSnapshot {
 
 /// Whether a snapshot begins without a request.
 pub(super) fn is_snapshot_due(config: &DiskConfig, status: &DiskStatus, since: SinceSnapshot) -> bool {
-    let is_long = status.log_bytes + since.delta_cost >= status.snapshot_bytes.max(LOG_BYTES_MIN);
+    let is_long = status.log_bytes + since.delta_cost >= (status.snapshot_bytes / 3 * 2).max(LOG_BYTES_MIN);
     config.appendonly && (!status.is_logging || is_long || since.logs >= LOGS_MAX)
         || config.save.0.iter().any(|rule| since.changes >= rule.changes.max(1) && since.time.as_secs() >= rule.seconds)
 }

@@ -7,6 +7,9 @@
 //! 5. Older files are removed.
 //!
 //! A crash before the end of step 4 leaves the older files in force.
+//!
+//! A large snapshot is cut into *parts*, each of which goes through steps 3 and 4. While the logs have no gap, a part
+//! may stand in for older ones with the same slots, which go at once. So the directory never holds two whole snapshots.
 
 use std::io;
 use std::time::Duration;
@@ -18,6 +21,7 @@ use super::header::{FileName, Header};
 use super::schedule::{SinceSnapshot, is_snapshot_due, retry_delay};
 use super::{NodeState, Writer};
 use crate::mutation::{Mutation, is_on};
+use crate::ring::{SLOT_COUNT, Slot};
 use crate::store::{Entry, SnapshotCursor};
 
 /// A block ends with this many bytes, or after this many records and slots.
@@ -25,10 +29,19 @@ const BLOCK_BYTES: usize = 256 << 10;
 const BLOCK_ITEMS: usize = 4096;
 /// A snapshot is synced in pieces of this size, so that no sync of the log has to wait for long.
 const SYNC_BYTES: u64 = 16 << 20;
+/// A part has this many bytes at least, and this share of the last snapshot.
+const PART_BYTES_MIN: u64 = 8 << 20;
+const PARTS: u64 = 64;
+/// A snapshot grows this many times faster than its log, but by no more blocks than these before the log gets its turn.
+const PACE: u64 = 4;
+const STEP_BLOCKS_MAX: usize = 512;
 
 /// The snapshot that is being written, and what decides about the next one.
 pub(super) struct Snapshots {
     running: Option<Snapshot>,
+    /// The number of the last one that was begun, and the slot below which its parts have replaced older ones.
+    replaced: (u64, u16),
+    part_bytes_min: u64,
     saved_at: Instant,
     logs: usize,
     pub(super) delta_cost: u64,
@@ -37,13 +50,31 @@ pub(super) struct Snapshots {
 }
 
 struct Snapshot {
+    /// The file that is being written, and its first slot.
     file: BlockWriter,
+    first_slot: u16,
+    /// The size of its entries, and at which size it ends.
+    entry_bytes: u64,
+    part_bytes: u64,
+    /// The size of the parts before it.
+    finished_bytes: u64,
     cursor: SnapshotCursor,
+    /// The entries that belong to no slot, as of the beginning. They go into the last file.
+    common: Vec<u8>,
 }
 
 impl Snapshots {
     pub(super) fn new(instant: Instant, logs: usize) -> Self {
-        Self { running: None, saved_at: instant, logs, delta_cost: 0, retry_delay: Duration::ZERO, retry_at: instant }
+        Self {
+            running: None,
+            replaced: (0, 0),
+            part_bytes_min: PART_BYTES_MIN,
+            saved_at: instant,
+            logs,
+            delta_cost: 0,
+            retry_delay: Duration::ZERO,
+            retry_at: instant,
+        }
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -52,45 +83,66 @@ impl Snapshots {
 }
 
 impl Snapshot {
-    /// Writes so many blocks. Returns whether all records are written.
-    fn advance(&mut self, blocks: usize, payload: &mut Vec<u8>, node: &NodeState<'_>) -> io::Result<bool> {
-        for _ in 0..blocks {
-            payload.clear();
-            let has_more =
-                (0..BLOCK_ITEMS).all(|_| payload.len() >= BLOCK_BYTES || self.cursor.advance(node.store, payload));
-            if !payload.is_empty() {
-                self.file.append(payload)?;
+    /// Writes a block. Returns the slot before which the file ends, if it does.
+    fn advance(&mut self, payload: &mut Vec<u8>, node: &NodeState<'_>) -> io::Result<Option<u16>> {
+        let mut end = None;
+        payload.clear();
+        for _ in 0..BLOCK_ITEMS {
+            if !self.cursor.advance(node.store, payload) {
+                end = Some(SLOT_COUNT);
+            } else if self.entry_bytes + payload.len() as u64 >= self.part_bytes {
+                end = self.cursor.next_whole_slot().map(Slot::number);
             }
-            if self.file.bytes - self.file.synced_bytes >= SYNC_BYTES {
-                self.file.sync()?;
-            }
-            if !has_more {
-                return Ok(true);
+            if end.is_some() || payload.len() >= BLOCK_BYTES {
+                break;
             }
         }
-        Ok(false)
+        if !payload.is_empty() {
+            self.file.append(payload)?;
+            self.entry_bytes += payload.len() as u64;
+        }
+        if self.file.bytes - self.file.synced_bytes >= SYNC_BYTES {
+            self.file.sync()?;
+        }
+        Ok(end)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.finished_bytes + self.file.bytes
     }
 }
 
 impl Writer {
-    /// Begins a snapshot if one is due, or continues it, faster than the log has just grown. Only errors of the log are
-    /// returned: it goes on if there is merely no room for a snapshot.
-    pub(super) fn step_snapshot(&mut self, logged_bytes: usize, node: &NodeState<'_>) -> io::Result<()> {
-        let result = match self.snapshots.running.take() {
-            None if self.take_due_snapshot(node.instant) => {
-                let previous = self.sync_log(node)?;
-                let number = self.begin_log(previous, node)?;
-                self.begin_snapshot(number, node)
+    /// Lets parts end from this size on, so that a test needs few keys to have several.
+    pub fn set_part_bytes(&mut self, bytes: u64) {
+        self.snapshots.part_bytes_min = bytes;
+    }
+
+    /// Begins a snapshot if one is due, or continues it. Only errors of the log are returned: it goes on if there is
+    /// merely no room for a snapshot.
+    pub(super) fn step_snapshot(&mut self, node: &NodeState<'_>) -> io::Result<()> {
+        let mut result = Ok(());
+        if self.snapshots.is_running() {
+            let due_bytes = PACE * self.log.as_ref().map_or(0, |log| log.bytes.saturating_sub(BLOCK_BYTES as u64));
+            for block in 0..STEP_BLOCKS_MAX {
+                let is_due = |snapshot: &mut Snapshot| block == 0 || snapshot.bytes() < due_bytes;
+                let Some(mut snapshot) = self.snapshots.running.take_if(is_due) else { break };
+                result = match snapshot.advance(&mut self.payload, node) {
+                    Ok(Some(end)) => {
+                        let log_bytes = self.sync_log(node)?.unwrap_or_default().bytes;
+                        match end {
+                            SLOT_COUNT => self.finish_snapshot(snapshot, log_bytes, node),
+                            _ => self.finish_part(snapshot, end, log_bytes, node),
+                        }
+                    }
+                    advanced => advanced.map(|_| self.snapshots.running = Some(snapshot)),
+                };
             }
-            None => Ok(()),
-            Some(mut snapshot) => match snapshot.advance(1 + 2 * logged_bytes / BLOCK_BYTES, &mut self.payload, node) {
-                Ok(true) => {
-                    let log_bytes = self.sync_log(node)?.unwrap_or_default().bytes;
-                    self.finish_snapshot(snapshot.file, log_bytes, node)
-                }
-                advanced => advanced.map(|_| self.snapshots.running = Some(snapshot)),
-            },
-        };
+        } else if self.take_due_snapshot(node.instant) {
+            let previous = self.sync_log(node)?;
+            let number = self.begin_log(previous, node)?;
+            result = self.begin_snapshot(number, node);
+        }
         if let Err(error) = result {
             self.fail_snapshot(&error, node);
         }
@@ -116,37 +168,71 @@ impl Writer {
         if is_on(Mutation::LogRemovedTooEarly) {
             self.remove_files(|name| name.number() < number)?;
         }
-        let mut file =
-            self.create(FileName::Snapshot(number), Header { incarnation: node.incarnation, previous: None })?;
-        self.payload.clear();
+        let (file, mut common) = (self.begin_file(number, 0, node)?, Vec::new());
         for (node, position) in self.disk.read(|shared| shared.positions.clone()) {
-            Entry::Position { node, position }.encode(&mut self.payload);
+            Entry::Position { node, position }.encode(&mut common);
         }
-        let cursor = SnapshotCursor::begin(node.store, &mut self.payload);
-        file.append(&self.payload)?;
-        self.snapshots.running = Some(Snapshot { file, cursor });
+        let cursor = SnapshotCursor::begin(node.store, &mut common);
+        let part_bytes = (self.disk.status().snapshot_bytes / PARTS).max(self.snapshots.part_bytes_min);
+        self.snapshots.replaced = (number, 0);
+        self.snapshots.running =
+            Some(Snapshot { file, first_slot: 0, entry_bytes: 0, part_bytes, finished_bytes: 0, cursor, common });
         Ok(())
     }
 
-    fn finish_snapshot(&mut self, mut file: BlockWriter, log_bytes: u64, node: &NodeState<'_>) -> io::Result<()> {
-        let number = file.number;
-        self.set_aside_if_needed(number)?;
-        self.payload.clear();
-        Entry::End { log_bytes }.encode(&mut self.payload);
-        file.append(&self.payload)?;
-        self.complete(FileName::Snapshot(number), &mut file)?;
+    fn begin_file(&self, number: u64, first_slot: u16, node: &NodeState<'_>) -> io::Result<BlockWriter> {
+        self.create(FileName::Snapshot(number), Header { incarnation: node.incarnation, previous: None, first_slot })
+    }
+
+    /// Ends a file with these entries, after so much of its log was synced.
+    fn finish_file(
+        &self,
+        name: FileName,
+        file: &mut BlockWriter,
+        mut entries: Vec<u8>,
+        log_bytes: u64,
+    ) -> io::Result<()> {
+        self.set_aside_if_needed(file.number)?;
+        Entry::End { log_bytes }.encode(&mut entries);
+        file.append(&entries)?;
+        self.complete(name, file)
+    }
+
+    /// Ends a part before the slot `end`, removes those that it replaces, and begins the next file.
+    fn finish_part(
+        &mut self,
+        mut snapshot: Snapshot,
+        end: u16,
+        log_bytes: u64,
+        node: &NodeState<'_>,
+    ) -> io::Result<()> {
+        let (number, first) = (snapshot.file.number, snapshot.first_slot);
+        self.finish_file(FileName::Part { number, first, end }, &mut snapshot.file, Vec::new(), log_bytes)?;
+        let is_replaced = |name| matches!(name, FileName::Part { number: older, end: covered, .. } if older < number && covered <= end);
+        if self.is_logging && self.directory.list()?.iter().filter_map(|name| FileName::parse(name)).any(is_replaced) {
+            self.snapshots.replaced = (number, end);
+            self.remove_files(is_replaced)?;
+        }
+        let (file, finished_bytes) = (self.begin_file(number, end, node)?, snapshot.bytes());
+        self.snapshots.running = Some(Snapshot { file, first_slot: end, entry_bytes: 0, finished_bytes, ..snapshot });
+        Ok(())
+    }
+
+    fn finish_snapshot(&mut self, mut snapshot: Snapshot, log_bytes: u64, node: &NodeState<'_>) -> io::Result<()> {
+        let (number, common) = (snapshot.file.number, std::mem::take(&mut snapshot.common));
+        self.finish_file(FileName::Snapshot(number), &mut snapshot.file, common, log_bytes)?;
         self.is_logging = true;
         self.publish();
         if let Err(error) = self.remove_files(|name| name.number() < number) {
             tracing::warn!(%error, "cannot remove the files before the snapshot");
         }
-        tracing::info!(bytes = file.bytes, "wrote {}", FileName::Snapshot(number));
-        self.snapshots = Snapshots::new(node.instant, 1);
+        tracing::info!(bytes = snapshot.bytes(), "wrote {}", FileName::Snapshot(number));
+        self.snapshots = Snapshots { part_bytes_min: self.snapshots.part_bytes_min, ..Snapshots::new(node.instant, 1) };
         self.disk.update(|shared| {
             let status = &mut shared.status;
             (status.snapshots_ended, status.snapshot_error) = (status.snapshots_begun, None);
             (status.saved_at, status.saved_sequence) = (node.now, self.written);
-            (status.snapshot_bytes, status.log_bytes) = (file.bytes, log_bytes);
+            (status.snapshot_bytes, status.log_bytes) = (snapshot.bytes(), log_bytes);
         });
         Ok(())
     }
@@ -180,7 +266,8 @@ impl Writer {
         });
     }
 
-    /// Removes what there is of a snapshot, and a log that is of no use without it.
+    /// Removes what there is of a snapshot, except for parts that have replaced others, and a log
+    /// that is of no use without it.
     pub(super) fn remove_unfinished(&mut self) {
         self.snapshots.running = None;
         let useless = self.log.as_ref().map(|log| log.number).filter(|_| !self.is_logging);
@@ -189,8 +276,12 @@ impl Writer {
         }
         let removed = self.directory.list().and_then(|names| {
             // If only the sync of the directory has failed, the snapshot is there and needs its log.
-            let useless = useless.filter(|&number| !names.contains(&FileName::Snapshot(number).to_string()));
-            self.remove_files(|name| Some(name) == useless.map(FileName::Log))
+            let (begun, replaced_end) = self.snapshots.replaced;
+            self.remove_files(|name| match name {
+                _ if names.contains(&FileName::Snapshot(name.number()).to_string()) => false,
+                FileName::Part { number, first, .. } => number == begun && first >= replaced_end,
+                _ => Some(name) == useless.map(FileName::Log),
+            })
         });
         if let Err(error) = removed {
             tracing::warn!(%error, "cannot remove unfinished files");

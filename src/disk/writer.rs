@@ -88,7 +88,10 @@ impl Writer {
             position: disk.position_of(identity.node),
             synced_at: instant,
             needs_seal: false,
-            snapshots: Snapshots::new(instant, disk.loaded.files.len()),
+            snapshots: Snapshots::new(
+                instant,
+                disk.loaded.files.iter().filter(|name| matches!(name, FileName::Log(_))).count(),
+            ),
             changes: Changes::default(),
             payload: Vec::new(),
             disk,
@@ -135,7 +138,7 @@ impl Writer {
             || node.is_in_sync && self.position.incarnation < node.incarnation;
         let stepped = self
             .write_log(is_due && self.is_logging, node)
-            .and_then(|bytes| self.step_snapshot(bytes, node))
+            .and_then(|()| self.step_snapshot(node))
             .and_then(|()| self.close_unwanted_log(node));
         if let Err(error) = stepped {
             self.fail(&error, node);
@@ -153,7 +156,7 @@ impl Writer {
 
     /// Makes everything durable that the settings or SHUTDOWN ask for, after the last change of the store.
     pub(crate) fn stop(&mut self, node: &NodeState<'_>) -> Result<(), String> {
-        if let Err(error) = self.write_log(true, node).and_then(|_| self.seal()) {
+        if let Err(error) = self.write_log(true, node).and_then(|()| self.seal()) {
             self.fail(&error, node);
         }
         let saves = self.disk.read(|shared| {
@@ -171,12 +174,11 @@ impl Writer {
         self.disk.status().snapshot_error.map_or(Ok(()), Err)
     }
 
-    /// Appends the journal to the log, if there is one. Returns how many bytes that were.
-    pub(super) fn write_log(&mut self, syncs: bool, node: &NodeState<'_>) -> io::Result<usize> {
-        let Some(log) = &mut self.log else { return Ok(0) };
+    /// Appends the journal to the log, if there is one.
+    pub(super) fn write_log(&mut self, syncs: bool, node: &NodeState<'_>) -> io::Result<()> {
+        let Some(log) = &mut self.log else { return Ok(()) };
         let taken = self.disk.journal.take(&mut self.changes);
         self.written = taken.ok_or_else(|| io::Error::other("the disk is too slow for the writes"))?;
-        self.payload.clear();
         self.snapshots.delta_cost += self.changes.drain_into(&mut self.payload, SPARE_BYTES) as u64;
         let position = LogPosition { incarnation: node.incarnation, sequence: self.written };
         if syncs && node.is_in_sync && (position > self.position || !self.is_logging) {
@@ -196,7 +198,7 @@ impl Writer {
         } else if node.instant >= self.synced_at + SEAL_DELAY {
             self.seal()?;
         }
-        Ok(bytes)
+        Ok(())
     }
 
     /// Without a block behind them, damage to the last synced blocks would pass for a torn tail.
@@ -228,7 +230,7 @@ impl Writer {
     pub(super) fn begin_log(&mut self, previous: Option<LogEnd>, node: &NodeState<'_>) -> io::Result<u64> {
         self.last_number += 1;
         let name = FileName::Log(self.last_number);
-        let mut log = self.create(name, Header { incarnation: node.incarnation, previous })?;
+        let mut log = self.create(name, Header { incarnation: node.incarnation, previous, first_slot: 0 })?;
         self.complete(name, &mut log)?;
         if self.log.replace(log).is_none() {
             self.disk.journal.start();

@@ -142,9 +142,13 @@ impl Journal {
 }
 
 impl Changes {
-    /// Moves the changes to `out` as entries, and keeps no more than `spare_bytes` of memory. Returns how much longer
+    /// Replaces `out` by the changes as entries, and keeps no more than `spare_bytes` of memory. Returns how much longer
     /// than their size they take to load, in bytes of small records.
     pub(crate) fn drain_into(&mut self, out: &mut Vec<u8>, spare_bytes: usize) -> usize {
+        out.clear();
+        if self.large.is_empty() {
+            std::mem::swap(out, &mut self.encoded);
+        }
         let (mut from, mut copied_bytes) = (0, 0);
         for LargeChange { at, before, record } in std::mem::take(&mut self.large) {
             out.extend_from_slice(&self.encoded[from..at]);

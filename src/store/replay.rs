@@ -133,6 +133,11 @@ impl SnapshotCursor {
         Self { next: Some((Slot::FIRST, 0)), records: Vec::new() }
     }
 
+    /// The next slot, if all before it are written and nothing of it.
+    pub(crate) fn next_whole_slot(&self) -> Option<Slot> {
+        self.next.filter(|&(_, from)| from == 0 && self.records.is_empty()).map(|(slot, _)| slot)
+    }
+
     /// Appends one more record, or turns to the next page. False at the end. A slot is locked only while references to
     /// about a thousand records are taken, and these do not count as read.
     pub(crate) fn advance(&mut self, store: &LocalKvStore, out: &mut Vec<u8>) -> bool {

@@ -59,24 +59,28 @@ impl Node {
 
     /// The value of all keys, which has to be the same.
     fn get(&self) -> Option<Value> {
-        let [first, others @ ..] = self.values();
+        let [first, others @ ..] = KEYS.map(|key| self.value(key));
         assert!(others.iter().all(|other| *other == first), "a transaction is there in part");
         first
     }
 
-    fn values(&self) -> [Option<Value>; 3] {
-        KEYS.map(|key| self.replica.store.read(slot(key), key.as_bytes(), UnixMs(0), |found| found.live()?.to_value()))
+    fn value(&self, key: &str) -> Option<Value> {
+        self.replica.store.read(slot(key), key.as_bytes(), UnixMs(0), |found| found.live()?.to_value())
     }
 }
 
 fn set(replica: &Replica, value: &Value) {
+    set_keys(replica, &KEYS, value);
+}
+
+fn set_keys(replica: &Replica, keys: &[&str], value: &Value) {
     let now = replica.wall.now();
     let stamp = |above: Version| {
         Version::new(replica.clock.tick_above(above.hlc(), now), replica.number, replica.incarnation())
     };
-    replica.store.edit_all(&ascending_slots(KEYS.into_iter().map(slot)), now, |editor| {
+    replica.store.edit_all(&ascending_slots(keys.iter().copied().map(slot)), now, |editor| {
         editor.atomically(|editor| {
-            for key in KEYS {
+            for key in keys {
                 editor.stamp_and_write(key.as_bytes(), Some(NewValue::from(value)), None, stamp);
             }
         });
@@ -132,6 +136,60 @@ fn after_any_error_and_power_cut_the_state_is_whole_and_no_older_than_what_was_s
         assert!(count >= synced, "seed {seed}: {count} of {synced} transactions");
         directory.cut_power(seed as u64);
         assert!(Node::open(&directory).unwrap().get() == loaded, "seed {seed}: the second start differs");
+    }
+}
+
+/// As above, while the parts of a snapshot are replaced. A key that is never written again is in the first part alone.
+#[test]
+fn parts_replace_each_other_without_a_loss_whichever_step_fails() {
+    let versions = versions_of_a_hash(24);
+    let lasting = (0..100).map(|number| format!("k{number}")).find(|key| slot(key) < slot("b")).unwrap();
+    for seed in 0..200 {
+        let directory = SimulatedDirectory::default();
+        let mut node = Node::open(&directory).unwrap();
+        node.writer.set_part_bytes(1);
+        set_keys(&node.replica, &[&lasting], &versions[0]);
+        node.set(&versions[0]);
+        node.save();
+        directory.fail_after(Some(seed / 2));
+        for value in &versions[1..versions.len() - seed % 7] {
+            if seed % 2 == 1 && node.disk().status().snapshot_error.is_some() {
+                directory.fail_after(None);
+            }
+            node.disk().request_snapshot();
+            node.set(value);
+            node.step();
+        }
+        let synced = usize::try_from(node.disk().synced()).unwrap() / KEYS.len();
+        directory.fail_after(None);
+        for _ in 0..2 {
+            directory.cut_power(seed as u64);
+            let node = Node::open(&directory).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            assert!(versions[synced - 1..].contains(&node.get().unwrap()), "seed {seed}");
+            assert!(node.value(&lasting).as_ref() == versions.first(), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_needs_no_room_for_a_second_one_and_each_of_its_parts_is_missed() {
+    let directory = SimulatedDirectory::default();
+    let mut node = Node::open(&directory).unwrap();
+    node.writer.set_part_bytes(50_000);
+    (0..1_000).for_each(|number| set_keys(&node.replica, &[&format!("k{number}")], &vec![0; 1_000].into()));
+    node.save();
+    let before = size(&directory);
+    node.disk().request_snapshot();
+    while node.step() {
+        assert!(size(&directory) < before + before / 8);
+    }
+    node.stop();
+    let files = directory.files();
+    assert!(files.len() > 15 && Node::open(&directory).unwrap().replica.store.counts().live_keys == 1_000);
+    for missing in files.keys() {
+        let mut others = files.clone();
+        others.remove(missing);
+        assert!(matches!(Node::open(&SimulatedDirectory::with_files(others)), Err(OpenError::Damaged(_))), "{missing}");
     }
 }
 

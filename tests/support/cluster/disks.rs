@@ -14,6 +14,8 @@ use super::{ClusterNode, TestCluster};
 
 /// How long a step of a disk takes: so long that power cuts often meet unsynced writes and unfinished snapshots.
 const STEP: Duration = Duration::from_millis(25);
+/// Parts of snapshots have a few keys.
+const PART_BYTES: u64 = 100;
 
 /// The disk of one machine.
 #[derive(Default)]
@@ -30,7 +32,11 @@ impl TestDisk {
     }
 
     pub(super) fn open(&self, replica: &mut Replica, appendfsync: AppendFsync) {
-        let open = |directory| replica.open_disk(Box::new(directory), disk_config(appendfsync)).unwrap();
+        let open = |directory| {
+            let mut writer = replica.open_disk(Box::new(directory), disk_config(appendfsync)).unwrap();
+            writer.set_part_bytes(PART_BYTES);
+            writer
+        };
         *self.writer.lock().unwrap() = self.directory.lock().unwrap().clone().map(open);
     }
 
