@@ -60,17 +60,35 @@ choice! {
     MaxmemoryPolicy {
         /// It evicts the least recently used keys that have an expiry.
         VolatileLru = "volatile-lru",
+        /// It evicts the least frequently used keys that have an expiry.
+        VolatileLfu = "volatile-lfu",
         /// It evicts random keys that have an expiry.
         VolatileRandom = "volatile-random",
         /// It evicts the keys that expire first.
         VolatileTtl = "volatile-ttl",
         /// It evicts the least recently used keys.
         AllKeysLru = "allkeys-lru",
+        /// It evicts the least frequently used keys.
+        AllKeysLfu = "allkeys-lfu",
         /// It evicts random keys.
         AllKeysRandom = "allkeys-random",
         /// Commands that add data are refused.
         #[default]
         NoEviction = "noeviction",
+    }
+}
+
+impl MaxmemoryPolicy {
+    /// Whether it evicts keys without an expiry, too.
+    #[must_use]
+    pub fn covers_all_keys(self) -> bool {
+        matches!(self, Self::AllKeysLru | Self::AllKeysLfu | Self::AllKeysRandom)
+    }
+
+    /// Whether it needs to know how often keys are read.
+    #[must_use]
+    pub fn is_lfu(self) -> bool {
+        matches!(self, Self::AllKeysLfu | Self::VolatileLfu)
     }
 }
 

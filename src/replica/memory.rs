@@ -49,18 +49,22 @@ impl Memory {
     pub fn policy(&self) -> MaxmemoryPolicy {
         *self.policy.lock()
     }
-
-    /// Changes what happens at the limit.
-    pub fn set_policy(&self, policy: MaxmemoryPolicy) {
-        *self.policy.lock() = policy;
-        self.is_exhausted.store(false, Ordering::Relaxed);
-        self.changed.notify_one();
-    }
 }
 
 impl Replica {
+    /// Changes what happens at the limit. A change to or from LFU takes as long as a look at every key.
+    pub fn set_maxmemory_policy(&self, policy: MaxmemoryPolicy) {
+        let mut current = self.memory.policy.lock();
+        *current = policy;
+        self.store.count_reads(policy.is_lfu());
+        self.memory.is_exhausted.store(false, Ordering::Relaxed);
+        self.memory.changed.notify_one();
+    }
+
     /// Sets `maxmemory`; 0 is no limit. The first limit takes as long as a look at every key.
     pub fn set_maxmemory(&self, bytes: u64) {
+        // A node calls this when it starts, so the configured policy takes effect here.
+        self.store.count_reads(self.memory.policy.lock().is_lfu());
         if bytes > 0 {
             self.store.count_memory();
             self.memory.is_in_use.store(true, Ordering::Relaxed);

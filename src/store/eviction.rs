@@ -6,17 +6,20 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bytes::Bytes;
-
 use super::LocalKvStore;
 use super::digest::select_page;
+use super::frequency::FrequencySketch;
 use super::record::Record;
+use super::slot_table::SlotTable;
 use super::table::ITEM_BYTES;
 use crate::database::Database;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
 use crate::version::Version;
+
+/// A slot with no more records is searched in one piece, which needs no hashes of keys.
+const WHOLE_SLOT_RECORDS_MAX: usize = 1024;
 
 /// A slot's share of the memory of all keys.
 pub(super) struct SlotUsage {
@@ -58,12 +61,13 @@ fn used_bytes(record: &Record) -> usize {
 /// A key that may be evicted.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
-    pub(crate) key: Bytes,
+    pub(crate) slot: Slot,
+    pub(crate) record: Record,
     pub(crate) version: Version,
-    pub(crate) expires_at: Option<UnixMs>,
     pub(crate) bytes: usize,
-    /// Whether it was read here since it was written, or since that was last forgotten.
-    pub(crate) was_read: bool,
+    /// How much it is read here. For LFU that is its counter. Otherwise it is 1 if the key was read since it was
+    /// written, or since that was last forgotten.
+    pub(crate) reads: u8,
 }
 
 /// Which keys are candidates.
@@ -72,8 +76,8 @@ pub(crate) enum Selection {
     All,
     /// Those with an expiry.
     Volatile,
-    /// Those up to a version that were read.
-    ReadUpTo(Version),
+    /// Those up to a version whose [`Candidate::reads`] are above a number.
+    ReadUpTo(Version, u8),
 }
 
 /// Goes round and round through the pages of all slots.
@@ -102,6 +106,34 @@ impl LocalKvStore {
         }
     }
 
+    /// Begins or ends counting how often keys are read. A change looks at every record.
+    pub(crate) fn count_reads(&self, counts: bool) {
+        for (cell, seed) in self.slots.iter().zip(0..) {
+            let mut table = cell.lock();
+            if table.extras.frequencies().is_some() != counts {
+                table.records.iter().for_each(Record::forget_read);
+                table.extras.set_frequencies(counts.then(|| FrequencySketch::new(seed)));
+            }
+        }
+    }
+
+    /// The [`Candidate::reads`] of a key that is live here. They stay as they are, but the record is not reverted.
+    pub(crate) fn frequency(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<u8> {
+        let table = self.slots[slot.as_usize()].lock();
+        let record = table.newest(self.hashed(key)).filter(|record| record.is_live(now))?;
+        record.mark_observed();
+        Some(self.reads(&table, record, now))
+    }
+
+    fn reads(&self, table: &SlotTable, record: &Record, now: UnixMs) -> u8 {
+        match table.extras.frequencies() {
+            Some(sketch) => {
+                sketch.borrow().estimate(self.hashed(record.key()).hash, record.version().hlc().wall(), now)
+            }
+            None => record.was_read().into(),
+        }
+    }
+
     /// The memory of all keys that have values; 0 if the node has never had a limit.
     #[must_use]
     pub fn used_bytes(&self) -> usize {
@@ -122,6 +154,7 @@ impl LocalKvStore {
         &self,
         cursor: &mut EvictionCursor,
         (selection, forgets_reads): (Selection, bool),
+        now: UnixMs,
         found: &mut Vec<Candidate>,
     ) -> usize {
         let EvictionCursor { slot, position } = *cursor;
@@ -130,23 +163,29 @@ impl LocalKvStore {
         if table.stats.live == 0 || matches!(selection, Selection::Volatile) && !table.stats.has_expiries() {
             return 0;
         }
-        let (records, next) = select_page(&table, position, &self.context(slot, UnixMs::default()));
-        *cursor = next.map_or(*cursor, |position| EvictionCursor { slot, position });
-        for record in records.iter().filter(|record| !record.is_tombstone()) {
-            let (version, expires_at, was_read) = (record.version(), record.expires_at(), record.was_read());
+        let visit = |record: &Record| {
             let is_selected = match selection {
                 Selection::All => true,
-                Selection::Volatile => expires_at.is_some(),
-                Selection::ReadUpTo(limit) => was_read && version <= limit,
+                Selection::Volatile => record.expires_at().is_some(),
+                Selection::ReadUpTo(limit, reads) => {
+                    record.version() <= limit && self.reads(&table, record, now) > reads
+                }
             };
-            if is_selected && Database::of(record.key()) != Database::INTERNAL {
-                let key = Bytes::copy_from_slice(record.key());
-                found.push(Candidate { key, version, expires_at, bytes: used_bytes(record), was_read });
+            if is_selected && !record.is_tombstone() && Database::of(record.key()) != Database::INTERNAL {
+                let (version, bytes, reads) = (record.version(), used_bytes(record), self.reads(&table, record, now));
+                found.push(Candidate { slot, record: record.clone(), version, bytes, reads });
             }
             if forgets_reads {
                 record.forget_read();
             }
+        };
+        if table.records.len() <= WHOLE_SLOT_RECORDS_MAX {
+            table.records.iter().for_each(visit);
+            return table.records.len();
         }
+        let (records, next) = select_page(&table, position, &self.context(slot, now));
+        *cursor = next.map_or(*cursor, |position| EvictionCursor { slot, position });
+        records.iter().copied().for_each(visit);
         records.len()
     }
 }

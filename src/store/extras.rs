@@ -1,6 +1,9 @@
 //! What only some slots need. It is behind a pointer, since a slot has to fit into a cache line.
 
+use std::cell::RefCell;
+
 use super::eviction::SlotUsage;
+use super::frequency::FrequencySketch;
 use super::record::Record;
 use crate::database::Database;
 use crate::version::Version;
@@ -23,37 +26,58 @@ pub(super) struct ExtraCounts {
 }
 
 /// Nothing, until a slot is flushed, loses a tombstone, or gets a collection or a key of another database, or
-/// until memory is counted.
+/// until memory or reads are counted.
 #[derive(Default)]
-pub(super) struct Extras(Option<Box<(MinVersions, ExtraCounts, Option<SlotUsage>)>>);
+pub(super) struct Extras(Option<Box<Fields>>);
+
+#[derive(Default)]
+struct Fields {
+    min_versions: MinVersions,
+    counts: ExtraCounts,
+    usage: Option<SlotUsage>,
+    /// A lookup changes it, and only borrows its slot.
+    frequencies: Option<RefCell<FrequencySketch>>,
+}
 
 impl Extras {
     pub(super) fn min_versions(&self) -> MinVersions {
-        self.0.as_ref().map(|extras| extras.0).unwrap_or_default()
+        self.0.as_ref().map(|extras| extras.min_versions).unwrap_or_default()
     }
 
     pub(super) fn min_versions_mut(&mut self) -> &mut MinVersions {
-        &mut self.0.get_or_insert_default().0
+        &mut self.0.get_or_insert_default().min_versions
     }
 
     pub(super) fn counts(&self) -> ExtraCounts {
-        self.0.as_ref().map(|extras| extras.1).unwrap_or_default()
+        self.0.as_ref().map(|extras| extras.counts).unwrap_or_default()
     }
 
     pub(super) fn reset_counts(&mut self) {
-        self.0.get_or_insert_default().1 = ExtraCounts::default();
+        self.0.get_or_insert_default().counts = ExtraCounts::default();
         if let Some(usage) = self.usage() {
             usage.clear();
+        }
+        if let Some(sketch) = self.frequencies() {
+            sketch.borrow_mut().clear();
         }
     }
 
     #[inline]
+    pub(super) fn frequencies(&self) -> Option<&RefCell<FrequencySketch>> {
+        self.0.as_ref()?.frequencies.as_ref()
+    }
+
+    pub(super) fn set_frequencies(&mut self, sketch: Option<FrequencySketch>) {
+        self.0.get_or_insert_default().frequencies = sketch.map(RefCell::new);
+    }
+
+    #[inline]
     pub(super) fn usage(&mut self) -> Option<&mut SlotUsage> {
-        self.0.as_mut()?.2.as_mut()
+        self.0.as_mut()?.usage.as_mut()
     }
 
     pub(super) fn set_usage(&mut self, usage: SlotUsage) {
-        self.0.get_or_insert_default().2 = Some(usage);
+        self.0.get_or_insert_default().usage = Some(usage);
     }
 
     /// Counts a record that comes (1) or goes (-1), if it has a value. Returns whether it has.
@@ -62,7 +86,7 @@ impl Extras {
         if record.is_tombstone() {
             return false;
         }
-        let (counts, database) = (&mut self.0.get_or_insert_default().1, Database::of(record.key()));
+        let (counts, database) = (&mut self.0.get_or_insert_default().counts, Database::of(record.key()));
         if record.is_collection() {
             counts.collections = counts.collections.strict_add_signed(change);
         }

@@ -30,6 +30,7 @@ mod external;
 mod extras;
 mod feed;
 mod flush;
+mod frequency;
 mod header;
 mod intents;
 mod journal;

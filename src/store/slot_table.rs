@@ -40,8 +40,23 @@ impl SlotTable {
     #[inline]
     pub(super) fn look_up(&self, key: HashedKey<'_>, now: UnixMs) -> Lookup<'_> {
         let Some(record) = self.newest(key) else { return self.missing() };
-        record.mark_read();
+        if !record.was_read() {
+            match self.extras.frequencies() {
+                None => record.mark_read(),
+                Some(_) => self.count_read(record, key.hash, now),
+            }
+        }
         if record.is_live(now) { Lookup::Live(record) } else { Lookup::Tombstone { version: record.version() } }
+    }
+
+    /// Counts a read for LFU. The record is not marked as read, so that the next read comes here, too.
+    #[cold]
+    #[inline(never)]
+    fn count_read(&self, record: &Record, hash: u64, now: UnixMs) {
+        record.mark_observed();
+        if let Some(sketch) = self.extras.frequencies() {
+            sketch.borrow_mut().count(hash, record.version().hlc().wall(), now, self.records.len());
+        }
     }
 
     /// How many keys of a database have a value, expired or not.

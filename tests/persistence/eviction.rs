@@ -47,6 +47,27 @@ async fn lru_keeps_what_is_read_and_leaves_equal_replicas_without_tombstones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lfu_keeps_what_was_read_often_while_many_keys_are_read_once() {
+    for (nodes, policy) in
+        [(1, MaxmemoryPolicy::AllKeysLfu), (3, MaxmemoryPolicy::AllKeysLfu), (1, MaxmemoryPolicy::AllKeysLru)]
+    {
+        let cluster = start(nodes, policy).await;
+        let frequent = fill(&cluster, 0).await;
+        for key in frequent.iter().cycle().take(3_000) {
+            cluster.get(0, key).await;
+        }
+        for round in 1..55 {
+            for key in fill(&cluster, round).await {
+                cluster.get(0, &key).await;
+            }
+        }
+        let kept = frequent.iter().filter(|key| cluster.value_at(0, key).is_some()).count();
+        assert_eq!(kept, if policy.is_lfu() { 10 } else { 0 }, "{nodes} nodes, {policy}");
+        assert!(used(&cluster, 0) <= LIMIT);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_evicted_key_does_not_return_older_from_a_node_that_was_away() {
     let cluster = start(3, MaxmemoryPolicy::AllKeysRandom).await;
     assert!(cluster.set(2, "k", "old").await.is_done());
@@ -67,7 +88,12 @@ async fn an_evicted_key_does_not_return_older_from_a_node_that_was_away() {
 
 #[tokio::test(start_paused = true)]
 async fn volatile_policies_evict_only_keys_with_an_expiry_and_then_the_node_is_full() {
-    for policy in [MaxmemoryPolicy::VolatileTtl, MaxmemoryPolicy::VolatileLru, MaxmemoryPolicy::VolatileRandom] {
+    for policy in [
+        MaxmemoryPolicy::VolatileTtl,
+        MaxmemoryPolicy::VolatileLru,
+        MaxmemoryPolicy::VolatileLfu,
+        MaxmemoryPolicy::VolatileRandom,
+    ] {
         let cluster = start(3, policy).await;
         let (mut lasting, volatile) = (Vec::new(), [fill(&cluster, 100).await, fill(&cluster, 101).await].concat());
         for (number, key) in volatile.iter().enumerate() {

@@ -79,7 +79,7 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             SettingChange::Disk(change) => change_disk(server, change),
             SettingChange::Limit(limit, value) => limit.set(value),
             SettingChange::Maxmemory(bytes) => server.store.replica.set_maxmemory(bytes),
-            SettingChange::MaxmemoryPolicy(policy) => server.store.replica.memory.set_policy(policy),
+            SettingChange::MaxmemoryPolicy(policy) => server.store.replica.set_maxmemory_policy(policy),
         }
     }
     Ok(waiting.unwrap_or_else(|| context.ok()))

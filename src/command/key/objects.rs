@@ -1,11 +1,17 @@
 //! OBJECT and MEMORY: how a value is stored.
 //!
 //! A value is stored as plain bytes, so OBJECT ENCODING replies with the encoding that Redis would choose for these
-//! bytes after a SET. A read writes nothing, so that CPU cores need not exchange cache lines for it. How often and how
-//! recently a key was used is therefore unknown, and the reply is an error rather than an invented number.
+//! bytes after a SET. A record has no room for the time of its last read, so the reply to OBJECT IDLETIME is an error
+//! rather than an invented number.
 
+use std::sync::Arc;
+
+use crate::codec::reply;
+use crate::command::catalog::table;
+use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::ring::Slot;
 
 use super::read_query::ReadQuery;
 
@@ -19,6 +25,32 @@ pub(crate) fn encoding(value: &[u8]) -> &'static str {
         0..=EMBEDDED_BYTES_MAX => "embstr",
         _ => "raw",
     }
+}
+
+/// OBJECT FREQ key: the counter of this node's copy, which the command leaves as it is; 0 if only other nodes have one.
+pub(crate) fn frequency(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let (store, key) = (&context.server.store, context.request.arg(2));
+    if !store.replica.memory.policy().is_lfu() {
+        return context.read_one(table::resolve(context.request.args())?).expect("it reads one key");
+    }
+    let slot = Slot::of_key(key);
+    if context.batch.has_write_of(slot) {
+        return Ok(Flow::Barrier);
+    }
+    if let Some(counter) = store.replica.store.frequency(slot, key, context.now) {
+        return Ok(context.integer(counter.into()));
+    }
+    let (store, key) = (Arc::clone(store), context.request.bytes(2));
+    let (quorum, protocol) = (context.state.quorum, context.state.protocol);
+    Ok(Flow::task(async move {
+        let mut out = Vec::new();
+        match store.read_all(quorum, &[key]).await.map(|mut records| records.pop().flatten()) {
+            Ok(Some(record)) if record.value.is_some() => reply::integer(&mut out, 0),
+            Ok(_) => reply::null(&mut out, protocol),
+            Err(error) => reply::error(&mut out, &error.to_string()),
+        }
+        out
+    }))
 }
 
 /// MEMORY USAGE key [SAMPLES count]. A string needs no sampling.
@@ -77,6 +109,16 @@ mod tests {
         );
         assert_eq!(bench.ask("OBJECT IDLETIME k"), "-ERR Idle time not tracked: a read leaves no trace here.\r\n");
         assert_eq!(bench.ask("OBJECT REFCOUNT k"), ":1\r\n");
+    }
+
+    #[test]
+    fn with_lfu_reads_are_counted_across_writes_and_asking_is_not() {
+        let mut bench = TestBench::single_node();
+        assert_eq!(bench.ask("CONFIG SET maxmemory-policy volatile-lfu"), "+OK\r\n");
+        for (request, expected) in [("SET k v", 5), ("OBJECT FREQ k", 5), ("GET k", 6), ("SET k longer", 6)] {
+            bench.ask(request);
+            assert_eq!(bench.ask("OBJECT FREQ k"), format!(":{expected}\r\n"), "{request}");
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //!
 //! * **By a horizon**, for `allkeys-*` with several replicas. It is a committed flush marker in the past: what was last
 //!   written before it is gone and refused everywhere, without a tombstone or a message per key. For LRU, old keys that
-//!   were read are written again just before.
+//!   were read are written again just before; for LFU, those that are read more often than a quarter of all keys.
 //! * **By deletes** otherwise. Each is an update that depends on the version, so it never removes a newer write. LRU is
 //!   the clock algorithm: a key that was read since the last round stays.
 
@@ -23,16 +23,16 @@ use crate::codec::Protocol;
 use crate::config::MaxmemoryPolicy;
 use crate::peer::{Feature, PeerMessage, PeerReply, PeerRequest};
 use crate::ring::{SLOT_COUNT, Slot};
-use crate::store::{Candidate, EvictionCursor, Selection};
+use crate::store::{Candidate, EvictionCursor, KeyEditor, Record, Selection};
 
-use choice::{choose_horizon, choose_victims};
+use choice::{choose_horizon, choose_victims, reads_to_keep};
 
 /// How often the memory is compared with the limit, and how often while there is nothing to evict.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const EXHAUSTED_INTERVAL: Duration = Duration::from_millis(500);
 /// Records and slots that are looked at before other tasks run, and once more for each percent above the limit.
-const STEP_RECORDS: usize = 4096;
-const STEP_FACTOR_MAX: usize = 16;
+const STEP_RECORDS: usize = 2048;
+const STEP_FACTOR_MAX: usize = 32;
 /// Candidates among which keys are chosen to be deleted, and from which a horizon is estimated.
 const DELETE_SAMPLE: usize = 256;
 const HORIZON_SAMPLE: usize = 2048;
@@ -72,8 +72,7 @@ pub(super) async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate
             memory.changed.notified().await;
             continue;
         }
-        let is_of_all = matches!(policy, MaxmemoryPolicy::AllKeysLru | MaxmemoryPolicy::AllKeysRandom);
-        let has_succeeded = match is_of_all {
+        let has_succeeded = match policy.covers_all_keys() {
             true if replica.topology.quorum.replicas > 1 => evictor.raise_horizon(policy).await,
             true => evictor.delete_keys(Selection::All, policy).await,
             false => evictor.delete_keys(Selection::Volatile, policy).await,
@@ -108,12 +107,12 @@ impl Evictor {
 
     /// The next `count` candidates or some more; fewer if there are no more in all slots.
     async fn sample(&mut self, selection: (Selection, bool), count: usize) -> Vec<Candidate> {
-        let mut sample = Vec::new();
+        let (mut sample, now) = (Vec::new(), self.store.replica.wall.now());
         // A slot that was begun is visited again.
         let mut slots_left = SLOT_COUNT + u16::from(self.cursor != EvictionCursor::at(self.cursor.slot));
         while sample.len() < count && slots_left > 0 {
             let slot = self.cursor.slot;
-            let records = self.store.replica.store.find_candidates(&mut self.cursor, selection, &mut sample);
+            let records = self.store.replica.store.find_candidates(&mut self.cursor, selection, now, &mut sample);
             slots_left -= u16::from(self.cursor.slot != slot);
             self.pace(records).await;
         }
@@ -130,7 +129,11 @@ impl Evictor {
                 return false;
             }
             choose_victims(&mut sample, policy, self.bytes_above(DELETE_TARGET));
-            let Some(deleted) = self.change(sample, "DELETE").await else { return false };
+            let deleted = match self.delete_locally(&sample) {
+                0 => self.change(sample, "DELETE").await,
+                deleted => Some(deleted),
+            };
+            let Some(deleted) = deleted else { return false };
             replica.memory.evicted_keys.fetch_add(deleted as u64, Ordering::Relaxed);
             replica.memory.is_exhausted.store(false, Ordering::Relaxed);
             self.apply_horizon().await;
@@ -143,9 +146,31 @@ impl Evictor {
         true
     }
 
+    /// Deletes keys without the cost of updates, as far as they have no other replica and no events to publish. Returns
+    /// how many.
+    fn delete_locally(&self, keys: &[Candidate]) -> usize {
+        let (store, replica) = (&self.store, &self.store.replica);
+        if !replica.is_disk_well() || replica.subscriptions.events.active().is_some() {
+            return 0;
+        }
+        let now = replica.wall.now();
+        let delete = |&Candidate { slot, ref record, version, .. }| {
+            replica.store.edit(slot, now, |editor| {
+                let is_due = store.is_only_replica(slot)
+                    && editor.look_up(record.key()).live().map(Record::version) == Some(version);
+                if is_due {
+                    editor.stamp_and_write(record.key(), None, None, |newest| store.stamp_above(newest, now));
+                }
+                usize::from(is_due)
+            })
+        };
+        keys.iter().map(delete).sum()
+    }
+
     /// Sends REVICT for each key. Returns how many have changed; `None` if all updates have failed.
     async fn change(&self, keys: Vec<Candidate>, action: &'static str) -> Option<usize> {
-        let update = |Candidate { key, version, .. }| {
+        let update = |Candidate { record, version, .. }| {
+            let key = Bytes::copy_from_slice(record.key());
             let words = vec!["REVICT".into(), key, Bytes::copy_from_slice(&version.to_text()), action.into()];
             (self.parse)(words, Protocol::Resp2).expect("REVICT is an update")
         };
@@ -158,8 +183,8 @@ impl Evictor {
     async fn raise_horizon(&mut self, policy: MaxmemoryPolicy) -> bool {
         let replica = Arc::clone(&self.store.replica);
         let is_kept = self.kept_at.is_some_and(|at| at.elapsed() < KEEP_VALID || !replica.is_at_memory_limit());
-        if policy == MaxmemoryPolicy::AllKeysLru && !is_kept && self.bytes_above(KEEP_FROM) > 0 {
-            self.keep_read_keys().await;
+        if policy != MaxmemoryPolicy::AllKeysRandom && !is_kept && self.bytes_above(KEEP_FROM) > 0 {
+            self.keep_read_keys(policy).await;
         }
         if !replica.is_at_memory_limit() {
             return true;
@@ -173,16 +198,18 @@ impl Evictor {
     }
 
     /// Writes the keys again that were read here and that the next horizon may pass. One that fails is evicted.
-    async fn keep_read_keys(&mut self) {
+    async fn keep_read_keys(&mut self, policy: MaxmemoryPolicy) {
         let replica = Arc::clone(&self.store.replica);
         let mut sample = self.sample((Selection::All, false), HORIZON_SAMPLE).await;
         let Some(limit) = choose_horizon(&mut sample, self.bytes_above(KEEP_TARGET), replica.store.used_bytes()) else {
             return;
         };
+        let (selection, now) = (Selection::ReadUpTo(limit, reads_to_keep(&mut sample, policy)), replica.wall.now());
+        drop(sample);
         let first = EvictionCursor::at(self.cursor.slot);
         let (mut cursor, mut keys, mut is_done) = (first, Vec::new(), false);
         while !is_done && self.bytes_above(KEEP_UNTIL) == 0 {
-            self.pace(replica.store.find_candidates(&mut cursor, (Selection::ReadUpTo(limit), false), &mut keys)).await;
+            self.pace(replica.store.find_candidates(&mut cursor, (selection, false), now, &mut keys)).await;
             is_done = cursor == first;
             if is_done || keys.len() >= DELETE_SAMPLE {
                 is_done |= self.change(std::mem::take(&mut keys), "KEEP").await.is_none();
