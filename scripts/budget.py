@@ -7,6 +7,7 @@ neither the instructions that the kernel executes for the process nor the cost o
   local-set, local-get    A single node with one worker thread and 100,000 keys. In each round, 50 clients send 16 commands each
                           (16-byte keys, 64-byte values) over TCP and wait for the 16 replies. The keys come in a fixed
                           pseudo-random order. Everything from epoll to the write of the replies is counted.
+  limited-get             As local-get, for a user who may only read, and only keys with a prefix. The difference is the cost of ACL.
   decode-set, decode-get  The part of these figures that `RequestDecoder::decode_up_to` and the functions that it calls take: from
                           received bytes to a request with its arguments.
   coordinator-set         The same SETs, sent to one of three nodes with N=3 W=2, which has a copy of every key itself. Only this
@@ -66,13 +67,14 @@ BACKGROUND = tuple(
     )
 )
 DECODER = "ringkv::codec::request_decoder::RequestDecoder::decode_up_to"
-MEASURES = ("decode-set", "decode-get", "local-set", "local-get", "coordinator-set")
+MEASURES = ("decode-set", "decode-get", "local-set", "local-get", "limited-get", "coordinator-set")
 # The profile of each measure, and the function whose instructions count (`None`: the whole profile).
 SOURCES = {
     "decode-set": ("local-set", DECODER),
     "decode-get": ("local-get", DECODER),
     "local-set": ("local-set", None),
     "local-get": ("local-get", None),
+    "limited-get": ("limited-get", None),
     "coordinator-set": ("coordinator-set", None),
 }
 
@@ -289,13 +291,15 @@ class Cluster:
         """The logs of all nodes."""
         return "".join(node.log.read_text() for node in self.nodes)
 
-    def profiles(self, commands: list[str]) -> list[list[Path]]:
+    def profiles(self, commands: list[str], is_limited: bool) -> list[list[Path]]:
         """Runs the load of each command. Returns its profiles, one for each time that it was counted."""
         counted, order = self.nodes[0], random.Random(5)
         if counted.ask(b"CONFIG SET slowlog-log-slower-than -1\r\n") != b"+OK\r\n":
             sys.exit("budget.py: the slow log cannot be switched off")
         clients = Clients(counted.port)
         clients.fill()
+        if is_limited and counted.ask(b"ACL SETUSER default resetkeys ~key:* -@all +@read +ping +wait\r\n") != b"+OK\r\n":
+            sys.exit("budget.py: the user cannot be limited")
         counted.send_to_valgrind("instrumentation", "on")
         found = []
         for command in commands:
@@ -427,13 +431,13 @@ def percent(more: float, less: float) -> str:
 def collect_profiles(arguments: argparse.Namespace, names: set[str]) -> dict[str, list[Profile]]:
     """Starts the clusters that these profiles need, and takes the profiles."""
     profiles = {}
-    for count, kind in ((1, "local"), (3, "coordinator")):
+    for count, kind in ((1, "local"), (1, "limited"), (3, "coordinator")):
         wanted = [command for command in ("set", "get") if f"{kind}-{command}" in names]
         if not wanted:
             continue
         with Cluster(arguments.binary, count, arguments.directory) as cluster:
             cluster.start()
-            for command, paths in zip(wanted, cluster.profiles(wanted)):
+            for command, paths in zip(wanted, cluster.profiles(wanted, is_limited=kind == "limited")):
                 name = f"{kind}-{command}"
                 profiles[name] = [Profile(path) for path in paths]
                 if arguments.keep:

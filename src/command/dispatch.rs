@@ -99,9 +99,9 @@ pub(crate) fn dispatch(
         Err(error) => return dispatch_unknown(error, server, state, request, batch),
     };
     let is_restricted =
-        state.login.needs_check() | state.transaction.is_some() | state.subscriber.is_some() | batch.checks_writes;
+        state.may_qualify | state.transaction.is_some() | state.subscriber.is_some() | batch.checks_writes;
     let mut context = Context { server, client, state, request, slot, resume_at: from, now, batch };
-    if is_restricted | context.state.may_qualify
+    if (is_restricted || context.state.login.needs_check() && !context.state.login.has_shortcut(spec.id, request))
         && let Some(flow) = dispatch_restricted(spec, &mut context)
     {
         return flow;

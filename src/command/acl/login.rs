@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use crate::codec::Request;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::catalog::table;
 use crate::command::client::client_registry::Client;
@@ -13,6 +14,7 @@ use crate::command::errors::CommandError;
 use crate::database::name_of;
 
 use super::permissions::{Denial, Permissions};
+use super::shortcuts::Shortcuts;
 use super::user::hash;
 use super::users::{Account, Users};
 
@@ -39,6 +41,8 @@ pub(crate) struct Login {
     generation: u64,
     /// False if every command is allowed. This is all that the dispatcher looks at then.
     needs_check: bool,
+    /// Only for a user with limited permissions, once the connection may be served.
+    shortcuts: Option<Arc<Shortcuts>>,
 }
 
 impl Login {
@@ -51,10 +55,12 @@ impl Login {
     }
 
     fn new(account: Arc<Account>, authentication: Authentication, generation: u64) -> Self {
-        let needs_check = authentication == Authentication::Missing
-            || generation == BEFORE_LOADING
-            || !account.user.permissions.root.is_unlimited();
-        Self { account, authentication, generation, needs_check }
+        let is_admitted = authentication != Authentication::Missing && generation != BEFORE_LOADING;
+        let root = &account.user.permissions.root;
+        let needs_check = !is_admitted || !root.is_unlimited();
+        let shortcuts = (is_admitted && needs_check)
+            .then(|| Arc::clone(account.shortcuts.get_or_init(|| Arc::new(Shortcuts::of(root)))));
+        Self { account, authentication, generation, needs_check, shortcuts }
     }
 
     pub(super) fn name(&self) -> &[u8] {
@@ -64,6 +70,12 @@ impl Login {
     #[inline]
     pub(in crate::command) fn needs_check(&self) -> bool {
         self.needs_check
+    }
+
+    /// Whether a request in database 0 is known to pass that check.
+    #[inline]
+    pub(in crate::command) fn has_shortcut(&self, id: CommandId, request: &Request<'_>) -> bool {
+        self.shortcuts.as_ref().is_some_and(|shortcuts| shortcuts.allow(id, request))
     }
 
     /// Whether the client has logged in, or connected while that was not necessary.

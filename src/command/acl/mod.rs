@@ -14,6 +14,7 @@ mod permissions;
 mod replication;
 mod rule;
 mod selector;
+mod shortcuts;
 #[cfg(test)]
 mod tests;
 mod user;

@@ -24,6 +24,14 @@ impl Access {
             CommandId::Get => Self { read: true, write: false },
             CommandId::Set => Self { read: has_option(3, b"get"), write: true },
             CommandId::BitField => Self { read: true, write: has_option(2, b"set") || has_option(2, b"incrby") },
+            _ => Self::at_most(id, flags),
+        }
+    }
+
+    /// As [`Self::needed`], whatever the arguments are.
+    fn at_most(id: CommandId, flags: &[&str]) -> Self {
+        match id {
+            CommandId::Set | CommandId::BitField => Self::FULL,
             _ => Self {
                 read: flags.contains(&"access"),
                 write: flags.iter().any(|flag| matches!(*flag, "insert" | "update" | "delete")),
@@ -49,10 +57,14 @@ impl Pattern {
         is_word(text).then(|| Self { text: text.to_vec(), is_prefix }).ok_or(RuleError::Syntax)
     }
 
+    fn prefix(&self) -> Option<&[u8]> {
+        self.is_prefix.then(|| &self.text[..self.text.len() - 1])
+    }
+
     fn matches(&self, name: &[u8]) -> bool {
-        match self.is_prefix {
-            true => name.starts_with(&self.text[..self.text.len() - 1]),
-            false => glob::matches(&self.text, name, Case::Sensitive),
+        match self.prefix() {
+            Some(prefix) => name.starts_with(prefix),
+            None => glob::matches(&self.text, name, Case::Sensitive),
         }
     }
 }
@@ -61,7 +73,7 @@ impl Pattern {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Selector {
     pub(super) commands: CommandRules,
-    all_keys: bool,
+    pub(super) all_keys: bool,
     keys: Vec<(Pattern, Access)>,
     all_channels: bool,
     channels: Vec<Pattern>,
@@ -137,6 +149,18 @@ impl Selector {
             if is_allowed { Ok(()) } else { Err(Denial::Key(position)) }
         })?;
         if matches!(spec.id, CommandId::Sort | CommandId::SortRo) { self.check_sort(&args[2..]) } else { Ok(()) }
+    }
+
+    /// The first prefix among the patterns of keys, or the empty one.
+    pub(super) fn first_prefix(&self) -> &[u8] {
+        self.keys.iter().find_map(|(pattern, _)| pattern.prefix()).unwrap_or_default()
+    }
+
+    /// Whether a command may use all keys with a prefix as `flags` say, whatever its other arguments are.
+    pub(super) fn allows_prefix(&self, prefix: &[u8], id: CommandId, flags: &[&str]) -> bool {
+        self.keys
+            .iter()
+            .any(|(pattern, access)| pattern.prefix() == Some(prefix) && access.covers(Access::at_most(id, flags)))
     }
 
     fn check_channels(&self, id: CommandId, args: &[&[u8]]) -> Result<(), Denial> {

@@ -1,7 +1,7 @@
 //! Tests of rules, of their stored form, and of merging changes. The conformance cases compare the replies with Redis.
 
 use crate::command::catalog::table;
-use crate::command::testing::TestBench;
+use crate::command::testing::{TestBench, request};
 use crate::config::Secret;
 use crate::peer::UserDirectory;
 use crate::ring::NodeNumber;
@@ -9,6 +9,7 @@ use crate::version::{Hlc, Incarnation, Version};
 
 use super::change::Change;
 use super::rule::Author;
+use super::shortcuts::Shortcuts;
 use super::user::{User, hash};
 use super::{DEFAULT_USER, Permissions, Users};
 
@@ -116,4 +117,24 @@ fn the_log_groups_equal_denials_and_is_bounded() {
     );
     bench.ask("ACL LOG RESET");
     assert_eq!(bench.ask("ACL LOG"), "*0\r\n");
+}
+
+#[test]
+fn a_shortcut_allows_nothing_that_the_full_check_denies() {
+    let (mut random, mut taken) = (fastrand::Rng::with_seed(2), 0);
+    for pattern in ["~a*", "%R~a*", "%W~a*", "~abcdefgh*", "~abcdefghi*", "~a?*", "~*"].iter().cycle().take(42) {
+        let mut user = User::default();
+        ["+@all", pattern].iter().try_for_each(|rule| user.apply(rule.as_bytes(), Author::Operator)).unwrap();
+        let permissions = if random.bool() { randomized(user, &mut random) } else { user }.permissions;
+        let shortcuts = Shortcuts::of(&permissions.root);
+        for key in ["a", "b", "abcdefghi", "abcdefghx", "bbcdefghi"] {
+            let requests = request(&format!("any {key} 1 get set store other"));
+            let args: Vec<&[u8]> = requests.first().args().collect();
+            for spec in table::everything().filter(|spec| shortcuts.allow(spec.id, &requests.first())) {
+                assert_eq!(permissions.check(spec, &args, |name| name), Ok(()), "{} {key}: {permissions:?}", spec.name);
+                taken += 1;
+            }
+        }
+    }
+    assert!(taken > 1_000, "{taken}");
 }

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use super::change::Change;
 use super::log::DenialLog;
 use super::rule::{Author, is_word, join_selectors};
+use super::shortcuts::Shortcuts;
 use super::user::{Passwords, User};
 use super::{DEFAULT_USER, file};
 use crate::command::errors::CommandError;
@@ -38,6 +39,8 @@ pub(super) struct Account {
     pub(super) user: User,
     /// The generation in which it was created, which tells it from a deleted user of the same name.
     pub(super) created: u64,
+    /// Made when a connection first needs them.
+    pub(super) shortcuts: OnceLock<Arc<Shortcuts>>,
 }
 
 /// The latest change of a name.
@@ -247,7 +250,10 @@ impl Users {
             if user.uses_requirepass {
                 user.passwords = state.requirepass.clone();
             }
-            state.accounts.insert(name.to_vec(), Arc::new(Account { name: name.to_vec(), user, created }));
+            state.accounts.insert(
+                name.to_vec(),
+                Arc::new(Account { name: name.to_vec(), user, created, shortcuts: OnceLock::new() }),
+            );
         }
         self.changed.notify_waiters();
     }
