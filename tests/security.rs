@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+#[path = "security/dialback.rs"]
+mod dialback;
 #[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
 mod harness;
 #[path = "security/secret.rs"]

@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
 use super::clock_probe::{ClockRequest, ClockSample};
+use super::dialback::{DialbackAnswer, DialbackQuestion, KEY_FIELD};
 use super::link_status::LinkStatusCell;
 use super::reply_reader::{ReadError, ReplyReader};
 use super::secret_proof::Challenge;
@@ -54,7 +55,7 @@ pub(super) async fn dial(
     let mut connection = within(timeout, Connection::open(link.address(), options)).await?;
     let secret = within(timeout, connection.prove_secret(link)).await?;
     let mut hello = Vec::new();
-    Hello { secret, ..link.node().hello() }.encode(&mut hello);
+    Hello { secret, ..link.node().hello() }.encode_with(&[[KEY_FIELD, &link.renew_dialback_key()]], &mut hello);
     let request = ClockRequest::start();
     let frame = within(timeout, connection.ask(&hello)).await?;
     let (changes, hello_reply) = (HelloReply::users_in(&frame), HelloReply::from_frame(frame)?);
@@ -64,6 +65,16 @@ pub(super) async fn dial(
         users.merge(&changes).map_err(HandshakeError::Malformed)?;
     }
     Ok((connection, hello_reply, clock))
+}
+
+/// Puts a question to the peer of `link`, on a connection of its own.
+pub(super) async fn dial_back(
+    link: &LinkStatusCell,
+    options: &LinkOptions,
+    question: &DialbackQuestion,
+) -> Result<DialbackAnswer, ConnectError> {
+    let reply = Connection::open(link.address(), options).await?.ask(&question.encode()).await?;
+    Ok(DialbackAnswer::from_frame(&reply)?)
 }
 
 async fn within<T>(timeout: Duration, phase: impl Future<Output = Result<T, ConnectError>>) -> Result<T, ConnectError> {

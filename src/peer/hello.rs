@@ -60,12 +60,18 @@ pub struct Hello {
 impl Hello {
     /// Appends the message as a command to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with(&[], out);
+    }
+
+    /// As [`Self::encode`], with further fields that are about the connection.
+    pub(super) fn encode_with(&self, further: &[[&[u8]; 2]], out: &mut Vec<u8>) {
         let capability_fields = if self.capabilities.exceed_protocol_5() { 2 } else { 0 };
         let fields = 8
             + capability_fields
             + usize::from(self.secret.is_some())
             + usize::from(self.topology.is_some())
-            + self.settings.len();
+            + self.settings.len()
+            + further.len();
         reply::array(out, 1 + 2 * fields);
         reply::bulk(out, HELLO_COMMAND.as_bytes());
         reply::bulk(out, b"protocol");
@@ -97,6 +103,9 @@ impl Hello {
         if let Some(topology) = &self.topology {
             reply::bulk(out, b"topology");
             reply::bulk(out, topology);
+        }
+        for word in further.as_flattened() {
+            reply::bulk(out, word);
         }
         for (name, value) in &self.settings {
             reply::bulk(out, format!("{SETTING_PREFIX}{name}").as_bytes());

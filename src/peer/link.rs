@@ -19,7 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::backoff::Backoff;
 use super::clock_probe::{self, ClockSample};
-use super::dial::{Connection, dial};
+use super::dial::{Connection, dial, dial_back};
+use super::dialback::{Dialback, DialbackQuestion};
 use super::health::TICKS_PER_TIMEOUT;
 use super::link_status::LinkStatusCell;
 use super::links::PeerLink;
@@ -113,6 +114,7 @@ impl TcpLink {
                 backoff.link_closed(opened.elapsed());
             }
         }
+        self.status_cell.forget_dialback_key();
     }
 
     fn open(&self, hello_reply: &HelloReply, clock: ClockSample) {
@@ -354,6 +356,12 @@ impl PeerLink for TcpLink {
     fn status(&self) -> LinkStatus {
         let liveness = self.pipeline.lock().as_ref().map(Pipeline::liveness);
         self.status_cell.status(liveness, self.options.tick(&self.status_cell))
+    }
+
+    fn dial_back<'a>(&'a self, question: &'a DialbackQuestion) -> Option<Dialback<'a>> {
+        Some(Box::pin(async {
+            dial_back(&self.status_cell, &self.options, question).await.map_err(|error| error.to_string())
+        }))
     }
 
     fn can_piggyback(&self) -> bool {

@@ -9,11 +9,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use subtle::ConstantTimeEq;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::clock_probe::{ClockFilter, ClockSample};
+use super::dialback::{DialbackKey, new_key};
 use super::health::Liveness;
 use super::{Health, HelloReply, LinkState, LinkStatus, LocalNode};
 use crate::ring::NodeNumber;
@@ -38,6 +40,8 @@ pub struct LinkStatusCell {
     redial: Notify,
     /// Whether the latest handshake has shown the peer to be a release that has the secret but knows no proof of it.
     needs_secret: AtomicBool,
+    /// The key of the latest connection, until that ends.
+    dialback_key: Mutex<Option<DialbackKey>>,
 }
 
 struct LinkHistory {
@@ -65,6 +69,7 @@ impl LinkStatusCell {
             history: Mutex::new(history),
             redial: Notify::new(),
             needs_secret: AtomicBool::new(false),
+            dialback_key: Mutex::default(),
         }
     }
 
@@ -94,6 +99,18 @@ impl LinkStatusCell {
 
     pub(super) fn incarnation(&self) -> Incarnation {
         Incarnation::new(self.packed_state.load(Ordering::Acquire) & !(UP | SUSPECT))
+    }
+
+    pub(super) fn renew_dialback_key(&self) -> DialbackKey {
+        *self.dialback_key.lock().insert(new_key())
+    }
+
+    pub(super) fn forget_dialback_key(&self) {
+        *self.dialback_key.lock() = None;
+    }
+
+    pub(super) fn has_dialback_key(&self, key: &DialbackKey) -> bool {
+        self.dialback_key.lock().is_some_and(|own| own.ct_eq(key).into())
     }
 
     pub(super) fn needs_secret(&self) -> bool {

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::dialback::{Dialback, DialbackKey, DialbackQuestion};
 use super::link_status::LinkStatusCell;
 use super::values::ValueTransfer;
 use super::{
@@ -51,6 +52,12 @@ pub trait PeerLink: Send + Sync + 'static {
     /// As [`NodeCommunicator::is_fetching_value`].
     fn is_fetching_value(&self) -> bool {
         false
+    }
+
+    /// As [`NodeCommunicator::dial_back`]. A link in memory has no address.
+    fn dial_back<'a>(&'a self, question: &'a DialbackQuestion) -> Option<Dialback<'a>> {
+        let _ = question;
+        None
     }
 
     /// Keeps the link up until `cancel`, or until this node has crashed.
@@ -155,6 +162,14 @@ impl<L: PeerLink> NodeCommunicator for PeerLinks<L> {
             self.joined.replace(joined);
             tasks.spawn(link);
         }
+    }
+
+    fn dial_back<'a>(&'a self, to: NodeNumber, question: &'a DialbackQuestion) -> Option<Dialback<'a>> {
+        self.find(to)?.dial_back(question)
+    }
+
+    fn has_dialled(&self, to: NodeNumber, key: &DialbackKey) -> bool {
+        self.find(to).is_some_and(|link| link.status_cell().has_dialback_key(key))
     }
 
     fn peer_accepted(&self, peer: AcceptedPeer) {

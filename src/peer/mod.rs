@@ -38,6 +38,7 @@ mod batched_writes;
 mod clock_probe;
 mod conditional_writes;
 mod dial;
+mod dialback;
 mod digest;
 mod disk_request;
 mod exchange;
@@ -83,6 +84,7 @@ use bytes::Bytes;
 
 pub use batched_writes::BatchedWrite;
 pub use conditional_writes::ConditionalWrite;
+pub use dialback::{Dialback, DialbackAnswer, DialbackKey, DialbackQuestion};
 pub use digest::{Digest, DigestScope, DigestState};
 pub use disk_request::{DiskReport, DiskRequest, LogState};
 pub use exchange::{Exchange, LinkFault, PeerResponse};
@@ -256,6 +258,18 @@ pub trait NodeCommunicator: Send + Sync + 'static {
     /// Notes that a peer has connected to this node, which decides whether it may be sent the secret itself.
     fn peer_accepted(&self, peer: AcceptedPeer) {
         let _ = peer;
+    }
+
+    /// Asks at the address of `to`, without a time limit, whether a connection is its own; `None` if it has no address.
+    fn dial_back<'a>(&'a self, to: NodeNumber, question: &'a DialbackQuestion) -> Option<Dialback<'a>> {
+        let _ = (to, question);
+        None
+    }
+
+    /// Whether this node's connection to `to` has this key.
+    fn has_dialled(&self, to: NodeNumber, key: &DialbackKey) -> bool {
+        let _ = (to, key);
+        false
     }
 
     /// The health of `to`: one atomic load. Down exactly when the link is.

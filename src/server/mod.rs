@@ -171,7 +171,8 @@ impl Node {
         });
         let writer = writer.transpose()?;
         // The users are read only from a directory that has been locked and accepted.
-        runtime_config.users.load(&replica.config, settings.disk().map(|disk| disk.dir).as_deref())?;
+        let has_peers = replica.topology.members().len() > 1;
+        runtime_config.users.load(&replica.config, settings.disk().map(|disk| disk.dir).as_deref(), has_peers)?;
         replica.set_maxmemory(settings.maxmemory);
         let replica = Arc::new(replica);
         let link_tls = tls.clone().filter(|_| settings.tls_replication);

@@ -2,7 +2,7 @@
 
 use super::Session;
 use super::admission::{decode_limits, is_unauthenticated};
-use crate::command::KillToken;
+use crate::command::{KillToken, confirm_peer};
 use crate::peer::HELLO_COMMAND;
 
 impl Session {
@@ -28,6 +28,14 @@ impl Session {
         let stays_open = self.state.refresh_login(users, &self.client);
         if self.state.authenticated != was_authenticated {
             self.requests.set_limits(decode_limits(&self.server, &self.state), is_unauthenticated(&self.state));
+        }
+        // A handshake that is under way gets the verdict as its reply.
+        if let Some(claim) = &mut self.state.claim
+            && let Err(error) = confirm_peer(&self.server, claim).await
+            && self.state.peer.is_some()
+        {
+            tracing::warn!(address = %self.client.address, %error, "closed the connection of a peer");
+            return false;
         }
         stays_open
     }

@@ -12,7 +12,7 @@ use crate::harness::{Cluster, FakePeer, RawClient, Reply, command, wait_until};
 use crate::{SECRET, layout};
 
 /// What a release without the proof replies to its first step.
-const EARLIER_REPLY: &[u8] = b"-NOPERM malformed introduction: no protocol\r\n";
+pub(crate) const EARLIER_REPLY: &[u8] = b"-NOPERM malformed introduction: no protocol\r\n";
 
 fn words(array: Reply) -> Vec<Vec<u8>> {
     let Reply::Array(parts) = array else { panic!("{array:?}") };

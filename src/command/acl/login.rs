@@ -99,6 +99,13 @@ impl Login {
         self.generation != users.generation()
     }
 
+    /// Has the session refresh it before the next batch.
+    pub(in crate::command) fn outdate(&mut self) {
+        if self.generation != BEFORE_LOADING {
+            self.generation = u64::MAX;
+        }
+    }
+
     /// Returns once it [is outdated](Self::is_outdated).
     pub(crate) async fn outdated(&self, users: &Users) {
         users.changed_since(self.generation).await;

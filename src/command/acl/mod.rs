@@ -10,6 +10,7 @@ pub(super) mod commands;
 mod file;
 mod log;
 mod login;
+mod peers;
 mod permissions;
 mod replication;
 mod rule;
@@ -21,6 +22,8 @@ mod user;
 mod users;
 
 pub(super) use login::{Login, authenticate, check, log_out};
+pub(super) use peers::check_claim;
+pub(crate) use peers::{PeerClaim, confirm_peer};
 pub(super) use permissions::{Denial, Permissions};
 pub(crate) use replication::replicate_users;
 pub(super) use replication::serve_peer;

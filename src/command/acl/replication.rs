@@ -117,19 +117,13 @@ fn has_asked_peers(store: &ConsistentHashingKvStore) -> bool {
 
 /// After each change, closes the connections of deleted users and saves the users.
 async fn apply_changes(server: &Server) {
-    let (users, mut could_be_bypassed) = (server.users(), false);
+    let users = server.users();
     loop {
         let generation = users.generation();
         for client in server.clients.all() {
             if client.info().user.is_some_and(|name| !users.contains(&name)) {
                 client.kill_token.kill();
             }
-        }
-        let can_be_bypassed = users.can_be_bypassed(&server.store.replica.config);
-        if !std::mem::replace(&mut could_be_bypassed, can_be_bypassed) && can_be_bypassed {
-            tracing::warn!(
-                "the user default is restricted, but any client can pose as a node; set `secret` in [cluster]"
-            );
         }
         match users.save().await {
             Ok(()) => users.changed_since(generation).await,

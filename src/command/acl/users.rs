@@ -92,7 +92,7 @@ impl Users {
     /// # Errors
     /// A rule is wrong, or could be bypassed.
     pub fn check_config(cluster: &ClusterConfig) -> Result<(), UsersError> {
-        Self::new(None).load(cluster, None)
+        Self::new(None).load(cluster, None, false)
     }
 
     /// Adds the users of the configuration, and the changes that are kept in `directory`. A node with peers then holds
@@ -100,14 +100,13 @@ impl Users {
     ///
     /// # Errors
     /// A rule is wrong or could be bypassed, or the file cannot be read.
-    pub fn load(&self, cluster: &ClusterConfig, directory: Option<&Path>) -> Result<(), UsersError> {
+    pub fn load(&self, cluster: &ClusterConfig, directory: Option<&Path>, has_peers: bool) -> Result<(), UsersError> {
         for config @ UserConfig { name, line, .. } in &cluster.users {
             let user = parse(config).map_err(|why| UsersError(format!("the user `{name}` on line {line}: {why}")))?;
             self.put(&mut self.state.lock(), name.as_bytes(), Some(user));
         }
         if !cluster.users.is_empty() && self.can_be_bypassed(cluster) {
-            let mistake =
-                "the user `default` is restricted, but any client could pose as a node; set `secret` in [cluster]";
+            let mistake = "the user `default` is restricted, but only their addresses would tell nodes from clients; set `secret` in [cluster]";
             return Err(UsersError(mistake.to_owned()));
         }
         if let Some(directory) = directory {
@@ -121,12 +120,12 @@ impl Users {
             self.directory.get_or_init(|| directory.to_owned());
             *self.saved.lock() = self.generation();
         }
-        self.is_loading.store(cluster.nodes.len() > 1, Ordering::Release);
+        self.is_loading.store(has_peers, Ordering::Release);
         Ok(())
     }
 
-    /// Whether a client gains anything by posing as a node, and nothing keeps it from that.
-    pub(super) fn can_be_bypassed(&self, cluster: &ClusterConfig) -> bool {
+    /// Whether a client gains anything by posing as a node, and no secret keeps it from that.
+    fn can_be_bypassed(&self, cluster: &ClusterConfig) -> bool {
         let user = &self.default_account().user;
         cluster.nodes.len() > 1 && cluster.secret.is_none() && !(user.is_open() && user.permissions.root.is_unlimited())
     }

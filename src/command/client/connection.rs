@@ -13,7 +13,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
-use crate::command::acl::{self, DEFAULT_USER, Login, authenticate};
+use crate::command::acl::{self, DEFAULT_USER, Login, PeerClaim, authenticate};
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
@@ -45,6 +45,8 @@ pub struct SessionState {
     pub peer: Option<NodeNumber>,
     /// How far the other end has come in showing that it is a peer.
     pub(crate) handshake: HandshakeResponder,
+    /// Which node the other end has said that it is.
+    pub(crate) claim: Option<Box<PeerClaim>>,
     /// Whether the client has authenticated, or connected while no password was set.
     pub authenticated: bool,
     /// The database that SELECT has chosen.
@@ -82,6 +84,7 @@ impl SessionState {
             last_command: None,
             peer: None,
             handshake: HandshakeResponder::default(),
+            claim: None,
             database: Database::DEFAULT,
             may_qualify: true,
             authenticated: login.is_authenticated(),

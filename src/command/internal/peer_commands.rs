@@ -10,8 +10,8 @@ use crate::codec::{LARGE_BULK_BYTES, reply};
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::command::scripting;
-use crate::peer::{PeerRequest, UpdateRequest};
+use crate::command::{acl, scripting};
+use crate::peer::{DialbackQuestion, PeerRequest, UpdateRequest};
 use crate::replica::Trees;
 use crate::ring::NodeNumber;
 
@@ -94,8 +94,19 @@ fn handshake(context: &mut Context<'_>) -> Flow {
     let replica = &context.server.store.replica;
     let args: Vec<&[u8]> = context.request.args().collect();
     let address = &context.client.address;
-    let result =
-        context.state.handshake.reply(&**replica, Some(&**context.server.users()), &args, &mut context.batch.out);
+    if let Some(DialbackQuestion { asker, key }) = DialbackQuestion::parse(&args) {
+        let is_own =
+            replica.topology.number_of(&asker).is_some_and(|to| context.server.store.peers.has_dialled(to, &key));
+        return context.integer(is_own.into());
+    }
+    let Some(verdict) = acl::check_claim(context.server, &mut context.state.claim, &args) else {
+        context.state.login.outdate();
+        return Flow::Barrier;
+    };
+    let (users, out) = (&**context.server.users(), &mut context.batch.out);
+    let result = verdict.inspect_err(|why| reply::error(out, &format!("NOPERM {why}"))).and_then(|()| {
+        context.state.handshake.reply(&**replica, Some(users), &args, out).map_err(|error| error.to_string())
+    });
     let rejected_peers = &context.server.rejected_peers;
     match &result {
         Ok(None) => {}
@@ -104,7 +115,7 @@ fn handshake(context: &mut Context<'_>) -> Flow {
             rejected_peers.remove(address);
             tracing::debug!(peer = %replica.topology.name(peer.number), %address, "introduced");
         }
-        Err(error) if rejected_peers.insert(address, &error.to_string()) => {
+        Err(error) if rejected_peers.insert(address, error) => {
             tracing::warn!(%address, %error, "refused a peer's introduction");
         }
         Err(error) => tracing::debug!(%address, %error, "refused a peer's introduction again"),

@@ -1,0 +1,72 @@
+//! Without a secret that clients do not know, only members are let in as nodes once the user `default` is restricted.
+
+use ringkv::config::{ClusterConfig, Secret};
+use ringkv::peer::{Hello, LocalNode};
+use ringkv::replica::Replica;
+use ringkv::ring::NodeNumber;
+use ringkv::time::WallClock;
+use ringkv::version::Incarnation;
+
+use crate::harness::{Cluster, FakePeer, Layout, RawClient, Reply, TIMEOUT, poll, wait_until};
+use crate::secret::EARLIER_REPLY;
+
+/// A client of the first node that has sent the handshake of the second, and the reply.
+fn handshake(cluster: &Cluster, secret: Option<&str>) -> (RawClient, Reply) {
+    let secret = secret.map(|secret| Secret::new(secret.to_owned()));
+    let config = ClusterConfig { secret, ..ClusterConfig::load(&cluster.config).unwrap().cluster };
+    let (hello, mut bytes) = (Replica::new(config, NodeNumber(1), WallClock::System).hello(), Vec::new());
+    Hello { incarnation: Incarnation::FIRST, ..hello }.encode(&mut bytes);
+    let mut client = RawClient::connect(cluster.ports[0]);
+    client.send(bytes);
+    let reply = client.reply();
+    (client, reply)
+}
+
+fn connect(cluster: &Cluster) -> RawClient {
+    poll("a connection", TIMEOUT, || RawClient::try_connect(cluster.ports[0]).ok())
+}
+
+#[test]
+fn clients_are_refused_as_nodes_while_members_stay_linked_and_return() {
+    for restriction in [["ACL", "SETUSER", "default", "-get"], ["CONFIG", "SET", "requirepass", "sesame"]] {
+        let mut cluster = Cluster::start(&Layout::of(2));
+        let (mut admin, (mut early, welcome)) = (connect(&cluster), handshake(&cluster, None));
+        assert!(matches!(welcome, Reply::Array(_)), "{welcome:?}");
+        assert_eq!(admin.ask(&restriction), Reply::ok());
+        early.send("GET k\r\n");
+        assert!(early.is_closed());
+        let (mut late, refusal) = handshake(&cluster, None);
+        assert!(refusal.text().contains("node-2 has not made this connection"), "{refusal:?}");
+        assert!(late.ask(&["GET", "k"]).is_error("NO") && matches!(late.ask(&["RGET", "k"]), Reply::Error(_)));
+        assert_eq!(cluster.node(1).client().ask(&["SET", "k", "1"]), Reply::ok());
+
+        cluster.kill(1);
+        assert!(handshake(&cluster, None).1.is_error("NOPERM the dialback has failed"));
+        cluster.spawn(1);
+        wait_until("both links", || admin.ask(&["SET", "k", "2"]) == Reply::ok());
+    }
+}
+
+#[test]
+fn the_password_of_a_restricted_user_makes_nobody_a_node() {
+    let mut cluster = Cluster::configure(Layout { server: "requirepass = \"sesame\"".to_owned(), ..Layout::of(2) });
+    cluster.spawn(0);
+    let mut admin = connect(&cluster);
+    assert_eq!(admin.ask(&["AUTH", "sesame"]), Reply::ok());
+    assert!(matches!(handshake(&cluster, Some("sesame")).1, Reply::Array(_)));
+    assert_eq!(admin.ask(&["ACL", "SETUSER", "default", "-flushall"]), Reply::ok());
+    assert!(handshake(&cluster, Some("sesame")).1.is_error("NOPERM the dialback has failed"));
+}
+
+#[test]
+fn a_member_of_an_earlier_release_is_let_in_with_a_warning() {
+    let mut cluster = Cluster::configure(Layout::of(2));
+    let _earlier = FakePeer::listen(cluster.ports[1], |stream, _| {
+        let mut node = RawClient::from_stream(stream).unwrap();
+        while node.try_reply().is_ok() && node.try_send(EARLIER_REPLY).is_ok() {}
+    });
+    cluster.spawn(0);
+    assert_eq!(connect(&cluster).ask(&["CONFIG", "SET", "requirepass", "sesame"]), Reply::ok());
+    assert!(matches!(handshake(&cluster, None).1, Reply::Array(_)));
+    wait_until("the warning", || cluster.node(0).log().contains("any client can pose as this peer"));
+}
