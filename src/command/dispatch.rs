@@ -51,6 +51,8 @@ pub(crate) enum Flow {
     Block(Box<BlockingCommand>),
     /// Ends the batch and waits for other replicas.
     Wait(Box<WaitRequest>),
+    /// Ends the batch, sends all keys as an RDB file and closes the connection.
+    Sync,
     /// Ends the batch, sends the replies and closes the connection.
     Close,
 }
@@ -229,7 +231,7 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
 #[inline(never)]
 fn record_time(flow: &Flow, elapsed: Option<Duration>, batch: &mut RequestBatch) -> Option<Duration> {
     match flow {
-        Flow::Barrier | Flow::Defer(_) | Flow::Block(_) | Flow::Wait(_) => batch.timer.discard_last(),
+        Flow::Barrier | Flow::Defer(_) | Flow::Block(_) | Flow::Wait(_) | Flow::Sync => batch.timer.discard_last(),
         Flow::Resume(_) => batch.timer.suspend(elapsed.unwrap_or_default()),
         Flow::Next | Flow::Yield | Flow::Close => return elapsed.map(|own| batch.timer.end_timed(own)),
     }

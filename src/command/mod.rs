@@ -53,6 +53,7 @@ pub use server::{Server, Statistics};
 pub use updates::parse_update;
 
 pub(crate) use acl::{confirm_peer, replicate_users};
+pub(crate) use admin::persistence::sync::RdbStream;
 pub(crate) use admin::ready::not_ready_reason;
 pub(crate) use admin::slowlog::log_if_slow;
 pub(crate) use blocking::{BlockingCommand, serve_blocking};

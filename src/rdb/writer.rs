@@ -70,14 +70,20 @@ impl<W: Write> Writer<W> {
         Ok(kind)
     }
 
-    /// Writes the end of the file, without which no reader accepts it, and flushes the sink.
+    /// Writes the end of the file, without which no reader accepts it, and returns the flushed sink.
     ///
     /// # Errors
     /// Those of the sink.
-    pub fn finish(mut self) -> io::Result<()> {
+    pub fn finish(mut self) -> io::Result<W> {
         self.write(&[opcode::END])?;
         self.sink.write_all(&self.checksum.to_le_bytes())?;
-        self.sink.flush()
+        self.sink.flush()?;
+        Ok(self.sink)
+    }
+
+    /// The sink, to take from it what was written so far.
+    pub fn sink_mut(&mut self) -> &mut W {
+        &mut self.sink
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

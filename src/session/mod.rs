@@ -95,6 +95,8 @@ enum BatchEnd {
     Paused,
     /// A WAIT command waits for other replicas.
     Wait(Box<WaitRequest>),
+    /// SYNC sends a file.
+    Sync,
     /// The connection is to be closed.
     Close,
 }
@@ -205,7 +207,11 @@ impl Session {
             match end {
                 BatchEnd::Drained | BatchEnd::Close => return Ok(end),
                 // After long work for one client, other sessions run first.
-                BatchEnd::Continue | BatchEnd::Deferred(_) | BatchEnd::Blocked(_) | BatchEnd::Wait(_) => {
+                BatchEnd::Continue
+                | BatchEnd::Deferred(_)
+                | BatchEnd::Blocked(_)
+                | BatchEnd::Wait(_)
+                | BatchEnd::Sync => {
                     prefetch::disable_briefly();
                     tokio::task::yield_now().await;
                 }
@@ -255,6 +261,7 @@ impl Session {
         match end {
             BatchEnd::Deferred(request) => end = Box::pin(self.run_deferred(*request)).await,
             BatchEnd::Blocked(command) => end = Box::pin(self.block(*command, killed)).await,
+            BatchEnd::Sync => end = Box::pin(self.sync(killed)).await,
             BatchEnd::Wait(request) => end = Box::pin(self.wait(*request, killed)).await,
             BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close => {}
         }
@@ -379,7 +386,7 @@ impl Session {
                     self.resume_at = Some(argument);
                     break BatchEnd::Continue;
                 }
-                Flow::Defer(_) | Flow::Block(_) | Flow::Wait(_) | Flow::Close => {}
+                Flow::Defer(_) | Flow::Block(_) | Flow::Wait(_) | Flow::Sync | Flow::Close => {}
             }
             served += 1;
             if (state.peer, state.authenticated) != identity {
@@ -393,6 +400,7 @@ impl Session {
                     self.requests.advance(store);
                     break match flow {
                         Flow::Wait(wait_request) => BatchEnd::Wait(wait_request),
+                        Flow::Sync => BatchEnd::Sync,
                         Flow::Close => BatchEnd::Close,
                         _ => BatchEnd::Continue,
                     };

@@ -1,11 +1,14 @@
 //! What a batch waits for: other replicas, and the whole cluster.
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::{BatchEnd, Session};
-use crate::command::{self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, WaitRequest};
+use crate::codec::reply;
+use crate::command::{self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, RdbStream, WaitRequest};
 use crate::coordinator::Outcomes;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
@@ -93,6 +96,35 @@ impl Session {
         self.batch.out.extend_from_slice(&reply);
         self.requests.advance(&self.server.store.replica.store);
         BatchEnd::Continue
+    }
+
+    /// Serves SYNC, no faster than the client reads. A file that cannot be completed lacks its end.
+    pub(super) async fn sync(&mut self, killed: &KillToken) -> BatchEnd {
+        let (store, began) = (Arc::clone(&self.server.store), Instant::now());
+        let (mut file, mut has_begun) = (RdbStream::new(store.replica.wall.now()), false);
+        let sent = async {
+            while let Some(piece) = file.next(&store).await? {
+                if let Some(hold) = store.replica.hold_replies(began)
+                    && !hold.await
+                {
+                    return Err(io::Error::other("ERR the disk has failed"));
+                }
+                if killed.is_killed() {
+                    break;
+                }
+                has_begun = true;
+                self.send(&piece, 0, &[], killed).await?;
+                tokio::task::yield_now().await;
+            }
+            Ok(())
+        };
+        match sent.await {
+            Ok(()) => {}
+            Err(error) if has_begun => tracing::warn!(client = self.client.id, %error, "cannot complete an RDB file"),
+            Err(error) => reply::error(&mut self.batch.out, &error.to_string()),
+        }
+        self.server.metrics.add_deferred(self.batch.timer.current().id, began.elapsed(), &self.batch.out);
+        BatchEnd::Close
     }
 
     /// Serves WAIT, which may take for ever: until it is done, or the client leaves or is killed.

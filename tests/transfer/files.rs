@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use crate::harness::{Cluster, Layout, Reply, Signal};
 use crate::setup::{Redis, Transfer, ask, run};
@@ -103,4 +104,21 @@ fn an_export_has_the_writes_that_its_node_has_missed() {
         ask(port, "MSET a 1 b 2");
     }
     redis.assert_equals(cluster.ports[2]);
+}
+
+#[test]
+fn redis_cli_gets_the_whole_cluster_from_one_node_or_fails() {
+    let (redis, mut cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(4)));
+    ask(redis.port, "DEBUG POPULATE 3000");
+    let (file, port) = (redis.save(), cluster.ports[3]);
+    import(&file, "", &cluster).expect(0, "Imported");
+    fs::remove_file(&file).unwrap();
+    let fetch = || Command::new("redis-cli").args(["-p", &port.to_string(), "--rdb"]).arg(&file).output().unwrap();
+    assert!(fetch().status.success());
+    let copy = Redis::start(Some(&fs::read(&file).unwrap()));
+    let questions = ["DEBUG DIGEST", "SELECT 15", "PEXPIRETIME hash:small"];
+    assert_eq!(run(copy.port, &questions), run(redis.port, &questions));
+    assert!(cluster.node(3).client().ask(&["SYNC"]).is_error("ERR ringkv only sends whole RDB files"));
+    (0..2).for_each(|node| cluster.kill(node));
+    assert!(!fetch().status.success());
 }

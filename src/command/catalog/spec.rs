@@ -57,7 +57,7 @@ pub enum CommandId {
     XGroup, XGroupCreate, XGroupCreateConsumer, XGroupDelConsumer, XGroupDestroy, XGroupHelp, XGroupSetId,
     XInfo, XInfoConsumers, XInfoGroups, XInfoHelp, XInfoStream,
     // The disk.
-    Save, BgSave, BgRewriteAof, LastSave, WaitAof,
+    Save, BgSave, BgRewriteAof, LastSave, WaitAof, ReplConf, Sync,
     // Users.
     AclCat, AclDelUser, AclDryRun, AclGenPass, AclGetUser, AclLoad, AclLog, AclSave, AclSetUser,
     // The server.

@@ -33,6 +33,13 @@ use super::{client_commands, monitor};
 /// The Redis version that ringkv claims to be. Some clients choose their commands by it.
 pub(crate) const REDIS_VERSION: &str = "7.0.15";
 
+/// What a client has said by REPLCONF.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct SyncOptions {
+    pub(crate) knows_marks: bool,
+    pub(crate) wants_file_only: bool,
+}
+
 /// The state that a session keeps between commands. What other clients may see is in `ClientInfo`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SessionState {
@@ -47,6 +54,8 @@ pub struct SessionState {
     pub(crate) handshake: HandshakeResponder,
     /// Which node the other end has said that it is.
     pub(crate) claim: Option<Box<PeerClaim>>,
+    /// What SYNC may send.
+    pub(crate) sync_options: SyncOptions,
     /// Whether the client has authenticated, or connected while no password was set.
     pub authenticated: bool,
     /// The database that SELECT has chosen.
@@ -85,6 +94,7 @@ impl SessionState {
             peer: None,
             handshake: HandshakeResponder::default(),
             claim: None,
+            sync_options: SyncOptions::default(),
             database: Database::DEFAULT,
             may_qualify: true,
             authenticated: login.is_authenticated(),

@@ -185,6 +185,7 @@ async fn serve_alone(
                 client.kill_token.kill();
                 break None;
             }
+            Flow::Sync => unreachable!("SYNC is never queued"),
             Flow::Block(_) => unreachable!("commands on keys are part of the update"),
             Flow::Barrier => unreachable!("no command is before this one in its batch"),
         }

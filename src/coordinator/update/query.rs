@@ -117,6 +117,24 @@ impl ConsistentHashingKvStore {
         Ok(records)
     }
 
+    /// As [`Self::read_all`], with large collections in place of their summaries.
+    pub(crate) async fn read_whole(
+        &self,
+        quorum: Quorum,
+        keys: &[Bytes],
+    ) -> Result<Vec<Option<ReadRecord>>, QuorumError> {
+        let mut records = self.read_all(quorum, keys).await?;
+        for (key, record) in keys.iter().zip(&mut records) {
+            if let Some(ReadRecord { version, value: Some(value @ ReadValue::Summary(_)), .. }) = record {
+                match self.replica.store.value_at(Slot::of_key(key), key, *version) {
+                    Some(own) => *value = ReadValue::Whole(own),
+                    None => *record = Some(self.fetch_whole(key, *version).await?),
+                }
+            }
+        }
+        Ok(records)
+    }
+
     /// Fetches a large collection in this version or a newer one, for a query whose keys no node has all.
     async fn fetch_whole(&self, key: &[u8], version: Version) -> Result<ReadRecord, QuorumError> {
         for node in self.reading_order(Slot::of_key(key)).into_iter().filter(|&node| node != self.replica.number) {

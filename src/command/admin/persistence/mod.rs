@@ -1,6 +1,7 @@
-//! Commands about the disk. Each is about the node that gets it, except WAITAOF.
+//! Commands about the disk. Each is about the node that gets it, except WAITAOF and SYNC.
 
 pub(crate) mod limits;
+pub(crate) mod sync;
 
 use std::sync::Arc;
 
@@ -54,6 +55,19 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             Argument::new("timeout", ArgumentKind::Integer),
         ])
         .served_by(wait::parse_durable),
+    CommandSpec::new(CommandId::ReplConf, "replconf", -1, "Prepares the connection for SYNC.")
+        .documented(Group::Server, "3.0.0", "O(1)")
+        .flags(ADMIN.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY))
+        .served_by(sync::configure),
+    CommandSpec::new(
+        CommandId::Sync,
+        "sync",
+        1,
+        "Sends all keys of the cluster as an RDB file, for `redis-cli --rdb`.",
+    )
+    .documented(Group::Server, "1.0.0", "O(N), N being the number of keys")
+    .flags(ADMIN.union(Flags::NO_MULTI))
+    .served_by(sync::sync),
     CommandSpec::new(CommandId::RDisk, "rdisk", -2, "Reports on this node's log, or lists what it holds of a slot.")
         .documented(Group::Internal, "0.2.0", "O(1)")
         .flags(INTERNAL.union(Flags::READONLY))
