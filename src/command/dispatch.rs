@@ -68,7 +68,7 @@ impl Flow {
     pub(super) fn task(reply: impl Future<Output = Vec<u8>> + Send + 'static) -> Self {
         Self::defer(move |DeferredContext { batch, .. }| {
             Box::pin(async move {
-                batch.out.extend_from_slice(&reply.await);
+                batch.push_encoded(&reply.await.into());
                 Ok(())
             })
         })

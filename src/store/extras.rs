@@ -6,6 +6,7 @@ use super::eviction::SlotUsage;
 use super::frequency::FrequencySketch;
 use super::record::Record;
 use crate::database::Database;
+use crate::prefetch::prefetch;
 use crate::version::Version;
 
 /// Versions up to which a slot refuses records.
@@ -50,6 +51,13 @@ impl Extras {
 
     pub(super) fn counts(&self) -> ExtraCounts {
         self.0.as_ref().map(|extras| extras.counts).unwrap_or_default()
+    }
+
+    /// Begins to load the counts, which a write of a collection is going to change.
+    pub(super) fn prefetch(&self) {
+        if let Some(extras) = &self.0 {
+            prefetch(std::ptr::from_ref(&extras.counts.collections).cast());
+        }
     }
 
     pub(super) fn reset_counts(&mut self) {

@@ -38,7 +38,10 @@ const FAMILIES: &[Family] = &[
     },
     Family {
         reason: "has no functions; use EVAL and EVALSHA",
-        commands: &["fcall", "fcall_ro", "function"],
+        commands: &[
+            "fcall", "fcall_ro", "function|delete", "function|dump", "function|kill", "function|load", "function|restore",
+            "function|stats",
+        ],
     },
     Family {
         reason: "has no debugger for scripts",

@@ -1,7 +1,7 @@
 //! Queries: commands that only read, such as HGET, on keys that this node cannot read alone.
 //!
 //! The keys are read like those of a GET, with the client's quorum. Small values come with the replies, and the command
-//! is answered here. Of a large collection only a summary comes, and then the command travels to the value:
+//! is answered here. Of a large value only a summary comes, and then the command travels to the value:
 //! `RREAD version word ...` is forwarded like an update. The proposer answers from its own copy if that has the version
 //! that was read; otherwise the key is being updated, and the command shares the next round.
 
@@ -88,9 +88,12 @@ impl ConsistentHashingKvStore {
                     None => *record = Some(self.fetch_whole(key, *version).await?),
                 }
             }
-            let (now, mut out) = (self.replica.wall.now(), Vec::new());
+            let now = self.replica.wall.now();
             let current: Vec<_> = records.iter().map(|record| current_value(record.as_ref()?)).collect();
-            let more_keys = query.evaluate(&current, now, &mut out);
+            let (out, more_keys) = match query.evaluate_quickly(&current, now) {
+                Some(result) => result,
+                None => query.clone().evaluate_slowly(records.clone(), current_value, now).await,
+            };
             if more_keys.is_empty() {
                 return Ok(Some(out.into()));
             }
@@ -150,13 +153,14 @@ impl ConsistentHashingKvStore {
         Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some("none has sent the value".to_owned()) })
     }
 
-    /// Answers a query of one key from this node's own copy, if that has `version`.
+    /// Answers a query of one key from this node's own copy, if that has `version` and the query is quick.
     pub(super) fn answer_at(&self, query: &UpdateCommand, version: Version, out: &mut Vec<u8>) -> bool {
         let [key] = &query.keys[..] else { return false };
         self.replica.store.value_at(query.slot, key, version).is_some_and(|value| {
             // No query of a value's content depends on its expiry.
             let current = CurrentValue { value: value.as_ref(), expires_at: None, version };
-            query.evaluate(&[Some(current)], self.replica.wall.now(), out).is_empty()
+            let result = query.evaluate_quickly(&[Some(current)], self.replica.wall.now());
+            result.filter(|(_, more_keys)| more_keys.is_empty()).map(|(reply, _)| *out = reply).is_some()
         })
     }
 }
