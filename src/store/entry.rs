@@ -6,6 +6,7 @@
 use crate::flush::FlushMarkers;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
+use crate::value::wire::{Reader, put_bytes, put_number};
 use crate::version::{Hlc, Incarnation, LogPosition, Version};
 
 const STRING: u8 = 1;
@@ -67,7 +68,7 @@ impl<'a> Entry<'a> {
             Self::Record { key, version, expires_at, body } => encode_record(key, version, expires_at, body, out),
             Self::Removed { key } => {
                 out.push(REMOVED);
-                put_bytes(key, out);
+                put_bytes(out, key);
             }
             Self::Flushed(FlushMarkers { started, committed }) => {
                 put_head(FLUSHED, started, out);
@@ -76,9 +77,9 @@ impl<'a> Entry<'a> {
             Self::Intent { ballot, settles, ref keys } => {
                 put_head(INTENT, ballot, out);
                 out.push(settles.into());
-                put_length(keys.len(), out);
+                put_number(out, keys.len());
                 for key in keys {
-                    put_bytes(key, out);
+                    put_bytes(out, key);
                 }
             }
             Self::Resolved { ballot, has_settled } => {
@@ -160,12 +161,12 @@ pub(super) fn encode_record(
     if let Some(at) = expires_at {
         out.extend_from_slice(&at.0.to_le_bytes());
     }
-    put_bytes(key, out);
+    put_bytes(out, key);
     match body {
-        Body::String(bytes) | Body::Collection(bytes) => put_bytes(bytes, out),
+        Body::String(bytes) | Body::Collection(bytes) => put_bytes(out, bytes),
         Body::Delta { base, delta } => {
             put_version(base, out);
-            put_bytes(delta, out);
+            put_bytes(out, delta);
         }
         Body::Tombstone => {}
     }
@@ -178,19 +179,6 @@ fn put_head(tag: u8, version: Version, out: &mut Vec<u8>) {
 
 fn put_version(version: Version, out: &mut Vec<u8>) {
     out.extend_from_slice([version.hlc().0.to_le_bytes(), version.writer_id().to_le_bytes()].as_flattened());
-}
-
-fn put_length(mut length: usize, out: &mut Vec<u8>) {
-    while length >= 0x80 {
-        out.push(length.to_le_bytes()[0] | 0x80);
-        length >>= 7;
-    }
-    out.push(length.to_le_bytes()[0]);
-}
-
-fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    put_length(bytes.len(), out);
-    out.extend_from_slice(bytes);
 }
 
 fn take<const BYTES: usize>(input: &mut &[u8]) -> Option<[u8; BYTES]> {
@@ -210,15 +198,10 @@ fn take_version(input: &mut &[u8]) -> Option<Version> {
 }
 
 fn take_length(input: &mut &[u8]) -> Option<usize> {
-    let mut length = 0;
-    for shift in (0..usize::BITS).step_by(7) {
-        let [byte] = take(input)?;
-        length |= usize::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(length);
-        }
-    }
-    None
+    let mut reader = Reader(input);
+    let length = reader.number().ok()?;
+    *input = reader.0;
+    Some(length)
 }
 
 fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
