@@ -17,6 +17,7 @@ use crate::config::{
     ClusterConfig, DATABASES, LoadedConfig, MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SaveRules, Secret,
     ServerConfig, TCP_KEEPALIVE, TIMEOUT, UserConfig, WORKER_THREADS, parse_http_address, parse_memory,
 };
+use crate::value::limits;
 
 /// How deeply files may include each other.
 const INCLUDE_DEPTH_MAX: usize = 8;
@@ -137,6 +138,11 @@ impl RedisConf {
                 self.warnings.push(format!(
                     "`rename-command` is ignored, so {command} stays available; forbid it with a `user` line"
                 ));
+            }
+            _ if let Some((_, limit)) = limits::all().find(|(known, _)| *known == name) => {
+                let bytes = parse_memory(value?).ok().and_then(|bytes| i64::try_from(bytes).ok());
+                let size = bytes.or(value?.parse().ok()).filter(|&size| size >= limit.min);
+                limit.set(size.ok_or_else(|| format!("write a number of at least {}", limit.min))?);
             }
             _ => drop(self.ignored.insert(name.escape_debug().to_string())),
         }
