@@ -11,6 +11,7 @@ use super::commit::SlotContext;
 use super::record::Record;
 use super::slot_table::SlotTable;
 use super::table::POSITIONS;
+use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
@@ -124,6 +125,23 @@ pub(super) fn select_page<'a>(
     let bytes = chosen.iter().map(|(_, record)| record.key().len()).sum::<usize>();
     let end = if bytes > PAGE_KEY_BYTES_MAX { cut(&mut chosen) } else { None }.unwrap_or(end);
     (chosen.into_iter().map(|(_, record)| record).collect(), u32::try_from(end).ok())
+}
+
+/// As [`select_page`], for a page that is not sent. A small slot is one page, which needs no hashes of keys.
+pub(super) fn local_page<'a>(
+    table: &'a SlotTable,
+    from: u32,
+    context: &SlotContext<'_>,
+) -> (Vec<&'a Record>, Option<u32>) {
+    if from > 0 || table.records.len() as u64 > PAGE_RECORDS {
+        return select_page(table, from, context);
+    }
+    let mut records = Vec::with_capacity(table.records.len());
+    table.records.iter().for_each(|record| {
+        prefetch(record.address());
+        records.push(record);
+    });
+    (records, None)
 }
 
 /// Ends a page early if its keys are too large, and returns the new end. Records at one position stay together.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::LocalKvStore;
-use super::digest::select_page;
+use super::digest::local_page;
 use super::frequency::FrequencySketch;
 use super::record::Record;
 use super::slot_table::SlotTable;
@@ -17,9 +17,6 @@ use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
 use crate::version::Version;
-
-/// A slot with no more records is searched in one piece, which needs no hashes of keys.
-const WHOLE_SLOT_RECORDS_MAX: usize = 1024;
 
 /// A slot's share of the memory of all keys.
 pub(super) struct SlotUsage {
@@ -179,11 +176,7 @@ impl LocalKvStore {
                 record.forget_read();
             }
         };
-        if table.records.len() <= WHOLE_SLOT_RECORDS_MAX {
-            table.records.iter().for_each(visit);
-            return table.records.len();
-        }
-        let (records, next) = select_page(&table, position, &self.context(slot, now));
+        let (records, next) = local_page(&table, position, &self.context(slot, now));
         *cursor = next.map_or(*cursor, |position| EvictionCursor { slot, position });
         records.iter().copied().for_each(visit);
         records.len()

@@ -12,6 +12,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::entry::{Body, Entry, encode_record};
 use super::record::Record;
+use crate::prefetch::prefetch;
 use crate::value::{ValueRef, delta};
 
 /// From this size on a value is not copied, and a delta is tried.
@@ -22,6 +23,8 @@ const TREE_CHANGE_BYTES: usize = 8 << 10;
 const COUNTED_BYTES_MAX: usize = 64 << 20;
 /// With more than this, the journal drops what it has. Sessions are slowed down long before.
 const BACKLOG_BYTES_MAX: usize = 1 << 30;
+/// The cache lines behind the last change that are loaded in advance.
+const PREFETCH_DISTANCES: [usize; 2] = [512, 576];
 /// Applying a delta copies its base. That is about this many times faster than loading as many bytes of small records.
 const COPY_SPEEDUP: usize = 32;
 
@@ -86,6 +89,10 @@ impl Journal {
         self.appended.store(self.appended.load(Ordering::Relaxed) + 1, Ordering::Release);
         let Some(changes) = &mut *kept else { return };
         add(changes);
+        // Releasing the lock waits for these writes, so later ones should find their memory in the cache.
+        for ahead in PREFETCH_DISTANCES {
+            prefetch(changes.encoded.as_ptr_range().end.wrapping_add(ahead));
+        }
         let bytes = changes.encoded.len() + changes.large_bytes;
         self.backlog_bytes.store(bytes, Ordering::Relaxed);
         if bytes > BACKLOG_BYTES_MAX {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::digest::select_page;
+use super::digest::local_page;
 use super::entry::{Body, Entry};
 use super::external::{NewValue, build_record};
 use super::journal::Journal;
@@ -152,7 +152,7 @@ impl SnapshotCursor {
             Entry::Collected { slot, up_to: table.gc_version() }.encode(out);
         }
         if table.records.len() > 0 {
-            let (records, next) = select_page(&table, from, &store.context(slot, UnixMs::default()));
+            let (records, next) = local_page(&table, from, &store.context(slot, UnixMs::default()));
             self.records.extend(records.into_iter().cloned());
             self.next = next.map(|from| (slot, from)).or(self.next);
         }
