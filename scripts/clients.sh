@@ -6,10 +6,10 @@
 #
 # Usage: scripts/clients.sh [--help] [SUITE...]
 #
-# Suites: redis-cli, redis-py, ioredis, node-redis (default: all of them).
+# Suites: redis-cli, redis-py, ioredis, node-redis, and tls, in which each of them uses TLS (default: all).
 # Environment: RINGKV_BIN names the binary to test (default: the release build).
 #
-# Missing tools (python3 with venv, node, npm, redis-cli) are installed or, where that is not possible, named. Libraries are installed
+# Missing tools (python3 with venv, node, npm, redis-cli, openssl) are installed or, where that is not possible, named. Libraries are installed
 # into target/. On exit the script stops all servers that it started and removes its other files.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -18,18 +18,34 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 # Time limit of a suite, in case it hangs; each takes a few seconds.
 SUITE_SECONDS_MAX=600
 VICTIM=node-2
-SUITES=(redis-cli redis-py ioredis node-redis)
+SUITES=(redis-cli redis-py ioredis node-redis tls)
 
 DIR='' PORTS=()
 FAILED=0
 
 # ---- the cluster ----
 
+# Makes an authority and a certificate, as docs/tls.md does.
+make_certificates() {
+    local new=(env -C "$TEMP" openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1)
+    "${new[@]}" -subj /CN=ringkv-ca -keyout ca.key -out ca.crt -addext keyUsage=critical,keyCertSign &&
+        "${new[@]}" -subj /CN=ringkv -keyout node.key -out node.crt -CA ca.crt -CAkey ca.key \
+            -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1
+}
+
 # start_cluster BASE_PORT: starts a cluster with R + W > N, so that every node returns the last write, whichever node accepted it.
+# The TLS ports follow the plain ones.
 start_cluster() {
+    local index
     DIR=$TEMP/state
     mapfile -t PORTS < <(seq "$1" $(($1 + 2)))
-    printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\nread_quorum = 2\nrequest_timeout_ms = 2000\n%s\n' "$(node_tables "$1" 3)" >"$TEMP/cluster.toml"
+    {
+        printf '[cluster]\nreplication_factor = 3\nwrite_quorum = 2\nread_quorum = 2\nrequest_timeout_ms = 2000\n[server]\n'
+        printf 'tls_%s_file = "%s"\n' cert "$TEMP/node.crt" key "$TEMP/node.key" ca_cert "$TEMP/ca.crt"
+        for index in 0 1 2; do
+            printf '[[nodes]]\nid = "node-%d"\naddr = "127.0.0.1:%d"\ntls_port = %d\n' $((index + 1)) $(($1 + index)) $(($1 + 3 + index))
+        done
+    } >"$TEMP/cluster.toml"
     run_interruptible timeout 120 "$ROOT/scripts/start_cluster.sh" --config "$TEMP/cluster.toml" --dir "$DIR"
 }
 
@@ -110,11 +126,19 @@ run_redis_cli_suite() {
 
 # ---- the other suites ----
 
+run_tls_suite() {
+    local port=$((PORTS[0] + 3))
+    [[ $(cli "$port" --tls --cacert "$TEMP/ca.crt" --cert "$TEMP/node.crt" --key "$TEMP/node.key" PING) == PONG ]] &&
+        run_interruptible timeout "$SUITE_SECONDS_MAX" "$PYTHON" "$ROOT/scripts/clients/tls.py" "$TEMP" "$port" &&
+        run_interruptible timeout "$SUITE_SECONDS_MAX" node "$ROOT/target/clients/tls.mjs" "$TEMP" "$port"
+}
+
 # run_suite SUITE: succeeds if the suite passed.
 run_suite() {
     local victim=(--victim-port "${PORTS[1]}" --victim-pid "$(pid_of "$VICTIM" "$DIR")") ports=${PORTS[*]}
     case $1 in
         redis-cli) run_redis_cli_suite ;;
+        tls) run_tls_suite ;;
         redis-py)
             run_interruptible timeout "$SUITE_SECONDS_MAX" "$PYTHON" "$ROOT/scripts/clients/suite.py" \
                 --ports "${PORTS[@]}" "${victim[@]}" ;;
@@ -162,13 +186,15 @@ main() {
     parse_arguments "$@"
     clean_up_at_exit
     require_redis
+    require_tool openssl openssl
     require_redis_py
     require_node_clients
     find_or_build_binary
     export RINGKV_BIN=$BIN
     unset REDISCLI_AUTH
     TEMP=$(mktemp -d)
-    start_on_free_ports 3 start_cluster
+    make_certificates 2>"$TEMP/openssl.log" || die "openssl has failed: $(cat "$TEMP/openssl.log")"
+    start_on_free_ports 6 start_cluster
     say "three nodes on ports ${PORTS[*]}"
     if (($# == 0)); then set -- "${SUITES[@]}"; fi
     for suite in "$@"; do run_and_restore "$suite"; done
