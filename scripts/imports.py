@@ -1,0 +1,115 @@
+"""The checks of scripts/imports.sh. Arguments: a temporary directory, and the servers with commas between them."""
+
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import redis
+from measure.basics import HOST, ask, child, info, redis_version
+from measure.servers import free_base_port, wait_for
+
+RINGKV = os.environ["RINGKV_BIN"]
+DATABASES = (0, 9)
+SECONDS_MAX = 120
+# Between them they get every encoding that a server has for a type.
+ELEMENTS = {
+    "integers": [sign << bits for bits in range(0, 63, 3) for sign in (1, -1)],
+    "short": [b"", b"\x00\xff\r\n", b"007", b"word"],
+    "long": [b"x" * length for length in (63, 64, 253, 254, 4096, 20_000)],
+    "many": [b"element:%d" % number for number in range(600)],
+}
+
+
+@contextmanager
+def server(*command: str | Path) -> Iterator[int]:
+    """Runs a server, and yields its port."""
+    port = free_base_port(1)
+    with child([*command, "--bind", HOST, "--port", str(port)], stdout=subprocess.DEVNULL):
+        wait_for(lambda: info(port, "persistence").get("loading") == "0", f"{command[0]} does not start")
+        yield port
+
+
+def connect(port: int, database: int) -> redis.Redis:
+    """A client that every release understands."""
+    return redis.Redis(HOST, port, database, protocol=2, socket_timeout=SECONDS_MAX)
+
+
+def write(port: int, prefix: str) -> None:
+    """Writes keys of all types, also by commands that a server passes to its replicas in another form."""
+    for database in DATABASES:
+        pipe = connect(port, database).pipeline(transaction=False)
+        for size, elements in ELEMENTS.items():
+            key = f"{prefix}:{size}:"
+            for number, element in enumerate(elements):
+                pipe.set(f"{key}{number % 50}", element).rpush(key + "list", element).sadd(key + "set", element)
+                pipe.hset(key + "hash", element, number).zadd(key + "zset", {element: number / 7}).pfadd(key + "hll", element)
+                pipe.xadd(key + "stream", {f"field{number % 2}": element})
+            pipe.xgroup_create(key + "stream", "group", "0").xreadgroup("group", "ann", {key + "stream": ">"}, count=2)
+            pipe.expire(key + "hash", 100_000).set(key + "timed", "v", ex=50_000).incrbyfloat(key + "float", 1.5).spop(key + "set")
+            pipe.rpoplpush(key + "list", "moved").eval("return redis.call('incr', KEYS[1])", 1, "counter").delete(key + "1")
+        pipe.execute()
+
+
+def value(client: redis.Redis, key: bytes) -> object:
+    """What a key holds, whatever its encoding."""
+    match client.type(key):
+        case b"list":
+            return client.lrange(key, 0, -1)
+        case b"set":
+            return client.smembers(key)
+        case b"hash":
+            return client.hgetall(key)
+        case b"zset":
+            return client.zrange(key, 0, -1, withscores=True)
+        case b"stream":
+            return client.xrange(key), client.xpending(key, "group"), client.xinfo_groups(key)[0]["last-delivered-id"]
+    return client.get(key)
+
+
+def compare(source: int, copy: int, way: str) -> None:
+    """Ends the program unless two servers hold the same."""
+    for database in DATABASES:
+        one, other = connect(source, database), connect(copy, database)
+        for key in {*one.keys(), *other.keys()}:
+            # Before Redis 7 only the time that is left can be asked for.
+            if value(one, key) != value(other, key) or abs(one.ttl(key) - other.ttl(key)) > 5:
+                sys.exit(f"  {way}: {key!r} differs in database {database}")
+    print(f"  {way}: equal", flush=True)
+
+
+def check(program: str, directory: Path) -> None:
+    """Tries all ways with one server."""
+    print(f"{Path(program).name} {redis_version(program)}", flush=True)
+    command, file = [program, "--dir", directory, "--save", "", "--repl-diskless-sync-delay", "0"], directory / "dump.rdb"
+    with server(*command) as source, server(RINGKV, "--log", "error") as node:
+        target, origin = ["--addr", f"{HOST}:{node}"], ["--from", f"redis://{HOST}:{source}"]
+        write(source, "before")
+        ask(source, "SAVE")
+        for way, arguments in (("file", [file]), ("SCAN", [*origin, "--scan"])):
+            subprocess.run([RINGKV, "import", *arguments, *target], check=True, stdout=subprocess.DEVNULL, timeout=SECONDS_MAX)
+            compare(source, node, way)
+            ask(node, "FLUSHALL")
+        log = directory / "log"
+        with log.open("wb") as output, child([RINGKV, "import", *origin, *target], stdout=output, stderr=output) as live:
+            wait_for(lambda: "Following" in log.read_text() or live.poll() is not None, "the import does not follow its source")
+            write(source, "meanwhile")
+        if live.returncode != 0:
+            sys.exit(log.read_text())
+        compare(source, node, "replication")
+        if int(redis_version(program).split(".")[0]) < 7:
+            print("  back: not possible, since an export has the format of Redis 7.0")
+            return
+        file.write_bytes(subprocess.run([RINGKV, "export", *target], check=True, capture_output=True, timeout=SECONDS_MAX).stdout)
+        with server(*command) as back:
+            compare(source, back, "back")
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    for name in sys.argv[2].split(","):
+        check(name, Path(tempfile.mkdtemp(dir=sys.argv[1])))
