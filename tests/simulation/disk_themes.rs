@@ -32,7 +32,7 @@ const ALWAYS: Theme = Theme {
     disks: Some(AppendFsync::Always),
 };
 
-pub(super) static DISK_THEMES: [Theme; 5] = [
+pub(super) static DISK_THEMES: [Theme; 6] = [
     ALWAYS,
     Theme {
         name: "disks and transfers across power cuts",
@@ -78,6 +78,22 @@ pub(super) static DISK_THEMES: [Theme; 5] = [
         fault_groups: &[(100, &[FaultInjector::restore_old_directory])],
         collects_tombstones: true,
         disks: Some(AppendFsync::EverySec),
+        ..ALWAYS
+    },
+    Theme {
+        name: "eviction while replicas are behind",
+        clusters: &[(3, (1, 1, 1)), (3, (3, 2, 2)), (3, (3, 2, 2)), (3, (3, 2, 1)), (4, (3, 2, 2))],
+        keys: 4..10,
+        fault_intervals_ms: &[500, 1_500],
+        fault_groups: &[
+            (100, &[FaultInjector::limit_memory, FaultInjector::limit_memory]),
+            (60, &[FaultInjector::rotate_outage]),
+            (50, ISOLATIONS),
+            (40, MESSAGE_LOSS),
+            (30, LATE_MESSAGES),
+            (30, POWER_CUTS),
+            (20, SNAPSHOTS),
+        ],
         ..ALWAYS
     },
 ];

@@ -1,7 +1,7 @@
 //! The faults of a simulation.
 
 mod disk_faults;
-
+pub(crate) mod eviction;
 mod member_faults;
 
 use std::sync::Arc;

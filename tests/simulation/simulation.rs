@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 use crate::checker::{self, Violation};
 use crate::clients::SimClient;
 use crate::fault_injector::FaultInjector;
+use crate::fault_injector::eviction::despite_eviction;
 use crate::scenario::Scenario;
 use crate::support::cluster::{ClientReply, Setup, TOTAL, TRANSFER, TestCluster, index};
 use crate::support::equality;
@@ -212,8 +213,11 @@ impl Simulation {
 
     /// Checks the replies of clients against what the quorums promise.
     fn check_history(&self) -> Result<(), Violation> {
-        let requests = self.history.requests();
+        let mut requests = self.history.requests();
         checker::no_reverted_reads(&requests)?;
+        if self.scenario.theme.name.starts_with("eviction") {
+            requests = requests.into_iter().map(despite_eviction).collect();
+        }
         let (n, w, r) = self.scenario.quorum;
         for requests in checker::by_key(&requests) {
             if 2 * w > n {

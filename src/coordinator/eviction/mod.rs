@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{ConsistentHashingKvStore, ParseUpdate};
 use crate::codec::Protocol;
 use crate::config::MaxmemoryPolicy;
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{Feature, PeerMessage, PeerReply, PeerRequest};
 use crate::ring::{SLOT_COUNT, Slot};
 use crate::store::{Candidate, EvictionCursor, KeyEditor, Record, Selection};
@@ -192,6 +193,10 @@ impl Evictor {
         let mut sample = self.sample((Selection::All, false), HORIZON_SAMPLE).await;
         let horizon = choose_horizon(&mut sample, self.bytes_above(HORIZON_TARGET), replica.store.used_bytes());
         if let Some(horizon) = horizon.filter(|_| replica.is_at_memory_limit() && replica.memory.policy() == policy) {
+            if is_on(Mutation::EvictionOfOneNode) {
+                Slot::all().for_each(|slot| drop(replica.store.discard(slot, horizon, replica.wall.now())));
+                return true;
+            }
             return replica.raise_horizon(horizon, replica.wall.now()) == PeerReply::Ok;
         }
         horizon.is_some()
