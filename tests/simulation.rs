@@ -19,6 +19,8 @@ mod clients;
 mod collections;
 #[path = "simulation/fault_injector.rs"]
 mod fault_injector;
+#[path = "simulation/fixed_scenarios.rs"]
+mod fixed_scenarios;
 #[cfg(feature = "mutations")]
 #[path = "simulation/mutations.rs"]
 mod mutations;

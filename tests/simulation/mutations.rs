@@ -7,7 +7,7 @@
 use ringkv::mutation::{self, Mutation};
 
 use crate::runner::{first_failure, print, run};
-use crate::{env_number, theme};
+use crate::{env_number, fixed_scenarios, theme};
 
 /// Seeds after which a mutation counts as not caught.
 const SEEDS: u64 = 1_000;
@@ -82,6 +82,11 @@ fn every_mutation_is_caught_and_nothing_else() {
     let mutations = requested_mutation().map_or(Mutation::ALL.to_vec(), |mutation| vec![mutation]);
     let mut survivors = Vec::new();
     for mutation in mutations {
+        break_rule(mutation);
+        if let Some(Err(failed_check)) = fixed_scenarios::run(mutation) {
+            print(&format!("{:<24} fixed       {failed_check}", format!("{mutation:?}")));
+            continue;
+        }
         let Some(failure) = first_failure(0, seeds, || break_rule(mutation), |_| {}) else {
             print(&format!("{:<24} not caught by {seeds} seeds", format!("{mutation:?}")));
             survivors.push(mutation);
