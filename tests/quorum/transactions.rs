@@ -5,6 +5,7 @@ use ringkv::peer::{OmittedValues, TransactionRequest, TransactionWrite, UpdateRe
 use ringkv::version::Version;
 
 use super::support::cluster::{TOTAL, TRANSFER};
+use super::support::rng::SeededRng;
 use super::*;
 
 const ACCOUNTS: [&str; 2] = ["a", "b"];
@@ -83,4 +84,30 @@ async fn msetnx_in_one_slot_takes_more_keys_than_a_transaction() {
     let pairs: Vec<String> = (0..1001).map(|key| format!("{{t}}{key} 7")).collect();
     assert_eq!(cluster.update(0, &format!("MSETNX {}", pairs.join(" "))).await, ClientReply::value(":1"));
     assert_eq!(cluster.update(1, "INCR {t}1000").await, ClientReply::value(":8"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn flushall_at_any_step_of_a_transaction_takes_all_of_it_or_nothing() {
+    for nodes in [3, 5] {
+        let (cluster, mut rng) = (Setup::new(nodes, (3, 2, 2)).start().await, SeededRng::new(7));
+        let (from, to) = (cluster.key_on(&[0, 1, 2]), cluster.key_on(if nodes == 3 { &[1, 2, 0] } else { &[2, 3, 4] }));
+        let transfer = format!("{TRANSFER} {from} {to} 5");
+        for round in 0..60 {
+            for (one, other) in cluster.indices().flat_map(|one| cluster.indices().map(move |other| (one, other))) {
+                cluster.network.set_delay(index(one), index(other), rng.millis(0..8));
+            }
+            let [proposer, flusher] = [(); 2].map(|()| rng.index(nodes.into()));
+            let transfers =
+                async { [cluster.update(proposer, &transfer).await, cluster.update(proposer, &transfer).await] };
+            let flush = async {
+                cluster.sleep_ms(rng.within(0..50)).await;
+                cluster.flush(flusher).await
+            };
+            let (replies, flushed) = tokio::join!(transfers, flush);
+            assert!(flushed.is_done(), "{flushed:?}");
+            cluster.sleep_ms(600).await;
+            let total = cluster.update(0, &format!("{TOTAL} {from} {to}")).await;
+            assert_eq!(total, ClientReply::value(":0"), "{nodes} nodes, round {round}: {replies:?}");
+        }
+    }
 }
