@@ -18,7 +18,7 @@ use crate::replica::{MissedWrites, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{NewValue, UpdateWrite};
 use crate::time::UnixMs;
-use crate::value::{Value, ValueRef, delta};
+use crate::value::{Value, delta};
 use crate::version::Version;
 
 /// A value, or none, and its expiry.
@@ -162,6 +162,10 @@ impl KeyWrite {
     }
 }
 
+pub(super) fn fits_in_hint(value: &Value) -> bool {
+    value.as_ref().byte_len() < LARGE_BULK_BYTES && Summary::of(value.as_ref()).is_none()
+}
+
 /// Adds an update's write to those that a replica misses, unless its value is too large for a hint.
 pub(super) fn add_hint(
     key: &[u8],
@@ -170,8 +174,7 @@ pub(super) fn add_hint(
     expires_at: Option<UnixMs>,
     missed: &mut MissedWrites,
 ) {
-    let is_small = |value: ValueRef<'_>| value.byte_len() < LARGE_BULK_BYTES && Summary::of(value).is_none();
-    if value.map(Value::as_ref).is_none_or(is_small) {
+    if value.is_none_or(fits_in_hint) {
         missed.push_payload(key, value.map(Payload::of).as_ref().map(Payload::as_ref), ballot, expires_at);
     }
 }

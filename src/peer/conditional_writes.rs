@@ -22,6 +22,7 @@ const FORMATS: [Option<Format>; 4] = [None, Some(Format::String), Some(Format::C
 const HAS_WRITE: u8 = 1 << 2;
 const HAS_EXPIRY: u8 = 1 << 3;
 const BASE_IS_LIVE: u8 = 1 << 4;
+const IS_LARGE: u8 = 1 << 5;
 const ENTRY_BYTES_MIN: usize = 21;
 
 /// One key of a round.
@@ -37,6 +38,8 @@ pub struct ConditionalWrite<'a> {
     pub value: Option<PayloadRef<'a>>,
     /// When the value expires.
     pub expires_at: Option<UnixMs>,
+    /// Whether the whole value is too large for a hint, so that a replica that refuses has to ask for a repair.
+    pub is_large: bool,
 }
 
 impl<'a> ConditionalWrite<'a> {
@@ -48,6 +51,7 @@ impl<'a> ConditionalWrite<'a> {
             format.expect("no update writes a summary").0
                 | flag(self.ballot.is_some(), HAS_WRITE)
                 | flag(self.expires_at.is_some(), HAS_EXPIRY)
+                | flag(self.is_large, IS_LARGE)
                 | flag(self.base.is_live, BASE_IS_LIVE),
         );
         put_version(self.base.version, out);
@@ -93,7 +97,7 @@ impl<'a> ConditionalWrite<'a> {
             Some(format) => Some(Payload { format, bytes: take_bytes(input)? }),
             None => None,
         };
-        Some(Self { key, base, ballot, value, expires_at })
+        Some(Self { key, base, ballot, value, expires_at, is_large: has(IS_LARGE) })
     }
 }
 
@@ -127,6 +131,7 @@ mod tests {
             ballot: Some(Version::of_writer(Hlc(6), 8)),
             value: Some(Payload::string(b"v")),
             expires_at: Some(UnixMs(9)),
+            is_large: false,
         }
     }
 
@@ -144,7 +149,8 @@ mod tests {
     #[test]
     fn entries_survive_a_round_trip_and_are_refused_if_cut_or_miscounted() {
         let delete = ConditionalWrite { value: None, expires_at: None, ..write() };
-        let delta = ConditionalWrite { value: Some(Payload { format: Format::Delta, bytes: b"" }), ..write() };
+        let delta =
+            ConditionalWrite { value: Some(Payload { format: Format::Delta, bytes: b"" }), is_large: true, ..write() };
         let (writes, mut bytes) = ([write(), delete, delta, ConditionalWrite { ballot: None, ..delete }], Vec::new());
         for write in writes {
             write.encode(&mut bytes);

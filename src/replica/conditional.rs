@@ -3,7 +3,7 @@
 use super::Replica;
 use super::payloads::{ReceivedValue, UnknownValue};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ConditionalWrite, Format, PeerReply};
+use crate::peer::{ConditionalWrite, PeerReply};
 use crate::ring::Slot;
 use crate::store::UpdateWrite;
 use crate::time::UnixMs;
@@ -43,7 +43,7 @@ impl Replica {
             _ if is_here => PeerReply::Syncing,
             Err(refusal) => refusal,
             Ok(()) => {
-                if write.value.is_some_and(|value| value.format == Format::Delta) {
+                if write.is_large {
                     self.request_repair(key, base.version, ballot.node());
                 }
                 self.refusal()

@@ -95,6 +95,7 @@ impl LocalKvStore {
         let (slot, key, record) = (write.slot, self.hashed(write.key), self.record_of(write, ballot, now));
         let is_uncommitted = record.arrived_uncommitted();
         let is_here = self.change(slot, now, |table, context| {
+            self.promises.end_superseded(key.hash, ballot, now);
             let newest = table.newest(key);
             let is_acceptable = (table.shows(newest, base, now) || is_on(Mutation::AnyBaseIsAccepted))
                 && (self.is_free_for(ballot, slot, key, now) || is_on(Mutation::OneRoundIgnoresPromises))

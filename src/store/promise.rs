@@ -132,6 +132,16 @@ impl Promises {
         }
     }
 
+    /// Ends the promise for a key if its proposer has gone on to `ballot`. An update that writes nothing leaves one.
+    pub(super) fn end_superseded(&self, hash: u64, ballot: Version, now: UnixMs) {
+        if let Some(promise) =
+            self.active(hash, now).filter(|promise| promise.ballot.node() == ballot.node() && promise.ballot < ballot)
+        {
+            self.raise_min_ballot(promise.slot, promise.ballot);
+            self.remove(hash, promise.ballot);
+        }
+    }
+
     /// Whether no update of a key is under way, and `ballot` is above those that were.
     pub(super) fn is_free_for(&self, ballot: Version, slot: Slot, hash: u64, now: UnixMs) -> bool {
         if self.count.load(Ordering::Relaxed) > 0 {

@@ -121,3 +121,22 @@ async fn contention_fails_no_update_and_few_are_refused() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_large_collection_that_all_nodes_change_has_one_proposer() {
+    let cluster = with_delays(three()).await;
+    let key = cluster.key_on(&[0, 1, 2]);
+    cluster.update(0, &format!("RPUSH {key}{}", " element".repeat(2000))).await;
+    let push = format!("RPUSH {key} e");
+    assert_eq!(timed(&cluster, 0, &push).await, (ClientReply::value(":2001"), 1));
+    let push_at = async |node: usize| {
+        for _ in 0..20 {
+            let reply = cluster.update(node, &push).await;
+            assert!(sum_of(&reply).is_some(), "{reply:?}");
+            assert_eq!(cluster.version_at(node, &key).unwrap().node(), index(0));
+            cluster.sleep_ms(90 * node as u64).await;
+        }
+    };
+    tokio::join!(push_at(0), push_at(1), push_at(2));
+    assert_eq!(cluster.update(1, &push).await, ClientReply::value(":2062"));
+}

@@ -28,8 +28,14 @@ async fn update_outlives_its_proposer() -> Result<(), String> {
     assert!(cluster.set(1, "k", "10").await.is_done());
 
     let value = Some(Payload::string(b"1"));
-    let increment =
-        ConditionalWrite { key: b"k", base: Base::default(), ballot: Some(ballot), value, expires_at: None };
+    let increment = ConditionalWrite {
+        key: b"k",
+        base: Base::default(),
+        ballot: Some(ballot),
+        value,
+        expires_at: None,
+        is_large: false,
+    };
     cluster.deliver(0, 2, PeerRequest::Update(UpdateRequest::Conditional(vec![increment])));
     cluster.network.heal_all();
     cluster.until_linked().await;

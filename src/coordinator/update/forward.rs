@@ -16,6 +16,7 @@ use crate::peer::{Exchange, LinkFault, LinkState, PeerMessage, PeerReply, PeerRe
 use crate::replica::PendingForward;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::ascending_slots;
+use crate::time::UnixMs;
 use crate::version::Incarnation;
 
 /// How long an update may take at its proposer, in `request_timeout`s: to wait for others, to be tried, and to be
@@ -204,6 +205,12 @@ impl ConsistentHashingKvStore {
     #[must_use]
     pub fn first_eligible(&self, slot: Slot) -> Option<NodeNumber> {
         self.preferred_proposer(slot, false, &[])
+    }
+
+    /// Whether other nodes forward the updates of a slot to this one.
+    pub(super) fn is_preferred_proposer(&self, slot: Slot, now: UnixMs) -> bool {
+        self.preferred_proposer(slot, self.replica.store.was_in_transaction(slot, now), &[])
+            == Some(self.replica.number)
     }
 
     /// Whether `node` is this one, or a member with a link.

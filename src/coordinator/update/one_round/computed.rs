@@ -4,7 +4,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::submission::Submitted;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::coordinator::key_write::{KeyContent, delta_of};
+use crate::coordinator::key_write::{KeyContent, delta_of, fits_in_hint};
 use crate::coordinator::prepare::LONG_BYTES;
 use crate::coordinator::update::command::CurrentValue;
 use crate::coordinator::update::run::{KeyListings, RunScope};
@@ -33,6 +33,7 @@ pub(super) struct Computed {
     pub(super) content: Option<KeyContent>,
     /// What is sent, unless that is the bytes of the value.
     encoded: Option<Box<Payload>>,
+    is_large: bool,
 }
 
 impl Computed {
@@ -71,6 +72,11 @@ impl Computed {
                 content = Some(change.apply(before, now));
             }
         }
+        // Where two proposers meet, a replica misses a write, and would need all of a large value.
+        let is_large = matches!(&content, Some((Some(value), _)) if !fits_in_hint(value));
+        if is_large && !store.is_preferred_proposer(first.slot, now) {
+            return None;
+        }
         let mut encoded = None;
         if let Some((Some(value), _)) = &content {
             let long =
@@ -82,7 +88,7 @@ impl Computed {
             }
             encoded = encoded.or_else(|| matches!(value, Value::Tree(_)).then(|| Payload::of(value)));
         }
-        Some(Self { base, content, encoded: encoded.map(Box::new) })
+        Some(Self { base, content, encoded: encoded.map(Box::new), is_large })
     }
 
     /// What the other replicas are sent.
@@ -99,6 +105,7 @@ impl Computed {
             key,
             base: self.base,
             ballot,
+            is_large: self.is_large,
             value,
             expires_at: self.content.as_ref().and_then(|(_, at)| *at),
         }
