@@ -42,15 +42,21 @@ impl Slot {
     pub fn of_key(key: &[u8]) -> Self {
         // Few keys have a tag, so the checksum of the whole key is computed while looking for a brace.
         let (blocks, rest) = key.as_chunks();
-        let (mut crc, mut may_have_tag) = (Crc16::default(), rest.contains(&b'{'));
+        let (mut crc, mut may_have_tag) = (Crc16::default(), false);
         for block in blocks {
             may_have_tag |= has_brace(*block);
             crc.add_block(*block);
         }
         for &byte in rest {
+            may_have_tag |= byte == b'{';
             crc.add_byte(byte);
         }
-        Self(if may_have_tag { crc16(hashed_part(key)) } else { crc.sum() } % SLOT_COUNT)
+        if may_have_tag { Self::of_tag(key) } else { Self(crc.sum() % SLOT_COUNT) }
+    }
+
+    #[inline(never)]
+    fn of_tag(key: &[u8]) -> Self {
+        Self(crc16(hashed_part(key)) % SLOT_COUNT)
     }
 
     /// Every slot, in order.

@@ -33,6 +33,7 @@ impl SlotTable {
 impl LocalKvStore {
     /// What a key holds, and its record if that is live. This does not count as a read.
     pub(crate) fn base(&self, slot: Slot, key: &[u8], now: UnixMs) -> (Base, Option<Record>) {
+        self.promises.prefetch(slot);
         let table = self.slots[slot.as_usize()].lock();
         let newest = table.newest(self.hashed(key));
         let live = newest.filter(|record| record.is_live(now)).cloned();
@@ -69,7 +70,7 @@ impl LocalKvStore {
         let key = self.hashed(write.key);
         let record =
             build_record(write.key, write.value, write.expires_at, now, |content| Record::committed(content, ballot));
-        self.change(write.slot, now, |table, context| {
+        let is_stored = self.change(write.slot, now, |table, context| {
             if base.is_live && (base.version..ballot).contains(&table.flush_marker()) {
                 return false;
             }
@@ -77,7 +78,10 @@ impl LocalKvStore {
             self.awaited_keys.note_change(key.bytes);
             self.promises.reservations.remove(key.hash);
             true
-        })
+        });
+        // So that the watermark frees its undo entry while that is still in the cache.
+        self.uncommitted.push(ballot, write.slot, now);
+        is_stored
     }
 
     /// Ends a reservation without a write. The ballot of a write that may be `left` on another replica is not forgotten.
@@ -92,6 +96,7 @@ impl LocalKvStore {
     /// Stores the write of another node's update, as one that may be reverted, if the key holds `base` and no other
     /// update is under way. Returns whether it is here; if not, it never will be but as a copy.
     pub(crate) fn write_if(&self, write: &UpdateWrite<'_>, base: Base, ballot: Version, now: UnixMs) -> bool {
+        self.promises.prefetch(write.slot);
         let (slot, key, record) = (write.slot, self.hashed(write.key), self.record_of(write, ballot, now));
         let is_uncommitted = record.arrived_uncommitted();
         let is_here = self.change(slot, now, |table, context| {

@@ -20,6 +20,7 @@ pub(super) struct MinVersions {
 
 /// The live records of a slot that are no strings of the default database.
 #[derive(Clone, Copy, Default)]
+#[repr(C)]
 pub(super) struct ExtraCounts {
     pub(super) collections: u32,
     /// By the number of the database; 0 for the default one, which has all other keys.
@@ -31,13 +32,15 @@ pub(super) struct ExtraCounts {
 #[derive(Default)]
 pub(super) struct Extras(Option<Box<Fields>>);
 
+/// What most requests look at comes first.
 #[derive(Default)]
+#[repr(C, align(64))]
 struct Fields {
-    min_versions: MinVersions,
-    counts: ExtraCounts,
     usage: Option<SlotUsage>,
     /// A lookup changes it, and only borrows its slot.
     frequencies: Option<RefCell<FrequencySketch>>,
+    min_versions: MinVersions,
+    counts: ExtraCounts,
 }
 
 impl Extras {
@@ -53,9 +56,11 @@ impl Extras {
         self.0.as_ref().map(|extras| extras.counts).unwrap_or_default()
     }
 
-    /// Begins to load the counts, which a write of a collection is going to change.
+    /// Begins to load what a request is going to look at.
+    #[inline]
     pub(super) fn prefetch(&self) {
         if let Some(extras) = &self.0 {
+            prefetch(std::ptr::from_ref(&extras.usage).cast());
             prefetch(std::ptr::from_ref(&extras.counts.collections).cast());
         }
     }

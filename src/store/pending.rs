@@ -10,6 +10,7 @@ use super::commit::SlotContext;
 use super::record::Record;
 use super::undo::{UndoEntry, UndoLog, UndoPosition};
 use crate::mutation::{Mutation, is_on};
+use crate::prefetch::prefetch;
 use crate::version::Version;
 
 /// The undo log and the abort markers of a slot, if it has any.
@@ -42,6 +43,7 @@ thread_local! {
 
 /// Keeps empty lists for the next slot that needs some.
 fn recycle_lists(mut lists: Box<Lists>) {
+    lists.undo_log.rewind();
     lists.undo_log.shrink();
     lists.abort_markers.shrink();
     lists.is_idle = false;
@@ -50,6 +52,23 @@ fn recycle_lists(mut lists: Box<Lists>) {
             spares.push(lists);
         }
     });
+}
+
+/// The lists that were in use last, or new ones. Those that follow are prefetched.
+fn spare_lists() -> Box<Lists> {
+    SPARES.with_borrow_mut(|spares| {
+        if let [.., later, _, soon, _, _] = &spares[..] {
+            prefetch_lists(later);
+            prefetch(soon.undo_log.address());
+        }
+        spares.pop().unwrap_or_default()
+    })
+}
+
+fn prefetch_lists(lists: &Lists) {
+    let address = std::ptr::from_ref(lists).cast::<u8>();
+    prefetch(address);
+    prefetch(address.wrapping_add(size_of::<Lists>() - 1));
 }
 
 impl PendingWrites {
@@ -75,7 +94,7 @@ impl PendingWrites {
 
     /// The lists. If there are none, takes those that were in use last.
     fn lists(&mut self) -> &mut Lists {
-        self.0.get_or_insert_with(|| SPARES.with_borrow_mut(Vec::pop).unwrap_or_default())
+        self.0.get_or_insert_with(spare_lists)
     }
 
     /// Logs a new record and the one that it replaced, if a revert may concern either.
@@ -236,9 +255,9 @@ impl PendingWrites {
         freed
     }
 
-    /// The address of the lists, without accessing them.
-    pub(super) fn address(&self) -> Option<*const u8> {
-        self.0.as_deref().map(|lists| std::ptr::from_ref(lists).cast())
+    /// Begins to load the lists.
+    pub(super) fn prefetch(&self) {
+        self.0.as_deref().into_iter().for_each(prefetch_lists);
     }
 
     /// The record that is freed when the oldest entry is removed, if any.

@@ -5,8 +5,6 @@
 //! batch waits three times and not three times per key. What a watermark purges in many slots is prefetched in the same
 //! way.
 
-use smallvec::SmallVec;
-
 use super::LocalKvStore;
 use super::record::Record;
 use super::table::TableItem;
@@ -34,11 +32,12 @@ impl LocalKvStore {
     /// read their records. This is only a hint: nothing changes.
     #[inline]
     pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, slots: &mut [Slot; PREFETCH_KEYS_MAX]) {
-        let mut hashes: SmallVec<[u64; PREFETCH_KEYS_MAX]> = SmallVec::new();
-        for (key, slot) in keys.zip(slots.iter_mut()) {
-            *slot = self.prefetch_slot(key);
-            hashes.push(self.hashed(key).hash);
+        let (mut hashes, mut count) = ([0; PREFETCH_KEYS_MAX], 0);
+        for (key, (slot, hash)) in keys.zip(slots.iter_mut().zip(&mut hashes)) {
+            (*slot, *hash) = (self.prefetch_slot(key), self.hashed(key).hash);
+            count += 1;
         }
+        let slots = &slots[..count];
         for (&slot, &hash) in slots.iter().zip(&hashes) {
             self.prefetch_entry(slot, hash);
         }
@@ -77,7 +76,7 @@ impl LocalKvStore {
             prefetch(self.slots[slot.as_usize()].address());
         }
         for slot in slots {
-            self.slots[slot.as_usize()].lock().pending.address().into_iter().for_each(prefetch);
+            self.slots[slot.as_usize()].lock().pending.prefetch();
         }
         for slot in slots {
             self.slots[slot.as_usize()].lock().pending.oldest_undo().into_iter().for_each(prefetch_block);
@@ -86,7 +85,9 @@ impl LocalKvStore {
 
     #[inline]
     fn prefetch_entry(&self, slot: Slot, hash: u64) {
-        if let Some(address) = self.slots[slot.as_usize()].lock().records.group_address(hash) {
+        let table = self.slots[slot.as_usize()].lock();
+        table.extras.prefetch();
+        if let Some(address) = table.records.group_address(hash) {
             prefetch(address);
         }
     }

@@ -59,6 +59,7 @@ use super::reservations::Reservations;
 use super::slot_table::{HashedKey, SlotTable};
 use super::{LocalKvStore, SlotContext};
 use crate::mutation::{Mutation, is_on};
+use crate::prefetch::prefetch;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::time::UnixMs;
 use crate::version::{Hlc, Incarnation, Version};
@@ -184,6 +185,11 @@ impl Promises {
     pub(super) fn raise_max_promised(&self, slot: Slot, ballot: Version) {
         self.max_ballot.fetch_max(ballot.hlc().0, Ordering::AcqRel);
         self.max_promised[slot.as_usize()].fetch_max(ballot.hlc().0, Ordering::AcqRel);
+    }
+
+    /// Begins to load what [`Self::raise_max_promised`] changes.
+    pub(super) fn prefetch(&self, slot: Slot) {
+        prefetch(self.max_promised[slot.as_usize()].as_ptr().cast());
     }
 
     /// The time of the largest ballot ever promised in a slot, unless the given version is above it.

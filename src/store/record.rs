@@ -25,6 +25,7 @@ use super::header::{
 use super::table::ITEM_BYTES;
 use super::writer_ids::WRITER_IDS;
 use crate::database::has_prefix;
+use crate::prefetch::prefetch;
 use crate::time::UnixMs;
 use crate::value::{TreeValue, Value, ValueRef};
 use crate::version::Version;
@@ -491,7 +492,15 @@ thread_local! {
 ///
 /// Filling it with zeros first and then copying is 2 to 20 times faster than an iterator over both slices.
 fn allocate_block(bytes: usize) -> ThinArc<BlockHeader, u8> {
-    let spare = SPARES.with_borrow_mut(Vec::pop).filter(|spare| spare.0.slice.len() == bytes);
+    let pop = |spares: &mut Vec<Record>| {
+        // Other processes may have run since these were freed.
+        if let [.., soon, _, _, _] = &spares[..] {
+            prefetch(soon.address());
+            prefetch(soon.address().wrapping_add(64));
+        }
+        spares.pop()
+    };
+    let spare = SPARES.with_borrow_mut(pop).filter(|spare| spare.0.slice.len() == bytes);
     spare.map_or_else(
         || ThinArc::from_header_and_iter(BlockHeader::default(), iter::repeat_n(0, bytes)),
         |spare| spare.0,

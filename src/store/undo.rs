@@ -96,6 +96,17 @@ impl UndoLog {
         }
     }
 
+    /// Makes an empty log begin at the start of its memory again, so that it keeps using one cache line.
+    pub(super) fn rewind(&mut self) {
+        debug_assert!(self.entries.is_empty());
+        self.entries.clear();
+    }
+
+    /// The address of the oldest entry, or of the first one to come.
+    pub(super) fn address(&self) -> *const u8 {
+        self.entries.as_slices().0.as_ptr().cast()
+    }
+
     /// The record that is freed when the oldest entry is removed.
     pub(super) fn oldest_undo(&self) -> Option<&Record> {
         self.entries.front()?.undo.as_ref()

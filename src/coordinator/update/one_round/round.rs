@@ -27,7 +27,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{ConditionalWrite, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse};
 use crate::replica::MissedWrites;
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{NewValue, UpdateWrite};
+use crate::store::{NewValue, PREFETCH_KEYS_MAX, UpdateWrite};
 use crate::time::UnixMs;
 use crate::version::{Hlc, Incarnation, Version};
 
@@ -124,11 +124,20 @@ impl<'a> Round<'a> {
         }
     }
 
+    /// At every few keys: prefetches the records of the next ones.
+    fn prefetch(&self, place: usize) {
+        if place.is_multiple_of(PREFETCH_KEYS_MAX) && self.updates.len() > place + 1 {
+            let next = self.updates[place..].iter().take(PREFETCH_KEYS_MAX).filter_map(|key| key.updates.first());
+            self.store.replica.store.prefetch(next.map(|update| &update.command.keys[0][..]), &mut [Slot::FIRST; _]);
+        }
+    }
+
     /// Runs the updates, without any lock.
     fn compute(&mut self, now: UnixMs) {
         let count = self.updates.len();
         let mut replies = Replies { bytes: Vec::with_capacity(16 * count), ends: Vec::with_capacity(count) };
-        for KeyUpdates { updates, .. } in &self.updates {
+        for (place, KeyUpdates { updates, .. }) in self.updates.iter().enumerate() {
+            self.prefetch(place);
             self.keys.push(RoundKey {
                 slot: updates[0].command.slot,
                 name: updates[0].command.keys[0].clone(),
@@ -220,7 +229,11 @@ impl<'a> Round<'a> {
         let (store, replica) = (self.store, &self.store.replica);
         let (mut ended, mut refused, mut to_revert) = (Vec::new(), Vec::new(), Vec::new());
         let (mut for_peers, mut committed) = (PeerReplies::default(), 0);
-        for (place, (key, KeyUpdates { hash, updates })) in self.keys.iter_mut().zip(&mut self.updates).enumerate() {
+        for place in 0..self.keys.len() {
+            if self.keys[place].ballot.is_some() && self.keys[place].votes.contains(&Vote::Accepted) {
+                self.prefetch(place);
+            }
+            let (key, KeyUpdates { hash, updates }) = (&mut self.keys[place], &mut self.updates[place]);
             match if updates.is_empty() { Decision::Wait } else { key.decide(store, now) } {
                 Decision::Wait => continue,
                 Decision::Revert => {
