@@ -27,6 +27,7 @@
 //! ends.
 //! `2>` before a step lets a second client take it, in a cluster one of the next node. `!next` reads what a client gets without
 //! having sent anything more, such as a message or the second reply to a command.
+//! `!block COMMAND` sends a command and goes on once it waits; `!next` reads its reply.
 //! `!gone KEY` waits until neither server has the key (for keys that expire).
 //!
 //! Where ringkv differs on purpose, its reply is below the case: `differs` is about the last command, `differs 2` about the
@@ -54,6 +55,8 @@ pub(crate) enum CaseStep {
     },
     Raw(Vec<u8>),
     Gone(Vec<u8>),
+    /// Sends a command that waits.
+    Block(Vec<Vec<u8>>),
     /// Reads one more reply.
     Next,
     /// A step of the second client.
@@ -206,6 +209,9 @@ fn step(words: &[Word]) -> Result<CaseStep, String> {
     let first = words.first().ok_or("an empty command")?;
     if first.is("2>") {
         return step(&words[1..]).map(|step| CaseStep::Second(Box::new(step)));
+    }
+    if first.is("!block") {
+        return Ok(CaseStep::Block(words[1..].iter().map(|word| word.bytes.clone()).collect()));
     }
     if first.is("!next") {
         return if words.len() == 1 { Ok(CaseStep::Next) } else { Err("takes no word".to_owned()) };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::case::{CaseStep, ReplyMatch, TestCase};
 use super::frame::{Frame, RawConnection, RawReply};
 use super::reference_server::ReferenceServer;
-use crate::harness::{Cluster, Layout, command, poll};
+use crate::harness::{Cluster, Layout, RawClient, command, poll, wait_until};
 
 /// How long nodes may take to agree on the number of keys, and a key to expire.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -145,6 +145,12 @@ impl ServerUnderTest {
             }
             CaseStep::Command { words, .. } => self.ask(turn, words).map(Some),
             CaseStep::Raw(bytes) => self.raw(turn, bytes).map(Some),
+            CaseStep::Block(words) => {
+                self.connection(turn).send(&command(words))?;
+                let mut other = RawClient::connect(self.ports[turn % self.ports.len()]);
+                wait_until("it waits", || other.ask(&["INFO", "clients"]).text().contains("blocked_clients:1"));
+                Ok(None)
+            }
             CaseStep::Next => self.connection(turn).read_reply().map(Some),
             CaseStep::Second(step) => {
                 let connection = self.second_connection(turn)?;
@@ -261,7 +267,7 @@ impl Comparison {
         self.ringkv.flush(number);
         let commands = case.steps.iter().filter(|step| !is_cluster_wide(step)).filter_map(|step| match step {
             CaseStep::Command { words, .. } => Some((step, command(words))),
-            CaseStep::Raw(_) | CaseStep::Gone(_) | CaseStep::Next | CaseStep::Second(_) => None,
+            CaseStep::Raw(_) | CaseStep::Gone(_) | CaseStep::Block(_) | CaseStep::Next | CaseStep::Second(_) => None,
         });
         let (steps, commands): (Vec<&CaseStep>, Vec<Vec<u8>>) = commands.unzip();
         let pipeline = commands.concat();

@@ -1,5 +1,7 @@
 //! Large values in a cluster of more nodes than copies: little moves between nodes, and every node gives the same answers.
 
+use std::collections::BTreeSet;
+
 use super::*;
 
 const NODES: usize = 5;
@@ -80,4 +82,17 @@ fn one_replica_sends_a_long_string_and_the_others_their_versions() {
     }
     // Twice to each of the five clients, and twice to each of the two nodes without a copy.
     assert_eq!((traffic(&cluster) - before) / BYTES, 14);
+}
+
+#[test]
+fn nodes_with_different_limits_of_encodings_hold_equal_values() {
+    let cluster = Cluster::start(&Layout { read_quorum: 2, ..Layout::of(3) });
+    let mut clients = [0, 1, 2].map(|node| cluster.node(node).client());
+    assert_eq!(ask(&mut clients[0], "CONFIG SET zset-max-listpack-entries 1"), Reply::ok());
+    let mut encodings = BTreeSet::new();
+    for key in 0..20 {
+        ask(&mut clients[key % 3], &format!("ZADD z{key} 1 a 2 b"));
+        encodings.insert(clients.each_mut().map(|client| ask(client, &format!("OBJECT ENCODING z{key}")).text()));
+    }
+    assert_eq!(Vec::from_iter(encodings), [["listpack"; 3], ["skiplist"; 3]]);
 }
