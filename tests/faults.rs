@@ -1,10 +1,13 @@
 //! Clusters of real processes under load from the `redis` crate while nodes are killed, hang and lose their links: no
-//! acknowledged write may be lost, nothing that was deleted may come back, and clients of living nodes are served.
+//! acknowledged write may be lost, nothing that was deleted may come back, and clients of living nodes are served. Queues,
+//! transfers and a lock run beside that load.
 //!
 //! `RINGKV_FAULT_SECONDS` is how long all tests together inject faults; `scripts/soak.sh` sets ten minutes.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+#[path = "faults/applications/mod.rs"]
+mod applications;
 #[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
 mod harness;
 #[path = "faults/load.rs"]
@@ -15,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use redis::AsyncTypedCommands;
 
+use applications::Applications;
 use harness::{Cluster, Layout, LinkProxies, Signal, TIMEOUT, poll, poll_for, unequal_keys};
 use load::{FaultClient, FaultLoad, FaultPhase, connect};
 
@@ -50,6 +54,7 @@ struct FaultTest {
     name: &'static str,
     cluster: Cluster,
     load: FaultLoad,
+    applications: Applications,
     deadline: Instant,
     faults: usize,
 }
@@ -60,9 +65,10 @@ impl FaultTest {
         let share = Duration::from_secs(seconds.unwrap_or(FAULT_SECONDS_DEFAULT)) / u32::try_from(TESTS).unwrap();
         let cluster = Cluster::start(layout);
         let load = FaultLoad::start(&cluster.ports, CLIENTS_PER_NODE, layout.read_quorum > 1);
+        let applications = Applications::start(&cluster.ports);
         load.run_for(5 * CALM_REQUESTS);
         load.set_phase(FaultPhase::During);
-        Self { name, cluster, load, deadline: Instant::now() + share, faults: 0 }
+        Self { name, cluster, load, applications, deadline: Instant::now() + share, faults: 0 }
     }
 
     /// The number of the next fault, if there is time for it.
@@ -80,11 +86,12 @@ impl FaultTest {
 
     /// Checks everything that must hold after the last fault.
     async fn end(self) {
-        let Self { name, cluster, load, faults, .. } = self;
+        let Self { name, cluster, load, applications, faults, .. } = self;
         cluster.wait_all_ready();
         load.set_phase(FaultPhase::After);
         load.run_for(5 * CALM_REQUESTS);
         let clients = load.end().await;
+        report(&format!("{name}: {}", applications.end(cluster.ports[0]).await));
         report_latencies(name, faults - 1, &clients);
         for client in &clients {
             assert!(client.failures.is_empty(), "failed at living nodes: {:?}", client.failures);

@@ -344,6 +344,6 @@ impl FaultClient {
 }
 
 /// Whether the connection cannot be used any more.
-fn is_disconnect(error: &RedisError) -> bool {
+pub(crate) fn is_disconnect(error: &RedisError) -> bool {
     error.is_io_error() || error.is_timeout() || error.is_connection_dropped()
 }
