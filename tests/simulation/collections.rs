@@ -1,14 +1,15 @@
-//! Clients of large collections: a queue with several producers and consumers, and counters in a hash.
+//! Clients of large collections: a queue with several producers and consumers, counters in a hash, and unique members
+//! in a set. In half of the scenarios, the last node is cut off during every third change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use crate::simulation::Simulation;
-use crate::support::cluster::ClientReply;
+use crate::support::cluster::{ClientReply, index};
 use crate::support::rng::SeededRng;
 
 /// The keys.
-pub(crate) const KEYS: [&str; 3] = ["waiting", "active", "counters"];
+pub(crate) const KEYS: [&str; 4] = ["waiting", "active", "counters", "members"];
 /// The first elements, which make the queue so large that deltas and summaries are sent of it.
 const FIRST_ELEMENTS: usize = 60;
 /// The counters begin here, so that their length does not tell a delta's base from another version.
@@ -29,6 +30,9 @@ struct Told {
     unknown_pops: usize,
     /// For each counter, the increments that are certain, and those that were not refused.
     counts: [(u64, u64); COUNTERS],
+    /// Whether each member is in the set. Those of which that is not known are left out.
+    members: BTreeMap<String, bool>,
+    changes: usize,
 }
 
 fn is_refused(reply: &ClientReply) -> bool {
@@ -51,22 +55,23 @@ impl Collections {
     pub(crate) async fn fill(&self, simulation: &Simulation) {
         let elements: Vec<String> = (0..FIRST_ELEMENTS).map(|_| self.new_element()).collect();
         let pairs: Vec<String> = (0..600).map(|field| format!("{field} {FIRST_COUNT}")).collect();
-        for command in [format!("RPUSH waiting {}", elements.join(" ")), format!("HSET counters {}", pairs.join(" "))] {
+        for command in [
+            format!("RPUSH waiting {}", elements.join(" ")),
+            format!("SADD members {}", elements.join(" ")),
+            format!("HSET counters {}", pairs.join(" ")),
+        ] {
             let reply = simulation.cluster.update(0, &command).await;
             assert!(matches!(reply, ClientReply::Value(_)), "{reply:?}");
         }
+        self.told(|told| told.members.extend(elements.iter().map(|member| (member.clone(), true))));
         self.told(|told| told.pushed.extend(elements));
     }
 
     /// Sends a random request to `node`.
     pub(crate) async fn ask(&self, simulation: &Simulation, rng: &mut SeededRng, node: usize) {
-        let update = async |command: String| {
-            let reply = simulation.cluster.update(node, &command).await;
-            simulation.history.log(format!("{node} answers {command}: {reply:?}").replace('_', ""));
-            reply
-        };
+        let update = async |command: String| self.change(simulation, node, &command).await;
         let counter = rng.index(COUNTERS);
-        match rng.index(6) {
+        match rng.index(8) {
             0 | 1 => {
                 let element = self.new_element();
                 match update(format!("RPUSH waiting {element}")).await {
@@ -86,11 +91,61 @@ impl Collections {
                     reply => self.told(|told| told.counts[counter].1 -= u64::from(is_refused(&reply))),
                 }
             }
+            5 => {
+                let member = self.new_element();
+                self.note_member(&update(format!("SADD members {member}")).await, member, true);
+            }
+            6 => {
+                let first = self.told(|told| told.members.extract_if(.., |_, is_there| *is_there).next());
+                if let Some((member, _)) = first {
+                    self.note_member(&update(format!("SREM members {member}")).await, member, false);
+                }
+            }
             _ => {
                 let (n, w, r) = simulation.scenario.quorum;
                 self.check_counter(simulation, (node, counter), r + w > n).await.unwrap();
             }
         }
+    }
+
+    async fn change(&self, simulation: &Simulation, node: usize, command: &str) -> ClientReply {
+        let (cluster, last) = (&simulation.cluster, usize::from(simulation.scenario.nodes) - 1);
+        self.told(|told| told.changes += 1);
+        let is_missed =
+            simulation.scenario.requests.is_multiple_of(2) && self.told(|told| told.changes.is_multiple_of(3));
+        if is_missed {
+            cluster.isolate(last);
+        }
+        let reply = cluster.update(node, command).await;
+        if is_missed {
+            (0..last).for_each(|other| cluster.network.heal(index(other), index(last)));
+        }
+        simulation.history.log(format!("{node} answers {command}: {reply:?}").replace('_', ""));
+        reply
+    }
+
+    /// Notes the reply to the only request that adds or removes a member at this time.
+    fn note_member(&self, reply: &ClientReply, member: String, is_added: bool) {
+        let is_done = matches!(reply, ClientReply::Value(_));
+        assert!(!is_done || *reply == ClientReply::value(":1"), "{member} was lost, or changed twice: {reply:?}");
+        if is_done || is_refused(reply) {
+            self.told(|told| told.members.insert(member, is_added == is_done));
+        }
+    }
+
+    /// Checks that the set has each member that was added, and none that was removed or refused.
+    async fn check_members(&self, simulation: &Simulation) -> Result<(), String> {
+        let reply = simulation.cluster.update(0, "SMEMBERS members").await;
+        let ClientReply::Value(Some(set)) = reply else {
+            return Err(format!("a set cannot be read although all is well:\n{reply:?}"));
+        };
+        let count = |member: &str| set.lines().filter(|line| *line == member).count();
+        self.told(|told| {
+            match told.members.iter().find(|(member, is_there)| count(member) != usize::from(**is_there)) {
+                Some((member, _)) => Err(format!("a member is wrong:\n{member} is there {} times", count(member))),
+                None => Ok(()),
+            }
+        })
     }
 
     /// Checks that a read of a counter, if it succeeds, shows no increment twice, and if `is_current` misses none.
@@ -117,6 +172,7 @@ impl Collections {
     /// Checks, once all replicas are equal, that no element is there twice, and that none is lost but by a pop whose
     /// outcome is unknown.
     pub(crate) async fn check(&self, simulation: &Simulation) -> Result<(), String> {
+        self.check_members(simulation).await?;
         let mut seen = self.told(|told| told.popped.clone());
         for key in &KEYS[..2] {
             match simulation.cluster.update(0, &format!("LRANGE {key} 0 -1")).await {
