@@ -111,6 +111,8 @@ struct PeerInfo {
     has_checked_directory: AtomicBool,
     /// Whether the peer is reachable and last reported that its memory is full.
     is_full: AtomicBool,
+    /// Whether the link to it is up.
+    is_linked: AtomicBool,
 }
 
 /// This node as a replica: its store, clocks and ring, and what it knows about its peers.

@@ -142,7 +142,8 @@ impl LocalNode for Replica {
         self.store_hints(peer, &MissedWrites::from_unacked(requests, response.replies.len()), |_| true);
     }
 
-    fn link_changed(&self, peer: NodeNumber, _state: LinkState) {
+    fn link_changed(&self, peer: NodeNumber, state: LinkState) {
+        self.peers[peer.as_usize()].is_linked.store(state == LinkState::Up, Ordering::Relaxed);
         self.set_peer_full(peer, false);
         self.cluster_changed.notify_waiters();
     }

@@ -1,12 +1,15 @@
 //! A replica's part in transactions: it notes their keys, and accepts or reverts their writes all at once. See
 //! `store/intents.rs` for the rules.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::Replica;
 use super::payloads::{ReceivedValue, UnknownValue};
 use super::updates::accept_reply;
+use crate::codec::LARGE_BULK_BYTES;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ArrivedValue, Intent, PeerReply, TransactionRequest, TransactionWrite};
 use crate::ring::Slot;
@@ -19,6 +22,8 @@ use crate::version::Version;
 const SETTLE_DIVISOR: u64 = 4;
 /// It has a millisecond more for each so many keys.
 const KEYS_PER_MS: u64 = 16;
+/// While its proposer can be reached, also for each so many bytes of large values, as long as promises last.
+const BYTES_PER_MS: u64 = 16 << 10;
 
 impl Replica {
     /// Serves one request of a peer's transaction. Arguments that lie in `values` are stored without a copy.
@@ -103,21 +108,46 @@ impl Replica {
 
     /// Has the transactions settled that keep an update under `ballot` from `key` and whose proposers have left them.
     pub(super) fn settle_conflicts(&self, key: &[u8], ballot: Version, now: UnixMs) {
-        let is_abandoned = |other, begun_at, keys| self.is_abandoned((other, begun_at, keys), SETTLE_DIVISOR, now);
-        if let Some(keys) = self.store.keys_to_settle(key, ballot, is_abandoned) {
-            self.forwarded.refresh(keys);
+        let patience_ms = self.config.request_timeout_ms / SETTLE_DIVISOR;
+        if let Some(keys) = self.store.keys_to_settle(key, ballot, self.is_abandoned(patience_ms, 0, now)) {
+            self.settle(keys, patience_ms, now);
         }
     }
 
     /// Has all transactions settled that their proposers have left.
     pub(super) fn settle_abandoned(&self, now: UnixMs) {
-        let is_abandoned = |ballot, begun_at, keys| self.is_abandoned((ballot, begun_at, keys), 1, now);
-        self.store.abandoned_transactions(is_abandoned).into_iter().for_each(|keys| self.forwarded.refresh(keys));
+        let patience_ms = self.config.request_timeout_ms;
+        for keys in self.store.abandoned_transactions(self.is_abandoned(patience_ms, 0, now)) {
+            self.settle(keys, patience_ms, now);
+        }
     }
 
-    /// Whether the proposer of a transaction has restarted, or it has taken `1 / divisor` of `request_timeout`.
-    fn is_abandoned(&self, (ballot, begun_at, keys): (Version, UnixMs, usize), divisor: u64, now: UnixMs) -> bool {
-        self.check_incarnation(ballot).is_err()
-            || now.0.abs_diff(begun_at.0) >= self.config.request_timeout_ms / divisor + keys as u64 / KEYS_PER_MS
+    /// Has overdue transactions settled, unless they may be sending large values. Settling has to send these as well,
+    /// so each attempt would be interrupted by the next.
+    fn settle(&self, keys: Vec<Bytes>, patience_ms: u64, now: UnixMs) {
+        let size = |key: &[u8]| Some(self.store.peek(Slot::of_key(key), key, now)?.value()?.byte_len());
+        let large: Vec<_> =
+            keys.iter().filter_map(|key| Some((key, size(key).filter(|&bytes| bytes >= LARGE_BULK_BYTES)?))).collect();
+        let bytes: usize = large.iter().map(|(_, bytes)| bytes).sum();
+        let sending_ms = (bytes as u64 / BYTES_PER_MS).min(2 * self.config.request_timeout_ms - patience_ms);
+        let is_abandoned = self.is_abandoned(patience_ms, sending_ms, now);
+        if large
+            .first()
+            .is_none_or(|(key, _)| self.store.keys_to_settle(key, Version::default(), is_abandoned).is_some())
+        {
+            self.forwarded.refresh(keys);
+        }
+    }
+
+    /// Tells by ballot, beginning and number of keys whether the proposer of a transaction has restarted, or has used
+    /// up its time. One that can be reached has `sending_ms` more.
+    fn is_abandoned(&self, patience_ms: u64, sending_ms: u64, now: UnixMs) -> impl Fn(Version, UnixMs, usize) -> bool {
+        move |ballot, begun_at, keys| {
+            let proposer = ballot.node();
+            let is_reachable =
+                proposer == self.number || self.peers[proposer.as_usize()].is_linked.load(Ordering::Relaxed);
+            let allowed_ms = patience_ms + keys as u64 / KEYS_PER_MS + if is_reachable { sending_ms } else { 0 };
+            self.check_incarnation(ballot).is_err() || now.0.abs_diff(begun_at.0) >= allowed_ms
+        }
     }
 }

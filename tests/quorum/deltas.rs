@@ -1,5 +1,8 @@
 //! Large collections, of which replicas get deltas: what happens to one that has missed some.
 
+use ringkv::peer::TransactionRequest;
+use ringkv::version::Version;
+
 use super::support::equality::difference;
 use super::*;
 
@@ -47,6 +50,24 @@ async fn a_quorum_read_has_the_value_brought_to_a_replica_that_is_behind() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replica_that_misses_every_third_change_has_all_after_the_next() {
+    let (cluster, key) = with_a_replica_behind((3, 2, 1)).await;
+    for change in 1..12 {
+        let is_missed = change % 3 == 0;
+        if is_missed {
+            cluster.isolate(2);
+            cluster.until_unlinked(2).await;
+        }
+        // Counts and sizes stay the same, so only the version tells a delta's base from another value.
+        cluster.update(0, &format!("LSET {key} {change} changed")).await;
+        cluster.network.heal_all();
+        cluster.until_in_sync().await;
+        cluster.sleep_ms(200).await;
+        assert_eq!(difference(&cluster, std::slice::from_ref(&key)).is_some(), is_missed, "change {change}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn collections_wait_for_the_last_upgrade_and_then_keep_an_earlier_release_out() {
     let cluster = three().old_release(&[2]).start().await;
     let push = format!("RPUSH {} e", cluster.key_on(&[0, 1, 2]));
@@ -60,4 +81,27 @@ async fn collections_wait_for_the_last_upgrade_and_then_keep_an_earlier_release_
     cluster.start(2);
     cluster.sleep_ms(5000).await;
     assert!(!cluster.is_linked(0, 2) && !cluster.is_linked(2, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_has_time_to_send_large_values_while_its_proposer_lives() {
+    for is_alive in [true, false] {
+        let cluster = Setup::new(3, (3, 2, 2)).without_anti_entropy().start().await;
+        assert!(cluster.set(0, "large", &"v".repeat(16 << 20)).await.is_done());
+        let (proposer, other) = (cluster.node(0), cluster.node(1));
+        let replica = proposer.replica();
+        let ballot = Version::new(replica.clock.tick(replica.wall.now()), index(0), replica.incarnation());
+        for node in [1, 2] {
+            let begin = TransactionRequest::Begin { ballot, settles: false, keys: vec![b"copy", b"large"] };
+            cluster.deliver(0, node, PeerRequest::Transaction(begin));
+        }
+        let began = cluster.elapsed_ms();
+        if !is_alive {
+            cluster.crash(0);
+            cluster.until_unlinked(0).await;
+        }
+        cluster.update(1, "INCR copy").await;
+        cluster.wait_until("it is settled", |_| other.replica().store.undecided_transactions().is_empty()).await;
+        assert_eq!(cluster.elapsed_ms() - began > cluster.config.request_timeout_ms, is_alive);
+    }
 }
