@@ -94,3 +94,17 @@ fn a_renamed_key_has_exactly_one_name_at_any_time_and_may_be_large() {
     }
     renaming.join().unwrap();
 }
+
+#[test]
+fn queued_writes_and_scripts_with_flags_are_refused_once_memory_is_full() {
+    let cluster = Cluster::start(&Layout::of(1));
+    let (mut client, mut operator) = (cluster.node(0).client(), cluster.node(0).client());
+    for line in ["SET k old", "MULTI", "SET k new"] {
+        ask(&mut client, line);
+    }
+    assert_eq!(ask(&mut operator, "CONFIG SET maxmemory 1"), Reply::ok());
+    assert!(ask(&mut client, "EXEC").is_error("EXECABORT Transaction discarded because of: OOM"));
+    assert_eq!(ask(&mut client, "GET k"), Reply::bulk("old"));
+    assert!(client.ask(&["EVAL", "#!lua\nreturn 1", "0"]).is_error("OOM"));
+    assert_eq!(client.ask(&["EVAL", "#!lua flags=no-writes\nreturn 1", "0"]), Reply::Integer(1));
+}

@@ -103,7 +103,12 @@ pub(in crate::command) fn execute(
     let flags = script::flags(script.source).map_err(CommandError::Script)?;
     let mut options = words[1].splitn(2, |&byte| byte == b'\t');
     let mode = options.next();
-    let is_full = mode == Some(&FULL) && !flags.allow_oom;
+    let is_full = mode == Some(&FULL) && !flags.allow_oom && !flags.no_writes;
+    // A script that declares its flags is refused before it begins.
+    if is_full && script.source.starts_with(b"#!") {
+        reply::error(out, OUT_OF_MEMORY);
+        return Ok(());
+    }
     let is_read_only = mode == Some(&READ_ONLY) || flags.no_writes;
     let limits = options.next().map(|text| Permissions::decode(text).ok_or(CommandError::Syntax)).transpose()?;
     let (time_left, thread_seed) = (context.time_left(), fastrand::get_seed());

@@ -20,7 +20,9 @@ use crate::database::Database;
 use crate::peer::Feature;
 use crate::ring::Slot;
 
+use super::admin::persistence::limits::OUT_OF_MEMORY;
 use super::catalog::spec::{CommandId, CommandSpec, Flags};
+use super::catalog::table;
 use super::client::connection::{SessionState, requires_auth_for};
 use super::client::monitor;
 use super::deferred::DeferredContext;
@@ -237,6 +239,9 @@ impl Context<'_> {
             return Ok(Flow::Barrier);
         }
         let (transaction, watched) = (self.state.transaction.take().unwrap_or_default(), self.state.unwatch());
+        if self.batch.checks_writes && transaction.queue.iter().any(|args| lacks_memory(self.server, &args)) {
+            return Err(CommandError::text(format!("EXECABORT Transaction discarded because of: {OUT_OF_MEMORY}")));
+        }
         if transaction.queue.has_scripts {
             let execution = ScriptedExecution { watched, queue: transaction.queue };
             return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
@@ -272,6 +277,13 @@ impl Context<'_> {
         }
         Ok(if commands > COMMANDS_PER_BATCH_MAX { Flow::Yield } else { Flow::Next })
     }
+}
+
+/// Whether a queued command may add data to a key whose replicas have become full since.
+fn lacks_memory(server: &Server, args: &[&[u8]]) -> bool {
+    let is_full = |position: usize| server.store.replica.is_slot_full(Slot::of_key(args[position]));
+    table::resolve(args.iter().copied())
+        .is_ok_and(|spec| spec.flags.contains(Flags::DENYOOM) && spec.key_positions(args).into_iter().any(is_full))
 }
 
 /// Fails if a node of the cluster does not know transactions, because it has an earlier release.
