@@ -1,7 +1,6 @@
 //! The table `cjson`: JSON with the settings and error texts of Redis' library.
 //!
-//! Settings belong to one table. Those of the global one are read-only, so that no script changes them for the next; a script that
-//! needs others has `cjson.new()`.
+//! Settings belong to one table. Those of the global one last until the script ends.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -58,14 +57,24 @@ impl Default for Settings {
     }
 }
 
-/// The global table, which a script cannot change the settings of.
-pub(super) fn global_table(lua: &Lua) -> mlua::Result<Table> {
-    // A script may call the functions that change settings, so that each call begins with the defaults.
-    table(lua, None)
+impl Settings {
+    /// Returns to the defaults, so that no script depends on those that its thread has run before.
+    pub(super) fn reset(&self) {
+        let defaults = Self::default();
+        self.convert_sparse.swap(&defaults.convert_sparse);
+        self.sparse_ratio.swap(&defaults.sparse_ratio);
+        self.sparse_safe.swap(&defaults.sparse_safe);
+        self.encode_depth_max.swap(&defaults.encode_depth_max);
+        self.decode_depth_max.swap(&defaults.decode_depth_max);
+        self.digits.swap(&defaults.digits);
+        self.encode_invalid.swap(&defaults.encode_invalid);
+        self.decode_invalid.swap(&defaults.decode_invalid);
+        self.keep_buffer.swap(&defaults.keep_buffer);
+    }
 }
 
-/// A table with settings of its own, or with the defaults at each call.
-fn table(lua: &Lua, settings: Option<Rc<Settings>>) -> mlua::Result<Table> {
+/// A table `cjson` with these settings.
+pub(super) fn table(lua: &Lua, settings: Rc<Settings>) -> mlua::Result<Table> {
     type Method = fn(&Arguments<'_>, &Settings) -> mlua::Result<MultiValue>;
     let methods: [(&str, Method); 7] = [
         ("encode_sparse_array", encode_sparse_array),
@@ -85,18 +94,14 @@ fn table(lua: &Lua, settings: Option<Rc<Settings>>) -> mlua::Result<Table> {
             if args.len() > values_max {
                 return Err(args.bad(values_max + 1, "found too many arguments"));
             }
-            match &settings {
-                Some(settings) => method(&args, settings),
-                None => method(&args, &Settings::default()),
-            }
+            method(&args, &settings)
         };
         cjson.raw_set(name, lua.create_function(function)?)?;
     }
-    let settings = settings.unwrap_or_default();
     let own = settings.clone();
     cjson.raw_set("encode", lua.create_function(move |lua, args| encode(lua, &own, args))?)?;
     cjson.raw_set("decode", lua.create_function(move |lua, args| decode(lua, &settings, args))?)?;
-    cjson.raw_set("new", lua.create_function(|lua, _: MultiValue| table(lua, Some(Rc::default())))?)?;
+    cjson.raw_set("new", lua.create_function(|lua, _: MultiValue| table(lua, Rc::default()))?)?;
     cjson.raw_set("null", Value::NULL)?;
     cjson.raw_set("_NAME", "cjson")?;
     cjson.raw_set("_VERSION", "2.1.0")?;

@@ -114,11 +114,12 @@ fn pack_integer(packed: &mut Vec<u8>, number: i64) {
 }
 
 fn pack_table(packed: &mut Vec<u8>, table: &Table, depth: usize) -> mlua::Result<()> {
-    let pairs = table.pairs::<Value, Value>().collect::<mlua::Result<Vec<_>>>()?;
-    let length = u32::try_from(pairs.len()).unwrap_or(u32::MAX);
+    // The pairs are not collected: Rust can hold only 8000 strings and tables of Lua at a time.
+    let pairs = || table.pairs::<Value, Value>();
+    let length = u32::try_from(pairs().count()).unwrap_or(u32::MAX);
     let is_index = |key: &Value| matches!(key, Value::Integer(index) if (1..=i64::from(length)).contains(index));
     // As many different indexes as pairs, none above that number: there is no hole.
-    if pairs.iter().all(|(key, _)| is_index(key)) {
+    if pairs().all(|pair| pair.is_ok_and(|(key, _)| is_index(&key))) {
         match length {
             ..16 => packed.push(0x90 | low_byte(length)),
             _ => pack_length(packed, [0xdc, 0xdd], length),
@@ -132,9 +133,10 @@ fn pack_table(packed: &mut Vec<u8>, table: &Table, depth: usize) -> mlua::Result
         ..16 => packed.push(0x80 | low_byte(length)),
         _ => pack_length(packed, [0xde, 0xdf], length),
     }
-    for (key, value) in &pairs {
-        pack_value(packed, key, depth)?;
-        pack_value(packed, value, depth)?;
+    for pair in pairs() {
+        let (key, value) = pair?;
+        pack_value(packed, &key, depth)?;
+        pack_value(packed, &value, depth)?;
     }
     Ok(())
 }

@@ -50,17 +50,16 @@ impl ReplyWriter {
         } else if let Some(number) = double(&table.raw_get("double")?) {
             self.double(out, number);
         } else if let Value::Table(pairs) = table.raw_get("map")? {
-            let pairs = pairs.pairs::<Value, Value>().collect::<mlua::Result<Vec<_>>>()?;
-            reply::map(out, self.protocol, pairs.len());
-            for (key, value) in &pairs {
-                self.nested(out, key, depth)?;
-                self.nested(out, value, depth)?;
+            reply::map(out, self.protocol, pairs.pairs::<Value, Value>().count());
+            for pair in pairs.pairs::<Value, Value>() {
+                let (key, value) = pair?;
+                self.nested(out, &key, depth)?;
+                self.nested(out, &value, depth)?;
             }
         } else if let Value::Table(elements) = table.raw_get("set")? {
-            let elements = elements.pairs::<Value, Value>().collect::<mlua::Result<Vec<_>>>()?;
-            reply::set(out, self.protocol, elements.len());
-            for (element, _) in &elements {
-                self.nested(out, element, depth)?;
+            reply::set(out, self.protocol, elements.pairs::<Value, Value>().count());
+            for pair in elements.pairs::<Value, Value>() {
+                self.nested(out, &pair?.0, depth)?;
             }
         } else if let Value::String(digits) = table.raw_get("big_number")? {
             let digits: Vec<u8> = digits.as_bytes().iter().map(|byte| line_byte(*byte)).collect();

@@ -87,6 +87,7 @@ pub(super) struct RunState {
     /// An error of a Lua function that a Rust function has called.
     pub(super) carried: RefCell<Option<Value>>,
     pub(super) random: RandomNumbers,
+    json: Rc<json_library::Settings>,
     /// Lua's own `pcall`.
     pcall: Function,
     started: Cell<Instant>,
@@ -104,6 +105,7 @@ impl RunState {
             reply: Cell::new(Vec::new()),
             carried: RefCell::new(None),
             random: RandomNumbers::default(),
+            json: Rc::default(),
             started: Cell::new(Instant::now()),
             limit: Cell::new(Duration::MAX),
             failed_line: Cell::new(None),
@@ -112,6 +114,7 @@ impl RunState {
 
     fn begin(&self, limit: TimeLimit, random_seed: u32) {
         self.random.seed(random_seed);
+        self.json.reset();
         self.outcome.set(None);
         self.carried.take();
         self.protocol.set(Protocol::Resp2);
@@ -195,7 +198,7 @@ impl Vm {
         let libraries = lua.create_table()?;
         libraries.raw_set("redis", redis_library::table(&lua, &state)?)?;
         libraries.raw_set("bit", bit_library::table(&lua)?)?;
-        libraries.raw_set("cjson", json_library::global_table(&lua)?)?;
+        libraries.raw_set("cjson", json_library::table(&lua, Rc::clone(&state.json))?)?;
         libraries.raw_set("cmsgpack", msgpack_library::table(&lua)?)?;
         libraries.raw_set("struct", struct_library::table(&lua)?)?;
         native.raw_set("libraries", libraries)?;
