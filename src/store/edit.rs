@@ -61,7 +61,10 @@ impl LocalKvStore {
     /// Lets `act` read and write keys of `slot` under its lock. Only for keys with a single replica: writes are
     /// committed at once.
     pub fn edit<T>(&self, slot: Slot, now: UnixMs, act: impl FnOnce(&mut SlotEditor<'_>) -> T) -> T {
-        self.change(slot, now, |table, context| act(&mut SlotEditor { store: self, table, context }))
+        self.change(slot, now, |table, context| {
+            table.extras.prefetch();
+            act(&mut SlotEditor { store: self, table, context })
+        })
     }
 
     /// As [`Self::edit`], for keys of several slots, which have to be in ascending order.
