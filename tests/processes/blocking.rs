@@ -79,3 +79,20 @@ fn a_wait_outlasts_any_other_node_and_ends_when_it_is_told_to() {
     assert!(producer.reply().is_error("UNBLOCKED"));
     assert_eq!(cluster.node(2).info("blocked_clients").as_deref(), Some("0"));
 }
+
+#[test]
+fn an_element_goes_back_if_its_client_leaves_during_the_pop() {
+    let cluster =
+        Cluster::start(&Layout { has_proxies: true, write_quorum: 3, request_timeout_ms: 10_000, ..Layout::of(3) });
+    let consumer = block(&cluster, 0, "BLPOP jobs 0");
+    // The pop is seen at another replica long before its reply can have reached the consumer's node.
+    for other in [1, 2] {
+        cluster.links.as_ref().unwrap().delay_one_way(other, 0, Duration::from_millis(300));
+        cluster.links.as_ref().unwrap().delay_one_way(0, other, Duration::from_millis(300));
+    }
+    let (mut producer, mut observer) = (cluster.node(1).client(), cluster.node(1).client());
+    producer.send("RPUSH jobs a b\r\n");
+    wait_until("it is popped", || ask(&mut observer, "LRANGE jobs 0 -1") == strings(&["b"]));
+    drop(consumer);
+    wait_until("it is back", || ask(&mut observer, "LRANGE jobs 0 -1") == strings(&["a", "b"]));
+}
