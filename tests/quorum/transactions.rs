@@ -90,7 +90,9 @@ async fn msetnx_in_one_slot_takes_more_keys_than_a_transaction() {
 async fn flushall_at_any_step_of_a_transaction_takes_all_of_it_or_nothing() {
     for nodes in [3, 5] {
         let (cluster, mut rng) = (Setup::new(nodes, (3, 2, 2)).start().await, SeededRng::new(7));
-        let (from, to) = (cluster.key_on(&[0, 1, 2]), cluster.key_on(if nodes == 3 { &[1, 2, 0] } else { &[2, 3, 4] }));
+        let (from, first) = ("a", cluster.replicas_of("a")[0]);
+        let is_elsewhere = |key: &String| nodes == 3 || !cluster.replicas_of(key).contains(&first);
+        let to = (0..100).map(|number| format!("b{number}")).find(is_elsewhere).unwrap();
         let transfer = format!("{TRANSFER} {from} {to} 5");
         for round in 0..60 {
             for (one, other) in cluster.indices().flat_map(|one| cluster.indices().map(move |other| (one, other))) {
