@@ -51,7 +51,7 @@ impl Session {
                 () = self.state.login.outdated(self.server.users()) => Bytes::new(),
             };
             let users = self.server.users();
-            if self.state.login.is_outdated(users) && !self.state.refresh_login(users, &self.client) {
+            if self.state.login.is_outdated(users) && !Box::pin(self.refresh_login(killed)).await {
                 return Ok(Received::Killed);
             }
             Statistics::add(&self.server.statistics.output_bytes, output.len());

@@ -32,9 +32,11 @@ fn clients_are_refused_as_nodes_while_members_stay_linked_and_return() {
         let mut cluster = Cluster::start(&Layout::of(2));
         let (mut admin, (mut early, welcome)) = (connect(&cluster), handshake(&cluster, None));
         assert!(matches!(welcome, Reply::Array(_)), "{welcome:?}");
+        let (mut subscribed, _) = handshake(&cluster, None);
+        assert!(matches!(subscribed.ask(&["SUBSCRIBE", "news"]), Reply::Array(_)));
         assert_eq!(admin.ask(&restriction), Reply::ok());
         early.send("GET k\r\n");
-        assert!(early.is_closed());
+        assert!(early.is_closed() && subscribed.is_closed());
         let (mut late, refusal) = handshake(&cluster, None);
         assert!(refusal.text().contains("node-2 has not made this connection"), "{refusal:?}");
         assert!(late.ask(&["GET", "k"]).is_error("NO") && matches!(late.ask(&["RGET", "k"]), Reply::Error(_)));
