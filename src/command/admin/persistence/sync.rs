@@ -44,8 +44,7 @@ pub(super) fn sync(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         return Err(CommandError::text(NO_REPLICAS));
     }
     // Earlier replies leave first.
-    let is_first = context.batch.out.is_empty() && !context.batch.has_pending();
-    Ok(if is_first { Flow::Sync } else { Flow::Barrier })
+    Ok(if context.batch.is_empty() { Flow::Sync } else { Flow::Barrier })
 }
 
 /// The reply to SYNC, piece by piece. It has every write that was acknowledged before it began.
