@@ -1,6 +1,8 @@
 //! The files of a single node: power cuts and errors at every step, and damage at every byte.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
 
 use ringkv::config::{AppendFsync, ClusterConfig, DiskConfig};
 use ringkv::disk::{Disk, OpenError, SimulatedDirectory, Writer};
@@ -311,4 +313,14 @@ fn a_long_log_is_replaced_by_a_snapshot() {
     }
     assert!(size(&directory) < 10 << 20, "{}", size(&directory));
     assert!(Node::open(&directory).unwrap().get() == Some(vec![23; 1 << 20].into()));
+}
+
+/// The sample never changes. The first part of its snapshot is replaced by that of an unfinished one.
+#[test]
+fn the_sample_of_format_2_is_loaded_whole() {
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/persistence/format-2");
+    let read = |file: fs::DirEntry| (file.file_name().into_string().unwrap(), fs::read(file.path()).unwrap());
+    let files = fs::read_dir(sample).unwrap().map(|file| read(file.unwrap())).collect();
+    let node = Node::open(&SimulatedDirectory::with_files(files)).unwrap();
+    assert_eq!(KEYS.map(|key| node.value(key).unwrap()), ["1", "2", "3"].map(text));
 }
