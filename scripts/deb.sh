@@ -4,24 +4,27 @@
 # Usage: scripts/deb.sh [--help]
 #
 # Needs cargo-deb (`cargo install cargo-deb`).
+# Environment: RINGKV_BIN names the binary to pack (default: the release build).
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 main() {
-    local assets shell
+    local assets packed shell
     read_options -- "$@"
     cd "$ROOT"
     require_cargo
     cargo deb --version &>/dev/null || die "cargo-deb is missing; install it with: cargo install cargo-deb"
-    RINGKV_BIN='' find_or_build_binary
-    assets=$(dirname "$BIN")/assets
+    find_or_build_binary
+    packed=$(release_binary)
+    [[ $BIN -ef $packed ]] || install -D "$BIN" "$packed"
+    assets=$(dirname "$packed")/assets
     mkdir -p "$assets"
     "$BIN" man | gzip -9n >"$assets/ringkv.1.gz"
     for shell in bash zsh fish; do
         "$BIN" completions "$shell" >"$assets/ringkv.$shell"
     done
-    cargo deb --no-build
+    cargo deb --no-build --strip
 }
 
 main "$@"
