@@ -1,0 +1,155 @@
+"""The measurements of scripts/storage_bench.sh, in the current directory. The argument names the parts, or is empty for all."""
+
+import functools
+import itertools
+import os
+import random
+import signal
+import statistics
+import sys
+import time
+from collections.abc import Iterator
+
+from measure.basics import ask, info, machine, redis_version
+from measure.storage import PIPELINE, Connection, Node, ascending, at_random, running, write_all, write_paced
+
+# A row of a table; the first has the headings.
+Row = list[str]
+
+SERVERS = {0: "redis-server", 1: "ringkv", 3: "ringkv, three copies"}
+LOG = "--dir . --appendonly yes --appendfsync everysec"
+MILLION = 1_000_000
+PER_SECOND = 100_000
+LIMIT = 100 << 20
+EVICTING = f"--maxmemory {LIMIT} --maxmemory-policy allkeys-lru"
+
+
+def throughput() -> Iterator[Row]:
+    """SETs of 100,000 keys from 50 connections, 64 per pipeline: medians of three runs, in millions per second."""
+    yield ["", "no disk", "everysec, all on one core", "everysec, the disk's thread on the client's core"]
+    pipelines, cores = at_random(100_000), sorted(os.sched_getaffinity(0))
+
+    def rate(node: Node, disk_core: int, count: int) -> float:
+        node.pin(cores[0], disk_core)
+        began = time.monotonic()
+        write_all(node, itertools.islice(pipelines, count // PIPELINE))
+        return count / (time.monotonic() - began) / MILLION
+
+    os.sched_setaffinity(0, cores[-1:])
+    for nodes, count in ((0, MILLION), (1, 5 * MILLION)):
+        with running(nodes) as [plain], running(nodes, LOG) as [logging]:
+            runs = [[rate(plain, cores[0], count), rate(logging, cores[0], count), rate(logging, cores[-1], count)] for _ in range(3)]
+        base, *others = map(statistics.median, zip(*runs, strict=True))
+        yield [SERVERS[nodes], f"{base:.2f}", *(f"{other:.2f} ({other / base:.2f})" for other in others)]
+    os.sched_setaffinity(0, cores)
+
+
+def room_of(nodes: int) -> Row:
+    """A row of `room`."""
+    keys, sizes = 2 * MILLION, []
+    with running(nodes, LOG + ("" if nodes else " --rdbcompression no")) as [node]:
+        write_all(node, ascending(0, keys))
+        time.sleep(0.2)  # A rewrite may be about to begin.
+        node.wait_until("aof_rewrite_in_progress", "0")
+        ask(node.port, "BGREWRITEAOF")
+        node.wait_until("aof_rewrite_in_progress", "0")
+        base = node.disk_bytes()
+        write_all(node, itertools.chain(ascending(0, keys), ascending(0, keys)), lambda: sizes.append(node.disk_bytes()))
+    return [SERVERS[nodes], f"{base / keys:.0f}", f"{max(sizes) / keys:.0f} ({max(sizes) / base:.2f})"]
+
+
+def room() -> Iterator[Row]:
+    """Bytes on disk per key, of two million keys, without compression."""
+    yield ["", "snapshot", "most while all keys are overwritten twice"]
+    yield from map(room_of, (0, 1))
+
+
+def start() -> Iterator[Row]:
+    """Seconds from the start of a killed node until it serves and counts, with its files in the page cache."""
+    yield ["", "keys", "seconds"]
+    for nodes, keys in ((0, 10 * MILLION), (1, 10 * MILLION), (3, MILLION)):
+        with running(nodes, LOG) as [node, *_]:
+            write_all(node, ascending(0, keys))
+            time.sleep(1)  # The last writes reach the log.
+            node.wait_until("aof_rewrite_in_progress", "0")
+            node.kill()
+            began = time.monotonic()
+            node.start()
+            node.wait_until("loading", "0")
+            seconds = time.monotonic() - began
+            yield [SERVERS[nodes], f"{ask(node.port, 'DBSIZE'):,}", f"{seconds:.1f}"]
+
+
+def turns() -> Iterator[Row]:
+    """Round trips of 64 SETs in ms, at 100,000 new keys per second after a million: p99.9 (longest). No turn is longer than that."""
+    yield ["", "no disk, no limit", "everysec", "everysec and a snapshot", "eviction"]
+    for nodes in (0, 1):
+        row = [SERVERS[nodes]]
+        for settings, saves in (("", False), (LOG, False), (LOG, True), (EVICTING, False)):
+            with running(nodes, settings) as [node]:
+                write_all(node, ascending(0, MILLION))
+                time.sleep(0.2)  # A rewrite may be about to begin.
+                node.wait_until("aof_rewrite_in_progress", "0")
+                operator = Connection(node)
+                operator.socket.sendall(b"BGREWRITEAOF\r\n" if saves else b"")
+                times = write_paced(node, ascending(MILLION, MILLION + 2 * PER_SECOND), PER_SECOND)
+            row.append(f"{times[len(times) * 999 // 1000]:.1f} ({times[-1]:.1f})")
+        yield row
+
+
+def new_keys(nodes: int, settings: str) -> tuple[float, list[dict[str, str]]]:
+    """The percent of a core that each node takes for new keys, and samples of INFO memory."""
+    seconds, samples = 3, []
+    with running(nodes, settings) as cluster:
+        node = cluster[0]
+        write_all(node, ascending(0, MILLION))
+        time.sleep(0.5)  # Eviction catches up with that.
+        before = sum(node.cpu_seconds() for node in cluster)
+        write_paced(node, ascending(MILLION, MILLION + seconds * PER_SECOND), PER_SECOND, lambda: samples.append(info(node.port, "memory")))
+        return 100 * (sum(node.cpu_seconds() for node in cluster) - before) / seconds / len(cluster), samples
+
+
+def eviction() -> Iterator[Row]:
+    """100,000 new keys per second with allkeys-lru at 100 MiB. Memory is in percent of that, time in percent of a core per node."""
+    yield ["", "counted memory", "resident memory, at most", "processor time", "without a limit"]
+    for nodes, name in SERVERS.items():
+        (percent, samples), (base, _) = new_keys(nodes, EVICTING), new_keys(nodes, "")
+        used = [100 * int(sample["used_memory_dataset" if nodes else "used_memory"]) / LIMIT for sample in samples]
+        resident = max(100 * int(sample["used_memory_rss"]) / LIMIT for sample in samples)
+        yield [name, f"{min(used):.1f} to {max(used):.1f}", f"{resident:.0f}", f"{percent:.1f}", f"{base:.1f}"]
+
+
+def hits() -> Iterator[Row]:
+    """Percent of hits in a cache of 12 MiB, for the second of two million reads of a million keys (Zipf, 0.9)."""
+    yield ["", "policy", "hits", "keys held", "exact LRU with as many keys"]
+    weights = [rank**-0.9 for rank in range(1, MILLION + 1)]
+    keys = [b"key:%012d" % key for key in random.Random(1).choices(range(MILLION), weights, k=2 * MILLION)]
+    for policy, (nodes, name) in itertools.product(("allkeys-lru", "allkeys-lfu"), SERVERS.items()):
+        with running(nodes, f"--maxmemory 12mb --maxmemory-policy {policy}") as cluster:
+            turns_of_nodes = zip(itertools.cycle(map(Connection, cluster)), range(0, len(keys), 200))
+            counts = [connection.read_through(keys[at : at + 200]) for connection, at in turns_of_nodes]
+            held = int(str(ask(cluster[0].port, "DBSIZE")))
+        exact = functools.lru_cache(held)(len)
+        sum(map(exact, keys[:MILLION]))
+        before = exact.cache_info().hits
+        sum(map(exact, keys[MILLION:]))
+        measured, expected = sum(counts[len(counts) // 2 :]), exact.cache_info().hits - before
+        yield [name, policy, f"{100 * measured / MILLION:.1f}", f"{held:,}", f"{100 * expected / MILLION:.1f}"]
+
+
+def main() -> None:
+    """Prints a table for each part."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    parts = {part.__name__: part for part in (throughput, room, start, turns, eviction, hits)}
+    wanted = sys.argv[1].split(",") if sys.argv[1] else list(parts)
+    if unknown := set(wanted) - set(parts):
+        sys.exit(f"there is no part {unknown.pop()}; choose from {', '.join(parts)}")
+    print(f"# Disk and eviction\n\nWritten by `scripts/storage_bench.sh` on {machine()}, beside redis-server {redis_version()}.")
+    for name in wanted:
+        print(f"\n## {name.capitalize()}\n\n{parts[name].__doc__}\n")
+        for number, row in enumerate(parts[name]()):
+            print(f"| {' | '.join(row)} |" + ("" if number else "\n" + "|---" * len(row) + "|"), flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,19 @@
+#!/usr/bin/env bash
+# Measures the disk and eviction, beside redis-server with the same settings in the same run, and prints Markdown tables. Keys have
+# 16 bytes and values 64. Needs two idle cores, 3 GB of memory and 2 GB in TMPDIR, which should be on the disk of interest.
+#
+# Usage: scripts/storage_bench.sh [--only PART,...]
+#
+#   --only PART,...  any of throughput, room, start, turns, eviction, hits (default: all, which takes about three minutes)
+#   --help           this text
+#
+# Environment: RINGKV_BIN names the binary to measure (default: the release build).
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+
+ONLY=''
+
+read_options --only=ONLY -- "$@"
+prepare_to_measure
+run_interruptible env -C "$TEMP" python3 "$ROOT/scripts/storage_bench.py" "$ONLY"
