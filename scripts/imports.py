@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import redis
+import redis  # type: ignore[import-not-found]
 from measure.basics import HOST, ask, child, info, redis_version
 from measure.servers import free_base_port, wait_for
 
@@ -17,7 +17,7 @@ RINGKV = os.environ["RINGKV_BIN"]
 DATABASES = (0, 9)
 SECONDS_MAX = 120
 # Between them they get every encoding that a server has for a type.
-ELEMENTS = {
+ELEMENTS: dict[str, list[int | bytes]] = {
     "integers": [sign << bits for bits in range(0, 63, 3) for sign in (1, -1)],
     "short": [b"", b"\x00\xff\r\n", b"007", b"word"],
     "long": [b"x" * length for length in (63, 64, 253, 254, 4096, 20_000)],
@@ -85,7 +85,7 @@ def compare(source: int, copy: int, way: str) -> None:
 def check(program: str, directory: Path) -> None:
     """Tries all ways with one server."""
     print(f"{Path(program).name} {redis_version(program)}", flush=True)
-    command, file = [program, "--dir", directory, "--save", "", "--repl-diskless-sync-delay", "0"], directory / "dump.rdb"
+    command, file = [program, "--dir", str(directory), "--save", "", "--repl-diskless-sync-delay", "0"], directory / "dump.rdb"
     with server(*command) as source, server(RINGKV, "--log", "error") as node:
         target, origin = ["--addr", f"{HOST}:{node}"], ["--from", f"redis://{HOST}:{source}"]
         write(source, "before")

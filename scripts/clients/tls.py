@@ -4,8 +4,8 @@ import asyncio
 import sys
 import unittest
 
-import redis
-import redis.asyncio
+import redis  # type: ignore[import-not-found]
+import redis.asyncio  # type: ignore[import-not-found]
 
 DIRECTORY, PORT = sys.argv[1:]
 SERVER = {"host": "127.0.0.1", "port": int(PORT), "socket_timeout": 20, "ssl": True, "ssl_ca_certs": f"{DIRECTORY}/ca.crt"}
@@ -24,7 +24,7 @@ class Tls(unittest.TestCase):
                     self.assertEqual(client.getdel(f"py:tls:{number}"), VALUE)
 
     def test_asyncio(self) -> None:
-        async def echo() -> bytes:
+        async def echo() -> object:
             async with redis.asyncio.Redis(**OPTIONS) as client:
                 return await client.echo(VALUE)
 
