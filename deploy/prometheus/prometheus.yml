@@ -7,7 +7,7 @@ rule_files: [alerts.yml]
 
 scrape_configs:
   - job_name: ringkv
-    # With a password:
+    # With a password; in the encrypted cluster of docs/installing.md the user is `monitor`:
     # basic_auth: { username: default, password_file: /etc/prometheus/ringkv-password }
     # With TLS:
     # scheme: https
