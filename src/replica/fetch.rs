@@ -167,7 +167,7 @@ impl Fetcher {
 
     /// Notes the transactions that may not be decided at `node`, whose records may be among those that were merged.
     /// Returns whether it has replied.
-    async fn fetch_intents(&self, node: NodeNumber) -> bool {
+    pub(super) async fn fetch_intents(&self, node: NodeNumber) -> bool {
         if !self.replica.peer_supports(node, Feature::Transactions) {
             return true;
         }
@@ -257,7 +257,9 @@ impl Fetcher {
         (node, incarnation): (NodeNumber, Incarnation),
         listed: Vec<ListedRecord>,
     ) -> bool {
-        self.fetch_all(Source { node, incarnation, is_syncing: false }, listed)
+        // As in a catch-up, undecided transactions are copied with their intents if there is no quorum to decide them.
+        let reads_all_held = self.replica.membership.is_recovering();
+        self.fetch_all(Source { node, incarnation, is_syncing: reads_all_held }, listed)
             .await
             .is_some_and(|page| page.is_complete)
     }

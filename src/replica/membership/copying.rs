@@ -215,9 +215,11 @@ impl Copier<'_> {
             return false;
         };
         self.replica.apply_missed_flushes(flush_markers, self.replica.wall.now());
+        let needs_intents = source.final_in.is_some() && next.is_none() && self.replica.membership.is_recovering();
         let has_records = !records.is_empty();
         if response.incarnation.get() != source.incarnation
             || !self.fetch((source.node, response.incarnation), records).await
+            || needs_intents && !self.fetcher.fetch_intents(source.node).await
         {
             return false;
         }

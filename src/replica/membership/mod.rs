@@ -83,7 +83,10 @@ impl Membership {
 
     /// Whether some slots may have no quorum until the switch, because members are declared dead.
     pub(super) fn is_recovering(&self) -> bool {
-        !self.view.lock().state.dead().is_empty()
+        let state = self.state();
+        let (replicas, write) = (state.settings.replication_factor, state.settings.write_quorum);
+        // An update needs both W and N - W + 1 replicas.
+        state.dead().len() > (replicas - write).min(write - 1).into()
     }
 
     /// Whether requests for this node's share of all slots have to be refused, because their sender may have switched.
