@@ -86,8 +86,8 @@ impl<'a> Plan<'a> {
             let (share, limit) = (shares[node.as_usize()], &mut limits[zones.of(node)]);
             *limit = (usize::from(share.primary_slots + share.replica_slots) * LOAD_PER_MILLE / 1000).max(*limit);
         }
-        let is_new =
-            (0..=u16::MAX).take(loads.len()).map(|number| !heirs.contains(&Some(NodeNumber(number)))).collect();
+        let mut is_new = vec![true; loads.len()];
+        heirs.iter().flatten().for_each(|node| is_new[node.as_usize()] = false);
         Self { layout, target, zones, lists, loads, is_new, limits, moves: 0, misplaced }
     }
 

@@ -144,8 +144,9 @@ mod tests {
         assert_eq!(topology.epoch, 0);
         assert_eq!(topology.numbers().collect::<Vec<_>>(), [0, 1, 2].map(NodeNumber));
         assert_eq!(topology.number_of(&NodeId::from("c")), Some(NodeNumber(2)));
-        assert_eq!(topology.ring.fingerprint(), config.ring().fingerprint());
-        assert!(Slot::all().all(|slot| topology.replicas(slot) == config.ring().preference_list(slot)));
+        let ring = config.ring();
+        assert_eq!(topology.ring.fingerprint(), ring.fingerprint());
+        assert!(Slot::all().all(|slot| topology.replicas(slot) == ring.preference_list(slot)));
     }
 
     #[test]
