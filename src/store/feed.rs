@@ -1,9 +1,10 @@
 //! Feeds: what a store holds of some slots, and then what changes there, for a node that is about to keep them.
 //!
 //! A feed lists each slot once, and from that moment notes the keys that are written in it. A key is noted once however
-//! often it is written, so a feed never holds more keys than its slots have had.
+//! often it is written, so a feed never holds more keys than its slots have had. A slot that the reader has from another
+//! replica already is not listed, only followed.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,6 +16,7 @@ use super::digest::select_page;
 use super::slot_table::SlotTable;
 use super::{LocalKvStore, Record, RecordMeta};
 use crate::mutation::{Mutation, is_on};
+use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
@@ -100,8 +102,16 @@ impl LocalKvStore {
     }
 
     /// The next records of a feed. Fetching a record keeps it from being reverted, so uncommitted ones are put off
-    /// unless the batch `is_final`. It ends early once its values have `value_bytes`.
-    pub(crate) fn read_feed(&self, feed: &mut Feed, is_final: bool, value_bytes: usize, now: UnixMs) -> FeedBatch {
+    /// unless the batch `is_final`. It ends early once its values have `value_bytes`. `digests` are the reader's,
+    /// by the number of the slot.
+    pub(crate) fn read_feed(
+        &self,
+        feed: &mut Feed,
+        is_final: bool,
+        value_bytes: usize,
+        digests: &BTreeMap<u16, u64>,
+        now: UnixMs,
+    ) -> FeedBatch {
         let (mut batch, Feed { changed, unlisted }) =
             (FeedBatch { value_room: value_bytes.max(1), ..FeedBatch::default() }, feed);
         let add = |batch: &mut FeedBatch, (slot, table): (Slot, &SlotTable), record: &Record| {
@@ -122,7 +132,11 @@ impl LocalKvStore {
         {
             let table = self.slots[slot.as_usize()].lock();
             changed.is_followed[slot.as_usize()].store(true, Ordering::Relaxed);
-            if table.records.len() > 0 {
+            // A digest says nothing about tombstones, or about what a revert would bring back.
+            let is_summed_up = table.pending.is_empty() && table.stats.live as usize == table.records.len();
+            let is_copied = is_summed_up && digests.get(&slot.number()) == Some(&table.stats.digest);
+            if table.records.len() > 0 && !is_copied {
+                table.records.iter().take(BATCH_RECORDS).for_each(|record| prefetch(record.address()));
                 let (records, next) = select_page(&table, from, &self.context(slot, now));
                 for record in records {
                     add(&mut batch, (slot, &table), record);

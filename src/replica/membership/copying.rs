@@ -32,6 +32,8 @@ const DOUBLING_DIVISOR: u32 = 8;
 const DOUBLINGS_BEFORE_SWITCH: u32 = 4;
 /// A batch has no more values than the rate allows in this fraction of a second.
 const BATCHES_PER_SECOND_MIN: u64 = 8;
+/// Of how many of its next slots a source is told the digests.
+const DIGESTS_MAX: usize = 512;
 /// Records that are dropped before other tasks run.
 const DROPPED_AT_ONCE: usize = 2000;
 
@@ -45,6 +47,8 @@ struct Source {
     final_in: Option<u64>,
     /// Whether that batch was asked for.
     is_asked: bool,
+    /// The slots of its feed, in order.
+    slots: Vec<Slot>,
     /// How many slots it has not listed yet; `None` if the last batch has left nothing at all.
     slots_left: Option<usize>,
     /// The epoch whose last writes were copied from it.
@@ -115,12 +119,12 @@ fn slots_left(sources: &[Source]) -> usize {
 
 fn sources(replica: &Replica, state: &ClusterState) -> Vec<Source> {
     let (now, next) = (&*replica.topology, state.switched(0).topology(&replica.config));
-    let mut slots = BTreeMap::<NodeNumber, usize>::new();
+    let mut slots = BTreeMap::<NodeNumber, Vec<Slot>>::new();
     for slot in Slot::all().filter(|&slot| now.must_copy(&next, replica.number, slot)) {
-        now.replicas(slot).iter().for_each(|&node| *slots.entry(node).or_default() += 1);
+        now.replicas(slot).iter().for_each(|&node| slots.entry(node).or_default().push(slot));
     }
     slots.remove(&replica.number);
-    let source = |(node, slots)| {
+    let source = |(node, slots): (_, Vec<_>)| {
         let incarnation = state.member(node)?.process?;
         Some(Source {
             node,
@@ -128,7 +132,8 @@ fn sources(replica: &Replica, state: &ClusterState) -> Vec<Source> {
             batch: 1,
             final_in: None,
             is_asked: false,
-            slots_left: Some(slots),
+            slots_left: Some(slots.len()),
+            slots,
             finished_in: None,
         })
     };
@@ -186,9 +191,17 @@ impl Copier<'_> {
     async fn round(&mut self, sources: &mut [Source], finishing: Option<u64>) -> bool {
         self.was_delayed = false;
         let bytes = self.wait_for_pace().await.and_then(|rate| usize::try_from(rate / BATCHES_PER_SECOND_MIN).ok());
+        let mut is_busy = false;
+        if slots_left(sources) > 0 {
+            // One after the other, so that each can leave out what the others have brought.
+            for source in sources {
+                let response = self.pull(source, finishing, bytes).await;
+                is_busy |= self.merge(source, response).await;
+            }
+            return is_busy;
+        }
         let due = sources.iter_mut().filter(|source| finishing.is_none() || source.finished_in != finishing);
         let exchanges: Vec<_> = due.map(|source| (self.pull(source, finishing, bytes), source)).collect();
-        let mut is_busy = false;
         for (exchange, source) in exchanges {
             is_busy |= self.merge(source, exchange.await).await;
         }
@@ -200,7 +213,14 @@ impl Copier<'_> {
             source.final_in = finishing;
         }
         let ((change, feed), is_final) = (self.began, finishing.is_some());
-        let mut message = Request::Pull(Pull { change, feed, batch: source.batch, is_final, bytes }).message();
+        let (store, now) = (&self.replica.store, self.replica.wall.now());
+        let unlisted = &source.slots[source.slots.len().saturating_sub(source.slots_left.unwrap_or(0))..];
+        let digests = unlisted.iter().take(DIGESTS_MAX).map(|&slot| (slot.number(), store.digest(slot, now)));
+        let digests = digests
+            .filter(|(_, digest)| digest.sum != 0 && !digest.is_busy)
+            .map(|(slot, digest)| (slot, digest.sum))
+            .collect();
+        let mut message = Request::Pull(Pull { change, feed, batch: source.batch, is_final, bytes, digests }).message();
         // Its reply has the flush markers.
         message.push(&PeerRequest::SlotDigests { slots: vec![Slot::FIRST] });
         self.peers.exchange(source.node, message)

@@ -12,7 +12,7 @@ use crate::store::Feed;
 
 /// Asks for a batch of a feed. The reply is [`PeerReply::Keys`], whose `next` is the number of slots that are not listed
 /// yet, or `None` if nothing at all is left for now.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Pull {
     /// The epoch in which the change began.
     pub(super) change: u64,
@@ -25,6 +25,9 @@ pub(super) struct Pull {
     /// The batch ends with the page in which it exceeds so many bytes, so that a slow reader sees its progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bytes: Option<usize>,
+    /// The digests of what the reader has of the next slots.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) digests: BTreeMap<u16, u64>,
 }
 
 /// The feeds by reader.
@@ -32,8 +35,10 @@ pub(super) type Feeds = BTreeMap<NodeNumber, OpenFeed>;
 
 pub(super) struct OpenFeed {
     feed: Feed,
-    /// The latest request, and the reply to it.
-    latest: (Pull, PeerReply),
+    /// The epoch in which its reader began.
+    began: u64,
+    /// The latest batch, with its number.
+    latest: (u64, PeerReply),
 }
 
 impl Replica {
@@ -42,7 +47,7 @@ impl Replica {
         !self.membership.is_recovering() && !self.store.undecided_transactions().is_empty()
     }
 
-    pub(super) fn serve_pull(&self, from: NodeNumber, pull: Pull) -> PeerReply {
+    pub(super) fn serve_pull(&self, from: NodeNumber, pull: &Pull) -> PeerReply {
         let mut feeds = self.membership.feeds.lock();
         let (state, prepared_for) = (self.membership.state(), self.membership.view.lock().prepared_for);
         if prepared_for != Some(pull.change) || state.change_began() != prepared_for {
@@ -51,26 +56,29 @@ impl Replica {
         if self.syncing.count() > 0 || pull.is_final && self.awaits_transactions() {
             return PeerReply::Syncing;
         }
-        if feeds.get(&from).is_none_or(|open| open.latest.0.feed < pull.feed) {
+        if feeds.get(&from).is_none_or(|open| open.began < pull.feed) {
             let (now, next) = (&*self.topology, state.switched(0).topology(&self.config));
             let is_wanted = |&slot: &Slot| now.replicas(slot).contains(self.number) && now.must_copy(&next, from, slot);
             let feed = self.store.open_feed(Slot::all().filter(is_wanted));
-            if let Some(former) =
-                feeds.insert(from, OpenFeed { feed, latest: (Pull { batch: 0, ..pull }, other_epoch()) })
-            {
+            if let Some(former) = feeds.insert(from, OpenFeed { feed, began: pull.feed, latest: (0, other_epoch()) }) {
                 self.store.close_feed(&former.feed);
             }
         }
-        let Some(OpenFeed { feed, latest }) = feeds.get_mut(&from).filter(|open| open.latest.0.feed == pull.feed)
-        else {
+        let Some(OpenFeed { feed, latest, .. }) = feeds.get_mut(&from).filter(|open| open.began == pull.feed) else {
             return other_epoch();
         };
-        if pull.batch == latest.0.batch + 1 {
-            let batch = self.store.read_feed(feed, pull.is_final, pull.bytes.unwrap_or(usize::MAX), self.wall.now());
+        if pull.batch == latest.0 + 1 {
+            let batch = self.store.read_feed(
+                feed,
+                pull.is_final,
+                pull.bytes.unwrap_or(usize::MAX),
+                &pull.digests,
+                self.wall.now(),
+            );
             let next = batch.has_more.then(|| u32::try_from(feed.slots_left()).unwrap_or(u32::MAX));
-            *latest = (pull, PeerReply::Keys { records: listed(batch.records), next });
+            *latest = (pull.batch, PeerReply::Keys { records: listed(batch.records), next });
         }
-        if pull.batch == latest.0.batch { latest.1.clone() } else { other_epoch() }
+        if pull.batch == latest.0 { latest.1.clone() } else { other_epoch() }
     }
 
     pub(super) fn close_feeds(&self) {

@@ -77,7 +77,7 @@ impl Replica {
     /// Serves a [`PeerRequest::Membership`] of `from`. The fence must not be held meanwhile.
     pub fn serve_membership(&self, from: NodeNumber, json: &[u8]) -> PeerReply {
         let serve = |request| match request {
-            Request::Pull(pull) => Ok(self.serve_pull(from, pull)),
+            Request::Pull(pull) => Ok(self.serve_pull(from, &pull)),
             Request::Step { incarnation, state, step } => {
                 state.check()?;
                 if let Step::Accept(_, next) | Step::Forecast(next) = &step {

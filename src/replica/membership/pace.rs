@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::peer::ListedRecord;
 
 /// A record counts as at least so many bytes toward `move_rate`: small ones cost processor time rather than bandwidth.
-const RECORD_BYTES_MIN: u64 = 384;
+const RECORD_BYTES_MIN: u64 = 448;
 /// What it counts to have a record listed, whether it is fetched or not.
 const LISTED_BYTES: u64 = 16;
 /// After a rest, so much time's worth may be copied at once.
