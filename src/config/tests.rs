@@ -450,3 +450,14 @@ fn a_user_has_rules_and_a_name_of_its_own() {
     assert_mistake(three_nodes("[[users]]\nname = 'app'"), 1, &["no `rules`"]);
     assert_mistake(three_nodes("[users]\nname = 'app'"), 1, &["`[[users]]`"]);
 }
+
+#[test]
+fn all_nodes_have_a_zone_or_none() {
+    let file = |zone: &str| {
+        format!("[[nodes]]\nid = 'a'\naddr = 'a:1'\nzone = 'x'\n[[nodes]]\nid = 'b'\naddr = 'b:1'\n{zone}")
+    };
+    let error = ClusterConfig::parse(&file(""), "f").unwrap_err().to_string();
+    assert!(error.starts_with("f:5: this node has no `zone`"), "{error}");
+    let ring = |zone| ClusterConfig::parse(&file(zone), "f").unwrap().cluster.ring().fingerprint();
+    assert_ne!(ring("zone = 'x'"), ring("zone = 'y'"));
+}

@@ -4,6 +4,7 @@
 mod fake_peer;
 mod inspector;
 mod links;
+pub(crate) mod members;
 mod node;
 mod ports;
 mod proxy;

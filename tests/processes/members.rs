@@ -4,30 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use super::harness::{NodeProcess, Ports, ringkv_command};
+use super::harness::Ports;
+use super::harness::members::{run, spawn, wait_until_stable};
 use super::*;
 
 const KEYS: usize = 2000;
-
-/// Runs a subcommand against the node at `port`, and returns what it prints.
-fn run(port: u16, line: &str) -> Result<String, String> {
-    let output =
-        ringkv_command(None).args(line.split(' ')).args(["--addr", &format!("127.0.0.1:{port}")]).output().unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
-}
-
-fn spawn(cluster: &Cluster, subcommand: &str, id: &str, port: u16) -> NodeProcess {
-    let mut ringkv = ringkv_command(None);
-    ringkv.args(format!("{subcommand} --seed 127.0.0.1:{} --port {port}", cluster.ports[0]).split(' '));
-    NodeProcess::spawn_with(ringkv, &cluster.config, id, port)
-}
-
-fn wait_until_stable(new: &NodeProcess, expected: &str) {
-    wait_until("the node listens", || new.try_info().is_some());
-    let line = run(new.port, "status --wait stable 60").unwrap();
-    assert!(line.contains(expected), "{line}");
-}
 
 /// Does `work` while clients count and write at the node at `port`. None of their requests may fail or be lost.
 fn under_load<T>(port: u16, work: impl FnOnce() -> T) -> T {
