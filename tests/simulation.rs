@@ -21,6 +21,8 @@ mod collections;
 mod fault_injector;
 #[path = "simulation/fixed_scenarios.rs"]
 mod fixed_scenarios;
+#[path = "simulation/member_scenarios.rs"]
+mod member_scenarios;
 #[cfg(feature = "mutations")]
 #[path = "simulation/mutations.rs"]
 mod mutations;
@@ -87,7 +89,8 @@ fn replay(seed: u64) {
 
 #[test]
 fn seeds_that_have_found_bugs_pass() {
-    let seeds: [(&[&str], u64); 3] = [(&["transactions"], 185), (&["members"], 91), (&["members"], 266)];
+    let members = &["members that come and go", "members with"];
+    let seeds: [(&[&str], u64); 3] = [(&["transactions"], 185), (members, 91), (members, 266)];
     for (themes, seed) in seeds {
         theme::select_themes(themes);
         assert_eq!(runner::run(seed).verdict, Ok(()), "seed {seed} of {themes:?}");

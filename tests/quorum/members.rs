@@ -8,35 +8,9 @@ mod settings;
 use ringkv::topology::ChangeRequest;
 use tokio_util::sync::CancellationToken;
 
-use super::support::cluster::members::{join, leave, recover, set, set_quorum};
+use super::support::cluster::members::{assert_placed, filled, join, keys, leave, recover, set, set_all, set_quorum};
 use super::support::cluster::{TOTAL, TRANSFER};
 use super::*;
-
-fn keys() -> impl Iterator<Item = String> {
-    (0..40).map(|number| format!("k{number}"))
-}
-
-async fn set_all(cluster: &TestCluster, node: usize, value: Option<&str>) {
-    let replies = cluster.batch(node, keys().map(|key| write(&key, value)).collect()).await;
-    assert!(replies.iter().all(ClientReply::is_done), "{replies:?}");
-}
-
-/// Checks that the replicas of each key have `value`, and that no other node has anything.
-fn assert_placed(cluster: &TestCluster, value: Option<&str>) {
-    for key in keys() {
-        for node in cluster.running() {
-            let expected = value.filter(|_| cluster.node(node).store.is_replica(slot(&key)));
-            assert_eq!(cluster.value_at(node, &key).as_deref(), expected, "{key} at {node}");
-        }
-    }
-}
-
-/// A cluster with keys, in which nothing but a change copies them.
-async fn filled(nodes: u16, quorum: (u16, u16, u16)) -> Arc<TestCluster> {
-    let cluster = Setup::new(nodes, quorum).without_anti_entropy().hint_bytes_max(0).start().await;
-    set_all(&cluster, 0, Some("v")).await;
-    cluster
-}
 
 /// Counts, writes, reads and transfers at node 0 until `stop`. No request may fail.
 async fn load(cluster: Arc<TestCluster>, accounts: &'static str, stop: CancellationToken) {
@@ -96,19 +70,6 @@ async fn a_dead_node_is_replaced_and_transactions_go_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_larger_write_quorum_holds_for_earlier_writes() {
-    let cluster = filled(3, (3, 2, 1)).await;
-    cluster.isolate(2);
-    set_all(&cluster, 0, Some("w")).await;
-    cluster.until_unlinked(2).await;
-    cluster.network.heal_all();
-    cluster.until_linked().await;
-    assert_eq!(cluster.value_at(2, "k0").as_deref(), Some("v"));
-    cluster.change(set_quorum((3, 3, 1))).await;
-    assert_placed(&cluster, Some("w"));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_change_says_what_it_waits_for_and_can_be_cancelled() {
     let cluster = filled(3, (3, 2, 1)).await;
     cluster.request(1, &join(3, None)).await.unwrap();
@@ -152,33 +113,6 @@ async fn deletes_and_flushes_reach_what_was_copied_already() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_restarts_with_cluster_toml_catches_up_on_its_present_slots() {
-    let cluster = filled(4, (3, 2, 1)).await;
-    cluster.change(leave(3)).await;
-    cluster.start(1);
-    cluster.until_stable().await;
-    cluster.until_in_sync().await;
-    assert_placed(&cluster, Some("v"));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_that_was_replaced_while_it_was_cut_off_is_refused_and_told() {
-    let cluster = filled(3, (3, 2, 1)).await;
-    cluster.change(set_quorum((3, 2, 2))).await;
-    cluster.isolate(2);
-    cluster.network.cut(index(2), index(3));
-    cluster.request(0, &join(3, Some(2))).await.unwrap();
-    cluster.wait_until("it is removed", |cluster| cluster.state().is_stable()).await;
-    let (version, mut reply) = (next_version(&cluster, 2), Vec::new());
-    let late = PeerRequest::Write { key: b"k0", value: Some(b"late"), version, expires_at: None };
-    cluster.node(0).replica().handle(index(2), late, &mut reply);
-    assert!(reply.starts_with(b"-ERR the nodes are in different epochs"));
-    assert_eq!(cluster.value_at(0, "k0").as_deref(), Some("v"));
-    cluster.network.heal_all();
-    cluster.wait_until("it knows", |cluster| cluster.node(2).replica().membership.state().has_left(index(2))).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_pause_ends_although_its_driver_has_died() {
     let cluster = filled(3, (3, 2, 2)).await;
     cluster.network.set_delay(index(1), index(0), Duration::from_millis(10));
@@ -197,4 +131,20 @@ async fn a_change_names_the_nodes_of_an_earlier_release() {
     let cluster = three().old_release(&[1]).start().await;
     assert!(cluster.request(0, &join(3, None)).await.unwrap_err().ends_with("upgrade node-2"));
     assert!(cluster.indices().all(|node| !cluster.node(node).replica().membership.is_active()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn equal_digests_hide_no_tombstone_from_a_new_replica() {
+    let cluster = filled(3, (3, 2, 1)).await;
+    let key = (0..1000).map(|number| format!("k{number}")).find(|key| slot(key).number() < 500).unwrap();
+    let deleted = format!("{{{key}}}deleted");
+    assert!(cluster.set(0, &key, "v").await.is_done());
+    // The sources are asked in order. The first has never had the key, the second its tombstone, the third its value.
+    for (node, value) in [(2, Some(&b"old"[..])), (1, None)] {
+        let version = next_version(&cluster, 0);
+        cluster.deliver(0, node, PeerRequest::Write { key: deleted.as_bytes(), value, version, expires_at: None });
+    }
+    cluster.sleep_ms(2000).await;
+    cluster.change(join(3, Some(1))).await;
+    assert_eq!([&key, &deleted].map(|key| cluster.value_at(3, key)), [Some("v".to_owned()), None]);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringkv::topology::{ChangeRequest, Role};
 
 use super::FaultInjector;
-use crate::support::cluster::members::{SPARE_MACHINES, join, leave, set_quorum};
+use crate::support::cluster::members::{SPARE_MACHINES, join, leave, recover, set, set_quorum};
 
 impl FaultInjector {
     pub(crate) fn join(&mut self) {
@@ -26,6 +26,39 @@ impl FaultInjector {
     pub(crate) fn set_quorum(&mut self) {
         let (_, quorum) = self.rng.pick(self.simulation.scenario.theme.clusters);
         self.request(set_quorum(quorum));
+    }
+
+    pub(crate) fn set_zones(&mut self) {
+        let state = self.cluster().state();
+        let zones: Vec<_> =
+            state.members.iter().map(|member| format!("zone.{}={}", member.name, self.zone())).collect();
+        self.request(set(&zones.join(" ")));
+    }
+
+    /// The checks after the last fault wait by the initial timeout, so none is longer.
+    pub(crate) fn set_times(&mut self) {
+        let (timeout_ms, ttl_ms) = (self.rng.pick(&[64, 120, 200]), self.rng.pick(&[1000, 60_000]));
+        self.request(set(&format!("request_timeout_ms={timeout_ms} hint_ttl_ms={ttl_ms}")));
+    }
+
+    pub(crate) fn set_move_rate(&mut self) {
+        let rate = self.rng.pick(&["4kb", "1gb"]);
+        self.request(set(&format!("move_rate={rate}")));
+    }
+
+    pub(crate) fn set_secret(&mut self) {
+        let secret = self.rng.index(3);
+        self.request(set(&format!("secret={secret}")));
+    }
+
+    /// Crashes a member that the quorums can do without, and declares it dead.
+    pub(crate) fn lose_for_good(&mut self) {
+        let (node, state) = (self.member(), self.cluster().state());
+        if state.is_stable() && state.members.len() > 3 && self.are_all_others_sound(node) {
+            self.simulation.history.log(format!("{node} is lost"));
+            self.cluster().crash(node);
+            self.request(recover(&[node]));
+        }
     }
 
     pub(crate) fn cancel(&mut self) {
@@ -66,8 +99,16 @@ impl FaultInjector {
         let next = self.cluster().indices().end;
         // Requests that are under way may need machines, too.
         if next < self.cluster().config.nodes.len() + SPARE_MACHINES / 2 {
-            self.request(join(next, replaces));
+            let mut request = join(next, replaces);
+            if let ChangeRequest::Join(new) = &mut request {
+                new.zone = (!self.cluster().state().next_settings().zones.is_empty()).then(|| self.zone().to_owned());
+            }
+            self.request(request);
         }
+    }
+
+    fn zone(&mut self) -> &'static str {
+        self.rng.pick(&["a", "b", "c"])
     }
 
     fn member(&mut self) -> usize {

@@ -53,7 +53,22 @@ const UNDER_FAULTS: Theme = Theme {
     disks: None,
 };
 
-pub(super) static MEMBER_THEMES: [Theme; 3] = [
+const SETTINGS: Theme = Theme {
+    name: "members whose zones and times change",
+    fault_groups: &[
+        (100, &[FaultInjector::set_zones, FaultInjector::set_times, FaultInjector::set_move_rate]),
+        (70, MOVES),
+        (40, &[FaultInjector::lose_for_good, FaultInjector::cancel]),
+        (50, &[FaultInjector::disturb_pause]),
+        (40, CUTS),
+        (40, &[FaultInjector::restart]),
+        (20, &[FaultInjector::freeze, FaultInjector::thaw, FaultInjector::thaw]),
+        (20, &[FaultInjector::set_link_faults]),
+    ],
+    ..UNDER_FAULTS
+};
+
+pub(super) static MEMBER_THEMES: [Theme; 5] = [
     UNDER_FAULTS,
     Theme { name: "members with directories", disks: Some(AppendFsync::Always), ..UNDER_FAULTS },
     // No other replica hides a write that was not copied.
@@ -66,6 +81,19 @@ pub(super) static MEMBER_THEMES: [Theme; 3] = [
         fault_intervals_ms: &[100],
         delays_ms: &[1, 4, 15],
         fault_groups: &[(100, MOVES), (50, &[FaultInjector::set_quorum]), (50, &[FaultInjector::set_delays])],
+        ..UNDER_FAULTS
+    },
+    SETTINGS,
+    // A node without a directory would restart with the former secret.
+    Theme {
+        name: "members whose secret changes",
+        disks: Some(AppendFsync::Always),
+        fault_groups: &[
+            (100, &[FaultInjector::set_secret, FaultInjector::set_secret, FaultInjector::disturb_pause]),
+            (50, &[FaultInjector::leave, FaultInjector::cancel, FaultInjector::set_times]),
+            (60, CUTS),
+            (60, &[FaultInjector::restart]),
+        ],
         ..UNDER_FAULTS
     },
 ];

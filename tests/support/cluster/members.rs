@@ -6,7 +6,7 @@ use ringkv::replica::Replica;
 use ringkv::replica::membership::Proposer;
 use ringkv::topology::{ChangeOptions, ChangeRequest, ClusterState, NewMember, Setting, TopologyFile};
 
-use super::{ClusterNode, TestCluster, index};
+use super::{ClientReply, ClusterNode, Setup, TestCluster, index, slot, write};
 
 /// Machines on which nodes can join.
 pub(crate) const SPARE_MACHINES: usize = 8;
@@ -62,7 +62,10 @@ impl TestCluster {
     /// What a process of `node` starts with: the epoch on its disk, or that of a seed if it has joined.
     pub(super) fn state_at_start(&self, node: usize) -> Option<TopologyFile> {
         let saved = self.saved_states.lock().unwrap().get(&node).cloned();
-        let of_seed = || TopologyFile::new(&self.config, index(node), Arc::unwrap_or_clone(self.state()));
+        let seeds = || self.running().into_iter().map(|seed| topology_file(self.node(seed).replica()));
+        let secret = || seeds().max_by_key(|file| file.state.epoch)?.secret;
+        let of_seed =
+            || TopologyFile::new(&self.config, index(node), Arc::unwrap_or_clone(self.state())).with_secret(secret());
         saved.or_else(|| (node >= self.config.nodes.len()).then(of_seed)).filter(|file| file.state.epoch > 0)
     }
 
@@ -121,4 +124,30 @@ impl TestCluster {
         })
         .await;
     }
+}
+
+pub(crate) fn keys() -> impl Iterator<Item = String> {
+    (0..40).map(|number| format!("k{number}"))
+}
+
+pub(crate) async fn set_all(cluster: &TestCluster, node: usize, value: Option<&str>) {
+    let replies = cluster.batch(node, keys().map(|key| write(&key, value)).collect()).await;
+    assert!(replies.iter().all(ClientReply::is_done), "{replies:?}");
+}
+
+/// Checks that the replicas of each key have `value`, and that no other node has anything.
+pub(crate) fn assert_placed(cluster: &TestCluster, value: Option<&str>) {
+    for key in keys() {
+        for node in cluster.running() {
+            let expected = value.filter(|_| cluster.node(node).store.is_replica(slot(&key)));
+            assert_eq!(cluster.value_at(node, &key).as_deref(), expected, "{key} at {node}");
+        }
+    }
+}
+
+/// A cluster with keys, in which nothing but a change copies them.
+pub(crate) async fn filled(nodes: u16, quorum: (u16, u16, u16)) -> Arc<TestCluster> {
+    let cluster = Setup::new(nodes, quorum).without_anti_entropy().hint_bytes_max(0).start().await;
+    set_all(&cluster, 0, Some("v")).await;
+    cluster
 }

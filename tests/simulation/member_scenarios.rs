@@ -1,0 +1,88 @@
+//! Fixed scenarios for rules of membership that random faults meet too rarely, and a cluster too large for them.
+
+use ringkv::peer::{LocalNode, PeerRequest};
+use ringkv::version::Version;
+
+use crate::support::cluster::members::{assert_placed, filled, join, leave, set_all, set_quorum};
+use crate::support::cluster::{Setup, index};
+
+/// The scenario that fails if this rule is broken.
+#[cfg(feature = "mutations")]
+pub(crate) fn scenario_of(mutation: ringkv::mutation::Mutation) -> Option<fn()> {
+    use ringkv::mutation::Mutation;
+    match mutation {
+        Mutation::OnlyNewReplicasCopy => Some(a_larger_write_quorum_holds_for_earlier_writes),
+        Mutation::MissedSwitchCounts => Some(a_node_that_restarts_with_cluster_toml_catches_up_on_its_present_slots),
+        Mutation::NoFence => Some(a_node_that_was_replaced_while_it_was_cut_off_is_refused_and_told),
+        Mutation::LeftoversStay => Some(deleted_keys_do_not_return_with_their_slots),
+        _ => None,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_larger_write_quorum_holds_for_earlier_writes() {
+    let cluster = filled(3, (3, 2, 1)).await;
+    cluster.isolate(2);
+    set_all(&cluster, 0, Some("w")).await;
+    cluster.until_unlinked(2).await;
+    cluster.network.heal_all();
+    cluster.until_linked().await;
+    assert_eq!(cluster.value_at(2, "k0").as_deref(), Some("v"));
+    cluster.change(set_quorum((3, 3, 1))).await;
+    assert_placed(&cluster, Some("w"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_restarts_with_cluster_toml_catches_up_on_its_present_slots() {
+    let cluster = filled(4, (3, 2, 1)).await;
+    cluster.change(leave(3)).await;
+    cluster.start(1);
+    cluster.until_stable().await;
+    cluster.until_in_sync().await;
+    assert_placed(&cluster, Some("v"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_was_replaced_while_it_was_cut_off_is_refused_and_told() {
+    let cluster = filled(3, (3, 2, 1)).await;
+    cluster.change(set_quorum((3, 2, 2))).await;
+    cluster.isolate(2);
+    cluster.network.cut(index(2), index(3));
+    cluster.request(0, &join(3, Some(2))).await.unwrap();
+    cluster.wait_until("it is removed", |cluster| cluster.state().is_stable()).await;
+    let (clock, incarnation) = (cluster.node(0).replica().clock.last(), cluster.node(2).replica().incarnation());
+    let (version, mut reply) = (Version::new(clock.next(), index(2), incarnation), Vec::new());
+    let late = PeerRequest::Write { key: b"k0", value: Some(b"late"), version, expires_at: None };
+    cluster.node(0).replica().handle(index(2), late, &mut reply);
+    assert!(reply.starts_with(b"-ERR the nodes are in different epochs"));
+    assert_eq!(cluster.value_at(0, "k0").as_deref(), Some("v"));
+    cluster.network.heal_all();
+    cluster.wait_until("it knows", |cluster| cluster.node(2).replica().membership.state().has_left(index(2))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_keys_do_not_return_with_their_slots() {
+    let short = Setup::new(1, (1, 1, 1)).with(|config| (config.hint_ttl_ms, config.max_clock_drift_ms) = (300, 400));
+    let cluster = short.start().await;
+    set_all(&cluster, 0, Some("v")).await;
+    cluster.change(set_quorum((1, 1, 1))).await;
+    cluster.change(join(1, None)).await;
+    set_all(&cluster, 0, None).await;
+    cluster.wait_until("no tombstone is left", |cluster| cluster.node(1).replica().store.counts().keys == 0).await;
+    cluster.change(leave(1)).await;
+    assert_placed(&cluster, None);
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "takes minutes: scripts/life.sh --simulated"]
+async fn a_hundred_nodes_form_a_cluster_that_one_joins_and_one_leaves() {
+    let cluster = filled(100, (3, 2, 2)).await;
+    for (request, value) in [(join(100, None), "w"), (leave(50), "x")] {
+        tokio::join!(cluster.change(request), async {
+            cluster.wait_until("the pause", |cluster| cluster.node(7).replica().topology.is_paused()).await;
+            set_all(&cluster, 7, Some(value)).await;
+        });
+        assert_placed(&cluster, Some(value));
+    }
+    assert!(cluster.progress(100).await.contains("nodes = 100"));
+}
