@@ -8,6 +8,9 @@ use crate::support::cluster::{ClientReply, Setup};
 
 /// Runs the scenario for the rule of a mutation, if there is one.
 pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
+    if let Some(scenario) = crate::member_scenarios::scenario_of(rule) {
+        return Some(std::panic::catch_unwind(scenario).map_err(|_| "an assertion of its scenario".to_owned()));
+    }
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     (rule == Mutation::EarlierIncarnationIsHeard).then(|| runtime().block_on(update_outlives_its_proposer()))
 }

@@ -1,5 +1,6 @@
 //! Fixed scenarios for rules of membership that random faults meet too rarely, and a cluster too large for them.
 
+use ringkv::mutation::Mutation;
 use ringkv::peer::{LocalNode, PeerRequest};
 use ringkv::version::Version;
 
@@ -7,9 +8,7 @@ use crate::support::cluster::members::{assert_placed, filled, join, leave, set_a
 use crate::support::cluster::{Setup, index};
 
 /// The scenario that fails if this rule is broken.
-#[cfg(feature = "mutations")]
-pub(crate) fn scenario_of(mutation: ringkv::mutation::Mutation) -> Option<fn()> {
-    use ringkv::mutation::Mutation;
+pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     match mutation {
         Mutation::OnlyNewReplicasCopy => Some(a_larger_write_quorum_holds_for_earlier_writes),
         Mutation::MissedSwitchCounts => Some(a_node_that_restarts_with_cluster_toml_catches_up_on_its_present_slots),
