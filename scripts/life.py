@@ -66,7 +66,8 @@ class Cluster:
     def load(self, name: str, is_over: Callable[[float], bool]) -> tuple[float, float]:
         """Requests per second, and the mean p99 of the runs of redis-benchmark, which fails at the first error reply."""
         command = f"redis-benchmark -p {self.port} -c {CLIENTS} -n {REQUESTS} -r {KEYS} -d {VALUE_BYTES} -t set,get --csv"
-        began, rows = time.monotonic(), []
+        began = time.monotonic()
+        rows: list[dict[str, str]] = []
         while not rows or not is_over(time.monotonic() - began):
             rows += csv.DictReader(output(command.split()).splitlines())
         rate = statistics.harmonic_mean([float(row["rps"]) for row in rows])
