@@ -1,6 +1,8 @@
 // The checks of scripts/dashboard.sh. Arguments: the browser, the port of node-1, and the pids of node-1 and node-3, which it kills.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:net";
 import Redis from "ioredis";
 import { chromium } from "playwright-core";
 
@@ -38,6 +40,14 @@ try {
   assert.equal(await page.locator("#stored").count(), 0);
   await shows("#verdict", "converged");
   await screenshot("desktop");
+
+  // A join lasts as long as the new node does not answer.
+  const silent = createServer((socket) => socket.destroy()).listen(0, "127.0.0.1").unref();
+  await once(silent, "listening");
+  await redis.cluster("JOIN", "node-4", `127.0.0.1:${silent.address().port}`);
+  await shows("#repairs", "are changing");
+  await redis.cluster("CANCEL");
+  await shows("#repairs", "Nothing is being");
 
   clearInterval(load);
   process.kill(Number(thirdPid), "SIGKILL");

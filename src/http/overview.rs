@@ -29,13 +29,15 @@ use super::response::HttpError;
 const SECTIONS: [&str; 8] =
     ["server", "clients", "memory", "persistence", "commandstats", "latencystats", "ring", "convergence"];
 /// The numbers of INFO that are passed on as they are.
-const NUMBERS: [&str; 10] = [
+const NUMBERS: [&str; 12] = [
     "server_time_usec",
     "uptime_in_seconds",
     "connected_clients",
     "used_memory",
     "used_memory_dataset",
     "maxmemory",
+    "topology_changing",
+    "records_moved",
     "tombstones",
     "repairs_by_hint",
     "repairs_by_read",

@@ -139,12 +139,12 @@ function describeNode(node, index) {
 }
 
 function drawRepairs({ nodes, verdict }) {
-  const items = [];
+  const items = nodes.some((node) => node.topology_changing) ? [["Members or quorums are changing."]] : [];
   for (const { id, sync_percent: value, hints } of nodes) {
     if (value !== null && value < 100) items.push([`${id} is catching up: ${value}%`, html("progress", { value, max: 100 })]);
     if (hints > 0) items.push([`Missed writes that wait for ${id}: ${count(hints)}`]);
   }
-  if (!items.length) items.push([verdict === "repairing" ? "Replicas are being compared." : "Nothing is being repaired."]);
+  if (!items.length) items.push([verdict === "repairing" ? "Replicas are being compared." : "Nothing is being repaired or moved."]);
   show("repairs", ...items.map((item) => html("li", {}, ...item)));
   const total = (field) => count(sum(nodes, (node) => node[field]));
   const lags = nodes.filter((node) => node.lag_ms !== null).map((node) => node.lag_ms * 1000);
@@ -152,6 +152,7 @@ function drawRepairs({ nodes, verdict }) {
     "Repaired by hints": total("repairs_by_hint"),
     "By reads": total("repairs_by_read"),
     "By anti-entropy": total("repairs_by_anti_entropy"),
+    "Moved to new replicas": total("records_moved"),
     Tombstones: total("tombstones"),
     "Since all were equal": duration(Math.max(...lags)),
   });
