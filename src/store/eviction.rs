@@ -119,14 +119,12 @@ impl LocalKvStore {
         let table = self.slots[slot.as_usize()].lock();
         let record = table.newest(self.hashed(key)).filter(|record| record.is_live(now))?;
         record.mark_observed();
-        Some(self.reads(&table, record, now))
+        Some(Self::reads(&table, record, now))
     }
 
-    fn reads(&self, table: &SlotTable, record: &Record, now: UnixMs) -> u8 {
+    fn reads(table: &SlotTable, record: &Record, now: UnixMs) -> u8 {
         match table.extras.frequencies() {
-            Some(sketch) => {
-                sketch.borrow().estimate(self.hashed(record.key()).hash, record.version().hlc().wall(), now)
-            }
+            Some(sketch) => sketch.borrow().estimate(record.key(), record.version().hlc().wall(), now),
             None => record.was_read().into(),
         }
     }
@@ -165,11 +163,11 @@ impl LocalKvStore {
                 Selection::All => true,
                 Selection::Volatile => record.expires_at().is_some(),
                 Selection::ReadUpTo(limit, reads) => {
-                    record.version() <= limit && self.reads(&table, record, now) > reads
+                    record.version() <= limit && Self::reads(&table, record, now) > reads
                 }
             };
             if is_selected && !record.is_tombstone() && Database::of(record.key()) != Database::INTERNAL {
-                let (version, bytes, reads) = (record.version(), used_bytes(record), self.reads(&table, record, now));
+                let (version, bytes, reads) = (record.version(), used_bytes(record), Self::reads(&table, record, now));
                 found.push(Candidate { slot, record: record.clone(), version, bytes, reads });
             }
             if forgets_reads {

@@ -41,22 +41,24 @@ impl SlotTable {
     pub(super) fn look_up(&self, key: HashedKey<'_>, now: UnixMs) -> Lookup<'_> {
         let Some(record) = self.newest(key) else { return self.missing() };
         if !record.was_read() {
-            match self.extras.frequencies() {
-                None => record.mark_read(),
-                Some(_) => self.count_read(record, key.hash, now),
+            if self.extras.frequencies().is_some() {
+                return self.count_read(record, now);
             }
+            record.mark_read();
         }
-        if record.is_live(now) { Lookup::Live(record) } else { Lookup::Tombstone { version: record.version() } }
+        found(record, now)
     }
 
-    /// Counts a read for LFU. The record is not marked as read, so that the next read comes here, too.
+    /// Ends a lookup under LFU. The record is not marked as read, so that the next read comes here, too. It needs
+    /// nothing that other lookups would have to keep in registers for it.
     #[cold]
     #[inline(never)]
-    fn count_read(&self, record: &Record, hash: u64, now: UnixMs) {
+    fn count_read<'a>(&self, record: &'a Record, now: UnixMs) -> Lookup<'a> {
         record.mark_observed();
         if let Some(sketch) = self.extras.frequencies() {
-            sketch.borrow_mut().count(hash, record.version().hlc().wall(), now, self.records.len());
+            sketch.borrow_mut().count(record.key(), record.version().hlc().wall(), now, self.records.len());
         }
+        found(record, now)
     }
 
     /// How many keys of a database have a value, expired or not.
@@ -236,6 +238,11 @@ impl SlotTable {
         self.records.retain(hash_of, keep);
         self.records.shrink(hash_of);
     }
+}
+
+#[inline]
+fn found(record: &Record, now: UnixMs) -> Lookup<'_> {
+    if record.is_live(now) { Lookup::Live(record) } else { Lookup::Tombstone { version: record.version() } }
 }
 
 impl NewEntry {
