@@ -69,7 +69,7 @@ impl Replica {
                     Lookup::Live(record) => {
                         let value = record.value().expect("a live record has a value");
                         let mut push = |value: PayloadRef<'_>| {
-                            results.push_record(record.version(), record.expires_at(), Some(value))
+                            results.push_record(record.version(), record.expires_at(), Some(value));
                         };
                         match Summary::of_string(value).filter(|_| ReadResults::is_brief(position, marks)) {
                             Some(summary) => push(summary.to_payload().as_ref()),
