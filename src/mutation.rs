@@ -65,6 +65,10 @@ pub enum Mutation {
     UnchangedIsNotChecked,
     /// A replica promises a key to an update while a transaction of that key is not decided.
     IntentIsIgnored,
+    /// A proposer resolves an intent although it does not know what has become of its writes.
+    IntentIsForgotten,
+    /// A transaction is settled by reading its keys, without writing them again.
+    SettlingOnlyReads,
     /// A replica applies a delta to whatever version it has.
     DeltaOnAnyBase,
     /// A distributed transaction is settled without its commit record.
@@ -136,6 +140,8 @@ impl Mutation {
         Self::EarlierIncarnationIsHeard,
         Self::UnchangedIsNotChecked,
         Self::IntentIsIgnored,
+        Self::IntentIsForgotten,
+        Self::SettlingOnlyReads,
         Self::DeltaOnAnyBase,
         Self::CommitRecordIsIgnored,
         Self::DecisionIsNotWritten,

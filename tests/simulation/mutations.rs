@@ -52,7 +52,11 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::EarlierIncarnationIsHeard
         | Mutation::UnchangedIsNotChecked => &["updates in one round"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
-        Mutation::IntentIsIgnored | Mutation::UndecidedIsCopied | Mutation::PartOfTransactionIsAccepted => {
+        Mutation::IntentIsIgnored
+        | Mutation::IntentIsForgotten
+        | Mutation::SettlingOnlyReads
+        | Mutation::UndecidedIsCopied
+        | Mutation::PartOfTransactionIsAccepted => {
             &["transactions whose proposers hang and die", "transactions that race"]
         }
     }

@@ -18,6 +18,7 @@ use super::settling::Settling;
 use super::{Change, UpdateCommand, UpdateContext, query, repair, slow};
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, eviction};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::ReplyHold;
 use crate::replica::ForwardedUpdate;
 use crate::ring::{NodeNumber, Slot};
@@ -84,6 +85,9 @@ pub async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
 /// accept the records.
 fn refresh(keys: Vec<Bytes>) -> QueuedUpdate {
     let update_fn = |context: &mut UpdateContext<'_>| {
+        if context.keys.len() > 1 && is_on(Mutation::SettlingOnlyReads) {
+            return;
+        }
         for (key, current) in context.current.iter().enumerate() {
             let change = current.map_or(Change::Delete, |current| Change::Expire(current.expires_at));
             context.changes.push((key, change));

@@ -171,7 +171,7 @@ impl Proposal {
             return;
         };
         let is_undecided = |key: &ProposalKey| matches!(key.state, KeyState::Failed(QuorumError::Indeterminate { .. }));
-        match self.keys.iter().any(is_undecided) {
+        match self.keys.iter().any(is_undecided) && !is_on(Mutation::IntentIsForgotten) {
             true => store.replica.forwarded.refresh(keys.keys.to_vec()),
             false => {
                 let is_written = self.keys.iter().all(|key| matches!(key.state, KeyState::Done));
