@@ -77,9 +77,12 @@ async fn deleted_keys_do_not_return_with_their_slots() {
 async fn a_hundred_nodes_form_a_cluster_that_one_joins_and_one_leaves() {
     let cluster = filled(100, (3, 2, 2)).await;
     for (request, value) in [(join(100, None), "w"), (leave(50), "x")] {
+        let placement = cluster.state().switched_at;
         tokio::join!(cluster.change(request), async {
-            cluster.wait_until("the pause", |cluster| cluster.node(7).replica().topology.is_paused()).await;
-            set_all(&cluster, 7, Some(value)).await;
+            while cluster.state().switched_at == placement {
+                set_all(&cluster, 7, Some(value)).await;
+                cluster.sleep_ms(2).await;
+            }
         });
         assert_placed(&cluster, Some(value));
     }
