@@ -4,6 +4,8 @@
 
 #[path = "tidy/command_reference.rs"]
 mod command_reference;
+#[path = "tidy/cycles.rs"]
+mod cycles;
 
 use std::collections::BTreeSet;
 use std::fs;

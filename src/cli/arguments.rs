@@ -1,23 +1,23 @@
 //! The arguments and their environment variables, declared once for parsing and for `--help`.
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
+use crate::config::{
+    AppendFsync, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SaveRules,
+    Secret, Supervised, TlsAuthClients, WORKER_THREADS, parse_http_address, parse_memory,
+};
+
 use super::join::JoinArguments;
 use super::log_filter::log_filter;
 use super::membership::{ChangeArguments, LeaveArguments, RecoverArguments, SetArguments};
+use super::secrets::{password, secret_file};
 use super::simulate::SimulateArguments;
 use super::status::StatusArguments;
 use super::transfer::{BackupArguments, ClusterArguments, ImportArguments};
-use crate::config::{
-    AppendFsync, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
-    SECRET_BYTES_MAX, SaveRules, Secret, Supervised, TlsAuthClients, WORKER_THREADS, parse_http_address, parse_memory,
-};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -236,17 +236,6 @@ pub enum Switch {
     Yes,
     /// Off.
     No,
-}
-
-/// Parses a password. The error text does not repeat it.
-pub(super) fn password(text: &str) -> Result<Secret, String> {
-    Secret::parse(text)
-}
-
-/// Reads a secret from a file, without the line break at its end.
-pub(super) fn secret_file(path: &str) -> Result<Secret, String> {
-    let text = File::open(path).and_then(|file| io::read_to_string(file.take(2 * SECRET_BYTES_MAX as u64)));
-    Secret::parse(text.map_err(|error| format!("it cannot be read: {error}"))?.trim_end_matches(['\r', '\n']))
 }
 
 /// Parses the path of a redis.conf. A plain word is more likely a mistyped subcommand.

@@ -5,16 +5,17 @@ use std::path::{self, Path};
 
 use clap::Args;
 
-use super::arguments::password;
-use super::membership::{ask, block_on};
-use super::serve::DEFAULT_PORT;
-use super::status::Access;
-use super::{FAILURE, Failure, ServeArguments, ServeOptions};
 use crate::config::{ClusterConfig, LoadedConfig, NodeConfig, Secret, ServerConfig, check_announced, check_name};
 use crate::disk::{Directory, LockedDirectory};
 use crate::ring::NodeNumber;
 use crate::tls::Connector;
 use crate::topology::TopologyFile;
+
+use super::membership::{ask, block_on};
+use super::secrets::password;
+use super::serve::DEFAULT_PORT;
+use super::status::Access;
+use super::{FAILURE, Failure, ServeArguments, ServeOptions};
 
 /// The node in a configuration that describes it alone.
 const ALONE: NodeNumber = NodeNumber(0);

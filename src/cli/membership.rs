@@ -7,13 +7,14 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::arguments::{password, secret_file};
-use super::status::{Access, AccessArguments, DEFAULT_ADDRESS, send_request, survey};
-use super::{FAILURE, Failure, print};
 use crate::codec::{ReplyFrame, reply};
 use crate::config::{ClusterConfig, Secret};
 use crate::replica::membership::CANCELLED;
 use crate::topology::Setting;
+
+use super::secrets::{password, secret_file};
+use super::status::{Access, AccessArguments, DEFAULT_ADDRESS, send_request, survey};
+use super::{FAILURE, Failure, print};
 
 /// How long a node may take to have a change agreed on, and to say how far it has come.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);

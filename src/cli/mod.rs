@@ -9,8 +9,10 @@ mod join;
 mod log_filter;
 mod manual;
 mod membership;
+mod output;
 mod redis_conf;
 mod report;
+mod secrets;
 mod serve;
 mod simulate;
 mod status;
@@ -18,14 +20,12 @@ mod tls_arguments;
 mod transfer;
 
 use std::error::Error;
-use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::mpsc;
-use std::thread;
-use std::time::Duration;
 
-use crate::config::{ClusterConfig, ConfigError};
+use crate::config::ClusterConfig;
+
+use output::{FAILURE, Failure, USAGE_ERROR, print, write_final};
 
 pub use arguments::{Cli, Command, ServeArguments};
 pub use join::{JoinArguments, JoinedNode};
@@ -38,12 +38,6 @@ pub use transfer::{BackupArguments, ClusterArguments, ImportArguments};
 
 /// The file that `check` and `ring` read where none is named.
 const DEFAULT_FILE: &str = "cluster.toml";
-/// The exit code for usage errors, the same as clap's.
-const USAGE_ERROR: u8 = 2;
-/// The exit code for other failures.
-const FAILURE: u8 = 1;
-/// Timeout for writing the help text or the reason of a failure.
-const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs what the process' arguments ask for; `serve` runs a node until it is told to stop.
 ///
@@ -94,52 +88,6 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         Some(Command::Status(arguments)) => return status::run(&arguments, cli.config.as_deref()),
     }
     Ok(0)
-}
-
-/// Writes `text` to standard output. It is no failure if the reader closes the pipe early (`| head`).
-fn print(text: &str) -> Result<(), Failure> {
-    let mut stdout = io::stdout().lock();
-    match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(Failure::from_error(&error)),
-        _ => Ok(()),
-    }
-}
-
-/// Writes the last output of the process, which ends even if nothing reads it: a stream may be closed, or a full pipe.
-/// The exit code still tells.
-fn write_final(write: impl FnOnce() -> io::Result<()> + Send + 'static) {
-    let (done, is_done) = mpsc::sync_channel(1);
-    thread::spawn(move || done.send(write()));
-    let _ = is_done.recv_timeout(FINAL_WRITE_TIMEOUT);
-}
-
-/// Why ringkv ends with an exit code other than 0.
-#[derive(Debug)]
-struct Failure {
-    exit_code: u8,
-    message: String,
-}
-
-impl Failure {
-    fn usage_error(message: String) -> Self {
-        Self { exit_code: USAGE_ERROR, message }
-    }
-
-    fn from_error(error: &dyn Error) -> Self {
-        Self { exit_code: FAILURE, message: format!("ringkv: {error}") }
-    }
-
-    fn report(self) -> ExitCode {
-        let exit_code = ExitCode::from(self.exit_code);
-        write_final(move || writeln!(io::stderr().lock(), "{}", self.message));
-        exit_code
-    }
-}
-
-impl From<ConfigError> for Failure {
-    fn from(error: ConfigError) -> Self {
-        Self::usage_error(error.to_string())
-    }
 }
 
 #[cfg(test)]

@@ -10,14 +10,15 @@ use std::str::FromStr;
 use bytes::BytesMut;
 use tokio_util::codec::Decoder;
 
-use super::arguments::password;
-use super::{ServeArguments, log_filter};
 use crate::codec::{DecodeLimits, RequestDecoder};
 use crate::config::{
     ClusterConfig, DATABASES, LoadedConfig, MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SaveRules, Secret,
     ServerConfig, TCP_KEEPALIVE, TIMEOUT, UserConfig, WORKER_THREADS, parse_http_address, parse_memory,
 };
 use crate::value::limits;
+
+use super::secrets::password;
+use super::{ServeArguments, log_filter};
 
 /// How deeply files may include each other.
 const INCLUDE_DEPTH_MAX: usize = 8;

@@ -11,7 +11,7 @@ use crate::topology::Quorum;
 
 use super::batch::RequestBatch;
 use super::client::client_registry::Client;
-use super::client::connection::SessionState;
+use super::client::state::SessionState;
 use super::server::Server;
 
 /// What a deferred command works with.

@@ -3,77 +3,29 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use redis_protocol::resp3::types::BytesFrame;
-
 use crate::codec::{Request, reply};
 use crate::ring::Slot;
 use crate::time::UnixMs;
 
 use super::admin::{cluster, config_get, config_set, info, latency, ready, slowlog};
 use super::batch::RequestBatch;
-use super::blocking::BlockingCommand;
 use super::catalog::spec::{CommandId, CommandSpec, Flags};
 use super::catalog::table;
 use super::catalog::unsupported::Reason;
 use super::client::client_registry::Client;
+use super::client::state::SessionState;
 use super::client::{client_commands, connection, control, monitor, tracking};
-use super::deferred::{Deferred, DeferredCommand, DeferredContext};
+use super::context::{Context, Flow};
 use super::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
 use super::internal::peer_commands;
 use super::key::expiry::ExpiryUnit;
 use super::key::read_query::ReadQuery;
-use super::key::scan;
-use super::key::wait::{self, WaitRequest};
+use super::key::{scan, wait};
 use super::metrics::error_code;
 use super::pubsub;
 use super::server::Server;
 use super::string::lcs;
 use super::transaction::Admission;
-
-/// Serves a command that needs the node or the connection.
-pub(super) type Serve = fn(&mut Context<'_>) -> Result<Flow, CommandError>;
-
-/// What the session does after a command was dispatched.
-#[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Flow {
-    /// Continues with the next command.
-    Next,
-    /// Ends the batch, so that other clients are served before the next command.
-    Yield,
-    /// Ends the batch. The next one continues this command at the given argument.
-    Resume(usize),
-    /// Ends the batch. The next one dispatches this command again, because it has to see the effects of the commands
-    /// before it.
-    Barrier,
-    /// Ends the batch and runs this command on its own.
-    Defer(Box<DeferredCommand>),
-    /// Ends the batch and waits for other clients.
-    Block(Box<BlockingCommand>),
-    /// Ends the batch and waits for other replicas.
-    Wait(Box<WaitRequest>),
-    /// Ends the batch, sends all keys as an RDB file and closes the connection.
-    Sync,
-    /// Ends the batch, sends the replies and closes the connection.
-    Close,
-}
-
-impl Flow {
-    /// Creates a [`Flow::Defer`]. The command is boxed to keep `Flow` small, because every command returns one and
-    /// hardly any is deferred.
-    pub(super) fn defer(work: impl Deferred) -> Self {
-        Self::Defer(Box::new(DeferredCommand(Box::new(work))))
-    }
-
-    /// Ends the batch and awaits `reply`, which returns the command's encoded reply.
-    pub(super) fn task(reply: impl Future<Output = Vec<u8>> + Send + 'static) -> Self {
-        Self::defer(move |DeferredContext { batch, .. }| {
-            Box::pin(async move {
-                batch.push_encoded(&reply.await.into());
-                Ok(())
-            })
-        })
-    }
-}
 
 /// A request to dispatch.
 #[derive(Clone, Copy)]
@@ -90,7 +42,7 @@ pub(crate) struct Invocation<'a> {
 pub(crate) fn dispatch(
     server: &Server,
     client: &Arc<Client>,
-    state: &mut connection::SessionState,
+    state: &mut SessionState,
     invocation: Invocation<'_>,
     now: UnixMs,
     batch: &mut RequestBatch,
@@ -167,7 +119,7 @@ fn dispatch_qualified(spec: &'static CommandSpec, context: &mut Context<'_>) -> 
 fn dispatch_unknown(
     error: CommandError,
     server: &Server,
-    state: &mut connection::SessionState,
+    state: &mut SessionState,
     request: &Request<'_>,
     batch: &mut RequestBatch,
 ) -> Flow {
@@ -258,7 +210,7 @@ fn reject(
     error: &CommandError,
     spec: Option<&CommandSpec>,
     server: &Server,
-    state: &mut connection::SessionState,
+    state: &mut SessionState,
     request: &Request<'_>,
     batch: &mut RequestBatch,
 ) -> Flow {
@@ -279,20 +231,6 @@ fn reject(
 fn reply_error(error: &CommandError, batch: &mut RequestBatch) -> Flow {
     reply::error(&mut batch.out, &error.to_string());
     Flow::Next
-}
-
-/// The command being served, and what it works with.
-pub(crate) struct Context<'a> {
-    pub(crate) server: &'a Server,
-    pub(crate) client: &'a Arc<Client>,
-    pub(crate) state: &'a mut connection::SessionState,
-    pub(crate) request: &'a Request<'a>,
-    /// The slot of the first argument.
-    pub(crate) slot: Slot,
-    /// The argument at which to continue if an earlier batch has begun the command, otherwise 0.
-    pub(crate) resume_at: usize,
-    pub(crate) now: UnixMs,
-    pub(crate) batch: &'a mut RequestBatch,
 }
 
 impl Context<'_> {
@@ -425,30 +363,6 @@ impl Context<'_> {
         let flow = self.update(spec).expect("it has a rule")?;
         self.batch.timer.add_lookup_from_reply(&self.batch.out[reply_at..]);
         Ok(flow)
-    }
-
-    /// Replies `OK`.
-    pub(super) fn ok(&mut self) -> Flow {
-        reply::ok(&mut self.batch.out);
-        Flow::Next
-    }
-
-    /// Replies with a bulk string.
-    pub(super) fn bulk(&mut self, text: impl AsRef<[u8]>) -> Flow {
-        reply::bulk(&mut self.batch.out, text.as_ref());
-        Flow::Next
-    }
-
-    /// Replies with an integer.
-    pub(super) fn integer(&mut self, number: i64) -> Flow {
-        reply::integer(&mut self.batch.out, number);
-        Flow::Next
-    }
-
-    /// Replies with a frame of any type.
-    pub(super) fn frame(&mut self, frame: &BytesFrame) -> Flow {
-        reply::frame(&mut self.batch.out, self.state.protocol, frame);
-        Flow::Next
     }
 }
 

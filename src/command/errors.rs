@@ -13,19 +13,17 @@ use std::borrow::Cow;
 
 use thiserror::Error;
 
-use crate::command::transaction::{COMMANDS_MAX, QUEUE_BYTES_MAX, REPLY_BYTES_MAX, WATCHED_MAX};
 use crate::coordinator::TransactionError;
 use crate::pubsub::NAMES_BYTES_MAX;
 use crate::value::WrongType;
 
-use super::catalog::spec::CommandSpec;
 use super::catalog::unsupported::Reason;
-use super::key::scan::KEYS_BYTES_MAX;
+use super::limits::{COMMANDS_MAX, KEYS_BYTES_MAX, QUEUE_BYTES_MAX, REPLY_BYTES_MAX, WATCHED_MAX};
 
 /// How many bytes of a name, or of all arguments together, an error repeats.
 pub const QUOTE_BYTES_MAX: usize = 128;
 
-/// Maximum size of a request for a slow command ([`CommandSpec::is_slow`]), arguments and framing together: that of an
+/// Maximum size of a request for a slow command (`CommandSpec::is_slow`), arguments and framing together: that of an
 /// inline command. Such a command takes time in proportion to its length, and nothing else limits how long other
 /// clients wait for it.
 pub const SLOW_REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -383,7 +381,7 @@ pub enum CommandError {
         "NOPERM the '{0}' command is for nodes of this cluster; a connection has to introduce itself by RHELLO first"
     )]
     HandshakeRequired(&'static str),
-    /// A slow command ([`CommandSpec::is_slow`]) with more than [`SLOW_REQUEST_BYTES_MAX`] bytes. Redis accepts any
+    /// A slow command (`CommandSpec::is_slow`) with more than [`SLOW_REQUEST_BYTES_MAX`] bytes. Redis accepts any
     /// length.
     #[error("ERR the '{0}' command is too long: at most {SLOW_REQUEST_BYTES_MAX} bytes")]
     TooLong(&'static str),
@@ -416,9 +414,9 @@ impl CommandError {
 
     /// `container` has no subcommand `name`.
     #[must_use]
-    pub fn unknown_subcommand(container: &CommandSpec, name: &[u8]) -> Self {
-        let reason = Reason::of(&[container.name.as_bytes(), b"|", name].concat());
-        Self::UnknownSubcommand { name: sanitize(name), reason, container: container.name.to_ascii_uppercase() }
+    pub fn unknown_subcommand(container: &str, name: &[u8]) -> Self {
+        let reason = Reason::of(&[container.as_bytes(), b"|", name].concat());
+        Self::UnknownSubcommand { name: sanitize(name), reason, container: container.to_ascii_uppercase() }
     }
 
     /// EXPIRE has no `option`.

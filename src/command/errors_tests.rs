@@ -40,7 +40,7 @@ fn line_ends_and_nuls_cannot_break_the_reply() {
 #[test]
 fn an_unknown_subcommand_points_to_help() {
     let client = table::lookup(b"client").unwrap();
-    let text = |name: &[u8]| CommandError::unknown_subcommand(client, name).to_string();
+    let text = |name: &[u8]| CommandError::unknown_subcommand(client.name, name).to_string();
     assert_eq!(text(b"FoO"), "ERR unknown subcommand 'FoO'. Try CLIENT HELP.");
     assert_eq!(text(b"f\r\nx"), "ERR unknown subcommand 'f  x'. Try CLIENT HELP.");
     assert_eq!(text(&[b'y'; 300]), format!("ERR unknown subcommand '{}'. Try CLIENT HELP.", "y".repeat(128)));

@@ -17,11 +17,11 @@ use crate::pubsub::{INVALIDATION_CHANNEL, Message, MessageFeed, NameFilter, Subs
 use super::batch::recent_updates::UpdatedSlots;
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::client::client_registry::Client;
-use super::client::connection::SessionState;
 use super::client::control::ReplyMode;
+use super::client::state::SessionState;
 use super::client::tracking::TrackingOptions;
+use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
-use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::server::Server;
 

@@ -12,7 +12,7 @@ use crate::ring::Slot;
 use crate::store::{KeyEditor, Record, ascending_slots};
 
 use super::catalog::spec::{CommandId, CommandSpec};
-use super::dispatch::{Context, Flow};
+use super::context::{Context, Flow};
 use super::updates::apply_update;
 
 impl Context<'_> {

@@ -9,15 +9,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::golden::{COLLECTIONS, DISK, MEMBERSHIP, PROTOCOL_5, PROTOCOL_6, PUBSUB, bytes_of, lines};
-use super::testing::{decode_replies, decode_requests};
-use super::values::{ValueOffer, ValueRequest, encode_offer};
-use super::{
-    BatchedWrite, Capabilities, Digest, DigestScope, DigestState, DiskReport, DiskRequest, Features, Hello, HelloReply,
-    Intent, ListedRecord, LogState, OmittedValues, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest,
-    PeerTableCursor, ReadRecord, ReadResult, ReadResults, ScanStop, ScannedKey, SyncState, TransactionRequest,
-    TransactionWrite, UpdateRequest, Watermark,
-};
 use crate::codec::{Protocol, reply};
 use crate::database::Database;
 use crate::flush::FlushMarkers;
@@ -27,6 +18,16 @@ use crate::ring::{NodeId, NodeNumber, ScanPosition, Slot};
 use crate::time::UnixMs;
 use crate::value::Kind;
 use crate::version::{Hlc, Incarnation, LogPosition, Version};
+
+use super::golden::{COLLECTIONS, DISK, MEMBERSHIP, PROTOCOL_5, PROTOCOL_6, PUBSUB, bytes_of, lines};
+use super::testing::{decode_replies, decode_requests};
+use super::values::{ValueOffer, ValueRequest, encode_offer};
+use super::{
+    BatchedWrite, Capabilities, Digest, DigestScope, DigestState, DiskReport, DiskRequest, Features, Hello, HelloReply,
+    Intent, ListedRecord, LogState, OmittedValues, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest,
+    PeerTableCursor, ReadRecord, ReadResult, ReadResults, ScanStop, ScannedKey, SyncState, TransactionRequest,
+    TransactionWrite, UpdateRequest, Watermark,
+};
 
 /// Checks that each message is encoded as its golden line, and that `read` decodes each line as its message.
 #[allow(clippy::print_stdout, reason = "lines for whoever adds a message")]
@@ -433,7 +434,7 @@ fn what_this_release_adds_keeps_its_bytes() {
 
 #[test]
 fn every_command_is_in_a_golden_file() {
-    for name in super::request::NAMES {
+    for name in super::wire::NAMES {
         let is_in = |golden: &str| golden.contains(&format!("\\n{name}\\r"));
         assert!([PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB, MEMBERSHIP].into_iter().any(is_in), "{name}");
     }

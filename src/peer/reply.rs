@@ -5,17 +5,18 @@
 
 use bytes::Bytes;
 
-use super::request::{ListedRecord, ReadRecord};
-use super::wire::{NO_EXPIRY, bulk_number, bulk_version, excerpt, parse_number};
-use super::{
-    Digest, DiskReport, Format, Intent, Payload, PayloadRef, PeerScanReply, ReadResults, ReadValue, disk_request,
-    publish, scan, transaction_request,
-};
 use crate::codec::{CompleteArray, Protocol, ReplyFrame, reply};
 use crate::flush::FlushMarkers;
 use crate::pubsub::SubscriberCount;
 use crate::time::UnixMs;
 use crate::version::{VERSION_TEXT_BYTES, Version, parse_hex, to_hex};
+
+use super::records::{ListedRecord, ReadRecord};
+use super::wire::{NO_EXPIRY, bulk_number, bulk_version, excerpt, parse_number};
+use super::{
+    Digest, DiskReport, Format, Intent, Payload, PayloadRef, PeerScanReply, ReadResults, ReadValue, disk_request,
+    publish, scan, transaction_request,
+};
 
 /// The reply to one [`PeerRequest`](super::PeerRequest).
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,23 +4,23 @@
 //! The encoder writes straight into the next message: a write's request is encoded once and then copied to each
 //! replica's link. Each variant names its command; only the parser knows how many arguments that takes.
 
-use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::wire::{
-    ParseError, bulk_expiry, bulk_number, bulk_version, excerpt, parse_expiry, parse_expiry_or_none, parse_incarnation,
-    parse_number, parse_position, parse_slot, parse_version, wrong_argument, wrong_arguments,
-};
-use super::{
-    BatchedWrite, DigestScope, DiskRequest, Payload, PayloadRef, PeerScanRequest, ReadResults, ReadValue, SyncState,
-    TransactionRequest, UpdateRequest, Watermark, batched_writes, publish, scan,
-};
 use crate::codec::{Request, reply};
 use crate::database::Database;
 use crate::pubsub::{Message, SubscriptionQuery};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::{Hlc, Version};
+
+use super::wire::{
+    NAMES, ParseError, WHOLE, bulk_expiry, bulk_number, bulk_version, excerpt, parse_expiry, parse_expiry_or_none,
+    parse_incarnation, parse_number, parse_position, parse_slot, parse_version, wrong_argument, wrong_arguments,
+};
+use super::{
+    BatchedWrite, DigestScope, DiskRequest, Payload, PayloadRef, PeerScanRequest, ReadResults, SyncState,
+    TransactionRequest, UpdateRequest, Watermark, batched_writes, publish, scan,
+};
 
 /// One request of a node to a peer. Each is answered by exactly one [`PeerReply`](super::PeerReply).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -179,18 +179,10 @@ pub enum PeerRequest<'a> {
     },
 }
 
-/// The names of the commands.
-pub(super) const NAMES: [&str; 30] = [
-    "RSET", "RSETS", "RAGAIN", "RDEL", "RCOPY", "RREVERT", "RGET", "RMARK", "RKEYS", "RDIGEST", "RCOUNT", "RCLOCK",
-    "RBEAT", "RFLUSH", "RHELLO", "RSCAN", "RSUMS", "RPICK", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE", "RGETS",
-    "RPUBLISH", "RSUBS", "RTXN", "RDISK", "RMEMBER", "RCAS",
-];
 /// The commands of [`UpdateRequest`].
 const UPDATE_NAMES: [&str; 6] = ["RCAS", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE"];
 /// The longest of [`NAMES`].
 const NAME_BYTES_MAX: usize = 8;
-/// Asks for all of a large collection.
-pub(super) const WHOLE: &[u8] = b"WHOLE";
 /// Follows the marker of a committed flush.
 const COMMITTED: &[u8] = b"DECIDED";
 const _: () = {
@@ -370,39 +362,6 @@ impl<'a> PeerRequest<'a> {
             },
         }
     }
-}
-
-/// What a replica has for a key, on its way to another node.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ReadRecord {
-    /// The record's version.
-    pub version: Version,
-    /// When it expires. A tombstone has no expiry.
-    pub expires_at: Option<UnixMs>,
-    /// The value; `None` is a tombstone.
-    pub value: Option<ReadValue>,
-}
-
-impl ReadRecord {
-    /// Orders the replies about one key. A clock that was ahead may have left a tombstone of the same version as a
-    /// value: then the value counts.
-    #[must_use]
-    pub fn rank(&self) -> impl Ord + use<> {
-        (self.version, self.value.as_ref().map(|value| value.whole().is_some()))
-    }
-}
-
-/// An entry in the list of a slot's records. It has no value.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ListedRecord {
-    /// The key.
-    pub key: Bytes,
-    /// The record's version.
-    pub version: Version,
-    /// Whether it is a tombstone or has expired.
-    pub is_gone: bool,
-    /// The size of the value; 0 if there is none.
-    pub value_bytes: usize,
 }
 
 fn encode_keys(slot: Slot, from: u32, out: &mut Vec<u8>) {

@@ -6,14 +6,14 @@
 
 use smallvec::SmallVec;
 
-use super::request::WHOLE;
-use super::wire::{
-    ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
-};
-use super::{ConditionalWrite, Payload, PayloadRef};
 use crate::codec::{Protocol, reply};
 use crate::time::UnixMs;
 use crate::version::Version;
+
+use super::wire::{
+    ParseError, WHOLE, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
+};
+use super::{ConditionalWrite, Payload, PayloadRef};
 
 /// Follows a ballot. The replica is to return even a record that may still be reverted.
 const FORCE: &[u8] = b"INSIST";

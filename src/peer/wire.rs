@@ -1,11 +1,20 @@
 //! The elements of requests and replies between nodes: versions, numbers and times as bulk strings, and the errors for
 //! malformed ones.
 
-use super::request::NAMES;
 use crate::codec::reply;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::version::{Incarnation, VERSION_TEXT_BYTES, Version};
+
+/// The names of the commands.
+pub(super) const NAMES: [&str; 30] = [
+    "RSET", "RSETS", "RAGAIN", "RDEL", "RCOPY", "RREVERT", "RGET", "RMARK", "RKEYS", "RDIGEST", "RCOUNT", "RCLOCK",
+    "RBEAT", "RFLUSH", "RHELLO", "RSCAN", "RSUMS", "RPICK", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE", "RGETS",
+    "RPUBLISH", "RSUBS", "RTXN", "RDISK", "RMEMBER", "RCAS",
+];
+
+/// Asks for all of a large collection.
+pub(super) const WHOLE: &[u8] = b"WHOLE";
 
 /// Why a command is no peer request. The sender's fault; nothing was done.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

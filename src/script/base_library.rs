@@ -10,9 +10,8 @@ use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua, MultiValue, Table, Value};
 
 use super::arguments::Arguments;
-use super::errors;
-use super::numbers;
-use super::vm::RunState;
+use super::run_state::RunState;
+use super::{errors, numbers};
 
 /// What `load` accepts at most; the VM's memory limit does not count it.
 const LOADED_BYTES_MAX: usize = 16 << 20;

@@ -8,10 +8,9 @@ use std::rc::Rc;
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::arguments::{Arguments, type_name};
-use super::errors;
 use super::json_reader::JsonReader;
-use super::numbers;
-use super::vm::MEMORY_BYTES_MAX;
+use super::run_state::MEMORY_BYTES_MAX;
+use super::{errors, numbers};
 
 /// Whatever a script sets, tables nested deeper are an error: each level takes stack.
 pub(super) const DEPTH_MAX: i32 = 1000;

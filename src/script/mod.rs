@@ -20,9 +20,11 @@ mod json_library;
 mod json_reader;
 mod msgpack_library;
 pub(crate) mod numbers;
+mod outcome;
 mod pattern;
 mod random;
 mod redis_library;
+mod run_state;
 mod shebang;
 mod string_library;
 mod struct_library;
@@ -31,13 +33,13 @@ mod tests;
 mod to_reply;
 mod vm;
 
-use std::time::Duration;
-
 pub use cache::ScriptCache;
 pub use digest::ScriptDigest;
 pub use shebang::ScriptFlags;
 
 use crate::codec::Protocol;
+
+pub use outcome::{ScriptOutcome, TimeLimit};
 
 /// The script ends at once and has no result; the host knows why.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,21 +58,6 @@ pub trait CommandHost {
 
     /// What `redis.acl_check_cmd` returns: whether the user may execute the command; `None` if there is no such command.
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool>;
-}
-
-/// How long a script may run before it is interrupted, the time of its commands included.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct TimeLimit(pub Duration);
-
-/// How a run has ended.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ScriptOutcome {
-    /// The reply is in `out`; it may be an error.
-    Replied,
-    /// The host has stopped the script; `out` is as it was.
-    Stopped,
-    /// The script has run for longer than its [`TimeLimit`]; `out` is as it was.
-    TimedOut,
 }
 
 /// A script and what it is given.

@@ -3,9 +3,8 @@
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::arguments::Arguments;
-use super::errors;
-use super::numbers;
-use super::vm::MEMORY_BYTES_MAX;
+use super::run_state::MEMORY_BYTES_MAX;
+use super::{errors, numbers};
 
 /// Tables nested deeper than this are written as nil.
 const PACKED_DEPTH_MAX: usize = 16;

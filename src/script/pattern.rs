@@ -6,9 +6,8 @@
 
 use mlua::{Lua, LuaString, Value};
 
-use super::errors;
-use super::numbers;
-use super::vm::RunState;
+use super::run_state::RunState;
+use super::{errors, numbers};
 
 /// As many captures may a pattern have.
 const CAPTURES_MAX: usize = 32;

@@ -8,9 +8,8 @@ use std::rc::Rc;
 use mlua::{Lua, MultiValue, Table};
 
 use super::arguments::Arguments;
-use super::errors;
-use super::numbers;
-use super::vm::RunState;
+use super::run_state::RunState;
+use super::{errors, numbers};
 
 const MULTIPLIER: u64 = 0x0005_DEEC_E66D;
 const INCREMENT: u64 = 0xB;

@@ -5,12 +5,14 @@ use std::rc::Rc;
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 use smallvec::SmallVec;
 
+use crate::codec::Protocol;
+
 use super::arguments::{Arguments, to_number};
 use super::errors::{self, Raised};
 use super::numbers::{self, EXACT_DIGITS};
-use super::vm::{HOST, RunState, allocate};
+use super::run_state::RunState;
+use super::vm::{HOST, allocate};
 use super::{ScriptDigest, ScriptOutcome, Stop, from_reply};
-use crate::codec::Protocol;
 
 /// The version that scripts are told: the one whose behaviour this module has.
 const REDIS_VERSION: &str = "7.0.15";

@@ -6,10 +6,9 @@ use std::rc::Rc;
 use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 
 use super::arguments::{Arguments, number_text, type_name};
-use super::errors;
-use super::numbers;
 use super::pattern::{self, Matcher};
-use super::vm::{MEMORY_BYTES_MAX, RunState};
+use super::run_state::{MEMORY_BYTES_MAX, RunState};
+use super::{errors, numbers};
 
 /// Puts the functions into the table `string`.
 pub(super) fn install(lua: &Lua, string: &Table, state: &Rc<RunState>) -> mlua::Result<()> {

@@ -3,9 +3,8 @@
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::arguments::{Arguments, to_number};
-use super::errors;
-use super::numbers;
-use super::vm::MEMORY_BYTES_MAX;
+use super::run_state::MEMORY_BYTES_MAX;
+use super::{errors, numbers};
 
 /// The largest integer in bytes; those above 8 are filled with zeros.
 const INTEGER_BYTES_MAX: usize = 32;

@@ -8,28 +8,23 @@
 //!
 //! C functions call no hook: those that can run long are replaced (`string_library.rs`).
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
 
-use mlua::{
-    Error, Function, HookTriggers, IntoLuaMulti, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState,
-};
+use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use scoped_tls_hkt::{ReborrowMut, scoped_thread_local};
 
+use crate::codec::{Protocol, reply};
+
 use super::compiled::{self, CompiledScripts};
-use super::errors::{self, Raised};
-use super::random::{self, RandomNumbers};
+use super::run_state::{MEMORY_BYTES_MAX, RunState};
 use super::shebang::ScriptFlags;
 use super::to_reply::{self, ReplyWriter};
 use super::{
-    CommandHost, Script, ScriptDigest, ScriptOutcome, Stop, TimeLimit, base_library, bit_library, json_library,
-    msgpack_library, redis_library, string_library, struct_library,
+    CommandHost, Script, ScriptDigest, ScriptOutcome, Stop, TimeLimit, base_library, bit_library, errors, json_library,
+    msgpack_library, random, redis_library, string_library, struct_library,
 };
-use crate::codec::{Protocol, reply};
 
-/// Memory of one VM. Garbage counts until it is collected, so that a script can rely on half of it.
-pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// A VM that holds more than this after a run is thrown away.
 const IDLE_MEMORY_BYTES_MAX: usize = 16 << 20;
 /// How many instructions the VM executes between two looks at the clock: a microsecond as a rule, and two seconds if each of them
@@ -74,86 +69,6 @@ pub(super) fn with_vm<R>(call: impl FnOnce(&mut Vm) -> R) -> R {
         VM.set(Some(vm));
     }
     result
-}
-
-/// What the functions of a VM know of the run in progress.
-pub(super) struct RunState {
-    /// How the run has ended, if it was not by itself.
-    pub(super) outcome: Cell<Option<ScriptOutcome>>,
-    /// The version of RESP that the script has chosen with `redis.setresp`.
-    pub(super) protocol: Cell<Protocol>,
-    /// A buffer for replies of commands.
-    pub(super) reply: Cell<Vec<u8>>,
-    /// An error of a Lua function that a Rust function has called.
-    pub(super) carried: RefCell<Option<Value>>,
-    pub(super) random: RandomNumbers,
-    json: Rc<json_library::Settings>,
-    /// Lua's own `pcall`.
-    pcall: Function,
-    started: Cell<Instant>,
-    limit: Cell<Duration>,
-    /// The line of the script that failed.
-    failed_line: Cell<Option<usize>>,
-}
-
-impl RunState {
-    fn new(pcall: Function) -> Self {
-        Self {
-            pcall,
-            outcome: Cell::new(None),
-            protocol: Cell::new(Protocol::Resp2),
-            reply: Cell::new(Vec::new()),
-            carried: RefCell::new(None),
-            random: RandomNumbers::default(),
-            json: Rc::default(),
-            started: Cell::new(Instant::now()),
-            limit: Cell::new(Duration::MAX),
-            failed_line: Cell::new(None),
-        }
-    }
-
-    fn begin(&self, limit: TimeLimit, random_seed: u32) {
-        self.random.seed(random_seed);
-        self.json.reset();
-        self.outcome.set(None);
-        self.carried.take();
-        self.protocol.set(Protocol::Resp2);
-        self.started.set(Instant::now());
-        self.limit.set(limit.0);
-        self.failed_line.set(None);
-    }
-
-    /// Ends the run: whatever the script still does fails at its next instruction.
-    pub(super) fn end(&self, lua: &Lua, outcome: ScriptOutcome) -> Error {
-        self.outcome.set(Some(outcome));
-        match lua.set_global_hook(HookTriggers::new().every_nth_instruction(1), |_, _| Err(Raised::End.into())) {
-            Ok(()) => Raised::End.into(),
-            Err(error) => error,
-        }
-    }
-
-    /// Fails if the script has run for too long. Called by the hook and by functions that may run long.
-    pub(super) fn check_time(&self, lua: &Lua) -> mlua::Result<()> {
-        if self.started.get().elapsed() < self.limit.get() {
-            return Ok(());
-        }
-        Err(self.end(lua, ScriptOutcome::TimedOut))
-    }
-
-    /// Calls a function of the script. Its error may be any value; it waits in `carried` until Lua code sees it.
-    pub(super) fn call_lua(&self, function: &Function, args: impl IntoLuaMulti) -> mlua::Result<MultiValue> {
-        let mut results: MultiValue = self.pcall.call((function, args))?;
-        if results.pop_front() == Some(Value::Boolean(true)) {
-            return Ok(results);
-        }
-        match results.pop_front() {
-            Some(Value::Error(error)) => Err(*error),
-            value => {
-                *self.carried.borrow_mut() = value;
-                Err(Raised::Carried.into())
-            }
-        }
-    }
 }
 
 /// Makes Lua values for a reply. Under a memory limit each allocation is a protected call, which takes longer than all the rest; what

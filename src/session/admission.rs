@@ -4,7 +4,7 @@ use crate::codec::DecodeLimits;
 use crate::command::{Server, SessionState};
 use crate::config::{NAME_BYTES_MAX, NODES_MAX, SECRET_BYTES_MAX};
 
-use super::connection::READ_BYTES_MAX;
+use super::buffers::READ_BYTES_MAX;
 
 /// Bytes of one request before authentication: the longest `RHELLO`, which has the ids of all nodes, with ample room
 /// for its other words. Redis allows about twice as much.

@@ -8,6 +8,9 @@ use crate::codec::Requests;
 
 /// The initial size of a session's input buffer.
 const INPUT_BYTES: usize = 64 << 10;
+/// Bytes per read. Other sessions run before the next one, so a large value blocks them no longer than a few dozen
+/// small ones.
+pub(super) const READ_BYTES_MAX: usize = 32 << 10;
 /// A read needs at least this much room.
 const READ_BYTES_MIN: usize = 16 << 10;
 /// Buffers of each kind that a thread keeps. Further ones are freed.

@@ -15,18 +15,16 @@ use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::buffers;
+use crate::command::{KillToken, RuntimeConfig};
+
+use super::buffers::{self, READ_BYTES_MAX};
 use super::pending_output::PendingOutput;
 use super::prefetch::disable_briefly;
 use super::slow_reader::SlowReader;
 use super::transport::Transport;
-use crate::command::{KillToken, RuntimeConfig};
 
 /// How long a connection that is being closed waits for the client to take its replies.
 pub(super) const LINGER: Duration = Duration::from_secs(1);
-/// Bytes per read. Other sessions run before the next one, so a large value blocks them no longer than a few dozen
-/// small ones.
-pub(super) const READ_BYTES_MAX: usize = 32 << 10;
 /// Bytes per write. Each write costs a system call and wakes the receiver, so a value of 64 KB goes out in one.
 const WRITE_BYTES_MAX: usize = 80 << 10;
 

@@ -35,7 +35,8 @@ use crate::peer::HELLO_COMMAND;
 use crate::time::UnixMs;
 
 use admission::{decode_limits, is_unauthenticated};
-use connection::{Connection, LINGER, READ_BYTES_MAX, Received};
+use buffers::READ_BYTES_MAX;
+use connection::{Connection, LINGER, Received};
 use lookahead::Lookahead;
 use transport::Transport;
 

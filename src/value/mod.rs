@@ -9,6 +9,7 @@ pub mod delta;
 mod encoding;
 mod flat;
 mod hash;
+mod kind;
 pub mod limits;
 mod list;
 mod members;
@@ -26,50 +27,9 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use self::flat::Flat;
+pub use self::kind::{DecodeError, Kind, WrongType};
 pub use self::{decoding::TreeDecoder, encoding::Encoder};
 pub use self::{hash::Hash, list::List, set::Set, sorted_set::SortedSet, stream::Stream, tree::Tree};
-
-/// The type of a value, as clients see it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Bytes.
-    String,
-    /// Fields with values.
-    Hash,
-    /// Elements in a sequence.
-    List,
-    /// Distinct members.
-    Set,
-    /// Distinct members in the order of their scores.
-    SortedSet,
-    /// Entries in the order of their IDs, and consumer groups.
-    Stream,
-}
-
-impl Kind {
-    /// The reply of `TYPE`.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::String => "string",
-            Self::Hash => "hash",
-            Self::List => "list",
-            Self::Set => "set",
-            Self::SortedSet => "zset",
-            Self::Stream => "stream",
-        }
-    }
-}
-
-/// A value was opened as a kind that it is not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the value is of another type")]
-pub struct WrongType;
-
-/// Why bytes are not a collection, or not a delta for a given base.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct DecodeError(pub &'static str);
 
 /// A large collection. Only its kind gives the trees a meaning; encoding, equality and deltas treat all trees alike.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,9 @@
 //! The parts that all byte formats of values are made of: the tag, numbers, byte strings and entries.
 
-use super::tree::Entry;
 use super::{DecodeError, Kind};
+
+/// A key and its value.
+pub type Entry<'a> = (&'a [u8], &'a [u8]);
 
 /// In a tag: the collection is a [`super::TreeValue`].
 pub(super) const TREE: u8 = 0x80;

@@ -18,13 +18,13 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::MissedTickBehavior;
 
-use super::Failure;
-use super::arguments::password;
-use super::membership;
 use crate::config::{ClusterConfig, Secret};
 use crate::health::UNAVAILABLE;
 use crate::health::node_report::sanitize;
 use crate::health::verdict::assess;
+
+use super::secrets::password;
+use super::{Failure, membership};
 
 pub(super) use access::{Access, AccessArguments};
 pub(super) use client::{send_request, survey};

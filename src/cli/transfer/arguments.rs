@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 
-use super::client::Client;
-use super::endpoint::{Endpoint, Url, address};
 use crate::cli::Failure;
-use crate::cli::arguments::password;
+use crate::cli::secrets::password;
 use crate::cli::tls_arguments::TlsArguments;
 use crate::config::Secret;
 use crate::tls::{ClientOptions, Connector};
+
+use super::client::Client;
+use super::endpoint::{Endpoint, Url, address};
 
 /// How to reach the cluster. There is no default address, since port 6379 is usually Redis' during a migration.
 #[derive(Args, Debug)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::codec::{Protocol, reply};
-use crate::command::dispatch::Context;
+use crate::command::context::Context;
 use crate::time::UnixMs;
 
 /// How many entries are kept.

@@ -8,8 +8,8 @@ use crate::codec::Request;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::catalog::table;
 use crate::command::client::client_registry::Client;
-use crate::command::client::connection::SessionState;
-use crate::command::dispatch::Context;
+use crate::command::client::state::SessionState;
+use crate::command::context::Context;
 use crate::command::errors::CommandError;
 use crate::database::name_of;
 

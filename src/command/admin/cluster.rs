@@ -20,7 +20,7 @@ use std::time::Duration;
 use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use crate::codec::reply;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::database::{Database, name_of};

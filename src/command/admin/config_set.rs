@@ -5,7 +5,7 @@
 //! Such a setting may still be "set" to its current value, because scripts written for Redis begin with
 //! `CONFIG SET save ""`.
 
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::notifications;

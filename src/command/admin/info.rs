@@ -27,7 +27,7 @@ use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use crate::codec::reply;
 use crate::command::client::connection::REDIS_VERSION;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::database::Database;

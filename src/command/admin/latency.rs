@@ -6,7 +6,7 @@
 use crate::codec::reply;
 use crate::command::catalog::spec::CommandSpec;
 use crate::command::catalog::table;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::saturating_i64;
 use crate::command::metrics::{CommandStatistics, Histogram};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::codec::reply;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::config::{SECRET_BYTES_MAX, check_announced, check_name};
 use crate::replica::membership::Proposer;

@@ -10,7 +10,7 @@
 //! quorums overlap (2 W > N).
 
 use crate::codec::reply;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::server::Server;
 use crate::peer::LinkState;
 use crate::replica::SyncProgress;

@@ -10,6 +10,7 @@ mod queries;
 pub(super) mod read_window;
 pub(super) mod read_your_writes;
 pub(super) mod recent_updates;
+mod replies;
 pub(super) mod reply_writer;
 
 use std::collections::VecDeque;
@@ -19,18 +20,15 @@ use smallvec::SmallVec;
 
 use crate::codec::{Protocol, Requests, reply};
 use crate::coordinator::{
-    ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, Outcomes, PendingPublish, QuorumError,
-    UpdateCommand, WrittenSlots,
+    ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, Outcomes, PendingPublish, UpdateCommand,
+    WrittenSlots,
 };
-use crate::peer::{ReadRecord, ReadValue};
 use crate::ring::Slot;
 use crate::store::LARGE_BYTES;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
-use crate::value::Value;
 
 use super::catalog::spec::CommandId;
-use super::key::read_query::{self, ReadQuery};
 use super::metrics::{BatchTimer, error_code};
 use read_window::ReadWindow;
 use read_your_writes::ReadYourWrites;
@@ -38,8 +36,10 @@ use recent_updates::RecentUpdates;
 use reply_writer::{LargeValue, ReplyWriter, push_encoded, push_large};
 
 use multi_key::MultiKeyResult;
+use replies::{PendingReply, ReadTotals, first_failure, render, take_outcomes};
 
 pub(crate) use multi_key::PartialReply;
+pub(crate) use replies::ReplyKind;
 
 /// Maximum number of operations in one batch. The remaining requests wait for the next batch, so that one client's
 /// pipeline cannot occupy the node, nor its replies the memory.
@@ -51,54 +51,8 @@ const SHORT_REPLY_BYTES: usize = 8;
 /// Bytes of replies after which a batch ends, so that they are sent before more are made.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// How the outcomes of a command's operations become its reply.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ReplyKind {
-    /// The reply to this query, from the outcome of one read.
-    Read(ReadQuery),
-    /// The number of reads that found a live record, plus the count in [`RequestBatch::multi_key`].
-    Existing,
-    /// The number of deleted live records, by writes and by updates, plus the count in [`RequestBatch::multi_key`].
-    Deleted,
-    /// `OK` if all writes succeeded.
-    Stored,
-    /// The reply that an update has made itself.
-    Updated,
-    /// The reply to a query, from the outcomes of reading its keys.
-    Query,
-    /// How many subscribers have got a message.
-    Published,
-    /// Part of a command with many keys: adds its count or failure to [`RequestBatch::multi_key`] and makes no reply
-    /// yet.
-    Partial(PartialReply),
-    /// The next `members` pending replies belong to one command: if an operation of any of them failed, the error
-    /// replaces all bytes up to `end`.
-    Group {
-        /// The end of the command's reply in [`RequestBatch::out`].
-        end: usize,
-        /// The number of pending replies that belong to the command.
-        members: usize,
-    },
-}
-
 /// Capacity for this many pending replies is kept between batches, however few a batch has.
 const REPLIES_KEPT: usize = 64;
-
-/// A reply that is made once the outcomes of its operations are known.
-#[derive(Clone, Copy, Debug)]
-struct PendingReply {
-    /// Which command is answered.
-    command: CommandId,
-    /// The position of the reply in [`RequestBatch::out`].
-    at: usize,
-    operations: usize,
-    /// The number of updates that belong to the reply.
-    updates: usize,
-    /// Keys that were counted during dispatch, in addition to those that the operations count.
-    counted: i64,
-    kind: ReplyKind,
-    protocol: Protocol,
-}
 
 /// The requests of one batch: their operations, and the replies as far as they are known.
 #[derive(Debug, Default)]
@@ -480,83 +434,6 @@ fn count_error(timer: &mut BatchTimer, command: CommandId, reply: &[u8]) {
     if reply.first() == Some(&b'-') {
         timer.add_failure(command, error_code(reply));
     }
-}
-
-/// Takes the first `count` of these outcomes.
-#[inline]
-fn take_outcomes<'a>(outcomes: &mut &'a [Outcome], count: usize) -> &'a [Outcome] {
-    outcomes.split_off(..count).expect("each operation has an outcome")
-}
-
-/// Appends a pending reply, made from the outcomes of its operations.
-fn render(
-    pending: &PendingReply,
-    outcomes: &[Outcome],
-    multi_key: &mut MultiKeyResult,
-    out: &mut Vec<u8>,
-    large: &mut Vec<LargeValue>,
-) {
-    multi_key.count += pending.counted;
-    match pending.kind {
-        ReplyKind::Read(query) => match outcomes.first() {
-            Some(Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Whole(Value::String(value))), .. })))
-                if query.wants_string() && value.len() >= LARGE_BYTES =>
-            {
-                push_large(out, large, value.clone());
-            }
-            Some(Outcome::Read(found)) => read_query::reply_from_quorum(query, found.as_ref(), pending.protocol, out),
-            Some(Outcome::Failed(error)) => reply::error(out, &error.to_string()),
-            Some(Outcome::Written(_)) | None => unreachable!("a read ends as a read"),
-        },
-        ReplyKind::Existing => {
-            multi_key.add(PartialReply::Existing, outcomes);
-            multi_key.reply_count(out);
-        }
-        ReplyKind::Deleted => {
-            multi_key.add(PartialReply::Deleted, outcomes);
-            multi_key.reply_count(out);
-        }
-        ReplyKind::Stored => {
-            multi_key.add(PartialReply::Stored, outcomes);
-            multi_key.reply_ok(out);
-        }
-        ReplyKind::Partial(part) => multi_key.add(part, outcomes),
-        ReplyKind::Updated | ReplyKind::Query | ReplyKind::Published | ReplyKind::Group { .. } => {
-            unreachable!("neither an update nor a message is an outcome, and wholes do not nest")
-        }
-    }
-}
-
-/// Totals of a batch's reads.
-#[derive(Clone, Copy, Default)]
-struct ReadTotals {
-    reads: usize,
-    /// Those that found a value.
-    found: usize,
-    /// The bytes of these values.
-    bytes: usize,
-}
-
-impl ReadTotals {
-    fn of(outcomes: &[Outcome]) -> Self {
-        let mut totals = Self::default();
-        for outcome in outcomes {
-            if let Outcome::Read(found) = outcome {
-                let value = found.as_ref().and_then(|found| found.value.as_ref());
-                totals.reads += 1;
-                totals.found += usize::from(value.is_some());
-                totals.bytes += value.and_then(ReadValue::whole).map_or(0, |value| value.as_ref().byte_len());
-            }
-        }
-        totals
-    }
-}
-
-fn first_failure(outcomes: &[Outcome]) -> Option<&QuorumError> {
-    outcomes.iter().find_map(|outcome| match outcome {
-        Outcome::Failed(error) => Some(error),
-        Outcome::Read(_) | Outcome::Written(_) => None,
-    })
 }
 
 #[cfg(test)]

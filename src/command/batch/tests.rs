@@ -6,7 +6,9 @@ use std::time::Duration;
 use smallvec::{SmallVec, smallvec};
 
 use super::*;
-use crate::coordinator::ReplacedRecord;
+use crate::command::key::read_query::ReadQuery;
+use crate::coordinator::{QuorumError, ReplacedRecord};
+use crate::peer::ReadRecord;
 use crate::version::Version;
 
 fn large(byte: u8) -> Bytes {

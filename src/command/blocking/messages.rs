@@ -16,7 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use crate::codec::{Protocol, reply};
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 use crate::command::catalog::table;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::parse_update;

@@ -21,7 +21,7 @@ use std::sync::atomic::AtomicU64;
 use parking_lot::Mutex;
 
 use super::catalog::spec::CommandSpec;
-use super::dispatch::{Context, Flow};
+use super::context::{Context, Flow};
 use super::errors::CommandError;
 
 use queues::WaitQueues;

@@ -1,7 +1,7 @@
 //! COMMAND and the HELP subcommands, which need only the command table.
 
 use crate::codec::reply;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 
 use super::spec::CommandId;

@@ -9,7 +9,7 @@ mod keys;
 
 use smallvec::SmallVec;
 
-use crate::command::dispatch::Serve;
+use crate::command::context::Serve;
 use crate::command::updates::Handler;
 
 pub use super::argument::{Argument, ArgumentKind};

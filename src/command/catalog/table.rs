@@ -164,7 +164,7 @@ fn resolve_any<'a>(
     };
     let spec = match args.next() {
         Some(name) if !command.subcommands.is_empty() => {
-            lookup_subcommand(command, name).ok_or_else(|| CommandError::unknown_subcommand(command, name))?
+            lookup_subcommand(command, name).ok_or_else(|| CommandError::unknown_subcommand(command.name, name))?
         }
         _ => command,
     };

@@ -12,7 +12,7 @@ use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use crate::codec::reply;
 use crate::command::acl::Users;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::time::UnixMs;

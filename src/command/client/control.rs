@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::command::blocking::Unblock;
 use crate::command::catalog::frame::{integer, map};
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::pubsub;

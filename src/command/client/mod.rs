@@ -7,4 +7,5 @@ pub(super) mod control;
 pub(super) mod kill_token;
 pub(super) mod monitor;
 pub(super) mod pause;
+pub(super) mod state;
 pub(super) mod tracking;

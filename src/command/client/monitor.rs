@@ -8,13 +8,13 @@ use std::io::Write as _;
 
 use crate::codec::Request;
 use crate::command::catalog::spec::{CommandSpec, Flags};
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::metrics::redact_arg;
 use crate::command::server::Server;
 
 use super::client_registry::Client;
-use super::connection::SessionState;
+use super::state::SessionState;
 
 /// Maximum number of bytes of an argument that are shown.
 const ARG_BYTES_MAX: usize = 64 << 10;

@@ -12,14 +12,14 @@ use smallvec::SmallVec;
 use crate::command::catalog::frame::{array, bulk, bulk_copy, integer, map, set};
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::catalog::table;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::pubsub;
 use crate::command::server::Server;
 use crate::pubsub::{Tracker, Tracking};
 
-use super::connection::SessionState;
+use super::state::SessionState;
 
 /// The most prefixes of one client. Each write is compared with all.
 const PREFIXES_MAX: usize = 1024;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
 use crate::command::catalog::spec::{CommandId, CommandSpec};
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::{acl, scripting};
 use crate::peer::{DialbackQuestion, PeerRequest, UpdateRequest};

@@ -5,7 +5,7 @@
 use smallvec::SmallVec;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::command::dispatch::Context;
+use crate::command::context::Context;
 use crate::peer::{
     ArrivedValue, Feature, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ValueRequest, encode_offer,
 };

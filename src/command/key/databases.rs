@@ -9,9 +9,9 @@ use crate::codec::{Request, Requests, reply};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
 };
-use crate::command::client::connection::SessionState;
+use crate::command::client::state::SessionState;
+use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
-use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::server::Server;

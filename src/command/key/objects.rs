@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::codec::reply;
 use crate::command::catalog::table;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::ring::Slot;

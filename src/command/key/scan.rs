@@ -8,11 +8,12 @@ use std::hash::{BuildHasher, RandomState};
 use bytes::Bytes;
 
 use crate::codec::{Protocol, reply};
+use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
-use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::glob::{Case, matches};
 use crate::command::integer::parse_i64;
+use crate::command::limits::KEYS_BYTES_MAX;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange, ScannedKeys};
 use crate::database::{Database, name_of};
 use crate::ring::Slot;
@@ -25,8 +26,6 @@ use super::cursor::CursorFormat;
 pub(crate) const COUNT_DEFAULT: usize = 10;
 /// How many keys are read at once to learn their types; their values are in memory meanwhile.
 const TYPES_AT_ONCE: usize = 32;
-/// Maximum size of the reply to KEYS, which is in memory as a whole.
-pub(crate) const KEYS_BYTES_MAX: usize = 256 << 20;
 
 /// The arguments of a SCAN.
 #[derive(Clone, PartialEq, Eq, Debug)]

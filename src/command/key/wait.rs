@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::codec::reply;
 use crate::command::batch::RequestBatch;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::server::Server;

@@ -16,8 +16,8 @@ use crate::coordinator::{ConsistentHashingKvStore, UpdateCommand};
 use crate::ring::Slot;
 
 use super::catalog::spec::{CommandId, CommandSpec};
+use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
-use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::updates;
 

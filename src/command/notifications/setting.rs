@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::codec::reply;
 use crate::command::catalog::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Flags, Group};
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::config::EventClasses;

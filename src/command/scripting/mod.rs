@@ -24,9 +24,9 @@ use crate::script::{self, ScriptDigest};
 
 use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec};
-use super::client::connection::SessionState;
+use super::client::state::SessionState;
+use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
-use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::integer::parse_i64;
 use super::server::Server;

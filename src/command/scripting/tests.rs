@@ -1,6 +1,7 @@
 //! Scripts on a single node. What the engine does by itself is tested there.
 
-use super::super::dispatch::Flow;
+use crate::command::context::Flow;
+
 use super::super::testing::{TestBench, assert_replies};
 
 // The replies were recorded from redis-server 7.0.15.

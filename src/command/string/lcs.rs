@@ -8,8 +8,8 @@
 mod table;
 
 use crate::codec::{Protocol, reply};
+use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
-use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 

@@ -23,10 +23,11 @@ use crate::ring::Slot;
 use super::admin::persistence::limits::OUT_OF_MEMORY;
 use super::catalog::spec::{CommandId, CommandSpec, Flags};
 use super::catalog::table;
-use super::client::connection::{SessionState, requires_auth_for};
+use super::client::connection::requires_auth_for;
 use super::client::monitor;
+use super::client::state::SessionState;
+use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
-use super::dispatch::{Context, Flow};
 use super::errors::CommandError;
 use super::key::databases;
 use super::server::Server;
@@ -34,11 +35,10 @@ use super::{acl, pubsub, updates};
 
 use queue::QueuedCommands;
 
-pub(super) use queue::{COMMANDS_MAX, QUEUE_BYTES_MAX};
 use run::{Execution, ScriptedExecution, run, run_scripted};
+pub(super) use watch::Watch;
 use watch::watch;
-pub(super) use watch::{WATCHED_MAX, Watch};
-pub(super) use words::{REPLY_BYTES_MAX, apply, parse_update};
+pub(super) use words::{apply, parse_update};
 
 /// After so many commands at once, other clients are served.
 const COMMANDS_PER_BATCH_MAX: usize = 1024;

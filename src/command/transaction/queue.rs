@@ -12,14 +12,10 @@ use bytes::Bytes;
 use crate::codec::{LARGE_BULK_BYTES, Request};
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
+use crate::command::limits::{COMMANDS_MAX, QUEUE_BYTES_MAX};
 use crate::database::Database;
 
 use super::context::is_executable;
-
-/// The most commands of one transaction. One with more is refused.
-pub(in crate::command) const COMMANDS_MAX: usize = 1 << 17;
-/// The most bytes of all its words together, with what the node needs to keep each of them.
-pub(in crate::command) const QUEUE_BYTES_MAX: usize = 256 << 20;
 
 /// How EXEC carries out a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

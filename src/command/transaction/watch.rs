@@ -7,16 +7,14 @@
 
 use bytes::Bytes;
 
-use crate::command::client::connection::SessionState;
+use crate::command::client::state::SessionState;
 use crate::command::errors::CommandError;
+use crate::command::limits::WATCHED_MAX;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
 use crate::ring::Slot;
 use crate::topology::Quorum;
 
 use super::words::WatchedKey;
-
-/// The most keys that a connection watches.
-pub(in crate::command) const WATCHED_MAX: usize = 1 << 16;
 
 /// The keys that a connection watches.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use crate::codec::{Protocol, reply};
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
+use crate::command::limits::REPLY_BYTES_MAX;
 use crate::command::{scripting, updates};
 use crate::coordinator::{UpdateCommand, UpdateContext};
 use crate::ring::Slot;
@@ -26,9 +27,6 @@ const NAME: Bytes = Bytes::from_static(b"REXEC");
 const ABSENT: Bytes = Bytes::from_static(b"-");
 /// The words before the watched keys.
 const HEADER_WORDS: usize = 2;
-
-/// The most bytes of all replies together. Not much more could be returned between nodes.
-pub(in crate::command) const REPLY_BYTES_MAX: usize = 256 << 20;
 
 /// A watched key, and the version that it had; `None` if it had no value.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,6 +9,7 @@ mod bits;
 mod counters;
 mod expire;
 mod floats;
+mod handler;
 mod keys;
 pub(super) mod moves;
 mod restore;
@@ -19,7 +20,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
-use crate::coordinator::{Change, CurrentValue, OPEN_UPDATE, UpdateCommand, UpdateContext, UpdateRef};
+use crate::coordinator::{Change, OPEN_UPDATE, UpdateCommand, UpdateContext, UpdateRef};
 use crate::peer::Feature;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
@@ -29,20 +30,16 @@ use crate::value::Value;
 use super::catalog::spec::{CommandId, CommandSpec, Flags};
 use super::catalog::table;
 use super::collections::in_place;
-use super::dispatch::{Context, Flow};
+use super::context::{Context, Flow};
 use super::errors::CommandError;
 use super::key::read_query;
 use super::server::Server;
 use super::{notifications, scripting, transaction};
 
-/// The longest value that a command may produce, which is Redis' own limit.
-const VALUE_BYTES_MAX: usize = 512 << 20;
+pub(super) use handler::{CurrentString, Handler, UpdateContextExt, check_length};
 
 /// The largest collection, which leaves room for its encoding within the longest value between nodes.
 const COLLECTION_BYTES_MAX: usize = 500_000_000;
-
-/// Computes the changes and the reply of an update.
-pub(super) type Handler = fn(&mut UpdateContext<'_>) -> Result<(), CommandError>;
 
 /// The handler of this command, if it is an update.
 pub(super) fn handler_of(spec: &CommandSpec) -> Option<Handler> {
@@ -287,104 +284,8 @@ fn check_sizes(context: &UpdateContext<'_>) -> Result<(), CommandError> {
     }
 }
 
-/// Fails if a value of this length is too long.
-fn check_length(bytes: usize) -> Result<(), CommandError> {
-    if bytes > VALUE_BYTES_MAX { Err(CommandError::ValueTooLong) } else { Ok(()) }
-}
-
 /// An error in an update's words that does not depend on its keys' values.
 fn argument_error(handler: Handler, args: &[&[u8]], keys: &[&[u8]]) -> Option<CommandError> {
     let (current, mut out) = (vec![None; keys.len()], Vec::new());
     handler(&mut UpdateContext::new(args, keys, &current, UnixMs(0), Protocol::default(), &mut out)).err()
-}
-
-/// The current value of a key that holds a string.
-#[derive(Clone, Copy)]
-pub(super) struct CurrentString<'a> {
-    pub(super) value: &'a [u8],
-    pub(super) expires_at: Option<UnixMs>,
-}
-
-impl<'a> CurrentString<'a> {
-    /// The string that a key holds, if it has a value.
-    pub(super) fn of(current: Option<CurrentValue<'a>>) -> Result<Option<Self>, CommandError> {
-        let Some(CurrentValue { value, expires_at, .. }) = current else { return Ok(None) };
-        Ok(Some(Self { value: value.as_string().ok_or(CommandError::WrongType)?, expires_at }))
-    }
-}
-
-/// The changes and replies of handlers, in Redis' formats.
-pub(super) trait UpdateContextExt<'a> {
-    /// The current value of the first key.
-    fn current(&self) -> Option<CurrentValue<'a>>;
-    /// The current value of the first key, which has to be a string.
-    fn string(&self) -> Result<Option<CurrentString<'a>>, CommandError>;
-    /// Gives the key at `position` a new value and keeps its expiry; `None` deletes it.
-    fn store(&mut self, position: usize, value: Option<Value>);
-    /// Changes only the expiry of the key at `position`.
-    fn expire(&mut self, position: usize, expires_at: Option<UnixMs>);
-    /// Writes the key at `position`.
-    fn put(&mut self, position: usize, value: impl Into<Value>, expires_at: Option<UnixMs>);
-    /// Deletes the key at `position`.
-    fn delete(&mut self, position: usize);
-    /// Replies with an integer.
-    fn integer(&mut self, number: i64);
-    /// Replies with a length or position.
-    fn length(&mut self, length: usize);
-    /// Replies with a bulk string.
-    fn bulk(&mut self, bytes: &[u8]);
-    /// Replies with nil.
-    fn null(&mut self);
-    /// Replies with `OK`.
-    fn ok(&mut self);
-}
-
-impl<'a> UpdateContextExt<'a> for UpdateContext<'a> {
-    fn current(&self) -> Option<CurrentValue<'a>> {
-        self.current.first().copied().flatten()
-    }
-
-    fn put(&mut self, position: usize, value: impl Into<Value>, expires_at: Option<UnixMs>) {
-        self.changes.push((position, Change::Put { value: value.into(), expires_at }));
-    }
-
-    fn string(&self) -> Result<Option<CurrentString<'a>>, CommandError> {
-        CurrentString::of(self.current())
-    }
-
-    fn store(&mut self, position: usize, value: Option<Value>) {
-        match (value, self.current[position]) {
-            (Some(value), current) => self.put(position, value, current.and_then(|current| current.expires_at)),
-            (None, Some(_)) => self.delete(position),
-            (None, None) => {}
-        }
-    }
-
-    fn expire(&mut self, position: usize, expires_at: Option<UnixMs>) {
-        self.changes.push((position, Change::Expire(expires_at)));
-    }
-
-    fn delete(&mut self, position: usize) {
-        self.changes.push((position, Change::Delete));
-    }
-
-    fn integer(&mut self, number: i64) {
-        reply::integer(self.out, number);
-    }
-
-    fn length(&mut self, length: usize) {
-        reply::integer(self.out, i64::try_from(length).unwrap_or(i64::MAX));
-    }
-
-    fn bulk(&mut self, bytes: &[u8]) {
-        reply::bulk(self.out, bytes);
-    }
-
-    fn null(&mut self) {
-        reply::null(self.out, self.protocol);
-    }
-
-    fn ok(&mut self) {
-        reply::simple(self.out, "OK");
-    }
 }

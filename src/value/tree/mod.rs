@@ -19,11 +19,9 @@ pub use self::iter::Iter;
 use self::leaf::Leaf;
 use self::node::{Node, Put, Subtree};
 use self::reclaim::Reclaimer;
+pub use super::wire::Entry;
 
 static NEXT_ORIGIN: AtomicU64 = AtomicU64::new(1);
-
-/// A key and its value.
-pub type Entry<'a> = (&'a [u8], &'a [u8]);
 
 /// A sequence of entries. Trees with equal entries are equal, whatever their shapes.
 #[derive(Clone, Default)]

@@ -1,7 +1,7 @@
 //! What a full memory or a failed disk means for commands: refusals, and the update by which keys are evicted.
 
 use crate::command::catalog::spec::{CommandSpec, Flags};
-use crate::command::dispatch::Context;
+use crate::command::context::Context;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;

@@ -7,8 +7,8 @@ use std::io;
 
 use bytes::Bytes;
 
-use crate::command::client::connection::SyncOptions;
-use crate::command::dispatch::{Context, Flow};
+use crate::command::client::state::SyncOptions;
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::coordinator::{ConsistentHashingKvStore, ScanRange};
 use crate::database::{Database, name_of};

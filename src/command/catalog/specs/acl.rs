@@ -2,7 +2,7 @@
 
 use crate::command::acl::{self, commands};
 use crate::command::catalog::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Flags, Group};
-use crate::command::dispatch::Serve;
+use crate::command::context::Serve;
 
 const LOADING_STALE: Flags = Flags::LOADING.union(Flags::STALE);
 const NOSCRIPT: Flags = LOADING_STALE.union(Flags::NOSCRIPT);

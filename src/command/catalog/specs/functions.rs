@@ -3,7 +3,7 @@
 
 use crate::codec::reply;
 use crate::command::catalog::spec::{Categories, CommandId, CommandSpec, Flags, Group};
-use crate::command::dispatch::{Context, Flow};
+use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 
 pub(super) const COMMANDS: &[CommandSpec] = &[CommandSpec::new(

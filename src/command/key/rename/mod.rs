@@ -27,8 +27,8 @@ use bytes::Bytes;
 use foldhash::quality::FixedState;
 
 use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
-use crate::command::dispatch::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::command::updates;

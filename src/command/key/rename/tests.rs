@@ -1,6 +1,6 @@
 //! RENAME, RENAMENX and COPY as a client sees them, within a slot and between slots.
 
-use crate::command::dispatch::Flow;
+use crate::command::context::Flow;
 use crate::command::testing::TestBench;
 use crate::ring::Slot;
 

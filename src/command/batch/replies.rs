@@ -1,0 +1,135 @@
+//! Replies that are made from the outcomes of operations.
+
+use crate::codec::{Protocol, reply};
+use crate::command::catalog::spec::CommandId;
+use crate::command::key::read_query::{self, ReadQuery};
+use crate::coordinator::{Outcome, QuorumError};
+use crate::peer::{ReadRecord, ReadValue};
+use crate::store::LARGE_BYTES;
+use crate::value::Value;
+
+use super::multi_key::{MultiKeyResult, PartialReply};
+use super::reply_writer::{LargeValue, push_large};
+
+/// How the outcomes of a command's operations become its reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ReplyKind {
+    /// The reply to this query, from the outcome of one read.
+    Read(ReadQuery),
+    /// The number of reads that found a live record, plus the count in `RequestBatch::multi_key`.
+    Existing,
+    /// The number of deleted live records, by writes and by updates, plus the count in `RequestBatch::multi_key`.
+    Deleted,
+    /// `OK` if all writes succeeded.
+    Stored,
+    /// The reply that an update has made itself.
+    Updated,
+    /// The reply to a query, from the outcomes of reading its keys.
+    Query,
+    /// How many subscribers have got a message.
+    Published,
+    /// Part of a command with many keys: adds its count or failure to `RequestBatch::multi_key` and makes no reply
+    /// yet.
+    Partial(PartialReply),
+    /// The next `members` pending replies belong to one command: if an operation of any of them failed, the error
+    /// replaces all bytes up to `end`.
+    Group {
+        /// The end of the command's reply in `RequestBatch::out`.
+        end: usize,
+        /// The number of pending replies that belong to the command.
+        members: usize,
+    },
+}
+
+/// A reply that is made once the outcomes of its operations are known.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingReply {
+    /// Which command is answered.
+    pub(super) command: CommandId,
+    /// The position of the reply in `RequestBatch::out`.
+    pub(super) at: usize,
+    pub(super) operations: usize,
+    /// The number of updates that belong to the reply.
+    pub(super) updates: usize,
+    /// Keys that were counted during dispatch, in addition to those that the operations count.
+    pub(super) counted: i64,
+    pub(super) kind: ReplyKind,
+    pub(super) protocol: Protocol,
+}
+
+/// Takes the first `count` of these outcomes.
+#[inline]
+pub(super) fn take_outcomes<'a>(outcomes: &mut &'a [Outcome], count: usize) -> &'a [Outcome] {
+    outcomes.split_off(..count).expect("each operation has an outcome")
+}
+
+/// Appends a pending reply, made from the outcomes of its operations.
+pub(super) fn render(
+    pending: &PendingReply,
+    outcomes: &[Outcome],
+    multi_key: &mut MultiKeyResult,
+    out: &mut Vec<u8>,
+    large: &mut Vec<LargeValue>,
+) {
+    multi_key.count += pending.counted;
+    match pending.kind {
+        ReplyKind::Read(query) => match outcomes.first() {
+            Some(Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Whole(Value::String(value))), .. })))
+                if query.wants_string() && value.len() >= LARGE_BYTES =>
+            {
+                push_large(out, large, value.clone());
+            }
+            Some(Outcome::Read(found)) => read_query::reply_from_quorum(query, found.as_ref(), pending.protocol, out),
+            Some(Outcome::Failed(error)) => reply::error(out, &error.to_string()),
+            Some(Outcome::Written(_)) | None => unreachable!("a read ends as a read"),
+        },
+        ReplyKind::Existing => {
+            multi_key.add(PartialReply::Existing, outcomes);
+            multi_key.reply_count(out);
+        }
+        ReplyKind::Deleted => {
+            multi_key.add(PartialReply::Deleted, outcomes);
+            multi_key.reply_count(out);
+        }
+        ReplyKind::Stored => {
+            multi_key.add(PartialReply::Stored, outcomes);
+            multi_key.reply_ok(out);
+        }
+        ReplyKind::Partial(part) => multi_key.add(part, outcomes),
+        ReplyKind::Updated | ReplyKind::Query | ReplyKind::Published | ReplyKind::Group { .. } => {
+            unreachable!("neither an update nor a message is an outcome, and wholes do not nest")
+        }
+    }
+}
+
+/// Totals of a batch's reads.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ReadTotals {
+    pub(super) reads: usize,
+    /// Those that found a value.
+    pub(super) found: usize,
+    /// The bytes of these values.
+    pub(super) bytes: usize,
+}
+
+impl ReadTotals {
+    pub(super) fn of(outcomes: &[Outcome]) -> Self {
+        let mut totals = Self::default();
+        for outcome in outcomes {
+            if let Outcome::Read(found) = outcome {
+                let value = found.as_ref().and_then(|found| found.value.as_ref());
+                totals.reads += 1;
+                totals.found += usize::from(value.is_some());
+                totals.bytes += value.and_then(ReadValue::whole).map_or(0, |value| value.as_ref().byte_len());
+            }
+        }
+        totals
+    }
+}
+
+pub(super) fn first_failure(outcomes: &[Outcome]) -> Option<&QuorumError> {
+    outcomes.iter().find_map(|outcome| match outcome {
+        Outcome::Failed(error) => Some(error),
+        Outcome::Read(_) | Outcome::Written(_) => None,
+    })
+}

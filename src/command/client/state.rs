@@ -1,0 +1,118 @@
+//! What a connection remembers between its commands.
+
+use std::sync::Arc;
+
+use crate::codec::Protocol;
+use crate::command::acl::{Login, PeerClaim};
+use crate::command::catalog::spec::CommandId;
+use crate::command::metrics::MonitorFeed;
+use crate::command::pubsub::Subscriber;
+use crate::command::server::Server;
+use crate::command::transaction::{Transaction, Watch};
+use crate::database::Database;
+use crate::peer::{ConnectionValues, HandshakeResponder};
+use crate::ring::NodeNumber;
+use crate::topology::Quorum;
+
+use super::control::ReplyMode;
+
+/// The state that a session keeps between commands. What other clients may see is in `ClientInfo`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SessionState {
+    /// The RESP version of the replies.
+    pub protocol: Protocol,
+    /// The last command, for CLIENT LIST.
+    pub last_command: Option<CommandId>,
+    /// The node at the other end if this is the connection of a peer, known from its handshake. Only such a connection
+    /// may use the commands between nodes.
+    pub peer: Option<NodeNumber>,
+    /// How far the other end has come in showing that it is a peer.
+    pub(crate) handshake: HandshakeResponder,
+    /// Which node the other end has said that it is.
+    pub(crate) claim: Option<Box<PeerClaim>>,
+    /// What SYNC may send.
+    pub(crate) sync_options: SyncOptions,
+    /// Whether the client has authenticated, or connected while no password was set.
+    pub authenticated: bool,
+    /// The database that SELECT has chosen.
+    pub database: Database,
+    /// False if the names in the current batch are known to be their own keys.
+    pub(crate) may_qualify: bool,
+    /// The user that the connection acts for.
+    pub(crate) login: Login,
+    /// The commands since MULTI, until EXEC or DISCARD.
+    pub(in crate::command) transaction: Option<Box<Transaction>>,
+    /// The keys that EXEC compares. Meanwhile, [`Self::quorum`] is larger.
+    pub(in crate::command) watch: Option<Box<Watch>>,
+    /// Which replies the client gets.
+    pub reply_mode: ReplyMode,
+    /// The quorum of the client's reads and writes.
+    pub quorum: Quorum,
+    /// The cluster's quorum when the last batch began.
+    configured_quorum: Quorum,
+    /// In MONITOR mode: the lines that have not been sent yet.
+    pub(crate) monitor_feed: Option<Arc<MonitorFeed>>,
+    /// What the client is subscribed to, once it has subscribed to anything.
+    pub(crate) subscriber: Option<Box<Subscriber>>,
+    /// Large values that a peer sends or fetches in chunks.
+    pub(crate) value_transfers: ConnectionValues,
+}
+
+impl SessionState {
+    /// The state of a new connection to `server`.
+    #[must_use]
+    pub fn new(server: &Server) -> Self {
+        let login = Login::initial(server.users());
+        let quorum = server.store.quorum();
+        Self {
+            protocol: Protocol::default(),
+            last_command: None,
+            peer: None,
+            handshake: HandshakeResponder::default(),
+            claim: None,
+            sync_options: SyncOptions::default(),
+            database: Database::DEFAULT,
+            may_qualify: true,
+            authenticated: login.is_authenticated(),
+            login,
+            transaction: None,
+            watch: None,
+            reply_mode: ReplyMode::On,
+            quorum,
+            configured_quorum: quorum,
+            monitor_feed: None,
+            subscriber: None,
+            value_transfers: ConnectionValues::default(),
+        }
+    }
+
+    /// Lets go of the buffers in which a transaction has arrived so far, before the client is waited for.
+    #[inline]
+    pub(crate) fn detach_transaction(&mut self) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.detach();
+        }
+    }
+}
+
+impl SessionState {
+    /// Follows a change of the cluster's quorums, except where the client has chosen its own.
+    #[cold]
+    pub(crate) fn follow_quorum(&mut self, configured: Quorum) {
+        let (before, chosen) = (std::mem::replace(&mut self.configured_quorum, configured), self.chosen_quorum());
+        if before != configured {
+            let follow = |of: fn(Quorum) -> u16| {
+                if of(chosen) == of(before) { of(configured) } else { of(chosen).min(configured.replicas) }
+            };
+            let (write, read) = (follow(|quorum| quorum.write), follow(|quorum| quorum.read));
+            self.choose_quorum(Quorum { write, read, ..configured }, configured);
+        }
+    }
+}
+
+/// What a client has said by REPLCONF.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct SyncOptions {
+    pub(crate) knows_marks: bool,
+    pub(crate) wants_file_only: bool,
+}

@@ -1,0 +1,103 @@
+//! What a command works with, and how it tells its session to continue.
+
+use std::sync::Arc;
+
+use redis_protocol::resp3::types::BytesFrame;
+
+use crate::codec::{Request, reply};
+use crate::ring::Slot;
+use crate::time::UnixMs;
+
+use super::batch::RequestBatch;
+use super::blocking::BlockingCommand;
+use super::client::client_registry::Client;
+use super::client::state::SessionState;
+use super::deferred::{Deferred, DeferredCommand, DeferredContext};
+use super::errors::CommandError;
+use super::key::wait::WaitRequest;
+use super::server::Server;
+
+/// The command being served, and what it works with.
+pub(crate) struct Context<'a> {
+    pub(crate) server: &'a Server,
+    pub(crate) client: &'a Arc<Client>,
+    pub(crate) state: &'a mut SessionState,
+    pub(crate) request: &'a Request<'a>,
+    /// The slot of the first argument.
+    pub(crate) slot: Slot,
+    /// The argument at which to continue if an earlier batch has begun the command, otherwise 0.
+    pub(crate) resume_at: usize,
+    pub(crate) now: UnixMs,
+    pub(crate) batch: &'a mut RequestBatch,
+}
+
+/// Serves a command that needs the node or the connection.
+pub(super) type Serve = fn(&mut Context<'_>) -> Result<Flow, CommandError>;
+
+/// What the session does after a command was dispatched.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Flow {
+    /// Continues with the next command.
+    Next,
+    /// Ends the batch, so that other clients are served before the next command.
+    Yield,
+    /// Ends the batch. The next one continues this command at the given argument.
+    Resume(usize),
+    /// Ends the batch. The next one dispatches this command again, because it has to see the effects of the commands
+    /// before it.
+    Barrier,
+    /// Ends the batch and runs this command on its own.
+    Defer(Box<DeferredCommand>),
+    /// Ends the batch and waits for other clients.
+    Block(Box<BlockingCommand>),
+    /// Ends the batch and waits for other replicas.
+    Wait(Box<WaitRequest>),
+    /// Ends the batch, sends all keys as an RDB file and closes the connection.
+    Sync,
+    /// Ends the batch, sends the replies and closes the connection.
+    Close,
+}
+
+impl Flow {
+    /// Creates a [`Flow::Defer`]. The command is boxed to keep `Flow` small, because every command returns one and
+    /// hardly any is deferred.
+    pub(super) fn defer(work: impl Deferred) -> Self {
+        Self::Defer(Box::new(DeferredCommand(Box::new(work))))
+    }
+
+    /// Ends the batch and awaits `reply`, which returns the command's encoded reply.
+    pub(super) fn task(reply: impl Future<Output = Vec<u8>> + Send + 'static) -> Self {
+        Self::defer(move |DeferredContext { batch, .. }| {
+            Box::pin(async move {
+                batch.push_encoded(&reply.await.into());
+                Ok(())
+            })
+        })
+    }
+}
+
+impl Context<'_> {
+    /// Replies `OK`.
+    pub(super) fn ok(&mut self) -> Flow {
+        reply::ok(&mut self.batch.out);
+        Flow::Next
+    }
+
+    /// Replies with a bulk string.
+    pub(super) fn bulk(&mut self, text: impl AsRef<[u8]>) -> Flow {
+        reply::bulk(&mut self.batch.out, text.as_ref());
+        Flow::Next
+    }
+
+    /// Replies with an integer.
+    pub(super) fn integer(&mut self, number: i64) -> Flow {
+        reply::integer(&mut self.batch.out, number);
+        Flow::Next
+    }
+
+    /// Replies with a frame of any type.
+    pub(super) fn frame(&mut self, frame: &BytesFrame) -> Flow {
+        reply::frame(&mut self.batch.out, self.state.protocol, frame);
+        Flow::Next
+    }
+}

@@ -1,0 +1,16 @@
+//! Limits of commands that their errors name.
+
+/// The most commands of one transaction. One with more is refused.
+pub(super) const COMMANDS_MAX: usize = 1 << 17;
+
+/// The most bytes of all its words together, with what the node needs to keep each of them.
+pub(super) const QUEUE_BYTES_MAX: usize = 256 << 20;
+
+/// The most bytes of all replies of a transaction together. Not much more could be returned between nodes.
+pub(super) const REPLY_BYTES_MAX: usize = 256 << 20;
+
+/// The most keys that a connection watches.
+pub(super) const WATCHED_MAX: usize = 1 << 16;
+
+/// Maximum size of the reply to KEYS, which is in memory as a whole.
+pub(super) const KEYS_BYTES_MAX: usize = 256 << 20;
