@@ -55,6 +55,7 @@ fn recycle_lists(mut lists: Box<Lists>) {
 }
 
 /// The lists that were in use last, or new ones. Those that follow are prefetched.
+#[expect(clippy::unnecessary_box_returns, reason = "the boxes go from slot to slot")]
 fn spare_lists() -> Box<Lists> {
     SPARES.with_borrow_mut(|spares| {
         if let [.., later, _, soon, _, _] = &spares[..] {

@@ -1,5 +1,7 @@
 //! The subcommands that change a cluster.
 
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
 use super::{Cluster, NodeProcess, ringkv_command, wait_until};
 
 /// Runs a subcommand against the node at `port`, and returns what it prints.

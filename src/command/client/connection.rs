@@ -18,7 +18,6 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::pubsub;
 use crate::database::Database;
-use crate::ring::NodeNumber;
 
 use super::control::ReplyMode;
 use super::state::SessionState;
@@ -186,6 +185,7 @@ fn protocol_number(protocol: Protocol) -> i64 {
 mod tests {
     use super::*;
     use crate::command::testing::TestBench;
+    use crate::ring::NodeNumber;
 
     // The replies were recorded from redis-server 7.0.15.
 

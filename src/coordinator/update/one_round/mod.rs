@@ -123,10 +123,10 @@ impl ConsistentHashingKvStore {
         for (Submitted { command, caller, .. }, claims) in updates {
             match caller {
                 Caller::Session(results, position) => {
-                    results.set(position, Resolution::TwoRounds(Box::new(command), claims))
+                    results.set(position, Resolution::TwoRounds(Box::new(command), claims));
                 }
                 Caller::Peer(from, id) => {
-                    queued.push(QueuedUpdate::new(command, ReplyTo::Peer(from, id)).holding(claims))
+                    queued.push(QueuedUpdate::new(command, ReplyTo::Peer(from, id)).holding(claims));
                 }
             }
         }
