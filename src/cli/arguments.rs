@@ -199,7 +199,7 @@ pub struct ServeArguments {
     /// The memory at which the policy applies, such as 4gb [default: 0, no limit]
     #[arg(long, value_name = "BYTES", env = "RINGKV_MAXMEMORY", value_parser = parse_memory, help_heading = "Disk and memory")]
     pub maxmemory: Option<u64>,
-    /// What happens at the limit: noeviction, allkeys-lru, -random, volatile-lru, -random, -ttl
+    /// What happens at the limit: noeviction, allkeys-lru, -lfu, -random, volatile-lru, -lfu, -random, -ttl
     /// [default: noeviction]
     #[arg(long, value_name = "POLICY", env = "RINGKV_MAXMEMORY_POLICY", help_heading = "Disk and memory")]
     pub maxmemory_policy: Option<MaxmemoryPolicy>,
