@@ -43,11 +43,10 @@ impl LocalKvStore {
     /// Whether a key holds `base` and is in no undecided transaction. Then its record counts as read.
     pub(crate) fn confirm_base(&self, slot: Slot, key: &[u8], base: Base, now: UnixMs) -> bool {
         let (key, table) = (self.hashed(key), self.slots[slot.as_usize()].lock());
-        let newest = table.newest(key);
         let is_confirmed =
-            table.shows(newest, base, now) && self.intents.conflict(key.hash, Version::default()).is_none();
-        if let Some(record) = newest.filter(|_| is_confirmed) {
-            record.mark_read();
+            table.shows(table.newest(key), base, now) && self.intents.conflict(key.hash, Version::default()).is_none();
+        if is_confirmed {
+            table.look_up(key, now);
         }
         is_confirmed
     }
@@ -58,6 +57,7 @@ impl LocalKvStore {
         let (key, table) = (self.hashed(key), self.slots[slot.as_usize()].lock());
         let is_free = table.shows(table.newest(key), base, now) && self.is_free_for(ballot, slot, key, now);
         if is_free {
+            table.count_update(key, now);
             self.promises.raise_max_promised(slot, ballot);
             self.promises.reservations.insert(key.hash, ballot);
         }
@@ -100,6 +100,7 @@ impl LocalKvStore {
         let (slot, key, record) = (write.slot, self.hashed(write.key), self.record_of(write, ballot, now));
         let is_uncommitted = record.arrived_uncommitted();
         let is_here = self.change(slot, now, |table, context| {
+            table.count_update(key, now);
             self.promises.end_superseded(key.hash, ballot, now);
             let newest = table.newest(key);
             let is_acceptable = (table.shows(newest, base, now) || is_on(Mutation::AnyBaseIsAccepted))

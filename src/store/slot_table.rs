@@ -49,6 +49,15 @@ impl SlotTable {
         found(record, now)
     }
 
+    /// Counts an update of a key under LFU, if the slot has such counts.
+    pub(super) fn count_update(&self, key: HashedKey<'_>, now: UnixMs) {
+        if let Some(sketch) = self.extras.frequencies()
+            && let Some(record) = self.newest(key)
+        {
+            sketch.borrow_mut().count(key.bytes, record.version().hlc().wall(), now, self.records.len());
+        }
+    }
+
     /// Ends a lookup under LFU. The record is not marked as read, so that the next read comes here, too. It needs
     /// nothing that other lookups would have to keep in registers for it.
     #[cold]

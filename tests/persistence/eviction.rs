@@ -68,6 +68,21 @@ async fn lfu_keeps_what_was_read_often_while_many_keys_are_read_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lfu_keeps_what_was_updated_often_with_or_without_a_change() {
+    let cluster = start(3, MaxmemoryPolicy::AllKeysLfu).await;
+    fill(&cluster, 0).await;
+    for _ in 0..300 {
+        cluster.update_all(0, &["INCR counter", "SETNX lock v"]).await;
+    }
+    for round in 1..55 {
+        for key in fill(&cluster, round).await {
+            cluster.get(0, &key).await;
+        }
+    }
+    assert_eq!(["counter", "lock"].map(|key| cluster.value_at(0, key)), [Some("300".into()), Some("v".into())]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_evicted_key_does_not_return_older_from_a_node_that_was_away() {
     let cluster = start(3, MaxmemoryPolicy::AllKeysRandom).await;
     assert!(cluster.set(2, "k", "old").await.is_done());
