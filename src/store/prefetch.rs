@@ -92,7 +92,8 @@ impl LocalKvStore {
         }
     }
 
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "once per request, and the call costs a tenth of it or more")]
     fn prefetch_record(&self, slot: Slot, hash: u64) {
         self.slots[slot.as_usize()].lock().records.for_candidates(hash, prefetch_block);
     }

@@ -37,7 +37,8 @@ pub(super) struct HashedKey<'a> {
 
 impl SlotTable {
     /// Looks up a key. Its record counts as read from now on.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "once per request, and the call costs a tenth of it or more")]
     pub(super) fn look_up(&self, key: HashedKey<'_>, now: UnixMs) -> Lookup<'_> {
         let Some(record) = self.newest(key) else { return self.missing() };
         if !record.was_read() {
