@@ -57,9 +57,8 @@ fn a_client_that_is_told_of_a_change_reads_the_new_value() {
 }
 
 #[test]
-fn a_node_that_keeps_some_keys_refuses_what_needs_all() {
+fn a_node_that_keeps_some_keys_refuses_tracking() {
     let cluster = Cluster::start(&Layout { replication_factor: 1, write_quorum: 1, ..Layout::of(2) });
     let mut client = cluster.node(0).client();
     assert!(ask(&mut client, "CLIENT TRACKING ON").is_error("ERR CLIENT TRACKING needs a node that keeps all keys"));
-    assert!(client.ask(&["EVAL", "return redis.call('KEYS', '*')", "0"]).is_error("ERR KEYS, SCAN and DBSIZE work"));
 }

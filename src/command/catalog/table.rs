@@ -25,7 +25,7 @@ static SHORT_NAMES: LazyLock<ShortNames> = LazyLock::new(|| ShortNames::new(spec
 /// The command with this name in any case, whether for clients or between nodes; never a subcommand.
 ///
 /// ```
-/// use super::table::{CommandId, lookup};
+/// use ringkv::command::catalog::table::{CommandId, lookup};
 /// assert_eq!(lookup(b"mGet").map(|spec| spec.id), Some(CommandId::MGet));
 /// assert!(lookup(b"nosuch").is_none());
 /// ```

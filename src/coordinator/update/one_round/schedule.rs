@@ -211,7 +211,7 @@ mod tests {
         let later = now + Duration::from_secs(1);
         let released = schedule.release(&[hash], updates.into_vec(), later, now);
         assert_eq!(fallbacks(&released), [1, 2, 3, 4]);
-        assert_eq!(fallbacks(&admit(schedule, &[(5, "b")], later)), [5], "it is still claimed");
+        assert_eq!(fallbacks(&admit(schedule, &[(5, "b")], now)), [5], "it is still claimed");
         drop(released);
         assert_eq!(fallbacks(&admit(schedule, &[(6, "a"), (7, "b")], now)), [6], "it was refused lately");
         assert!(admit(schedule, &[(8, "a")], later).fallbacks.is_empty());
