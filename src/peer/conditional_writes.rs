@@ -136,17 +136,6 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_keeps_its_bytes() {
-        let (mut bytes, number) = (Vec::new(), u64::to_be_bytes);
-        write().encode(&mut bytes);
-        let (key, value) = (b"\0\0\0\x01k", b"\0\0\0\x01v");
-        assert_eq!(
-            bytes,
-            [&[0x1d][..], &number(5), &number(7), key, &number(6), &number(8), &number(9), value].concat()
-        );
-    }
-
-    #[test]
     fn entries_survive_a_round_trip_and_are_refused_if_cut_or_miscounted() {
         let delete = ConditionalWrite { value: None, expires_at: None, ..write() };
         let delta =

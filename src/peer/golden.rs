@@ -6,6 +6,7 @@ pub(crate) const PROTOCOL_5: &str = include_str!("../../tests/golden/protocol-5.
 pub(crate) const PROTOCOL_6: &str = include_str!("../../tests/golden/protocol-6.txt");
 pub(crate) const COLLECTIONS: &str = include_str!("../../tests/golden/collections.txt");
 pub(crate) const MEMBERSHIP: &str = include_str!("../../tests/golden/membership.txt");
+pub(crate) const ONE_ROUND: &str = include_str!("../../tests/golden/one-round.txt");
 pub(crate) const PUBSUB: &str = include_str!("../../tests/golden/pubsub.txt");
 pub(crate) const DISK: &str = include_str!("../../tests/golden/disk.txt");
 

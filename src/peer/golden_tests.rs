@@ -12,14 +12,14 @@ use bytes::Bytes;
 use crate::codec::{Protocol, reply};
 use crate::database::Database;
 use crate::flush::FlushMarkers;
-use crate::peer::{Format, Payload, ReadValue, Summary};
+use crate::peer::{ConditionalWrite, Format, Payload, ReadValue, Summary};
 use crate::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
 use crate::ring::{NodeId, NodeNumber, ScanPosition, Slot};
 use crate::time::UnixMs;
 use crate::value::Kind;
-use crate::version::{Hlc, Incarnation, LogPosition, Version};
+use crate::version::{Base, Hlc, Incarnation, LogPosition, Version};
 
-use super::golden::{COLLECTIONS, DISK, MEMBERSHIP, PROTOCOL_5, PROTOCOL_6, PUBSUB, bytes_of, lines};
+use super::golden::{COLLECTIONS, DISK, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, bytes_of, lines};
 use super::testing::{decode_replies, decode_requests};
 use super::values::{ValueOffer, ValueRequest, encode_offer};
 use super::{
@@ -359,6 +359,7 @@ fn requests_keep_their_bytes() {
         (PUBSUB, "request:", publish_requests()),
         (MEMBERSHIP, "request:", vec![("member", PeerRequest::Membership(b"{}"))]),
         (COLLECTIONS, "request:", collection_requests()),
+        (ONE_ROUND, "request:", vec![("write", conditional_write())]),
         (DISK, "request:", disk_requests()),
     ];
     for (golden, kind, messages) in messages {
@@ -436,8 +437,19 @@ fn what_this_release_adds_keeps_its_bytes() {
 fn every_command_is_in_a_golden_file() {
     for name in super::wire::NAMES {
         let is_in = |golden: &str| golden.contains(&format!("\\n{name}\\r"));
-        assert!([PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB, MEMBERSHIP].into_iter().any(is_in), "{name}");
+        assert!([PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB, MEMBERSHIP, ONE_ROUND].into_iter().any(is_in), "{name}");
     }
+}
+
+fn conditional_write() -> PeerRequest<'static> {
+    PeerRequest::Update(UpdateRequest::Conditional(vec![ConditionalWrite {
+        key: b"k",
+        base: Base { version: version(5), is_live: true },
+        ballot: Some(version(9)),
+        value: Some(Payload::string(b"v")),
+        expires_at: Some(UnixMs(17)),
+        is_large: false,
+    }]))
 }
 
 fn disk_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
