@@ -13,7 +13,6 @@ use super::blocking::BlockingCommand;
 use super::client::client_registry::Client;
 use super::client::state::SessionState;
 use super::deferred::{Deferred, DeferredCommand, DeferredContext};
-use super::errors::CommandError;
 use super::key::wait::WaitRequest;
 use super::server::Server;
 
@@ -30,9 +29,6 @@ pub(crate) struct Context<'a> {
     pub(crate) now: UnixMs,
     pub(crate) batch: &'a mut RequestBatch,
 }
-
-/// Serves a command that needs the node or the connection.
-pub(super) type Serve = fn(&mut Context<'_>) -> Result<Flow, CommandError>;
 
 /// What the session does after a command was dispatched.
 #[derive(PartialEq, Eq, Debug)]

@@ -7,7 +7,8 @@ use crate::codec::{Request, reply};
 use crate::ring::Slot;
 use crate::time::UnixMs;
 
-use super::admin::{cluster, config_get, config_set, info, latency, ready, slowlog};
+use super::admin::persistence::{self, sync};
+use super::admin::{cluster, config_get, config_set, info, latency, membership, ready, slowlog};
 use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec, Flags};
 use super::catalog::table;
@@ -20,12 +21,13 @@ use super::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
 use super::internal::peer_commands;
 use super::key::expiry::ExpiryUnit;
 use super::key::read_query::ReadQuery;
-use super::key::{scan, wait};
+use super::key::{databases, objects, scan, wait};
 use super::metrics::error_code;
-use super::pubsub;
+use super::scripting::functions;
 use super::server::Server;
 use super::string::lcs;
 use super::transaction::Admission;
+use super::{acl, pubsub};
 
 /// A request to dispatch.
 #[derive(Clone, Copy)]
@@ -345,7 +347,34 @@ impl Context<'_> {
             Id::ClusterCountKeysInSlot => cluster::count_keys_in_slot(self),
             Id::CommandInfo => Ok(self.command_info()),
             Id::GetDel | Id::GetSet => self.read_and_write(spec),
-            _ if let Some(serve) = spec.serve => serve(self),
+            Id::AclCat => acl::commands::categories(self),
+            Id::AclDelUser => acl::commands::delete_users(self),
+            Id::AclDryRun => acl::commands::dry_run(self),
+            Id::AclGenPass => acl::commands::generate_password(self),
+            Id::AclGetUser => acl::commands::get_user(self),
+            Id::AclList => acl::commands::list(self),
+            Id::AclLog => acl::commands::log(self),
+            Id::AclSave => acl::commands::save(self),
+            Id::AclSetUser => acl::commands::set_user(self),
+            Id::AclUsers => acl::commands::users(self),
+            Id::AclWhoAmI => acl::commands::who_am_i(self),
+            Id::ClusterCancel => membership::cancel(self),
+            Id::ClusterJoin => membership::join(self),
+            Id::ClusterLeave => membership::leave(self),
+            Id::ClusterProgress => membership::progress(self),
+            Id::ClusterRecover => membership::recover(self),
+            Id::ClusterSet => membership::set(self),
+            Id::Save => persistence::save(self),
+            Id::BgSave => persistence::background_save(self),
+            Id::BgRewriteAof => persistence::rewrite_log(self),
+            Id::LastSave => Ok(persistence::last_save(self)),
+            Id::WaitAof => wait::parse_durable(self),
+            Id::ReplConf => sync::configure(self),
+            Id::Sync => sync::sync(self),
+            Id::FunctionFlush => functions::flush(self),
+            Id::FunctionList => functions::list(self),
+            Id::ObjectFreq => objects::frequency(self),
+            Id::Move => databases::serve_move(self, spec),
             _ if spec.flags.contains(Flags::BLOCKING) => self.block(spec),
             _ if spec.flags.contains(Flags::PUBSUB) => pubsub::dispatch(self, spec),
             // Updates, and what reads one key; otherwise COMMAND and HELP, which need only the command table.

@@ -85,6 +85,7 @@ fn error_reply(text: &str) -> Vec<u8> {
 }
 
 /// RUSERS: merges the changes of a peer.
+#[inline(never)]
 pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.server.users().merge(context.request.arg(1)).map_err(|why| CommandError::text(format!("ERR {why}")))?;
     Ok(save(context.server))

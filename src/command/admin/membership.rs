@@ -105,6 +105,7 @@ pub(crate) fn progress(context: &mut Context<'_>) -> Result<Flow, CommandError> 
 }
 
 /// `RMEMBER request`, between nodes.
+#[inline(never)]
 pub(crate) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let peer = context.state.peer.ok_or(CommandError::HandshakeRequired("rmember"))?;
     context.server.store.replica.serve_membership(peer, context.request.arg(1)).encode(&mut context.batch.out);

@@ -33,8 +33,7 @@ const ENTRY_TIMEOUTS: u32 = 3;
 pub(in crate::command) const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new(CommandId::RBlock, "rblock", -5, "Adds a client to a wait queue, removes it, or wakes it.")
         .documented(Group::Internal, "0.1.0", "O(1)")
-        .flags(Flags::INTERNAL)
-        .served_by(serve_peer)];
+        .flags(Flags::INTERNAL)];
 
 /// One message about a client that waits for a key.
 pub(super) enum Message {
@@ -63,7 +62,8 @@ pub(super) fn send(server: &Server, to: NodeNumber, id: WaiterId, key: &Bytes, m
     drop(server.store.peers.exchange(to, request));
 }
 
-fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+#[inline(never)]
+pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let request = context.request;
     let number = |at| parse_i64(request.arg(at)).map(i64::cast_unsigned).ok_or(CommandError::NotAnInteger);
     let node = context.state.peer.ok_or(CommandError::HandshakeRequired("rblock"))?;

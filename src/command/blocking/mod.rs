@@ -28,8 +28,8 @@ use queues::WaitQueues;
 use wait::Mailbox;
 
 pub(crate) use command::BlockingCommand;
-pub(super) use messages::COMMANDS;
 pub use messages::wake_clients;
+pub(super) use messages::{COMMANDS, serve_peer};
 pub use timeout::parse_timeout;
 pub(super) use wait::Unblock;
 pub(crate) use wait::serve_blocking;

@@ -9,7 +9,6 @@ mod keys;
 
 use smallvec::SmallVec;
 
-use crate::command::context::Serve;
 use crate::command::updates::Handler;
 
 pub use super::argument::{Argument, ArgumentKind};
@@ -205,8 +204,6 @@ pub struct CommandSpec {
     pub subcommands: &'static [CommandSpec],
     /// What it does to its keys, if it is a plain function of their values.
     pub(crate) handler: Option<Handler>,
-    /// What serves it, if it needs the node or the connection and the dispatcher does not name it.
-    pub(crate) serve: Option<Serve>,
 }
 
 impl PartialEq for CommandSpec {
@@ -327,7 +324,6 @@ impl CommandSpec {
             batch_timed: false,
             subcommands: &[],
             handler: None,
-            serve: None,
         }
     }
 
@@ -359,10 +355,6 @@ impl CommandSpec {
 
     pub(crate) const fn handler(self, handler: Handler) -> Self {
         Self { handler: Some(handler), ..self }
-    }
-
-    pub(crate) const fn served_by(self, serve: Serve) -> Self {
-        Self { serve: Some(serve), ..self }
     }
 
     pub(crate) const fn subcommands(self, subcommands: &'static [Self]) -> Self {

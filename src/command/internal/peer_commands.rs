@@ -7,10 +7,11 @@
 use bytes::Bytes;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
+use crate::command::admin::membership;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::command::{acl, scripting};
+use crate::command::{acl, blocking, notifications, scripting};
 use crate::peer::{DialbackQuestion, PeerRequest, UpdateRequest};
 use crate::replica::Trees;
 use crate::ring::NodeNumber;
@@ -26,17 +27,14 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         return Ok(handshake(context));
     }
     let peer = context.state.peer.ok_or(CommandError::HandshakeRequired(spec.name))?;
-    if let Some(serve) = spec.serve {
-        return serve(context);
-    }
-
-    if spec.id == CommandId::RScript {
-        scripting::serve_peer(context);
-        return Ok(Flow::Next);
-    }
-    match context.server.store.replica.membership.is_active() {
-        true => serve_fenced(context, spec, peer),
-        false => serve(context, spec, peer),
+    match spec.id {
+        CommandId::RBlock => return blocking::serve_peer(context),
+        CommandId::RMember => return membership::serve_peer(context),
+        CommandId::RNotify => return notifications::serve_peer(context),
+        CommandId::RUsers => return acl::serve_peer(context),
+        CommandId::RScript => scripting::serve_peer(context),
+        _ if context.server.store.replica.membership.is_active() => serve_fenced(context, spec, peer),
+        _ => serve(context, spec, peer),
     }
     Ok(Flow::Next)
 }

@@ -33,8 +33,7 @@ pub(crate) const COMMANDS: &[CommandSpec] =
         .also_in(Categories::KEYSPACE)
         .keys(KeySpec::first(&["RW", "access", "update"]))
         .arguments(&[Argument::key(), Argument::new("db", ArgumentKind::Integer)])
-        .handler(move_key)
-        .served_by(serve_move)];
+        .handler(move_key)];
 
 impl SessionState {
     /// Notes whether the names of the next requests have to be looked at one by one.
@@ -158,9 +157,10 @@ fn partly_flushed(store: &ConsistentHashingKvStore, error: &QuorumError) -> Quor
     QuorumError::Indeterminate { acks: 0, needed: store.quorum().write, reason }
 }
 
-fn serve_move(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+/// MOVE, whose database has to exist.
+pub(crate) fn serve_move(context: &mut Context<'_>, spec: &CommandSpec) -> Result<Flow, CommandError> {
     admit(context.server, parse_database(context.request.arg(2))?)?;
-    context.update(&COMMANDS[0]).expect("MOVE has a handler")
+    context.update(spec).expect("MOVE has a handler")
 }
 
 /// MOVE key db. A name has the same slot in every database, so this is one update in any cluster.

@@ -28,6 +28,7 @@ pub(crate) fn encoding(value: &[u8]) -> &'static str {
 }
 
 /// OBJECT FREQ key: the counter of this node's copy, which the command leaves as it is; 0 if only other nodes have one.
+#[inline(never)]
 pub(crate) fn frequency(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let (store, key) = (&context.server.store, context.request.arg(2));
     if !store.replica.memory.policy().is_lfu() {

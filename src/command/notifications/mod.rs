@@ -23,7 +23,7 @@ use super::updates;
 
 pub(super) use events::add_events;
 pub(crate) use setting::start_notifications;
-pub(super) use setting::{COMMANDS, set_classes};
+pub(super) use setting::{COMMANDS, serve_peer, set_classes};
 
 /// How many keys of MSET or DEL are updated at a time.
 const KEYS_AT_ONCE: usize = 1024;

@@ -28,8 +28,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] =
     &[CommandSpec::new(CommandId::RNotify, "rnotify", 3, "Merges a change of notify-keyspace-events.")
         .documented(Group::Internal, "0.2.0", "O(1)")
         .flags(Flags::INTERNAL)
-        .arguments(&[Argument::new("time", ArgumentKind::Integer), Argument::new("classes", ArgumentKind::String)])
-        .served_by(serve_peer)];
+        .arguments(&[Argument::new("time", ArgumentKind::Integer), Argument::new("classes", ArgumentKind::String)])];
 
 /// CONFIG SET: changes the classes, and replies once the linked nodes have them.
 pub(in crate::command) fn set_classes(context: &Context<'_>, classes: EventClasses) -> Flow {
@@ -51,7 +50,8 @@ pub(crate) fn start_notifications(server: &Server) -> impl Future<Output = ()> +
     }
 }
 
-fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+#[inline(never)]
+pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let word = |index| String::from_utf8_lossy(context.request.arg(index));
     let (changed_at, classes) = word(1).parse().ok().zip(word(2).parse().ok()).ok_or(CommandError::Syntax)?;
     merge(&context.server.store, changed_at, classes);

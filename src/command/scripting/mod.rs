@@ -9,6 +9,7 @@
 //! those of all nodes that can be reached.
 
 mod declared;
+pub(super) mod functions;
 pub(super) mod open;
 mod run;
 

@@ -11,7 +11,6 @@ use crate::command::catalog::spec::{
 };
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::command::key::wait;
 use crate::disk::Disk;
 
 pub(crate) use limits::check_write;
@@ -23,17 +22,14 @@ const IN_PROGRESS: &str = "ERR Background save already in progress";
 pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(CommandId::Save, "save", 1, "Writes a snapshot of this node and waits for it.")
         .documented(Group::Server, "1.0.0", "O(N), N being the number of keys")
-        .flags(ADMIN.union(Flags::NO_MULTI))
-        .served_by(save),
+        .flags(ADMIN.union(Flags::NO_MULTI)),
     CommandSpec::new(CommandId::BgSave, "bgsave", -1, "Begins a snapshot of this node.")
         .documented(Group::Server, "1.0.0", "O(1)")
         .flags(ADMIN)
-        .arguments(&[Argument::word("schedule", "SCHEDULE").optional()])
-        .served_by(background_save),
+        .arguments(&[Argument::word("schedule", "SCHEDULE").optional()]),
     CommandSpec::new(CommandId::BgRewriteAof, "bgrewriteaof", 1, "Begins a snapshot, which replaces this node's log.")
         .documented(Group::Server, "1.0.0", "O(1)")
-        .flags(ADMIN)
-        .served_by(rewrite_log),
+        .flags(ADMIN),
     CommandSpec::new(
         CommandId::LastSave,
         "lastsave",
@@ -43,8 +39,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     .documented(Group::Server, "1.0.0", "O(1)")
     .flags(Flags::LOADING.union(Flags::STALE).union(Flags::FAST))
     .also_in(Categories::ADMIN.union(Categories::DANGEROUS))
-    .tips(&["nondeterministic_output"])
-    .served_by(|context| Ok(last_save(context))),
+    .tips(&["nondeterministic_output"]),
     CommandSpec::new(CommandId::WaitAof, "waitaof", 4, "Waits until disks hold what this connection has written.")
         .documented(Group::Generic, "7.2.0", "O(N), N being the number of slots written to")
         .flags(Flags::NOSCRIPT)
@@ -53,12 +48,10 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             Argument::new("numlocal", ArgumentKind::Integer),
             Argument::new("numreplicas", ArgumentKind::Integer),
             Argument::new("timeout", ArgumentKind::Integer),
-        ])
-        .served_by(wait::parse_durable),
+        ]),
     CommandSpec::new(CommandId::ReplConf, "replconf", -1, "Prepares the connection for SYNC.")
         .documented(Group::Server, "3.0.0", "O(1)")
-        .flags(ADMIN.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY))
-        .served_by(sync::configure),
+        .flags(ADMIN.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY)),
     CommandSpec::new(
         CommandId::Sync,
         "sync",
@@ -66,8 +59,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         "Sends all keys of the cluster as an RDB file, for `redis-cli --rdb`.",
     )
     .documented(Group::Server, "1.0.0", "O(N), N being the number of keys")
-    .flags(ADMIN.union(Flags::NO_MULTI))
-    .served_by(sync::sync),
+    .flags(ADMIN.union(Flags::NO_MULTI)),
     CommandSpec::new(CommandId::RDisk, "rdisk", -2, "Reports on this node's log, or lists what it holds of a slot.")
         .documented(Group::Internal, "0.2.0", "O(1)")
         .flags(INTERNAL.union(Flags::READONLY))
@@ -90,7 +82,7 @@ fn disk<'a>(context: &Context<'a>) -> Result<&'a Arc<Disk>, CommandError> {
 }
 
 /// SAVE. Unlike in Redis, other clients are served meanwhile.
-fn save(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+pub(crate) fn save(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let disk = Arc::clone(disk(context)?);
     Ok(Flow::task(async move {
         let mut out = Vec::new();
@@ -103,7 +95,7 @@ fn save(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 }
 
 /// BGSAVE, with or without SCHEDULE.
-fn background_save(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+pub(crate) fn background_save(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let may_schedule = match context.request.len() {
         1 => false,
         2 if context.request.arg(1).eq_ignore_ascii_case(b"schedule") => true,
@@ -116,7 +108,7 @@ fn background_save(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 }
 
 /// BGREWRITEAOF.
-fn rewrite_log(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+pub(crate) fn rewrite_log(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     request_snapshot(context, "Background append only file rewriting")
 }
 
@@ -133,7 +125,7 @@ fn request_snapshot(context: &mut Context<'_>, what: &str) -> Result<Flow, Comma
 }
 
 /// LASTSAVE.
-fn last_save(context: &mut Context<'_>) -> Flow {
+pub(crate) fn last_save(context: &mut Context<'_>) -> Flow {
     let saved_at = disk(context).map_or(context.server.started_at, |disk| disk.status().saved_at);
     context.integer((saved_at.0 / 1000).cast_signed())
 }

@@ -24,7 +24,7 @@ const LISTED_KEYS: usize = 1024;
 const READ_KEYS: usize = 32;
 
 /// REPLCONF [option value ...].
-pub(super) fn configure(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+pub(crate) fn configure(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let words: Vec<Vec<u8>> = context.request.args().skip(1).map(<[u8]>::to_ascii_lowercase).collect();
     let (pairs, []) = words.as_chunks() else { return Err(CommandError::Syntax) };
     let options = &mut context.state.sync_options;
@@ -39,7 +39,7 @@ pub(super) fn configure(context: &mut Context<'_>) -> Result<Flow, CommandError>
 }
 
 /// SYNC.
-pub(super) fn sync(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+pub(crate) fn sync(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     if context.state.sync_options != (SyncOptions { knows_marks: true, wants_file_only: true }) {
         return Err(CommandError::text(NO_REPLICAS));
     }

@@ -1,6 +1,5 @@
 //! Commands on slots and nodes.
 
-use crate::command::admin::membership;
 use crate::command::catalog::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
 
 const FAST_LOADING_STALE: Flags = Flags::FAST.union(Flags::LOADING).union(Flags::STALE);
@@ -28,13 +27,11 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(CommandId::RMember, "rmember", 2, "Takes a step in a change of the members.")
         .documented(Group::Internal, "0.2.0", PER_NODE)
         .flags(Flags::INTERNAL.union(Flags::READONLY).union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE))
-        .arguments(&[Argument::new("request", ArgumentKind::String)])
-        .served_by(membership::serve_peer),
+        .arguments(&[Argument::new("request", ArgumentKind::String)]),
 ];
 
 const CLUSTER: &[CommandSpec] = &[
-    change(CommandId::ClusterCancel, "cluster|cancel", 2, "Gives up the change that is under way.")
-        .served_by(membership::cancel),
+    change(CommandId::ClusterCancel, "cluster|cancel", 2, "Gives up the change that is under way."),
     subcommand(CommandId::ClusterCountKeysInSlot, "cluster|countkeysinslot", 3, "Counts this node's keys of a slot.")
         .arguments(&[Argument::new("slot", ArgumentKind::Integer)]),
     subcommand(CommandId::ClusterGetKeysInSlot, "cluster|getkeysinslot", 4, "Returns this node's keys of a slot.")
@@ -46,13 +43,13 @@ const CLUSTER: &[CommandSpec] = &[
         .flags(Flags::LOADING.union(Flags::STALE)),
     subcommand(CommandId::ClusterInfo, "cluster|info", 2, "Reports the cluster's state as this node sees it.")
         .tips(NONDETERMINISTIC),
-    change(CommandId::ClusterJoin, "cluster|join", -4, "Admits a node, and returns what it needs to start.")
-        .arguments(&[
+    change(CommandId::ClusterJoin, "cluster|join", -4, "Admits a node, and returns what it needs to start.").arguments(
+        &[
             Argument::new("name", ArgumentKind::String),
             Argument::new("address", ArgumentKind::String),
             Argument::new("option", ArgumentKind::String).optional().multiple(),
-        ])
-        .served_by(membership::join),
+        ],
+    ),
     subcommand(CommandId::ClusterKeySlot, "cluster|keyslot", 3, "Returns the slot of a key.")
         .documented(Group::Cluster, "3.0.0", "O(N), N being the length of the key")
         .arguments(&[Argument::new("key", ArgumentKind::String)]),
@@ -60,8 +57,7 @@ const CLUSTER: &[CommandSpec] = &[
         .arguments(&[
             Argument::new("name", ArgumentKind::String).multiple(),
             Argument::new("option", ArgumentKind::String).optional().multiple(),
-        ])
-        .served_by(membership::leave),
+        ]),
     subcommand(
         CommandId::ClusterLinks,
         "cluster|links",
@@ -76,23 +72,19 @@ const CLUSTER: &[CommandSpec] = &[
         .tips(NONDETERMINISTIC),
     change(CommandId::ClusterProgress, "cluster|progress", 2, "Says how far a change has come.")
         .flags(Flags::STALE.union(Flags::NOSCRIPT))
-        .tips(NONDETERMINISTIC)
-        .served_by(membership::progress),
+        .tips(NONDETERMINISTIC),
     change(CommandId::ClusterRecover, "cluster|recover", -3, "Goes on without members that are lost for good.")
-        .arguments(&[Argument::new("name", ArgumentKind::String).multiple()])
-        .served_by(membership::recover),
+        .arguments(&[Argument::new("name", ArgumentKind::String).multiple()]),
     subcommand(CommandId::ClusterReplicas, "cluster|replicas", 3, "Returns nothing, since every node is a master.")
         .documented(Group::Cluster, "5.0.0", PER_NODE)
         .flags(Flags::STALE.union(Flags::ADMIN))
         .tips(NONDETERMINISTIC)
         .arguments(&[Argument::new("node-id", ArgumentKind::String)]),
-    change(CommandId::ClusterSet, "cluster|set", -4, "Changes settings that all members share.")
-        .arguments(&[
-            Argument::new("setting", ArgumentKind::String),
-            Argument::new("value", ArgumentKind::String),
-            Argument::new("more", ArgumentKind::String).optional().multiple(),
-        ])
-        .served_by(membership::set),
+    change(CommandId::ClusterSet, "cluster|set", -4, "Changes settings that all members share.").arguments(&[
+        Argument::new("setting", ArgumentKind::String),
+        Argument::new("value", ArgumentKind::String),
+        Argument::new("more", ArgumentKind::String).optional().multiple(),
+    ]),
     subcommand(CommandId::ClusterShards, "cluster|shards", 2, "Returns the slot ranges of each set of replicas.")
         .documented(Group::Cluster, "7.0.0", PER_RANGE)
         .tips(NONDETERMINISTIC),

@@ -3,7 +3,6 @@
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
 };
-use crate::command::key::objects;
 
 const KEY: &[Argument] = &[Argument::key()];
 const KEYSPACE: Categories = Categories::KEYSPACE;
@@ -113,8 +112,7 @@ const OBJECT: &[CommandSpec] = &[
         "2.2.3",
         "Returns how Redis would keep such a value: as `int`, `embstr` or `raw`.",
     ),
-    object(CommandId::ObjectFreq, "object|freq", "4.0.0", "Returns how often this node's copy of a key is read.")
-        .served_by(objects::frequency),
+    object(CommandId::ObjectFreq, "object|freq", "4.0.0", "Returns how often this node's copy of a key is read."),
     CommandSpec::new(CommandId::ObjectHelp, "object|help", 2, "Lists the subcommands of OBJECT.")
         .documented(Group::Generic, "6.2.0", "O(1)")
         .flags(LOADING_STALE)
