@@ -16,6 +16,7 @@ mod replication;
 mod rule;
 mod selector;
 mod shortcuts;
+pub(super) mod specs;
 #[cfg(test)]
 mod tests;
 mod user;

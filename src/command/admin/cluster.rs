@@ -13,6 +13,7 @@
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
 
 mod links;
+pub(crate) mod specs;
 mod view;
 
 use std::time::Duration;

@@ -10,4 +10,5 @@ pub(super) mod persistence;
 pub(super) mod ready;
 pub(super) mod runtime_config;
 pub(super) mod slowlog;
+pub(super) mod specs;
 pub(super) mod tls_settings;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::codec::{Protocol, reply};
-use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, Group};
+use crate::command::catalog::spec::{Flags, Group};
 use crate::command::catalog::table;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
@@ -29,11 +29,6 @@ use super::queues::{TURN, Waiter, WaiterId};
 
 /// An entry is renewed after each `request_timeout`, and dropped after this many of them.
 const ENTRY_TIMEOUTS: u32 = 3;
-
-pub(in crate::command) const COMMANDS: &[CommandSpec] =
-    &[CommandSpec::new(CommandId::RBlock, "rblock", -5, "Adds a client to a wait queue, removes it, or wakes it.")
-        .documented(Group::Internal, "0.1.0", "O(1)")
-        .flags(Flags::INTERNAL)];
 
 /// One message about a client that waits for a key.
 pub(super) enum Message {

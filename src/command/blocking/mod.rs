@@ -11,6 +11,7 @@
 mod command;
 mod messages;
 mod queues;
+pub(super) mod specs;
 mod timeout;
 mod wait;
 
@@ -28,8 +29,8 @@ use queues::WaitQueues;
 use wait::Mailbox;
 
 pub(crate) use command::BlockingCommand;
+pub(super) use messages::serve_peer;
 pub use messages::wake_clients;
-pub(super) use messages::{COMMANDS, serve_peer};
 pub use timeout::parse_timeout;
 pub(super) use wait::Unblock;
 pub(crate) use wait::serve_blocking;

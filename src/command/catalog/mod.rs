@@ -2,10 +2,11 @@
 
 pub(super) mod argument;
 pub(super) mod command_docs;
+mod families;
 pub(super) mod frame;
 pub mod help;
 pub mod introspect;
 pub mod spec;
-pub(super) mod specs;
+mod specs;
 pub mod table;
 pub(super) mod unsupported;

@@ -10,17 +10,17 @@ use fnv::FnvHashMap;
 pub use super::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySearch, KeySpec};
 use crate::command::errors::CommandError;
 
-use super::specs;
+use super::families;
 
 /// The longest name of a command, container or not, that the table takes.
 const NAME_BYTES_MAX: usize = 24;
 
 static COMMANDS: LazyLock<FnvHashMap<&'static [u8], &'static CommandSpec>> =
-    LazyLock::new(|| specs::all().map(|spec| (spec.name.as_bytes(), spec)).collect());
+    LazyLock::new(|| families::all().map(|spec| (spec.name.as_bytes(), spec)).collect());
 
 /// The commands whose names fit into a 64-bit word, which are nearly all that matter for speed: looking one up costs a
 /// multiplication instead of folding, hashing and comparing strings.
-static SHORT_NAMES: LazyLock<ShortNames> = LazyLock::new(|| ShortNames::new(specs::all()));
+static SHORT_NAMES: LazyLock<ShortNames> = LazyLock::new(|| ShortNames::new(families::all()));
 
 /// The command with this name in any case, whether for clients or between nodes; never a subcommand.
 ///
@@ -173,12 +173,12 @@ fn resolve_any<'a>(
 
 /// Every command, container and subcommand, including those between nodes.
 pub fn everything() -> impl Iterator<Item = &'static CommandSpec> {
-    specs::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
+    families::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
 }
 
 /// Every command that clients may see, containers but not their subcommands.
 pub fn visible() -> impl Iterator<Item = &'static CommandSpec> {
-    specs::all().filter(|spec| !spec.is_internal())
+    families::all().filter(|spec| !spec.is_internal())
 }
 
 /// The visible command with this name, or subcommand with this `container|subcommand`, in any case.
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn short_names_are_found_as_words_and_no_other_bytes_pass_for_letters() {
-        for spec in specs::all().filter(|spec| spec.name.len() <= 8 && !spec.name.contains(['-', '_'])) {
+        for spec in families::all().filter(|spec| spec.name.len() <= 8 && !spec.name.contains(['-', '_'])) {
             assert_eq!(SHORT_NAMES.get(spec.name.as_bytes()).map(|found| found.spec), Some(spec));
         }
         for byte in (0..=u8::MAX).filter(|byte| !byte.eq_ignore_ascii_case(&b'g')) {
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn every_command_is_found_under_its_own_name() {
-        for spec in specs::all() {
+        for spec in families::all() {
             assert_eq!(lookup(spec.name.to_ascii_uppercase().as_bytes()), Some(spec));
             for inner in spec.subcommands {
                 assert_eq!(lookup_subcommand(spec, inner.short_name().to_ascii_uppercase().as_bytes()), Some(inner));

@@ -7,5 +7,6 @@ pub(super) mod control;
 pub(super) mod kill_token;
 pub(super) mod monitor;
 pub(super) mod pause;
+pub(super) mod specs;
 pub(super) mod state;
 pub(super) mod tracking;

@@ -2,4 +2,5 @@
 
 pub(super) mod peer_commands;
 pub(super) mod rejected_peers;
+pub(super) mod specs;
 pub(super) mod value_transfer;

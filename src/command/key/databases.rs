@@ -6,34 +6,21 @@ use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
 use crate::codec::{Request, Requests, reply};
-use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
-};
+use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::client::state::SessionState;
 use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::server::Server;
-use crate::command::updates::UpdateContextExt;
-use crate::command::updates::moves::parse_copy_options;
-use crate::coordinator::{
-    ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError, ScanRange, UpdateContext,
-};
+use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError, ScanRange};
 use crate::database::{Database, name_of};
 use crate::ring::Slot;
 
+use super::updates::moves::parse_copy_options;
+
 /// How many keys FLUSHDB looks at, and deletes at most, before other clients are served.
 const FLUSH_BATCH: usize = 1024;
-
-pub(crate) const COMMANDS: &[CommandSpec] =
-    &[CommandSpec::new(CommandId::Move, "move", 3, "Moves a key to another database, unless that has the name.")
-        .documented(Group::Generic, "1.0.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .also_in(Categories::KEYSPACE)
-        .keys(KeySpec::first(&["RW", "access", "update"]))
-        .arguments(&[Argument::key(), Argument::new("db", ArgumentKind::Integer)])
-        .handler(move_key)];
 
 impl SessionState {
     /// Notes whether the names of the next requests have to be looked at one by one.
@@ -161,20 +148,4 @@ fn partly_flushed(store: &ConsistentHashingKvStore, error: &QuorumError) -> Quor
 pub(crate) fn serve_move(context: &mut Context<'_>, spec: &CommandSpec) -> Result<Flow, CommandError> {
     admit(context.server, parse_database(context.request.arg(2))?)?;
     context.update(spec).expect("MOVE has a handler")
-}
-
-/// MOVE key db. A name has the same slot in every database, so this is one update in any cluster.
-fn move_key(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let destination = parse_database(context.args[2])?.qualify(name_of(context.keys[0]));
-    match *context.current {
-        _ if destination == context.keys[0] => return Err(CommandError::SameObject),
-        [Some(_)] => context.more_keys.push(destination),
-        [Some(source), None] => {
-            context.put(1, source.value.to_value(), source.expires_at);
-            context.delete(0);
-            context.integer(1);
-        }
-        _ => context.integer(0),
-    }
-    Ok(())
 }

@@ -8,4 +8,6 @@ pub(super) mod objects;
 pub(super) mod read_query;
 pub(super) mod rename;
 pub(super) mod scan;
+pub(super) mod specs;
+pub(super) mod updates;
 pub(super) mod wait;

@@ -6,6 +6,7 @@
 
 mod events;
 mod setting;
+pub(super) mod specs;
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use super::updates;
 
 pub(super) use events::add_events;
 pub(crate) use setting::start_notifications;
-pub(super) use setting::{COMMANDS, serve_peer, set_classes};
+pub(super) use setting::{serve_peer, set_classes};
 
 /// How many keys of MSET or DEL are updated at a time.
 const KEYS_AT_ONCE: usize = 1024;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::codec::reply;
-use crate::command::catalog::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Flags, Group};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
@@ -23,12 +22,6 @@ const OFFER_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The process of each peer that has confirmed a change, and that change.
 type Confirmations = HashMap<NodeNumber, (Incarnation, u64, EventClasses)>;
-
-pub(in crate::command) const COMMANDS: &[CommandSpec] =
-    &[CommandSpec::new(CommandId::RNotify, "rnotify", 3, "Merges a change of notify-keyspace-events.")
-        .documented(Group::Internal, "0.2.0", "O(1)")
-        .flags(Flags::INTERNAL)
-        .arguments(&[Argument::new("time", ArgumentKind::Integer), Argument::new("classes", ArgumentKind::String)])];
 
 /// CONFIG SET: changes the classes, and replies once the linked nodes have them.
 pub(in crate::command) fn set_classes(context: &Context<'_>, classes: EventClasses) -> Flow {

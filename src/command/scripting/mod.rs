@@ -12,6 +12,7 @@ mod declared;
 pub(super) mod functions;
 pub(super) mod open;
 mod run;
+pub(super) mod specs;
 
 use std::collections::HashSet;
 

@@ -5,4 +5,6 @@ pub(super) mod bits;
 pub(super) mod lcs;
 pub(super) mod long_double;
 pub(super) mod read;
+pub(super) mod specs;
+pub(super) mod updates;
 pub(super) mod value_query;

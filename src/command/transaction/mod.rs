@@ -9,6 +9,7 @@ pub(super) mod context;
 mod queue;
 mod replies;
 mod run;
+pub(super) mod specs;
 mod watch;
 mod words;
 

@@ -4,17 +4,7 @@
 //! reading and writing them atomic. The handler checks the words, too, so that each command has one place and errors
 //! come in Redis' order. If a handler returns an error, nothing changes.
 
-mod bitfield;
-mod bits;
-mod counters;
-mod expire;
-mod floats;
 mod handler;
-mod keys;
-pub(super) mod moves;
-mod restore;
-mod set;
-mod strings;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -33,7 +23,9 @@ use super::collections::in_place;
 use super::context::{Context, Flow};
 use super::errors::CommandError;
 use super::key::read_query;
+use super::key::updates::{expire, keys, moves, restore};
 use super::server::Server;
+use super::string::updates::{bitfield, bits, counters, floats, set, strings};
 use super::{notifications, scripting, transaction};
 
 pub(super) use handler::{CurrentString, Handler, UpdateContextExt, check_length};

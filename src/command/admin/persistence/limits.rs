@@ -1,13 +1,10 @@
-//! What a full memory or a failed disk means for commands: refusals, and the update by which keys are evicted.
+//! Refuses writes while memory is full or the disk has failed.
 
 use crate::command::catalog::spec::{CommandSpec, Flags};
 use crate::command::context::Context;
 use crate::command::errors::CommandError;
-use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
 use crate::replica::DISK_UNWELL;
 use crate::ring::Slot;
-use crate::version::Version;
 
 /// The error for a command that may add data, as clients know it from Redis.
 pub(in crate::command) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
@@ -28,19 +25,5 @@ pub(crate) fn check_write(context: &Context<'_>, spec: &CommandSpec) -> Result<(
             return Err(CommandError::text(OUT_OF_MEMORY));
         }
     }
-    Ok(())
-}
-
-/// REVICT key version DELETE|KEEP: deletes a key, or writes it again unchanged, if it still has this version.
-pub(super) fn evict(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let version = Version::parse(context.args[2]).ok_or(CommandError::Syntax)?;
-    let current = context.current[0].filter(|current| current.version == version);
-    match (context.args[3], current) {
-        (b"DELETE", Some(_)) => context.delete(0),
-        (b"KEEP", Some(current)) => context.expire(0, current.expires_at),
-        (b"DELETE" | b"KEEP", None) => {}
-        _ => return Err(CommandError::Syntax),
-    }
-    context.integer(current.is_some().into());
     Ok(())
 }

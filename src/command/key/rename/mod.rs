@@ -32,9 +32,10 @@ use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::command::updates;
-use crate::command::updates::moves::parse_copy_options;
 use crate::coordinator::UpdateCommand;
 use crate::ring::Slot;
+
+use super::updates::moves::parse_copy_options;
 
 use sequence::{MoveSequence, NextStep};
 

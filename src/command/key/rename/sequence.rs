@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::codec::reply;
 use crate::command::errors::CommandError;
-use crate::command::updates::moves::{
+use crate::command::key::updates::moves::{
     DeleteResult, MovedValue, Overwrite, Resolution, WriteResult, delete_source, finish_destination,
     parse_delete_result, parse_finished, parse_source, parse_write_result, read_source, write_destination,
 };

@@ -5,12 +5,11 @@ use bytes::Bytes;
 
 use crate::command::errors::CommandError;
 use crate::command::key::expiry::{ExpiryUnit, SetCondition, parse_get_ex_options, parse_set_options};
+use crate::command::updates::UpdateContextExt;
 use crate::coordinator::{CurrentValue, UpdateContext};
 
-use super::UpdateContextExt;
-
 /// SET key value [NX | XX | IFEQ value] [GET] [EX | PX | EXAT | PXAT | KEEPTTL].
-pub(super) fn set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let options = parse_set_options(context.args[3..].iter().copied(), context.now)?;
     let current = context.current();
     if matches!(options.condition, Some(SetCondition::Equal(_))) {
@@ -32,12 +31,12 @@ pub(super) fn set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
 }
 
 /// SETEX key seconds value.
-pub(super) fn set_ex(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn set_ex(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     put_expiring(context, ExpiryUnit::Ex, "setex")
 }
 
 /// PSETEX key milliseconds value.
-pub(super) fn pset_ex(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn pset_ex(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     put_expiring(context, ExpiryUnit::Px, "psetex")
 }
 
@@ -50,7 +49,7 @@ fn put_expiring(context: &mut UpdateContext<'_>, unit: ExpiryUnit, command: &'st
 
 /// SETNX key value.
 #[expect(clippy::unnecessary_wraps, reason = "all rules have one signature, whether they can fail or not")]
-pub(super) fn set_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn set_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let is_absent = context.current().is_none();
     if is_absent {
         context.put(0, Bytes::copy_from_slice(context.args[2]), None);
@@ -60,7 +59,7 @@ pub(super) fn set_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 }
 
 /// MSETNX key value [key value ...]: all or nothing. Of a key that is named twice the last value counts.
-pub(super) fn mset_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn mset_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     if context.args.len().is_multiple_of(2) {
         return Err(CommandError::WrongArity("msetnx"));
     }
@@ -75,14 +74,14 @@ pub(super) fn mset_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
 }
 
 /// GETSET key value.
-pub(super) fn get_set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn get_set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     reply_value(context)?;
     context.put(0, Bytes::copy_from_slice(context.args[2]), None);
     Ok(())
 }
 
 /// GETDEL key.
-pub(super) fn get_del(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn get_del(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let current = context.current();
     reply_value(context)?;
     if current.is_some() {
@@ -92,7 +91,7 @@ pub(super) fn get_del(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
 }
 
 /// GETEX key [EX | PX | EXAT | PXAT | PERSIST]. A number is checked only if the key exists, as in Redis.
-pub(super) fn get_ex(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn get_ex(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let options = parse_get_ex_options(context.args[2..].iter().copied())?;
     let Some(current) = context.string()? else {
         context.null();
@@ -126,7 +125,7 @@ fn reply_value(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::testing::assert_replies;
+    use crate::command::testing::assert_replies;
 
     const NIL: &str = "$-1\r\n";
     const OK: &str = "+OK\r\n";

@@ -1,4 +1,4 @@
-//! Commands between nodes: refused before the handshake (RHELLO), and hidden from clients.
+//! The specifications of the commands between nodes: refused before the handshake (RHELLO), and hidden from clients.
 
 use crate::command::catalog::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Flags, Group, KeySpec};
 
@@ -15,7 +15,7 @@ const INTERNAL: Flags = Flags::INTERNAL.union(Flags::NOSCRIPT).union(Flags::LOAD
 const WRITE: Flags = INTERNAL.union(Flags::WRITE).union(Flags::FAST);
 const READ: Flags = INTERNAL.union(Flags::READONLY);
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
+pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RHello, "rhello", -3, "Introduces a node, by words with a value each.")
         .flags(INTERNAL.union(Flags::NO_AUTH))
         .arguments(&[Argument::block(

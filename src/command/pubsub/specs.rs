@@ -1,4 +1,4 @@
-//! Publish/subscribe.
+//! The specifications of the commands of publish/subscribe.
 
 use crate::command::catalog::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Flags, Group, KeySpec};
 
@@ -13,7 +13,7 @@ const MESSAGE: Argument = Argument::new("message", ArgumentKind::String);
 const PER_NAME: &str = "O(N), N being the number of names";
 const PER_SUBSCRIPTION: &str = "O(N), N being the number of names with subscribers";
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
+pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::Publish, "publish", 3, "2.0.0", "Sends a message to all subscribers of a channel.")
         .documented(Group::PubSub, "2.0.0", "O(N+M), N being the number of subscribers and M that of all patterns")
         .flags(PUBLISH)

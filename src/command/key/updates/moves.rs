@@ -13,13 +13,12 @@ use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::key::databases::parse_database;
+use crate::command::updates::{UpdateContextExt, apply_update};
 use crate::coordinator::{CurrentValue, UpdateCommand, UpdateContext};
-use crate::database::Database;
+use crate::database::{Database, name_of};
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::Value;
-
-use super::UpdateContextExt;
 
 /// The word for no expiry.
 const NEVER: Bytes = Bytes::from_static(b"-");
@@ -32,7 +31,7 @@ const COLLECTION_BIT: u64 = 1 << 63;
 const COLLECTION_PREFIX: &[u8] = b"c";
 
 /// RENAME key newkey.
-pub(super) fn rename(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn rename(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let current = context.current[0].ok_or(CommandError::NoSuchKey)?;
     move_unless_same(context, current);
     context.ok();
@@ -40,7 +39,7 @@ pub(super) fn rename(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 }
 
 /// RENAMENX key newkey.
-pub(super) fn rename_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn rename_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let current = context.current[0].ok_or(CommandError::NoSuchKey)?;
     let is_free = context.current[1].is_none();
     if is_free {
@@ -58,7 +57,7 @@ fn move_unless_same(context: &mut UpdateContext<'_>, current: CurrentValue<'_>) 
 }
 
 /// COPY source destination [DB destination-db] [REPLACE].
-pub(super) fn copy(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn copy(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let (replace, _) = parse_copy_options(context.args[3..].iter().copied())?;
     if context.args[1] == context.args[2] {
         return Err(CommandError::SameObject);
@@ -189,7 +188,7 @@ fn build_update(name: &'static [u8], key: Bytes, words: impl IntoIterator<Item =
         args: [Bytes::from_static(name), key.clone()].into_iter().chain(words).collect(),
         keys: smallvec![key],
         protocol: Protocol::Resp2,
-        update_fn: super::apply_update,
+        update_fn: apply_update,
         propose_locally: false,
     }
 }
@@ -252,7 +251,7 @@ pub(in crate::command) fn parse_delete_result(reply: Bytes) -> Result<DeleteResu
 }
 
 /// RHOLD key.
-pub(super) fn rhold(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn rhold(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     match context.current[0] {
         None => context.null(),
         Some(current) => {
@@ -271,7 +270,7 @@ pub(super) fn rhold(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
 
 /// RPLACE key value expiry earlier-mark [NX]: 1 if it has written the value, 2 if over an equal one of another writer,
 /// 0 if the present value has to stay.
-pub(super) fn rplace(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn rplace(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let ((value, expires_at), before) = (parse_moved(context)?, parse_expiry(context.args[4])?);
     let theirs = context.current[0].filter(|current| before.is_none() || current.expires_at != before);
     let result = match theirs {
@@ -287,7 +286,7 @@ pub(super) fn rplace(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 }
 
 /// RTAKE key value expiry: 1 if the key had both and is deleted, 0 if it does not exist, -1 if it has others.
-pub(super) fn rtake(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn rtake(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let (value, expires_at) = parse_moved(context)?;
     let result = match context.current[0] {
         None => 0,
@@ -302,7 +301,7 @@ pub(super) fn rtake(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
 }
 
 /// RSETTLE key mark [expiry]: sets the true expiry, or deletes the key if none is given; 0 if nothing has this mark.
-pub(super) fn rsettle(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn rsettle(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let temp_expiry = parse_expiry(context.args[2])?;
     let expiry = context.args.get(3).map(|word| parse_expiry(word)).transpose()?;
     let moved = context.current[0].filter(|current| current.expires_at == temp_expiry);
@@ -325,4 +324,20 @@ fn parse_expiry(word: &[u8]) -> Result<Option<UnixMs>, CommandError> {
     }
     let at = parse_i64(word).and_then(|at| u64::try_from(at).ok()).ok_or(CommandError::NotAnInteger)?;
     Ok(Some(UnixMs(at)))
+}
+
+/// MOVE key db. A name has the same slot in every database, so this is one update in any cluster.
+pub(crate) fn move_key(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let destination = parse_database(context.args[2])?.qualify(name_of(context.keys[0]));
+    match *context.current {
+        _ if destination == context.keys[0] => return Err(CommandError::SameObject),
+        [Some(_)] => context.more_keys.push(destination),
+        [Some(source), None] => {
+            context.put(1, source.value.to_value(), source.expires_at);
+            context.delete(0);
+            context.integer(1);
+        }
+        _ => context.integer(0),
+    }
+    Ok(())
 }

@@ -3,12 +3,11 @@
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::string::bits;
+use crate::command::updates::{CurrentString, UpdateContextExt};
 use crate::coordinator::UpdateContext;
 
-use super::{CurrentString, UpdateContextExt};
-
 /// SETBIT key offset value.
-pub(super) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let offset = bits::parse_offset(context.args[2])?;
     let on = match parse_i64(context.args[3]) {
         Some(0) => false,
@@ -29,7 +28,7 @@ pub(super) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
 }
 
 /// BITOP AND | OR | XOR | NOT destination source [source ...]. Shorter sources are padded with zero bytes.
-pub(super) fn bit_op(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn bit_op(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let operation = BitOp::parse(context.args[1]).ok_or(CommandError::Syntax)?;
     let (destination, sources) = context.current.split_first().ok_or(CommandError::Syntax)?;
     if operation == BitOp::Not && sources.len() > 1 {
@@ -97,7 +96,7 @@ impl BitOp {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::testing::assert_replies;
+    use crate::command::testing::assert_replies;
 
     // The expected replies are those of redis-server 7.0.15.
 

@@ -2,12 +2,11 @@
 
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::updates::{UpdateContextExt, check_length};
 use crate::coordinator::UpdateContext;
 
-use super::{UpdateContextExt, check_length};
-
 /// APPEND key value.
-pub(super) fn append(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn append(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let current = context.string()?;
     let (value, added) = (current.map_or(&[][..], |held| held.value), context.args[2]);
     let length = value.len() + added.len();
@@ -20,7 +19,7 @@ pub(super) fn append(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 }
 
 /// SETRANGE key offset value. A gap between the old end and `offset` is filled with zero bytes.
-pub(super) fn set_range(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn set_range(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let offset = parse_i64(context.args[2]).ok_or(CommandError::NotAnInteger)?;
     let offset = usize::try_from(offset).map_err(|_| CommandError::OffsetOutOfRange)?;
     let (current, part) = (context.string()?, context.args[3]);
@@ -41,7 +40,7 @@ pub(super) fn set_range(context: &mut UpdateContext<'_>) -> Result<(), CommandEr
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::testing::TestBench;
+    use crate::command::testing::TestBench;
 
     // The expected replies are those of redis-server 7.0.15.
 

@@ -1,4 +1,4 @@
-//! Commands on slots and nodes.
+//! The specifications of the commands on slots and nodes.
 
 use crate::command::catalog::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
 
@@ -7,7 +7,7 @@ const PER_NODE: &str = "O(N), N being the number of nodes";
 const PER_RANGE: &str = "O(N), N being the number of slot ranges";
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
+pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(
         CommandId::ReadOnly,
         "readonly",

@@ -1,14 +1,65 @@
-//! Commands that show what a node does: MONITOR, SLOWLOG and LATENCY.
+//! The specifications of the commands on the state and the settings of a node.
 
-use crate::command::catalog::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Flags, Group};
+use crate::command::catalog::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
 
 const LOADING_STALE: Flags = Flags::LOADING.union(Flags::STALE);
+
+pub(crate) const SERVER: &[CommandSpec] = &[
+    CommandSpec::new(CommandId::Time, "time", 1, "Returns the node's clock: Unix seconds, and microseconds in them.")
+        .documented(Group::Server, "2.6.0", "O(1)")
+        .flags(LOADING_STALE.union(Flags::FAST))
+        .tips(&["nondeterministic_output"]),
+    CommandSpec::new(CommandId::Info, "info", -1, "Reports the state and the counters of this node.")
+        .documented(Group::Server, "1.0.0", "O(1)")
+        .flags(LOADING_STALE)
+        .also_in(Categories::DANGEROUS)
+        .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
+        .arguments(&[Argument::new("section", ArgumentKind::String).optional().multiple()]),
+    CommandSpec::new(CommandId::Ready, "ready", 1, "Answers READY, or why clients should be sent to other nodes.")
+        .documented(Group::Server, "0.2.0", "O(1)")
+        .flags(LOADING_STALE.union(Flags::FAST))
+        .tips(&["nondeterministic_output"]),
+    CommandSpec::new(CommandId::Config, "config", -2, "Groups the commands on settings.")
+        .documented(Group::Server, "2.0.0", "That of the subcommand")
+        .subcommands(CONFIG),
+];
+
+const CONFIG: &[CommandSpec] = &[
+    CommandSpec::new(CommandId::ConfigGet, "config|get", -3, "Returns the settings that match a pattern.")
+        .documented(Group::Server, "2.0.0", "O(N), N being the number of patterns")
+        .flags(LOADING_STALE.union(Flags::ADMIN).union(Flags::NOSCRIPT))
+        .arguments(&[Argument::new("parameter", ArgumentKind::Pattern).multiple()]),
+    CommandSpec::new(CommandId::ConfigHelp, "config|help", 2, "Lists the subcommands of CONFIG.")
+        .documented(Group::Server, "5.0.0", "O(1)")
+        .flags(LOADING_STALE),
+    CommandSpec::new(CommandId::ConfigResetStat, "config|resetstat", 2, "Starts the counters of INFO again.")
+        .documented(Group::Server, "2.0.0", "O(N), N being the number of commands")
+        .flags(LOADING_STALE.union(Flags::ADMIN).union(Flags::NOSCRIPT)),
+    CommandSpec::new(CommandId::ConfigRewrite, "config|rewrite", 2, "Is refused: all nodes share one file.")
+        .documented(Group::Server, "2.8.0", "O(1)")
+        .flags(LOADING_STALE.union(Flags::ADMIN).union(Flags::NOSCRIPT)),
+    CommandSpec::new(
+        CommandId::ConfigSet,
+        "config|set",
+        -4,
+        "Changes settings of this node, all of those given or none.",
+    )
+    .documented(Group::Server, "2.0.0", "O(N), N being the number of settings")
+    .flags(LOADING_STALE.union(Flags::ADMIN).union(Flags::NOSCRIPT))
+    .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+    .arguments(&[Argument::block(
+        "parameter_value",
+        &[Argument::new("parameter", ArgumentKind::String), Argument::new("value", ArgumentKind::String)],
+    )
+    .multiple()]),
+];
+
 const ADMIN: Flags = LOADING_STALE.union(Flags::ADMIN);
 const ADMIN_NOSCRIPT: Flags = ADMIN.union(Flags::NOSCRIPT);
 const NONDETERMINISTIC: &str = "nondeterministic_output";
 const EVENT: Argument = Argument::new("event", ArgumentKind::String);
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
+pub(crate) const MONITORING: &[CommandSpec] = &[
     CommandSpec::new(CommandId::Monitor, "monitor", 1, "Shows every command that clients send to this node.")
         .documented(Group::Server, "1.0.0", "O(1), and each command of others costs more")
         .flags(ADMIN_NOSCRIPT),

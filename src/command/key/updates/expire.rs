@@ -10,34 +10,33 @@ use smallvec::SmallVec;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::key::read_query::TimeUnit;
+use crate::command::updates::UpdateContextExt;
 use crate::coordinator::{CurrentValue, UpdateContext};
 use crate::time::UnixMs;
 
-use super::UpdateContextExt;
-
 /// EXPIRE key seconds [NX | XX | GT | LT].
-pub(super) fn expire(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn expire(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     set_expiry(context, TimeUnit::Seconds, now_ms(context), "expire")
 }
 
 /// PEXPIRE key milliseconds [NX | XX | GT | LT].
-pub(super) fn pexpire(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn pexpire(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     set_expiry(context, TimeUnit::Milliseconds, now_ms(context), "pexpire")
 }
 
 /// EXPIREAT key unix-time-seconds [NX | XX | GT | LT].
-pub(super) fn expire_at(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn expire_at(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     set_expiry(context, TimeUnit::Seconds, 0, "expireat")
 }
 
 /// PEXPIREAT key unix-time-milliseconds [NX | XX | GT | LT].
-pub(super) fn pexpire_at(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn pexpire_at(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     set_expiry(context, TimeUnit::Milliseconds, 0, "pexpireat")
 }
 
 /// PERSIST key.
 #[expect(clippy::unnecessary_wraps, reason = "the shape of all rules")]
-pub(super) fn persist(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn persist(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let current = context.current[0].filter(|held| held.expires_at.is_some());
     if current.is_some() {
         context.expire(0, None);
@@ -131,7 +130,7 @@ impl ExpireCondition {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::testing::{NOW, TestBench};
+    use crate::command::testing::{NOW, TestBench};
 
     // The expected replies are those of redis-server 7.0.15.
 

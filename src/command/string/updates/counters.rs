@@ -2,28 +2,27 @@
 
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
 
-use super::UpdateContextExt;
-
 /// INCR key.
-pub(super) fn incr(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn incr(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     add(context, 1)
 }
 
 /// DECR key.
-pub(super) fn decr(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn decr(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     add(context, -1)
 }
 
 /// INCRBY key increment.
-pub(super) fn incr_by(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn incr_by(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let increment = parse_i64(context.args[2]).ok_or(CommandError::NotAnInteger)?;
     add(context, increment)
 }
 
 /// DECRBY key decrement.
-pub(super) fn decr_by(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn decr_by(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let decrement = parse_i64(context.args[2]).ok_or(CommandError::NotAnInteger)?;
     let increment = decrement.checked_neg().ok_or(CommandError::DecrementWouldOverflow)?;
     add(context, increment)
@@ -42,7 +41,7 @@ fn add(context: &mut UpdateContext<'_>, increment: i64) -> Result<(), CommandErr
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::testing::TestBench;
+    use crate::command::testing::TestBench;
 
     // The expected replies are those of redis-server 7.0.15.
 

@@ -1,11 +1,11 @@
-//! Transactions.
+//! The specifications of the commands of transactions.
 
 use crate::command::catalog::spec::{Argument, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
 
 const ALWAYS: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
 const FAST: Flags = ALWAYS.union(Flags::FAST).union(Flags::ALLOW_BUSY);
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
+pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::Multi, "multi", 1, "1.2.0", "Begins a transaction: commands are queued until EXEC.").flags(FAST),
     command(CommandId::Exec, "exec", 1, "1.2.0", "Carries out the queued commands, unless a watched key has changed.")
         .documented(Group::Transactions, "1.2.0", "That of the queued commands together")

@@ -3,18 +3,17 @@
 use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
 use crate::rdb::{Payload, RdbError};
 use crate::time::UnixMs;
 use crate::value::Value;
 
-use super::UpdateContextExt;
-
 /// RESTORE key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency].
 ///
 /// IDLETIME and FREQ are checked and then ignored, since nothing tracks them. A time to live whose end overflows is
 /// refused; Redis overflows there and deletes the key.
-pub(super) fn restore(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn restore(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let options = Options::parse(&context.args[4..])?;
     if context.current[0].is_some() && !options.replace {
         return Err(CommandError::BusyKey);
@@ -98,7 +97,7 @@ fn number(word: Option<&&[u8]>) -> Result<i64, CommandError> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::testing::{NOW, TestBench};
+    use crate::command::testing::{NOW, TestBench};
 
     // The expected replies are those of redis-server 7.0.15.
 

@@ -1,4 +1,4 @@
-//! Scripts.
+//! The specifications of the commands on scripts and functions.
 
 use crate::command::catalog::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
 
@@ -10,7 +10,7 @@ const KEYS: Argument = Argument::key().optional().multiple();
 const ARGS: Argument = Argument::new("arg", ArgumentKind::String).optional().multiple();
 const OF_THE_SCRIPT: &str = "That of the script";
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
+pub(crate) const SCRIPTS: &[CommandSpec] = &[
     command(CommandId::Eval, "eval", -3, "2.6.0", "Runs a Lua script.")
         .flags(RUNS)
         .arguments(&[SCRIPT, KEY_COUNT, KEYS, ARGS]),
@@ -53,6 +53,22 @@ const SUBCOMMANDS: &[CommandSpec] = &[
         .arguments(&[SCRIPT]),
 ];
 
+pub(crate) const FUNCTIONS: &[CommandSpec] = &[CommandSpec::new(
+    CommandId::Function,
+    "function",
+    -2,
+    "Groups the commands on functions, which cannot be loaded.",
+)
+.documented(Group::Scripting, "7.0.0", "O(1)")
+.subcommands(&[
+    function(CommandId::FunctionFlush, "function|flush", -2, "Deletes all functions; there are none.")
+        .flags(Flags::WRITE.union(Flags::NOSCRIPT)),
+    function(CommandId::FunctionHelp, "function|help", 2, "Lists the subcommands.")
+        .flags(Flags::LOADING.union(Flags::STALE)),
+    function(CommandId::FunctionList, "function|list", -2, "Lists the libraries of functions; there are none.")
+        .flags(Flags::NOSCRIPT),
+])];
+
 const fn command(
     id: CommandId,
     name: &'static str,
@@ -62,5 +78,11 @@ const fn command(
 ) -> CommandSpec {
     CommandSpec::new(id, name, arity, summary)
         .documented(Group::Scripting, since, OF_THE_SCRIPT)
+        .also_in(Categories::SCRIPTING)
+}
+
+const fn function(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
+    CommandSpec::new(id, name, arity, summary)
+        .documented(Group::Scripting, "7.0.0", "O(1)")
         .also_in(Categories::SCRIPTING)
 }

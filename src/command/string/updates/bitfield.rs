@@ -3,12 +3,11 @@
 use crate::codec::reply;
 use crate::command::errors::CommandError;
 use crate::command::string::bitfield::{parse_operations, read_only_fields, write_reply};
+use crate::command::updates::{UpdateContextExt, check_length};
 use crate::coordinator::UpdateContext;
 
-use super::{UpdateContextExt, check_length};
-
 /// BITFIELD key [GET | SET | INCRBY | OVERFLOW ...]. The value grows as far as operations reach, even if all fail.
-pub(super) fn bit_field(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn bit_field(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let operations = parse_operations(context.args[2..].iter().copied())?;
     let current = context.string()?;
     let before = current.map_or(&[][..], |held| held.value);
@@ -39,7 +38,7 @@ fn reply_number(context: &mut UpdateContext<'_>, number: Option<i64>) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::testing::{TestBench, assert_replies};
+    use crate::command::testing::{TestBench, assert_replies};
 
     // The expected replies are those of redis-server 7.0.15.
 

@@ -2,12 +2,11 @@
 
 use crate::command::errors::CommandError;
 use crate::command::string::long_double::LongDouble;
+use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
 
-use super::UpdateContextExt;
-
 /// INCRBYFLOAT key increment.
-pub(super) fn incr_by_float(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(crate) fn incr_by_float(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let parse = |text: &[u8]| LongDouble::parse(text).ok_or(CommandError::NotAFloat);
     let current = context.string()?;
     let number = parse(current.map_or(b"0", |held| held.value))?;
@@ -19,7 +18,7 @@ pub(super) fn incr_by_float(context: &mut UpdateContext<'_>) -> Result<(), Comma
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::testing::TestBench;
+    use crate::command::testing::TestBench;
 
     // The expected replies are those of redis-server 7.0.15.
 

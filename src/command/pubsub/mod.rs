@@ -5,6 +5,8 @@
 //! one has to come before a reply (the client publishes to itself, or unsubscribes), the feed is emptied into the
 //! replies first. Confirmations and messages also reach a client that has switched off its replies, as in Redis.
 
+pub(super) mod specs;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -429,5 +431,4 @@ fn ask_all_nodes(query: PubSubQuery) -> Flow {
 }
 
 #[cfg(test)]
-#[path = "pubsub_tests.rs"]
 mod tests;

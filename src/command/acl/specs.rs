@@ -1,4 +1,4 @@
-//! ACL, and the command by which nodes share their users.
+//! The specifications of ACL, and of the command by which nodes share their users.
 
 use crate::command::catalog::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Flags, Group};
 
@@ -6,7 +6,7 @@ const LOADING_STALE: Flags = Flags::LOADING.union(Flags::STALE);
 const NOSCRIPT: Flags = LOADING_STALE.union(Flags::NOSCRIPT);
 const USERNAME: Argument = text("username");
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
+pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(CommandId::Acl, "acl", -2, "Groups the commands on users.")
         .documented(Group::Server, "6.0.0", "That of the subcommand")
         .subcommands(SUBCOMMANDS),

@@ -1,0 +1,339 @@
+//! The specifications of the commands on keys.
+
+use crate::command::catalog::spec::{
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+};
+
+use super::updates::moves::move_key;
+
+const KEY: &[Argument] = &[Argument::key()];
+const KEYS: &[Argument] = &[Argument::key().multiple()];
+const VALUE: Argument = Argument::new("value", ArgumentKind::String);
+/// Conditions of SET; IFEQ is Valkey's.
+const CONDITION: Argument = Argument::one_of(
+    "condition",
+    &[
+        Argument::word("nx", "NX"),
+        Argument::word("xx", "XX"),
+        Argument::new("comparison-value", ArgumentKind::String).token("IFEQ"),
+    ],
+);
+const EXPIRATION: Argument = Argument::one_of(
+    "expiration",
+    &[
+        Argument::new("seconds", ArgumentKind::Integer).token("EX"),
+        Argument::new("milliseconds", ArgumentKind::Integer).token("PX"),
+        Argument::new("unix-time-seconds", ArgumentKind::UnixTime).token("EXAT"),
+        Argument::new("unix-time-milliseconds", ArgumentKind::UnixTime).token("PXAT"),
+        Argument::word("keepttl", "KEEPTTL"),
+    ],
+);
+
+const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
+const WRITE_DENYOOM: Flags = Flags::WRITE.union(Flags::DENYOOM);
+const PER_KEY: &str = "O(N), N being the number of keys";
+
+/// A client that knows the slots may split such a command by key and merge the replies.
+const MULTI_SHARD: &str = "request_policy:multi_shard";
+const MULTI_SHARD_SUM: &[&str] = &[MULTI_SHARD, "response_policy:agg_sum"];
+/// The time that a key has left changes from call to call.
+const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
+
+pub(crate) const READS_AND_WRITES: &[CommandSpec] = &[
+    CommandSpec::new(CommandId::Get, "get", 2, "Returns a key's value, or nil if the key does not exist.")
+        .documented(Group::String, "1.0.0", "O(1)")
+        .flags(READ_FAST)
+        .also_in(Categories::STRING)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(KEY),
+    CommandSpec::new(
+        CommandId::Set,
+        "set",
+        -3,
+        "Writes a key's value, perhaps on a condition, with an expiry if one is given.",
+    )
+    .documented(Group::String, "1.0.0", "O(1)")
+    .flags(WRITE_DENYOOM)
+    .also_in(Categories::STRING)
+    .keys(KeySpec::first(&["RW", "access", "update", "variable_flags"]))
+    .arguments(&[
+        Argument::key(),
+        VALUE,
+        CONDITION.optional(),
+        Argument::word("get", "GET").optional(),
+        EXPIRATION.optional(),
+    ]),
+    CommandSpec::new(CommandId::MGet, "mget", -2, "Returns the values of several keys, nil for each that is missing.")
+        .documented(Group::String, "1.0.0", PER_KEY)
+        .flags(READ_FAST)
+        .also_in(Categories::STRING)
+        .tips(&[MULTI_SHARD])
+        .keys(KeySpec::every(1, &["RO", "access"]))
+        .arguments(KEYS),
+    CommandSpec::new(CommandId::MSet, "mset", -3, "Writes the values of several keys, each on its own.")
+        .documented(Group::String, "1.0.1", PER_KEY)
+        .flags(WRITE_DENYOOM)
+        .also_in(Categories::STRING)
+        .tips(&[MULTI_SHARD, "response_policy:all_succeeded"])
+        .keys(KeySpec::every(2, &["OW", "update"]))
+        .arguments(&[Argument::block("key_value", &[Argument::key(), VALUE]).multiple()]),
+    CommandSpec::new(CommandId::StrLen, "strlen", 2, "Returns the length of a key's value in bytes.")
+        .documented(Group::String, "2.2.0", "O(1)")
+        .flags(READ_FAST)
+        .also_in(Categories::STRING)
+        .keys(KeySpec::first(&["RO"]))
+        .arguments(KEY),
+    CommandSpec::new(CommandId::Del, "del", -2, "Deletes keys and returns how many of them existed.")
+        .documented(Group::Generic, "1.0.0", PER_KEY)
+        .flags(Flags::WRITE)
+        .also_in(Categories::KEYSPACE)
+        .tips(MULTI_SHARD_SUM)
+        .keys(KeySpec::every(1, &["RM", "delete"]))
+        .arguments(KEYS),
+    CommandSpec::new(CommandId::Unlink, "unlink", -2, "Does the same as DEL.")
+        .documented(Group::Generic, "4.0.0", PER_KEY)
+        .flags(Flags::WRITE.union(Flags::FAST))
+        .also_in(Categories::KEYSPACE)
+        .tips(MULTI_SHARD_SUM)
+        .keys(KeySpec::every(1, &["RM", "delete"]))
+        .arguments(KEYS),
+    CommandSpec::new(CommandId::Exists, "exists", -2, "Counts the keys that exist; one named twice counts twice.")
+        .documented(Group::Generic, "1.0.0", PER_KEY)
+        .flags(READ_FAST)
+        .also_in(Categories::KEYSPACE)
+        .tips(MULTI_SHARD_SUM)
+        .keys(KeySpec::every(1, &["RO"]))
+        .arguments(KEYS),
+    CommandSpec::new(CommandId::Type, "type", 2, "Returns `string` for a key that exists, else `none`.")
+        .documented(Group::Generic, "1.0.0", "O(1)")
+        .flags(READ_FAST)
+        .also_in(Categories::KEYSPACE)
+        .keys(KeySpec::first(&["RO"]))
+        .arguments(KEY),
+    expiry_query(CommandId::Ttl, "ttl", "1.0.0", "Returns how many seconds a key has left.").tips(NONDETERMINISTIC),
+    expiry_query(CommandId::PTtl, "pttl", "2.6.0", "Returns how many milliseconds a key has left.")
+        .tips(NONDETERMINISTIC),
+    expiry_query(CommandId::ExpireTime, "expiretime", "7.0.0", "Returns when a key expires, in Unix seconds."),
+    expiry_query(CommandId::PExpireTime, "pexpiretime", "7.0.0", "Returns when a key expires, in Unix milliseconds."),
+];
+
+const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
+/// The source of RENAME and RENAMENX.
+const RENAMED: KeySpec = KeySpec::first(&["RW", "access", "delete"]);
+const RENAME_ARGUMENTS: &[Argument] = &[Argument::key(), Argument::key_of(1, "newkey")];
+const LOADING_STALE: Flags = Flags::LOADING.union(Flags::STALE);
+
+/// Conditions for setting a new expiry.
+const EXPIRE_CONDITION: Argument = Argument::one_of(
+    "condition",
+    &[Argument::word("nx", "NX"), Argument::word("xx", "XX"), Argument::word("gt", "GT"), Argument::word("lt", "LT")],
+)
+.optional();
+
+pub(crate) const ANY_TYPE: &[CommandSpec] = &[
+    expiry(CommandId::Expire, "expire", "1.0.0", "Lets a key expire in so many seconds.").arguments(&[
+        Argument::key(),
+        Argument::new("seconds", ArgumentKind::Integer),
+        EXPIRE_CONDITION,
+    ]),
+    expiry(CommandId::PExpire, "pexpire", "2.6.0", "Lets a key expire in so many milliseconds.").arguments(&[
+        Argument::key(),
+        Argument::new("milliseconds", ArgumentKind::Integer),
+        EXPIRE_CONDITION,
+    ]),
+    expiry(CommandId::ExpireAt, "expireat", "1.2.0", "Lets a key expire at a Unix time in seconds.").arguments(&[
+        Argument::key(),
+        Argument::new("unix-time-seconds", ArgumentKind::UnixTime),
+        EXPIRE_CONDITION,
+    ]),
+    expiry(CommandId::PExpireAt, "pexpireat", "2.6.0", "Lets a key expire at a Unix time in milliseconds.").arguments(
+        &[Argument::key(), Argument::new("unix-time-milliseconds", ArgumentKind::UnixTime), EXPIRE_CONDITION],
+    ),
+    CommandSpec::new(CommandId::Persist, "persist", 2, "Lets a key live for ever.")
+        .documented(Group::Generic, "2.2.0", "O(1)")
+        .flags(WRITE_FAST)
+        .also_in(Categories::KEYSPACE)
+        .keys(KeySpec::first(&["RW", "update"]))
+        .arguments(KEY),
+    CommandSpec::new(CommandId::Touch, "touch", -2, "Counts the keys that exist, as EXISTS does.")
+        .documented(Group::Generic, "3.2.1", "O(N), N being the number of keys")
+        .flags(Flags::READONLY.union(Flags::FAST))
+        .also_in(Categories::KEYSPACE)
+        .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
+        .keys(KeySpec::every(1, &["RO"]))
+        .arguments(&[Argument::key().multiple()]),
+    CommandSpec::new(CommandId::Rename, "rename", 3, "Gives a key another name, whatever had that before.")
+        .documented(Group::Generic, "1.0.0", "O(1)")
+        .flags(Flags::WRITE)
+        .also_in(Categories::KEYSPACE)
+        .keys(RENAMED.then(&KeySpec::second(&["OW", "update"])))
+        .arguments(RENAME_ARGUMENTS),
+    CommandSpec::new(CommandId::RenameNx, "renamenx", 3, "Gives a key another name, unless a key has that.")
+        .documented(Group::Generic, "1.0.0", "O(1)")
+        .flags(WRITE_FAST)
+        .also_in(Categories::KEYSPACE)
+        .keys(RENAMED.then(&KeySpec::second(&["OW", "insert"])))
+        .arguments(RENAME_ARGUMENTS),
+    CommandSpec::new(CommandId::Copy, "copy", -3, "Writes a key's value under another name, too.")
+        .documented(Group::Generic, "6.2.0", "O(1)")
+        .flags(WRITE_DENYOOM)
+        .also_in(Categories::KEYSPACE)
+        .keys(KeySpec::first(&["RO", "access"]).then(&KeySpec::second(&["OW", "update"])))
+        .arguments(&[
+            Argument::key_of(0, "source"),
+            Argument::key_of(1, "destination"),
+            Argument::new("destination-db", ArgumentKind::Integer).token("DB").optional(),
+            Argument::word("replace", "REPLACE").optional(),
+        ]),
+    CommandSpec::new(CommandId::Dump, "dump", 2, "Returns a key's value in a form that RESTORE takes, Redis' too.")
+        .documented(Group::Generic, "2.6.0", "O(1)")
+        .flags(Flags::READONLY)
+        .also_in(Categories::KEYSPACE)
+        .tips(NONDETERMINISTIC)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(KEY),
+    CommandSpec::new(CommandId::Restore, "restore", -4, "Writes a value that DUMP returned, here or in Redis.")
+        .documented(Group::Generic, "2.6.0", "O(1)")
+        .flags(WRITE_DENYOOM)
+        .also_in(Categories::KEYSPACE.union(Categories::DANGEROUS))
+        .keys(KeySpec::first(&["OW", "update"]))
+        .arguments(&[
+            Argument::key(),
+            Argument::new("ttl", ArgumentKind::Integer),
+            Argument::new("serialized-value", ArgumentKind::String),
+            Argument::word("replace", "REPLACE").optional(),
+            Argument::word("absttl", "ABSTTL").optional(),
+            Argument::new("seconds", ArgumentKind::Integer).token("IDLETIME").optional(),
+            Argument::new("frequency", ArgumentKind::Integer).token("FREQ").optional(),
+        ]),
+    CommandSpec::new(CommandId::Object, "object", -2, "Groups the commands on what a value is made of.")
+        .documented(Group::Generic, "2.2.3", "That of the subcommand")
+        .subcommands(OBJECT),
+    CommandSpec::new(CommandId::Memory, "memory", -2, "Groups the commands on memory.")
+        .documented(Group::Server, "4.0.0", "That of the subcommand")
+        .subcommands(MEMORY),
+];
+
+const OBJECT: &[CommandSpec] = &[
+    object(
+        CommandId::ObjectEncoding,
+        "object|encoding",
+        "2.2.3",
+        "Returns how Redis would keep such a value: as `int`, `embstr` or `raw`.",
+    ),
+    object(CommandId::ObjectFreq, "object|freq", "4.0.0", "Returns how often this node's copy of a key is read."),
+    CommandSpec::new(CommandId::ObjectHelp, "object|help", 2, "Lists the subcommands of OBJECT.")
+        .documented(Group::Generic, "6.2.0", "O(1)")
+        .flags(LOADING_STALE)
+        .also_in(Categories::KEYSPACE),
+    object(
+        CommandId::ObjectIdleTime,
+        "object|idletime",
+        "2.2.3",
+        "Is refused for a key that exists: nothing remembers accesses.",
+    ),
+    object(CommandId::ObjectRefCount, "object|refcount", "2.2.3", "Returns 1 for a key that exists."),
+];
+
+const MEMORY: &[CommandSpec] = &[
+    CommandSpec::new(CommandId::MemoryHelp, "memory|help", 2, "Lists the subcommands of MEMORY.")
+        .documented(Group::Server, "4.0.0", "O(1)")
+        .flags(LOADING_STALE),
+    CommandSpec::new(CommandId::MemoryUsage, "memory|usage", -3, "Returns the bytes that each copy of a key takes.")
+        .documented(Group::Server, "4.0.0", "O(1)")
+        .flags(Flags::READONLY)
+        .keys(KeySpec::second(&["RO"]))
+        .arguments(&[Argument::key(), Argument::new("count", ArgumentKind::Integer).token("SAMPLES").optional()]),
+];
+
+const PATTERN: Argument = Argument::new("pattern", ArgumentKind::Pattern);
+
+pub(crate) const KEYSPACE: &[CommandSpec] = &[
+    CommandSpec::new(CommandId::Scan, "scan", -2, "Walks through the keys of the whole cluster, some at a time.")
+        .documented(Group::Generic, "2.8.0", "O(1) for a call, O(N) for all keys, N being their number")
+        .flags(Flags::READONLY)
+        .also_in(Categories::KEYSPACE)
+        .tips(&["nondeterministic_output"])
+        .arguments(&[
+            Argument::new("cursor", ArgumentKind::Integer),
+            PATTERN.token("MATCH").optional(),
+            Argument::new("count", ArgumentKind::Integer).token("COUNT").optional(),
+            Argument::new("type", ArgumentKind::String).token("TYPE").optional(),
+        ]),
+    CommandSpec::new(CommandId::Keys, "keys", 2, "Returns the keys of the whole cluster that match a pattern.")
+        .documented(Group::Generic, "1.0.0", "O(N), N being the number of keys")
+        .flags(Flags::READONLY)
+        .also_in(Categories::KEYSPACE.union(Categories::DANGEROUS))
+        .tips(&["nondeterministic_output_order"])
+        .arguments(&[PATTERN]),
+    CommandSpec::new(CommandId::RandomKey, "randomkey", 1, "Returns some key of the cluster, or nil if there is none.")
+        .documented(Group::Generic, "1.0.0", "O(1)")
+        .flags(Flags::READONLY)
+        .also_in(Categories::KEYSPACE)
+        .tips(&["nondeterministic_output"]),
+    CommandSpec::new(CommandId::Wait, "wait", 3, "Waits until other replicas hold what this connection has written.")
+        .documented(Group::Generic, "3.0.0", "O(N), N being the number of slots written to")
+        .flags(Flags::NOSCRIPT)
+        .also_in(Categories::CONNECTION)
+        .arguments(&[
+            Argument::new("numreplicas", ArgumentKind::Integer),
+            Argument::new("timeout", ArgumentKind::Integer),
+        ]),
+];
+
+pub(crate) const MOVE: &[CommandSpec] =
+    &[CommandSpec::new(CommandId::Move, "move", 3, "Moves a key to another database, unless that has the name.")
+        .documented(Group::Generic, "1.0.0", "O(1)")
+        .flags(Flags::WRITE.union(Flags::FAST))
+        .also_in(Categories::KEYSPACE)
+        .keys(KeySpec::first(&["RW", "access", "update"]))
+        .arguments(&[Argument::key(), Argument::new("db", ArgumentKind::Integer)])
+        .handler(move_key)];
+
+const FLUSH_MODE: &[Argument] =
+    &[Argument::one_of("mode", &[Argument::word("async", "ASYNC"), Argument::word("sync", "SYNC")]).optional()];
+
+pub(crate) const DATABASE: &[CommandSpec] = &[
+    CommandSpec::new(CommandId::DbSize, "dbsize", 1, "Counts the keys of the whole cluster.")
+        .documented(Group::Server, "1.0.0", "O(N), N being the number of nodes")
+        .flags(Flags::READONLY.union(Flags::FAST))
+        .also_in(Categories::KEYSPACE),
+    flush(CommandId::FlushAll, "flushall", "Removes every key of the cluster."),
+    flush(CommandId::FlushDb, "flushdb", "Deletes all keys of the selected database, in the whole cluster."),
+];
+
+/// A command that returns a key's expiry.
+const fn expiry_query(id: CommandId, name: &'static str, since: &'static str, summary: &'static str) -> CommandSpec {
+    CommandSpec::new(id, name, 2, summary)
+        .documented(Group::Generic, since, "O(1)")
+        .flags(READ_FAST)
+        .also_in(Categories::KEYSPACE)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(KEY)
+}
+
+const fn expiry(id: CommandId, name: &'static str, since: &'static str, summary: &'static str) -> CommandSpec {
+    CommandSpec::new(id, name, -3, summary)
+        .documented(Group::Generic, since, "O(1)")
+        .flags(WRITE_FAST)
+        .also_in(Categories::KEYSPACE)
+        .keys(KeySpec::first(&["RW", "update"]))
+}
+
+const fn object(id: CommandId, name: &'static str, since: &'static str, summary: &'static str) -> CommandSpec {
+    CommandSpec::new(id, name, 3, summary)
+        .documented(Group::Generic, since, "O(1)")
+        .flags(Flags::READONLY)
+        .also_in(Categories::KEYSPACE)
+        .tips(NONDETERMINISTIC)
+        .keys(KeySpec::second(&["RO"]))
+        .arguments(KEY)
+}
+
+const fn flush(id: CommandId, name: &'static str, summary: &'static str) -> CommandSpec {
+    CommandSpec::new(id, name, -1, summary)
+        .documented(Group::Server, "1.0.0", "O(N), N being the number of keys")
+        .flags(Flags::WRITE)
+        .also_in(Categories::KEYSPACE.union(Categories::DANGEROUS))
+        .arguments(FLUSH_MODE)
+}

@@ -1,0 +1,219 @@
+//! The specifications of the commands on counters, strings and bitmaps. GET and SET are among those on keys.
+
+use crate::command::catalog::spec::{
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+};
+
+const WRITE_DENYOOM_FAST: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
+
+pub(crate) const COUNTERS: &[CommandSpec] = &[
+    counter(CommandId::Incr, "incr", 2, "Adds one to a key's integer and returns the sum; a missing key counts as 0.")
+        .arguments(&[Argument::key()]),
+    counter(
+        CommandId::Decr,
+        "decr",
+        2,
+        "Takes one from a key's integer and returns the rest; a missing key counts as 0.",
+    )
+    .arguments(&[Argument::key()]),
+    counter(CommandId::IncrByFloat, "incrbyfloat", 3, "Adds to a key's decimal fraction and returns the sum.")
+        .documented(Group::String, "2.6.0", "O(1)")
+        .arguments(&[Argument::key(), Argument::new("increment", ArgumentKind::Double)]),
+    counter(CommandId::IncrBy, "incrby", 3, "Adds to a key's integer and returns the sum.")
+        .arguments(&[Argument::key(), Argument::new("increment", ArgumentKind::Integer)]),
+    counter(CommandId::DecrBy, "decrby", 3, "Takes from a key's integer and returns the rest.")
+        .arguments(&[Argument::key(), Argument::new("decrement", ArgumentKind::Integer)]),
+];
+
+const KEY: Argument = Argument::key();
+const VALUE: Argument = Argument::new("value", ArgumentKind::String);
+const SECONDS: Argument = Argument::new("seconds", ArgumentKind::Integer);
+const MILLISECONDS: Argument = Argument::new("milliseconds", ArgumentKind::Integer);
+const RANGE_ARGUMENTS: &[Argument] =
+    &[KEY, Argument::new("start", ArgumentKind::Integer), Argument::new("end", ArgumentKind::Integer)];
+/// GETEX's options.
+const EXPIRATION: Argument = Argument::one_of(
+    "expiration",
+    &[
+        SECONDS.token("EX"),
+        MILLISECONDS.token("PX"),
+        Argument::new("unix-time-seconds", ArgumentKind::UnixTime).token("EXAT"),
+        Argument::new("unix-time-milliseconds", ArgumentKind::UnixTime).token("PXAT"),
+        Argument::word("persist", "PERSIST"),
+    ],
+);
+
+const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
+const WRITE_DENYOOM: Flags = Flags::WRITE.union(Flags::DENYOOM);
+
+const PER_KEY: &str = "O(N), N being the number of keys";
+const PER_BYTE: &str = "O(N), N being the length of the value";
+
+pub(crate) const STRINGS: &[CommandSpec] = &[
+    string(CommandId::SetNx, "setnx", 3, "Writes a key's value unless the key exists; whether it did.")
+        .documented(Group::String, "1.0.0", "O(1)")
+        .flags(WRITE_DENYOOM_FAST)
+        .keys(KeySpec::first(&["OW", "insert"]))
+        .arguments(&[KEY, VALUE]),
+    string(CommandId::SetEx, "setex", 4, "Writes a key's value, which expires after so many seconds.")
+        .documented(Group::String, "2.0.0", "O(1)")
+        .flags(WRITE_DENYOOM)
+        .keys(KeySpec::first(&["OW", "update"]))
+        .arguments(&[KEY, SECONDS, VALUE]),
+    string(CommandId::PSetEx, "psetex", 4, "Writes a key's value, which expires after so many milliseconds.")
+        .documented(Group::String, "2.6.0", "O(1)")
+        .flags(WRITE_DENYOOM)
+        .keys(KeySpec::first(&["OW", "update"]))
+        .arguments(&[KEY, MILLISECONDS, VALUE]),
+    string(CommandId::GetSet, "getset", 3, "Writes a key's value and returns the one before.")
+        .documented(Group::String, "1.0.0", "O(1)")
+        .flags(WRITE_DENYOOM_FAST)
+        .keys(KeySpec::first(&["RW", "access", "update"]))
+        .arguments(&[KEY, VALUE]),
+    string(CommandId::GetDel, "getdel", 2, "Deletes a key and returns the value that it had.")
+        .documented(Group::String, "6.2.0", "O(1)")
+        .flags(WRITE_FAST)
+        .keys(KeySpec::first(&["RW", "access", "delete"]))
+        .arguments(&[KEY]),
+    string(CommandId::GetEx, "getex", -2, "Returns a key's value, and changes when it expires if told to.")
+        .documented(Group::String, "6.2.0", "O(1)")
+        .flags(WRITE_FAST)
+        .keys(KeySpec::first(&["RW", "access", "update"]))
+        .arguments(&[KEY, EXPIRATION.optional()]),
+    string(CommandId::MSetNx, "msetnx", -3, "Writes the values of several keys of one slot unless any of them exists.")
+        .documented(Group::String, "1.0.1", PER_KEY)
+        .flags(WRITE_DENYOOM)
+        .keys(KeySpec::every(2, &["OW", "insert"]))
+        .arguments(&[Argument::block("key_value", &[KEY, VALUE]).multiple()]),
+    string(CommandId::Append, "append", 3, "Adds to the end of a key's value and returns its new length.")
+        .documented(Group::String, "2.0.0", PER_BYTE)
+        .flags(WRITE_DENYOOM_FAST)
+        .keys(KeySpec::first(&["RW", "insert"]))
+        .arguments(&[KEY, VALUE]),
+    range(CommandId::GetRange, "getrange", "2.4.0", "Returns a part of a key's value, the end included."),
+    range(CommandId::SubStr, "substr", "1.0.0", "Does the same as GETRANGE."),
+    string(CommandId::SetRange, "setrange", 4, "Writes over a part of a key's value and returns its new length.")
+        .documented(Group::String, "2.2.0", PER_BYTE)
+        .flags(WRITE_DENYOOM)
+        .keys(KeySpec::first(&["RW", "update"]))
+        .arguments(&[KEY, Argument::new("offset", ArgumentKind::Integer), VALUE]),
+    string(CommandId::Lcs, "lcs", -3, "Returns the longest subsequence that two values have in common.")
+        .documented(Group::String, "7.0.0", "O(N*M), N and M being the lengths of the values")
+        .flags(Flags::READONLY)
+        .keys(KeySpec::first_two(&["RO", "access"]))
+        .arguments(&[
+            Argument::key_of(0, "key1"),
+            Argument::key_of(0, "key2"),
+            Argument::word("len", "LEN").optional(),
+            Argument::word("idx", "IDX").optional(),
+            Argument::new("len", ArgumentKind::Integer).token("MINMATCHLEN").optional(),
+            Argument::word("withmatchlen", "WITHMATCHLEN").optional(),
+        ]),
+];
+
+const OFFSET: Argument = Argument::new("offset", ArgumentKind::Integer);
+const START: Argument = Argument::new("start", ArgumentKind::Integer);
+const END: Argument = Argument::new("end", ArgumentKind::Integer);
+const ENCODING: Argument = Argument::new("encoding", ArgumentKind::String);
+const UNIT: Argument =
+    Argument::one_of("index_unit", &[Argument::word("byte", "BYTE"), Argument::word("bit", "BIT")]).optional();
+/// GET of a BITFIELD.
+const GET: Argument = Argument::block("encoding_offset", &[ENCODING, OFFSET]).token("GET");
+const OVERFLOW: Argument = Argument::one_of(
+    "wrap_sat_fail",
+    &[Argument::word("wrap", "WRAP"), Argument::word("sat", "SAT"), Argument::word("fail", "FAIL")],
+)
+.token("OVERFLOW")
+.optional();
+const WRITES: Argument = Argument::one_of(
+    "write_operation",
+    &[
+        Argument::block("encoding_offset_value", &[ENCODING, OFFSET, Argument::new("value", ArgumentKind::Integer)])
+            .token("SET"),
+        Argument::block(
+            "encoding_offset_increment",
+            &[ENCODING, OFFSET, Argument::new("increment", ArgumentKind::Integer)],
+        )
+        .token("INCRBY"),
+    ],
+);
+
+const BITOP_SOURCES: KeySpec = KeySpec { first: 3, ..KeySpec::every(1, &["RO", "access"]) };
+
+const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
+
+const PER_FIELD: &str = "O(N), N being the number of fields";
+
+pub(crate) const BITMAPS: &[CommandSpec] = &[
+    bitmap(CommandId::SetBit, "setbit", 4, "Sets or clears a bit and returns what it was.")
+        .documented(Group::Bitmap, "2.2.0", PER_BYTE)
+        .flags(WRITE_DENYOOM)
+        .keys(KeySpec::first(&["RW", "access", "update"]))
+        .arguments(&[KEY, OFFSET, Argument::new("value", ArgumentKind::Integer)]),
+    bitmap(CommandId::GetBit, "getbit", 3, "Returns a bit.")
+        .documented(Group::Bitmap, "2.2.0", "O(1)")
+        .flags(READ_FAST)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(&[KEY, OFFSET]),
+    bitmap(CommandId::BitCount, "bitcount", -2, "Counts the bits that are set, in all of a value or a part.")
+        .documented(Group::Bitmap, "2.6.0", PER_BYTE)
+        .flags(Flags::READONLY)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(&[KEY, Argument::block("index", &[START, END, UNIT]).optional()]),
+    bitmap(CommandId::BitPos, "bitpos", -3, "Returns where the first bit is that is set, or clear.")
+        .documented(Group::Bitmap, "2.8.7", PER_BYTE)
+        .flags(Flags::READONLY)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(&[
+            KEY,
+            Argument::new("bit", ArgumentKind::Integer),
+            Argument::block("index", &[START, Argument::block("end_index", &[END, UNIT]).optional()]).optional(),
+        ]),
+    bitmap(CommandId::BitOp, "bitop", -4, "Combines the values of keys of one slot bit by bit into another value.")
+        .documented(Group::Bitmap, "2.6.0", "O(N), N being the length of all values")
+        .flags(WRITE_DENYOOM)
+        .keys(KeySpec::second(&["OW", "update"]).then(&BITOP_SOURCES))
+        .arguments(&[
+            Argument::new("operation", ArgumentKind::String),
+            Argument::key_of(0, "destkey"),
+            Argument::key_of(1, "key").multiple(),
+        ]),
+    bitmap(CommandId::BitField, "bitfield", -2, "Reads, writes and counts up integers at any bits of a value.")
+        .documented(Group::Bitmap, "3.2.0", PER_FIELD)
+        .flags(WRITE_DENYOOM)
+        .keys(KeySpec::first(&["RW", "access", "update", "variable_flags"]))
+        .arguments(&[
+            KEY,
+            Argument::one_of("operation", &[GET, Argument::block("write", &[OVERFLOW, WRITES])]).multiple().optional(),
+        ]),
+    bitmap(CommandId::BitFieldRo, "bitfield_ro", -2, "Reads integers at any bits of a value.")
+        .documented(Group::Bitmap, "6.0.0", PER_FIELD)
+        .flags(READ_FAST)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(&[KEY, GET.multiple_with_token().optional()]),
+];
+
+const fn counter(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
+    CommandSpec::new(id, name, arity, summary)
+        .documented(Group::String, "1.0.0", "O(1)")
+        .flags(WRITE_DENYOOM_FAST)
+        .also_in(Categories::STRING)
+        .keys(KeySpec::first(&["RW", "access", "update"]))
+}
+
+/// A command that returns a part of a value.
+const fn range(id: CommandId, name: &'static str, since: &'static str, summary: &'static str) -> CommandSpec {
+    string(id, name, 4, summary)
+        .documented(Group::String, since, "O(N), N being the length of the part")
+        .flags(Flags::READONLY)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(RANGE_ARGUMENTS)
+}
+
+const fn string(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
+    CommandSpec::new(id, name, arity, summary).also_in(Categories::STRING)
+}
+
+const fn bitmap(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
+    CommandSpec::new(id, name, arity, summary).also_in(Categories::BITMAP)
+}

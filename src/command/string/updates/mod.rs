@@ -1,0 +1,8 @@
+//! The handlers of the updates of strings.
+
+pub(crate) mod bitfield;
+pub(crate) mod bits;
+pub(crate) mod counters;
+pub(crate) mod floats;
+pub(crate) mod set;
+pub(crate) mod strings;
