@@ -1,10 +1,12 @@
 //! What a command works with, and how it tells its session to continue.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use redis_protocol::resp3::types::BytesFrame;
 
 use crate::codec::{Request, reply};
+use crate::database::Database;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 
@@ -13,7 +15,6 @@ use super::blocking::BlockingCommand;
 use super::client::client_registry::Client;
 use super::client::state::SessionState;
 use super::deferred::{Deferred, DeferredCommand, DeferredContext};
-use super::key::wait::WaitRequest;
 use super::server::Server;
 
 /// The command being served, and what it works with.
@@ -73,6 +74,12 @@ impl Flow {
 }
 
 impl Context<'_> {
+    /// Selects the database of the connection.
+    pub(super) fn set_database(&mut self, database: Database) {
+        (self.state.database, self.state.may_qualify) = (database, true);
+        self.client.update_info(|info| info.database = database);
+    }
+
     /// Replies `OK`.
     pub(super) fn ok(&mut self) -> Flow {
         reply::ok(&mut self.batch.out);
@@ -95,5 +102,23 @@ impl Context<'_> {
     pub(super) fn frame(&mut self, frame: &BytesFrame) -> Flow {
         reply::frame(&mut self.batch.out, self.state.protocol, frame);
         Flow::Next
+    }
+}
+
+/// The arguments of a WAIT.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct WaitRequest {
+    /// How many other replicas are enough.
+    pub(super) replicas: u64,
+    /// `None` waits forever.
+    pub(super) timeout: Option<Duration>,
+    /// For WAITAOF, which counts disks: whether this node's own is needed.
+    pub(super) local_disk: Option<bool>,
+}
+
+impl WaitRequest {
+    /// The same without waiting: the reply is the number of replicas at the moment.
+    pub(crate) fn at_once(self) -> Self {
+        Self { replicas: 0, local_disk: self.local_disk.map(|_| false), ..self }
     }
 }

@@ -9,6 +9,7 @@ use crate::time::UnixMs;
 
 use super::admin::persistence::{self, sync};
 use super::admin::{cluster, config_get, config_set, info, latency, membership, ready, slowlog};
+use super::admission::Admission;
 use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec, Flags};
 use super::catalog::table;
@@ -26,7 +27,6 @@ use super::metrics::error_code;
 use super::scripting::functions;
 use super::server::Server;
 use super::string::lcs;
-use super::transaction::Admission;
 use super::{acl, pubsub};
 
 /// A request to dispatch.
@@ -280,7 +280,7 @@ impl Context<'_> {
             Id::Keys => Ok(scan::keys(self)),
             Id::RandomKey => Ok(scan::random_key()),
             Id::Wait => wait::parse(self),
-            Id::FlushAll | Id::FlushDb => config_get::flush(self),
+            Id::FlushAll | Id::FlushDb => databases::flush(self),
             Id::Ping => connection::ping(self),
             Id::Ready => Ok(ready::ready(self)),
             Id::Echo => connection::echo(self),

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio_util::sync::CancellationToken;
 
@@ -12,43 +11,12 @@ use crate::script::ScriptCache;
 use crate::time::UnixMs;
 use crate::tls::Tls;
 
+use super::acl::Users;
 use super::admin::runtime_config::RuntimeConfig;
 use super::client::client_registry::Clients;
 use super::client::pause::Pause;
 use super::internal::rejected_peers::RejectedPeers;
-use super::metrics::Metrics;
-
-/// Counters for INFO. Sessions add to them; otherwise they are only read and reset.
-#[derive(Debug, Default)]
-pub struct Statistics {
-    /// Connections accepted.
-    pub connections: AtomicU64,
-    /// Connections refused because of `max_clients` or protected mode.
-    pub rejected_connections: AtomicU64,
-    /// Commands served, including those of peers.
-    pub commands: AtomicU64,
-    /// Bytes received from clients and peers.
-    pub input_bytes: AtomicU64,
-    /// Bytes sent to clients and peers.
-    pub output_bytes: AtomicU64,
-    /// Connections closed because of a protocol error.
-    pub protocol_errors: AtomicU64,
-}
-
-impl Statistics {
-    /// Adds `amount` to one of the counters.
-    pub fn add(counter: &AtomicU64, amount: usize) {
-        counter.fetch_add(amount as u64, Ordering::Relaxed);
-    }
-
-    /// Resets all counters.
-    pub(super) fn reset(&self) {
-        let Self { connections, rejected_connections, commands, input_bytes, output_bytes, protocol_errors } = self;
-        for counter in [connections, rejected_connections, commands, input_bytes, output_bytes, protocol_errors] {
-            counter.store(0, Ordering::Relaxed);
-        }
-    }
-}
+use super::metrics::{Metrics, Statistics};
 
 /// One node, from a command's point of view.
 pub struct Server {
@@ -84,4 +52,13 @@ pub struct Server {
     pub run_id: String,
     /// The TCP port that clients connect to.
     pub port: u16,
+}
+
+impl Server {
+    /// The users that this node knows.
+    #[inline]
+    #[must_use]
+    pub fn users(&self) -> &Arc<Users> {
+        &self.runtime_config.users
+    }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::codec::{Protocol, reply};
-use crate::command::context::Context;
 use crate::time::UnixMs;
 
 /// How many entries are kept.
@@ -37,12 +36,18 @@ struct Entry {
 pub(super) struct DenialLog(Mutex<VecDeque<Entry>>);
 
 impl DenialLog {
-    /// Records that the request of `context` is denied because of `object`.
-    pub(super) fn add(&self, context: &Context<'_>, reason: &'static str, object: &[u8], username: &[u8]) {
+    /// Records that a request was denied because of `object`. `context` is where it stood, and `client_info` the line of its
+    /// client in CLIENT LIST.
+    pub(super) fn add(
+        &self,
+        (reason, object): (&'static str, &[u8]),
+        context: &'static str,
+        (username, client_info): (&[u8], &str),
+        now: UnixMs,
+    ) {
         let shortened = |text: &[u8]| text[..text.len().min(TEXT_BYTES_MAX)].to_vec();
-        let (now, place) = (context.now, if context.state.transaction.is_some() { "multi" } else { "toplevel" });
-        let event = Event { reason, context: place, object: shortened(object), username: shortened(username) };
-        let client_info = shortened(context.client.line(now).as_bytes());
+        let event = Event { reason, context, object: shortened(object), username: shortened(username) };
+        let client_info = shortened(client_info.as_bytes());
         let mut entries = self.0.lock();
         let equal = entries.iter().position(|entry| entry.event == event && now.0 <= entry.last_at.0 + GROUPING_MS);
         let count = equal.and_then(|position| entries.remove(position)).map_or(1, |entry| entry.count + 1);

@@ -15,6 +15,7 @@ mod permissions;
 mod replication;
 mod rule;
 mod selector;
+mod session;
 mod shortcuts;
 pub(super) mod specs;
 #[cfg(test)]
@@ -22,22 +23,14 @@ mod tests;
 mod user;
 mod users;
 
-pub(super) use login::{Login, authenticate, check, log_out};
+pub(super) use login::Login;
 pub(super) use peers::check_claim;
 pub(crate) use peers::{PeerClaim, confirm_peer};
 pub(super) use permissions::{Denial, Permissions};
 pub(crate) use replication::replicate_users;
 pub(super) use replication::serve_peer;
+pub(super) use session::{authenticate, check, log_out};
 pub use users::{Users, UsersError};
 
 /// The user of a connection that has not named another one.
 pub(super) const DEFAULT_USER: &[u8] = b"default";
-
-impl super::Server {
-    /// The users that this node knows.
-    #[inline]
-    #[must_use]
-    pub fn users(&self) -> &std::sync::Arc<Users> {
-        &self.runtime_config.users
-    }
-}

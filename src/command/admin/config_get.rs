@@ -1,4 +1,4 @@
-//! CONFIG GET, CONFIG RESETSTAT, TIME, and the options of FLUSHALL.
+//! CONFIG GET, CONFIG RESETSTAT and TIME.
 //!
 //! Clients and benchmarks read a few settings when they start. These settings exist under their Redis names, with the
 //! values that apply to this node. ringkv's own settings follow, under their names in cluster.toml, with dashes.
@@ -13,7 +13,6 @@ use crate::codec::reply;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::glob::{self, Case};
-use crate::command::key::databases;
 use crate::command::server::Server;
 use crate::time::UnixMs;
 use crate::value::limits;
@@ -57,19 +56,6 @@ pub(crate) fn write_time(now: UnixMs, out: &mut Vec<u8>) {
     reply::array(out, 2);
     reply::bulk(out, seconds.to_string().as_bytes());
     reply::bulk(out, (milliseconds * 1000).to_string().as_bytes());
-}
-
-/// FLUSHALL and FLUSHDB. ASYNC and SYNC are accepted and make no difference: the keys are gone when the reply is sent,
-/// and their memory is freed in the background.
-pub(crate) fn flush(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let options: Vec<&[u8]> = context.request.args().skip(1).take(2).collect();
-    match options.as_slice() {
-        [] => {}
-        [mode] if mode.eq_ignore_ascii_case(b"async") || mode.eq_ignore_ascii_case(b"sync") => {}
-        _ => return Err(CommandError::Syntax),
-    }
-    let is_all = context.request.arg(0).eq_ignore_ascii_case(b"flushall");
-    Ok(if is_all { databases::flush_all() } else { context.flush_database() })
 }
 
 /// The name under which a setting is shown if it matches one of `patterns`. A pattern that is the plain name, in any

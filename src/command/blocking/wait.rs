@@ -6,8 +6,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::codec::reply;
@@ -19,45 +17,13 @@ use crate::coordinator::Outcome;
 use crate::ring::{NodeNumber, Slot};
 use crate::topology::Quorum;
 
+use super::clients::{Mailbox, Unblock};
 use super::command::{BlockingCommand, is_nil, strings_of};
 use super::messages::{Message, send};
 use super::queues::WaiterId;
 
 /// The pause after a client was woken in vain, so that a replica that is behind does not keep it busy.
 const PAUSE: Duration = Duration::from_millis(1);
-
-/// How CLIENT UNBLOCK ends a wait.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::command) enum Unblock {
-    Timeout,
-    Error,
-}
-
-/// What others tell a blocked client.
-#[derive(Debug, Default)]
-pub(super) struct Mailbox {
-    began: u64,
-    /// The keys for which it was woken.
-    woken_for: Mutex<Vec<Bytes>>,
-    unblocked: Mutex<Option<Unblock>>,
-    arrived: Notify,
-}
-
-impl Mailbox {
-    /// Wakes the client, unless the wait that `began` then is over.
-    pub(super) fn wake(&self, began: u64, key: &Bytes) {
-        let mut keys = self.woken_for.lock();
-        if began == self.began && !keys.contains(key) {
-            keys.push(key.clone());
-            self.arrived.notify_one();
-        }
-    }
-
-    pub(super) fn unblock(&self, how: Unblock) {
-        *self.unblocked.lock() = Some(how);
-        self.arrived.notify_one();
-    }
-}
 
 /// A client's entries in wait queues, which are removed when this is dropped.
 struct Registration<'a> {

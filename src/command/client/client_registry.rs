@@ -13,7 +13,7 @@ use crate::command::acl::DEFAULT_USER;
 use crate::command::blocking::Blocked;
 use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
-use crate::command::pubsub::SubscriptionCounts;
+use crate::command::pubsub::subscriber::SubscriptionCounts;
 use crate::database::Database;
 use crate::ring::NodeNumber;
 use crate::time::{LastClockStep, UnixMs};

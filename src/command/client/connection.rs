@@ -19,8 +19,7 @@ use crate::command::integer::parse_i64;
 use crate::command::pubsub;
 use crate::database::Database;
 
-use super::control::ReplyMode;
-use super::state::SessionState;
+use super::state::{ReplyMode, SessionState};
 use super::{client_commands, monitor};
 
 /// The Redis version that ringkv claims to be. Some clients choose their commands by it.

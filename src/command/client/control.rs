@@ -13,20 +13,7 @@ use crate::command::pubsub;
 use crate::topology::Quorum;
 
 use super::pause::PauseScope;
-
-/// Which replies a client gets.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum ReplyMode {
-    /// All.
-    #[default]
-    On,
-    /// All but the reply to the next command.
-    SkipNext,
-    /// All but the reply to the current command.
-    Skipping,
-    /// None.
-    Off,
-}
+use super::state::ReplyMode;
 
 /// CLIENT REPLY: begins a new batch, because the replies of a batch are either all sent or all dropped.
 pub(crate) fn reply_mode(context: &mut Context<'_>) -> Result<Flow, CommandError> {

@@ -10,3 +10,4 @@ pub(super) mod pause;
 pub(super) mod specs;
 pub(super) mod state;
 pub(super) mod tracking;
+pub(super) mod tracking_options;

@@ -10,6 +10,7 @@ use crate::codec::Request;
 use crate::command::catalog::spec::{CommandSpec, Flags};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
+use crate::command::key::qualify::unqualified;
 use crate::command::metrics::redact_arg;
 use crate::command::server::Server;
 
@@ -52,7 +53,7 @@ pub(crate) fn broadcast(server: &Server, client: &Client, spec: &CommandSpec, re
     if !(spec.flags.contains(Flags::ADMIN) || spec.is_internal()) {
         let now_micros = server.store.replica.wall.now_micros();
         let origin = format!("{} {}", client.info().database.number(), client.address);
-        let sent = crate::command::key::databases::unqualified(spec, request);
+        let sent = unqualified(spec, request);
         server.metrics.monitors.publish(&line(now_micros, &origin, spec, &sent.first()));
     }
 }

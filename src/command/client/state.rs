@@ -6,15 +6,14 @@ use crate::codec::Protocol;
 use crate::command::acl::{Login, PeerClaim};
 use crate::command::catalog::spec::CommandId;
 use crate::command::metrics::MonitorFeed;
-use crate::command::pubsub::Subscriber;
+use crate::command::pubsub::subscriber::Subscriber;
 use crate::command::server::Server;
-use crate::command::transaction::{Transaction, Watch};
+use crate::command::transaction::Watch;
+use crate::command::transaction::state::Transaction;
 use crate::database::Database;
 use crate::peer::{ConnectionValues, HandshakeResponder};
 use crate::ring::NodeNumber;
 use crate::topology::Quorum;
-
-use super::control::ReplyMode;
 
 /// The state that a session keeps between commands. What other clients may see is in `ClientInfo`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -115,4 +114,18 @@ impl SessionState {
 pub(crate) struct SyncOptions {
     pub(crate) knows_marks: bool,
     pub(crate) wants_file_only: bool,
+}
+
+/// Which replies a client gets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum ReplyMode {
+    /// All.
+    #[default]
+    On,
+    /// All but the reply to the next command.
+    SkipNext,
+    /// All but the reply to the current command.
+    Skipping,
+    /// None.
+    Off,
 }

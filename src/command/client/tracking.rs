@@ -3,7 +3,6 @@
 //! A tracking client is a subscriber, perhaps without subscriptions, so its commands take the dispatcher's restricted
 //! path and those of others cost nothing more.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,34 +19,10 @@ use crate::command::server::Server;
 use crate::pubsub::{Tracker, Tracking};
 
 use super::state::SessionState;
+use super::tracking_options::{Mode, TrackingOptions};
 
 /// The most prefixes of one client. Each write is compared with all.
 const PREFIXES_MAX: usize = 1024;
-
-/// The options of a client that tracks keys.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct TrackingOptions {
-    mode: Mode,
-    no_loop: bool,
-    redirect: Option<u64>,
-    prefixes: BTreeSet<Bytes>,
-    /// Whether CLIENT CACHING has made an exception for the next command.
-    has_exception: bool,
-}
-
-/// Which keys are tracked.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Mode {
-    /// All that the client reads.
-    #[default]
-    Reads,
-    /// Those that it reads after CLIENT CACHING YES.
-    OptIn,
-    /// Those that it reads, except after CLIENT CACHING NO.
-    OptOut,
-    /// All that have one of its prefixes.
-    Broadcast,
-}
 
 impl SessionState {
     pub(crate) fn tracking(&mut self) -> Option<&mut TrackingOptions> {

@@ -2,7 +2,7 @@
 
 use crate::codec::reply;
 use crate::command::errors::CommandError;
-use crate::command::key::scan::{COUNT_DEFAULT, parse_cursor};
+use crate::command::key::cursor::{COUNT_DEFAULT, parse_cursor};
 use crate::glob::{self, Case};
 
 use super::arguments::{integer, is};

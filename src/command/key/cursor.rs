@@ -53,6 +53,22 @@ impl CursorFormat {
     }
 }
 
+/// The COUNT of a SCAN that does not give one, as in Redis.
+pub(crate) const COUNT_DEFAULT: usize = 10;
+
+/// Parses a cursor with C's `strtoul` rules, as Redis does: an empty cursor is 0, and a negative one is far behind the
+/// last key.
+pub(crate) fn parse_cursor(text: &[u8]) -> Option<u64> {
+    let (is_negative, digits) = match text {
+        [] => return Some(0),
+        [b'-', digits @ ..] => (true, digits),
+        [b'+', digits @ ..] | digits => (false, digits),
+    };
+    let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
+    let number: u64 = std::str::from_utf8(digits).ok().filter(|_| is_number)?.parse().ok()?;
+    Some(if is_negative { number.wrapping_neg() } else { number })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,23 +1,20 @@
-//! Databases: SELECT, MOVE and FLUSHDB, and the step that turns the names in a request into keys.
-//!
-//! That step comes before all else, so no handler knows of databases: see [`crate::database`].
+//! Databases: SELECT, MOVE, FLUSHDB and FLUSHALL.
 
 use bytes::Bytes;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::codec::{Request, Requests, reply};
-use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::catalog::spec::CommandSpec;
 use crate::command::client::state::SessionState;
 use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
-use crate::command::integer::parse_i64;
 use crate::command::server::Server;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError, ScanRange};
-use crate::database::{Database, name_of};
+use crate::database::Database;
 use crate::ring::Slot;
 
-use super::updates::moves::parse_copy_options;
+use super::qualify::{parse_database, qualify};
 
 /// How many keys FLUSHDB looks at, and deletes at most, before other clients are served.
 const FLUSH_BATCH: usize = 1024;
@@ -39,42 +36,6 @@ impl SessionState {
     }
 }
 
-/// A command with keys of `database` in place of names; `None` if these are the same.
-pub(crate) fn qualify(database: Database, spec: &CommandSpec, args: &[&[u8]]) -> Option<Requests> {
-    if spec.is_internal() || spec.keys.is_some_and(|keys| !keys.are_keys()) {
-        return None;
-    }
-    let mut prefixes: SmallVec<[Option<[u8; 8]>; 8]> = smallvec![None; args.len()];
-    for (position, _) in spec.keys_with_access(args) {
-        prefixes[position] = database.prefix_for(args[position]);
-    }
-    if spec.id == CommandId::Copy
-        && let Ok((_, Some(destination))) = parse_copy_options(args[3..].iter().copied())
-    {
-        prefixes[2] = destination.prefix_for(args[2]);
-    }
-    let words = prefixes.iter().zip(args).map(|(prefix, &word)| [prefix.as_slice().as_flattened(), word]);
-    let bytes = || words.clone().flatten().map(<[u8]>::len).sum();
-    prefixes.iter().any(Option::is_some).then(|| Requests::of_pieces(words.clone(), bytes()))
-}
-
-/// The words of a request as its client has sent them, after [`qualify`].
-pub(crate) fn unqualified(spec: &CommandSpec, request: &Request<'_>) -> Requests {
-    let mut args: Vec<&[u8]> = request.args().collect();
-    let positions: Vec<usize> = spec.keys_with_access(&args).map(|(position, _)| position).collect();
-    for position in positions {
-        args[position] = name_of(request.arg(position));
-    }
-    Requests::of_pieces(args.iter().map(|&word| [&[][..], word]), request.frame_len())
-}
-
-/// Reads the number of a database.
-pub(crate) fn parse_database(word: &[u8]) -> Result<Database, CommandError> {
-    let number = parse_i64(word).ok_or(CommandError::NotAnInteger)?;
-    let number = i32::try_from(number).map_err(|_| CommandError::NotAnInt32)?;
-    u8::try_from(number).ok().and_then(Database::new).ok_or(CommandError::DatabaseOutOfRange)
-}
-
 /// Checks that this node and the cluster have `database`, which is about to be used.
 pub(crate) fn admit(server: &Server, database: Database) -> Result<Database, CommandError> {
     if usize::from(database.number()) >= server.runtime_config.databases() {
@@ -91,16 +52,11 @@ impl Context<'_> {
         Ok(self.ok())
     }
 
-    pub(crate) fn set_database(&mut self, database: Database) {
-        (self.state.database, self.state.may_qualify) = (database, true);
-        self.client.update_info(|info| info.database = database);
-    }
-
     /// FLUSHDB, whose options were checked.
     pub(crate) fn flush_database(&self) -> Flow {
         let database = self.state.database;
         Flow::defer(move |DeferredContext { server, batch, .. }| {
-            Box::pin(async move { flush(&server.store, database).await.map(|()| reply::ok(&mut batch.out)) })
+            Box::pin(async move { delete_database(&server.store, database).await.map(|()| reply::ok(&mut batch.out)) })
         })
     }
 }
@@ -113,7 +69,7 @@ pub(crate) fn flush_all() -> Flow {
 }
 
 /// Deletes the keys of a database: by a flush marker if it is the only one in use, and otherwise one by one.
-async fn flush(store: &ConsistentHashingKvStore, database: Database) -> Result<(), QuorumError> {
+async fn delete_database(store: &ConsistentHashingKvStore, database: Database) -> Result<(), QuorumError> {
     if database == Database::DEFAULT && store.flush_only_database().await? {
         return Ok(());
     }
@@ -148,4 +104,17 @@ fn partly_flushed(store: &ConsistentHashingKvStore, error: &QuorumError) -> Quor
 pub(crate) fn serve_move(context: &mut Context<'_>, spec: &CommandSpec) -> Result<Flow, CommandError> {
     admit(context.server, parse_database(context.request.arg(2))?)?;
     context.update(spec).expect("MOVE has a handler")
+}
+
+/// FLUSHALL and FLUSHDB. ASYNC and SYNC are accepted and make no difference: the keys are gone when the reply is sent,
+/// and their memory is freed in the background.
+pub(crate) fn flush(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let options: Vec<&[u8]> = context.request.args().skip(1).take(2).collect();
+    match options.as_slice() {
+        [] => {}
+        [mode] if mode.eq_ignore_ascii_case(b"async") || mode.eq_ignore_ascii_case(b"sync") => {}
+        _ => return Err(CommandError::Syntax),
+    }
+    let is_all = context.request.arg(0).eq_ignore_ascii_case(b"flushall");
+    Ok(if is_all { flush_all() } else { context.flush_database() })
 }

@@ -5,6 +5,7 @@ pub(super) mod databases;
 pub mod expiry;
 pub(super) mod keyspace;
 pub(super) mod objects;
+pub(super) mod qualify;
 pub(super) mod read_query;
 pub(super) mod rename;
 pub(super) mod scan;

@@ -10,22 +10,7 @@ use crate::codec::reply;
 use crate::command::catalog::table;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::command::integer::parse_i64;
 use crate::ring::Slot;
-
-use super::read_query::ReadQuery;
-
-/// The longest string that Redis stores in one allocation with its header.
-const EMBEDDED_BYTES_MAX: usize = 44;
-
-/// The encoding that Redis would choose for this value.
-pub(crate) fn encoding(value: &[u8]) -> &'static str {
-    match value.len() {
-        _ if parse_i64(value).is_some() => "int",
-        0..=EMBEDDED_BYTES_MAX => "embstr",
-        _ => "raw",
-    }
-}
 
 /// OBJECT FREQ key: the counter of this node's copy, which the command leaves as it is; 0 if only other nodes have one.
 #[inline(never)]
@@ -52,18 +37,6 @@ pub(crate) fn frequency(context: &mut Context<'_>) -> Result<Flow, CommandError>
         }
         out
     }))
-}
-
-/// MEMORY USAGE key [SAMPLES count]. A string needs no sampling.
-pub(crate) fn memory_usage(args: &[&[u8]]) -> Result<ReadQuery, CommandError> {
-    let mut options = args[3..].iter();
-    while let Some(option) = options.next() {
-        let count = options.next().filter(|_| option.eq_ignore_ascii_case(b"SAMPLES")).ok_or(CommandError::Syntax)?;
-        if parse_i64(count).ok_or(CommandError::NotAnInteger)? < 0 {
-            return Err(CommandError::Syntax);
-        }
-    }
-    Ok(ReadQuery::Footprint { key_bytes: args[2].len() })
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::catalog::table;
 use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
-use crate::command::integer::saturating_i64;
+use crate::command::integer::{parse_i64, saturating_i64};
 use crate::command::string::value_query::{self, ValueQuery};
 use crate::coordinator::UpdateContext;
 use crate::peer::{ReadRecord, ReadValue, Summary};
@@ -13,8 +13,6 @@ use crate::rdb;
 use crate::store::{Lookup, Record};
 use crate::time::UnixMs;
 use crate::value::{Kind, ValueRef};
-
-use super::objects;
 
 /// What a command reads from a key's record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,7 +88,7 @@ impl ReadQuery {
             Id::ObjectFreq => Self::Frequency,
             Id::ObjectIdleTime => Self::IdleTime,
             Id::ObjectRefCount => Self::References,
-            Id::MemoryUsage => objects::memory_usage(args)?,
+            Id::MemoryUsage => memory_usage(args)?,
             _ => return Ok(None),
         }))
     }
@@ -159,7 +157,7 @@ pub(crate) fn write_reply(
         (ReadQuery::Part(part), Some(string)) => part.write_reply(Some(string), out),
         (ReadQuery::Payload, _) => reply::bulk(out, &rdb::dump(value)),
         (ReadQuery::Encoding, string) => {
-            let encoding = value.encoding().unwrap_or_else(|| objects::encoding(string.unwrap_or_default()));
+            let encoding = value.encoding().unwrap_or_else(|| encoding(string.unwrap_or_default()));
             reply::bulk(out, encoding.as_bytes());
         }
         _ => write_metadata(query, Summary { kind: value.kind(), bytes: value.byte_len() }, expires_at, protocol, out),
@@ -189,4 +187,28 @@ fn write_metadata(query: ReadQuery, value: Summary, expires_at: Option<UnixMs>, 
             reply::error(out, &CommandError::WrongType.to_string());
         }
     }
+}
+
+/// The longest string that Redis stores in one allocation with its header.
+const EMBEDDED_BYTES_MAX: usize = 44;
+
+/// The encoding that Redis would choose for this value.
+pub(crate) fn encoding(value: &[u8]) -> &'static str {
+    match value.len() {
+        _ if parse_i64(value).is_some() => "int",
+        0..=EMBEDDED_BYTES_MAX => "embstr",
+        _ => "raw",
+    }
+}
+
+/// MEMORY USAGE key [SAMPLES count]. A string needs no sampling.
+pub(crate) fn memory_usage(args: &[&[u8]]) -> Result<ReadQuery, CommandError> {
+    let mut options = args[3..].iter();
+    while let Some(option) = options.next() {
+        let count = options.next().filter(|_| option.eq_ignore_ascii_case(b"SAMPLES")).ok_or(CommandError::Syntax)?;
+        if parse_i64(count).ok_or(CommandError::NotAnInteger)? < 0 {
+            return Err(CommandError::Syntax);
+        }
+    }
+    Ok(ReadQuery::Footprint { key_bytes: args[2].len() })
 }

@@ -10,28 +10,10 @@ use tokio::time::Instant;
 
 use crate::codec::reply;
 use crate::command::batch::RequestBatch;
-use crate::command::context::{Context, Flow};
+use crate::command::context::{Context, Flow, WaitRequest};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::server::Server;
-
-/// The arguments of a WAIT.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct WaitRequest {
-    /// How many other replicas are enough.
-    replicas: u64,
-    /// `None` waits forever.
-    timeout: Option<Duration>,
-    /// For WAITAOF, which counts disks: whether this node's own is needed.
-    local_disk: Option<bool>,
-}
-
-impl WaitRequest {
-    /// The same without waiting: the reply is the number of replicas at the moment.
-    pub(crate) fn at_once(self) -> Self {
-        Self { replicas: 0, local_disk: self.local_disk.map(|_| false), ..self }
-    }
-}
 
 /// WAIT numreplicas timeout.
 pub(crate) fn parse(context: &mut Context<'_>) -> Result<Flow, CommandError> {

@@ -9,6 +9,7 @@
 //! the client waited for, without the network round trip.
 
 mod batch_timer;
+mod counters;
 mod errors;
 mod histogram;
 mod lookups;
@@ -21,11 +22,10 @@ mod statistics;
 use std::time::Duration;
 
 use super::catalog::spec::CommandId;
-use super::server::Statistics;
 
 pub(crate) use batch_timer::BatchTimer;
-pub(crate) use errors::ErrorCounts;
-pub(crate) use errors::error_code;
+pub use counters::Statistics;
+pub(crate) use errors::{ErrorCounts, error_code};
 pub(crate) use histogram::Histogram;
 pub(crate) use lookups::Lookups;
 pub(crate) use monitors::{MonitorFeed, Monitors};

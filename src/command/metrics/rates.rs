@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::command::server::Statistics;
+use super::Statistics;
 
 /// Samples that the mean is taken over.
 const SAMPLES: usize = 16;

@@ -5,94 +5,32 @@
 //! one has to come before a reply (the client publishes to itself, or unsubscribes), the feed is emptied into the
 //! replies first. Confirmations and messages also reach a client that has switched off its replies, as in Redis.
 
+mod query;
 pub(super) mod specs;
+pub(super) mod subscriber;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::codec::{LARGE_BULK_BYTES, Protocol, reply};
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::pubsub::{INVALIDATION_CHANNEL, Message, MessageFeed, NameFilter, SubscriptionKind, SubscriptionQuery};
+use crate::pubsub::{INVALIDATION_CHANNEL, Message, MessageFeed, SubscriptionKind};
 
 use super::batch::recent_updates::UpdatedSlots;
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::client::client_registry::Client;
-use super::client::control::ReplyMode;
-use super::client::state::SessionState;
-use super::client::tracking::TrackingOptions;
+use super::client::state::{ReplyMode, SessionState};
 use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
 use super::errors::CommandError;
 use super::server::Server;
 
+use query::{PubSubQuery, ask_all_nodes, channels, subscriber_counts};
+use subscriber::{Subscriber, SubscriptionCounts};
+
 /// How many names a client subscribes to or unsubscribes from before other clients are served.
 const NAMES_PER_BATCH: usize = 1024;
-
-/// What a client is subscribed to, and the messages for it. Kept until the connection ends or is reset.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Subscriber {
-    pub(crate) feed: Arc<MessageFeed>,
-    channels: BTreeSet<Bytes>,
-    patterns: BTreeSet<Bytes>,
-    shard_channels: BTreeSet<Bytes>,
-    /// Set while it tracks keys.
-    pub(super) tracking: Option<TrackingOptions>,
-}
-
-/// To how many names of each kind a client is subscribed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct SubscriptionCounts {
-    /// Channels.
-    pub channels: usize,
-    /// Patterns.
-    pub patterns: usize,
-    /// Shard channels.
-    pub shard_channels: usize,
-}
-
-impl SubscriptionCounts {
-    /// Whether there is any subscription.
-    #[must_use]
-    pub fn any(self) -> bool {
-        self.channels + self.patterns + self.shard_channels > 0
-    }
-}
-
-impl Subscriber {
-    fn new(feed: Arc<MessageFeed>) -> Self {
-        Self {
-            feed,
-            channels: BTreeSet::new(),
-            patterns: BTreeSet::new(),
-            shard_channels: BTreeSet::new(),
-            tracking: None,
-        }
-    }
-
-    fn names(&mut self, kind: SubscriptionKind) -> &mut BTreeSet<Bytes> {
-        match kind {
-            SubscriptionKind::Channel => &mut self.channels,
-            SubscriptionKind::Pattern => &mut self.patterns,
-            SubscriptionKind::ShardChannel => &mut self.shard_channels,
-        }
-    }
-
-    /// Each name that it is subscribed to, and whether that is a pattern.
-    pub(super) fn subscriptions(&self) -> impl Iterator<Item = (&Bytes, bool)> {
-        let channels = self.channels.iter().chain(&self.shard_channels).map(|name| (name, false));
-        channels.chain(self.patterns.iter().map(|name| (name, true)))
-    }
-
-    fn counts(&self) -> SubscriptionCounts {
-        SubscriptionCounts {
-            channels: self.channels.len(),
-            patterns: self.patterns.len(),
-            shard_channels: self.shard_channels.len(),
-        }
-    }
-}
 
 /// A message that waits for the updates before it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -102,17 +40,6 @@ pub(crate) struct PublishRequest {
     payload: Bytes,
     /// The slots of these updates.
     updated: UpdatedSlots,
-}
-
-/// What PUBSUB asks for.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum PubSubQuery {
-    /// CHANNELS and SHARDCHANNELS: the names that have subscribers, if there is a pattern only those that match.
-    Names(SubscriptionKind, Option<Bytes>),
-    /// NUMSUB and SHARDNUMSUB: the numbers of subscribers of these.
-    Counts(SubscriptionKind, Vec<Bytes>),
-    /// NUMPAT: the number of patterns that have subscribers.
-    PatternCount,
 }
 
 /// Serves all of these commands.
@@ -361,73 +288,6 @@ pub(super) async fn publish_after_updates(
         append_messages(subscriber, out);
     }
     reply::integer(out, count.cast_signed());
-}
-
-/// PUBSUB CHANNELS and SHARDCHANNELS.
-fn channels(context: &Context<'_>, kind: SubscriptionKind, name: &'static str) -> Result<Flow, CommandError> {
-    let pattern = match context.request.len() {
-        2 => None,
-        3 => Some(context.request.bytes(2)),
-        _ => return Err(CommandError::SubcommandArguments { name, container: "PUBSUB" }),
-    };
-    Ok(ask_all_nodes(PubSubQuery::Names(kind, pattern)))
-}
-
-/// PUBSUB NUMSUB and SHARDNUMSUB.
-fn subscriber_counts(context: &Context<'_>, kind: SubscriptionKind) -> Flow {
-    let names = (2..context.request.len()).map(|index| context.request.bytes(index)).collect();
-    ask_all_nodes(PubSubQuery::Counts(kind, names))
-}
-
-/// Serves PUBSUB.
-///
-/// # Errors
-/// [`CommandError::TooManyChannels`] if a node has too many names that match.
-pub(super) async fn serve_query(
-    store: &ConsistentHashingKvStore,
-    query: &PubSubQuery,
-    out: &mut Vec<u8>,
-) -> Result<(), CommandError> {
-    let (kind, filter) = match query {
-        PubSubQuery::Names(kind, Some(pattern)) => (*kind, NameFilter::Matching(pattern)),
-        PubSubQuery::Names(kind, None) => (*kind, NameFilter::Any),
-        PubSubQuery::Counts(kind, names) => {
-            // A name may be given several times.
-            let distinct: BTreeSet<&[u8]> = names.iter().map(|name| &**name).collect();
-            (*kind, NameFilter::Names(distinct.into_iter().collect()))
-        }
-        PubSubQuery::PatternCount => (SubscriptionKind::Pattern, NameFilter::Any),
-    };
-    let found = store.find_subscriptions(SubscriptionQuery { kind, filter }).await;
-    let found = found.map_err(CommandError::TooManyChannels)?;
-    match query {
-        PubSubQuery::Names(..) => {
-            reply::array(out, found.len());
-            for name in found.keys() {
-                reply::bulk(out, name);
-            }
-        }
-        PubSubQuery::Counts(_, names) => {
-            reply::array(out, 2 * names.len());
-            for name in names {
-                reply::bulk(out, name);
-                reply::integer(out, found.get(name).map_or(0, |count| count.cast_signed()));
-            }
-        }
-        PubSubQuery::PatternCount => reply::integer(out, i64::try_from(found.len()).unwrap_or(i64::MAX)),
-    }
-    Ok(())
-}
-
-fn ask_all_nodes(query: PubSubQuery) -> Flow {
-    Flow::defer(move |DeferredContext { server, batch, .. }| {
-        Box::pin(async move {
-            if let Err(error) = serve_query(&server.store, &query, &mut batch.out).await {
-                reply::error(&mut batch.out, &error.to_string());
-            }
-            Ok(())
-        })
-    })
 }
 
 #[cfg(test)]

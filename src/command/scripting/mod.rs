@@ -32,7 +32,7 @@ use super::deferred::DeferredContext;
 use super::errors::CommandError;
 use super::integer::parse_i64;
 use super::server::Server;
-use super::transaction::check_nodes;
+use super::updates::check_nodes;
 
 pub(super) use run::{apply, declared_keys, execute, parse_update};
 

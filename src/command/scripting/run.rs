@@ -15,7 +15,7 @@ use crate::command::admin::persistence::limits::OUT_OF_MEMORY;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
-use crate::command::key::databases;
+use crate::command::key::qualify;
 use crate::command::transaction::context::{MissingKeys, TransactionContext};
 use crate::command::updates;
 use crate::coordinator::{UpdateCommand, UpdateContext};
@@ -163,7 +163,7 @@ impl ScriptHost<'_, '_> {
 impl CommandHost for ScriptHost<'_, '_> {
     fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) -> Result<(), Stop> {
         let spec = table::resolve(args.iter().copied()).ok();
-        let qualified = spec.and_then(|spec| databases::qualify(self.database, spec, args));
+        let qualified = spec.and_then(|spec| qualify::qualify(self.database, spec, args));
         let qualified: Option<Vec<&[u8]>> = qualified.as_ref().map(|requests| requests.first().args().collect());
         let args = qualified.as_deref().unwrap_or(args);
         match self.refusal(args) {
@@ -174,7 +174,7 @@ impl CommandHost for ScriptHost<'_, '_> {
             }
         }
         let result = match spec.map(|spec| spec.id) {
-            Some(CommandId::Select) => databases::parse_database(args[1]).map(|database| {
+            Some(CommandId::Select) => qualify::parse_database(args[1]).map(|database| {
                 self.database = database;
                 reply::ok(out);
             }),

@@ -35,6 +35,8 @@ use crate::store::Record;
 use crate::time::UnixMs;
 use crate::version::Version;
 
+use super::queue::is_executable;
+
 /// How long the scripts of an update may run on a thread that serves clients, and on any other.
 const QUICK_RUN_MAX: Duration = Duration::from_millis(5);
 const SLOW_RUN_MAX: Duration = Duration::from_secs(1);
@@ -104,14 +106,6 @@ impl WorkingCopy<'_> {
         let is_absent = self.before().is_none() && self.current(now).is_none();
         self.change.filter(|_| !is_absent)
     }
-}
-
-/// Whether [`TransactionContext::execute`] carries out this command: all on keys that the client names, and those that
-/// need neither keys nor the node.
-pub(in crate::command) fn is_executable(spec: &CommandSpec) -> bool {
-    let needs_nothing = matches!(spec.id, CommandId::Ping | CommandId::Echo | CommandId::Time);
-    let has_keys = spec.keys.is_some_and(|keys| keys.are_keys());
-    !spec.is_internal() && spec.id != CommandId::Watch && (has_keys || needs_nothing)
 }
 
 impl<'a> TransactionContext<'a> {

@@ -10,109 +10,35 @@ mod queue;
 mod replies;
 mod run;
 pub(super) mod specs;
+pub(super) mod state;
 mod watch;
 mod words;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
 use crate::codec::reply;
-use crate::database::Database;
-use crate::peer::Feature;
 use crate::ring::Slot;
 
 use super::admin::persistence::limits::OUT_OF_MEMORY;
-use super::catalog::spec::{CommandId, CommandSpec, Flags};
+use super::catalog::spec::Flags;
 use super::catalog::table;
-use super::client::connection::requires_auth_for;
-use super::client::monitor;
 use super::client::state::SessionState;
 use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
 use super::errors::CommandError;
-use super::key::databases;
 use super::server::Server;
-use super::{acl, pubsub, updates};
-
-use queue::QueuedCommands;
+use super::updates::{self, check_nodes};
 
 use run::{Execution, ScriptedExecution, run, run_scripted};
-pub(super) use watch::Watch;
+use state::{KeySlots, Transaction};
 use watch::watch;
+
+pub(super) use queue::is_in_update;
+pub(super) use watch::Watch;
 pub(super) use words::{apply, parse_update};
 
 /// After so many commands at once, other clients are served.
 const COMMANDS_PER_BATCH_MAX: usize = 1024;
-
-/// A transaction between MULTI and EXEC.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Transaction {
-    queue: QueuedCommands,
-    slots: KeySlots,
-    /// The database that the commands so far leave selected.
-    database: Database,
-    /// Whether a command was refused, so that EXEC does nothing.
-    has_failed: bool,
-}
-
-/// Which slots the keys of a transaction have.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum KeySlots {
-    #[default]
-    None,
-    One(Slot),
-    Several,
-}
-
-impl KeySlots {
-    fn with(self, slot: Slot) -> Self {
-        match self {
-            Self::None => Self::One(slot),
-            Self::One(known) if known == slot => self,
-            Self::One(_) | Self::Several => Self::Several,
-        }
-    }
-}
-
-impl Transaction {
-    /// The database of the next command, if its names become keys now. The others are dispatched again by EXEC.
-    pub(super) fn database_of(&self, spec: &CommandSpec) -> Option<Database> {
-        queue::is_in_update(spec).then_some(self.database)
-    }
-
-    /// Notes that a command was refused. The others are not needed any more.
-    #[cold]
-    pub(super) fn fail(&mut self) {
-        *self = Self { has_failed: true, ..Self::default() };
-    }
-
-    /// The words of each queued command.
-    pub(super) fn commands(&self) -> impl Iterator<Item = Vec<&[u8]>> {
-        self.queue.iter()
-    }
-
-    /// Fails unless each queued command still `is_allowed`.
-    pub(super) fn fail_unless(&mut self, is_allowed: impl Fn(&[&[u8]]) -> bool) {
-        if !self.queue.iter().all(|args| is_allowed(&args)) {
-            self.fail();
-        }
-    }
-
-    /// Copies what is queued out of the buffers in which it has arrived, before the client is waited for.
-    #[cold]
-    pub(super) fn detach(&mut self) {
-        self.queue.detach();
-    }
-}
-
-/// What happens to a command before it is served, if the connection has not authenticated or has sent MULTI.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Admission {
-    /// It is served now.
-    Serve,
-    /// It was queued, and the reply is `QUEUED`.
-    Queued,
-}
 
 impl SessionState {
     /// Notes that a command was refused with `error`. EXEC itself ends the transaction then, and replies with the error
@@ -131,62 +57,6 @@ impl SessionState {
 }
 
 impl Context<'_> {
-    /// Queues the command if the connection has sent MULTI.
-    ///
-    /// # Errors
-    /// The connection has to authenticate first, or the command is not allowed to its user, in a transaction or to a
-    /// subscriber.
-    pub(super) fn admit(&mut self, spec: &'static CommandSpec) -> Result<Admission, CommandError> {
-        use CommandId as Id;
-        if requires_auth_for(self.state, spec) {
-            return Err(match spec.id {
-                CommandId::Exec => CommandError::ExecWithoutAuthentication,
-                _ => CommandError::AuthenticationRequired,
-            });
-        }
-        acl::check(self, spec)?;
-        pubsub::check_allowed(self.state, spec)?;
-        if self.batch.checks_writes {
-            super::admin::persistence::check_write(self, spec)?;
-        }
-        let Some(transaction) = &mut self.state.transaction else { return Ok(Admission::Serve) };
-        if matches!(spec.id, Id::Multi | Id::Exec | Id::Discard | Id::Watch | Id::Quit | Id::Reset) {
-            return Ok(Admission::Serve);
-        }
-        if spec.is_internal() {
-            return Err(CommandError::HandshakeRequired(spec.name));
-        }
-        // Without the reply to one of them, a client could not tell the replies of a transaction apart.
-        if spec.flags.contains(Flags::NO_MULTI) || spec.id == Id::ClientReply {
-            return Err(CommandError::NotInTransaction);
-        }
-        if !transaction.has_failed {
-            transaction.queue.push(spec, self.request, transaction.database)?;
-            // If SELECT is going to fail, the database stays.
-            if spec.id == Id::Select
-                && let Ok(database) = databases::parse_database(self.request.arg(1))
-                    .and_then(|database| databases::admit(self.server, database))
-            {
-                transaction.database = database;
-            }
-            let args: SmallVec<[&[u8]; 8]> = self.request.args().collect();
-            for argument in spec.key_positions(&args).into_iter().filter(|_| queue::is_in_update(spec)) {
-                transaction.slots = transaction.slots.with(Slot::of_key(self.request.arg(argument)));
-            }
-        }
-        // The others are counted and shown when EXEC serves them.
-        if queue::is_in_update(spec) {
-            self.batch.timer.begin(spec);
-            if self.server.metrics.monitors.any() {
-                monitor::broadcast(self.server, self.client, spec, self.request);
-            }
-        }
-        self.batch.timer.exclude_up_to(self.request.frame_len());
-        self.state.last_command = Some(spec.id);
-        reply::simple(&mut self.batch.out, "QUEUED");
-        Ok(Admission::Queued)
-    }
-
     /// MULTI.
     pub(super) fn multi(&mut self) -> Result<Flow, CommandError> {
         if self.state.transaction.is_some() {
@@ -285,14 +155,6 @@ fn lacks_memory(server: &Server, args: &[&[u8]]) -> bool {
     let is_full = |position: usize| server.store.replica.is_slot_full(Slot::of_key(args[position]));
     table::resolve(args.iter().copied())
         .is_ok_and(|spec| spec.flags.contains(Flags::DENYOOM) && spec.key_positions(args).into_iter().any(is_full))
-}
-
-/// Fails if a node of the cluster does not know transactions, because it has an earlier release.
-pub(super) fn check_nodes(server: &Server) -> Result<(), CommandError> {
-    match server.store.replica.nodes_without(Feature::Transactions).next() {
-        Some(peer) => Err(CommandError::EarlierNode(server.store.replica.topology.name(peer).to_owned())),
-        None => Ok(()),
-    }
 }
 
 #[cfg(test)]

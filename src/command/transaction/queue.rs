@@ -15,8 +15,6 @@ use crate::command::errors::CommandError;
 use crate::command::limits::{COMMANDS_MAX, QUEUE_BYTES_MAX};
 use crate::database::Database;
 
-use super::context::is_executable;
-
 /// How EXEC carries out a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Placement {
@@ -42,7 +40,7 @@ impl Placement {
 }
 
 /// Whether a command of a transaction is carried out by its update, and not as it is outside.
-pub(super) fn is_in_update(spec: &CommandSpec) -> bool {
+pub(crate) fn is_in_update(spec: &CommandSpec) -> bool {
     Placement::of(spec) == Placement::InUpdate
 }
 
@@ -192,6 +190,14 @@ impl fmt::Debug for QueuedCommands {
             .field("bytes", &self.bytes)
             .finish_non_exhaustive()
     }
+}
+
+/// Whether `TransactionContext::execute` carries out this command: all on keys that the client names, and those that
+/// need neither keys nor the node.
+pub(in crate::command) fn is_executable(spec: &CommandSpec) -> bool {
+    let needs_nothing = matches!(spec.id, CommandId::Ping | CommandId::Echo | CommandId::Time);
+    let has_keys = spec.keys.is_some_and(|keys| keys.are_keys());
+    !spec.is_internal() && spec.id != CommandId::Watch && (has_keys || needs_nothing)
 }
 
 #[cfg(test)]

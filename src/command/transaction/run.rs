@@ -18,14 +18,16 @@ use crate::command::deferred::DeferredContext;
 use crate::command::dispatch::{Invocation, dispatch};
 use crate::command::errors::CommandError;
 use crate::command::key::wait;
+use crate::command::scripting;
 use crate::command::server::Server;
-use crate::command::{scripting, updates};
+use crate::command::updates::{self, check_nodes};
 use crate::coordinator::{Outcomes, UpdateCommand};
 use crate::ring::Slot;
 
 use super::queue::{Part, QueuedCommands};
 use super::replies::split_array;
-use super::words::{WatchedKey, build_update};
+use super::watch::WatchedKey;
+use super::words::build_update;
 
 /// A transaction that EXEC has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -140,7 +142,7 @@ pub(in crate::command) async fn run(
 
 /// Carries out an update and returns its reply.
 async fn run_update(server: &Server, update: UpdateCommand, is_open: bool, batch: &mut RequestBatch) -> Bytes {
-    match super::check_nodes(server) {
+    match check_nodes(server) {
         Ok(()) if is_open => scripting::open::run(server, update, batch).await,
         Ok(()) => {
             let (replica, slots) = (&server.store.replica, (!update.keys.is_empty()).then(|| update.slots()));

@@ -21,19 +21,13 @@ use crate::ring::Slot;
 use crate::version::Version;
 
 use super::context::TransactionContext;
+use super::watch::WatchedKey;
 
 const NAME: Bytes = Bytes::from_static(b"REXEC");
 /// The version of a watched key that had no value.
 const ABSENT: Bytes = Bytes::from_static(b"-");
 /// The words before the watched keys.
 const HEADER_WORDS: usize = 2;
-
-/// A watched key, and the version that it had; `None` if it had no value.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::command) struct WatchedKey {
-    pub(super) key: Bytes,
-    pub(super) version: Option<Version>,
-}
 
 /// How the words of a transaction are divided.
 #[derive(PartialEq, Eq, Debug)]

@@ -1,6 +1,6 @@
 //! The dense encoding: six bits for each register, least significant first, so that three bytes hold four registers.
 
-use super::{REGISTERS, Registers};
+use super::registers::{REGISTERS, Registers};
 
 /// The length of all registers in this encoding.
 pub(super) const BYTES: usize = REGISTERS / 4 * 3;

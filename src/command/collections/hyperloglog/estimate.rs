@@ -3,7 +3,7 @@
 //!
 //! The order of the operations decides how they round, and so whether a count equals that of Redis.
 
-use super::{RANK_BITS, Registers};
+use super::registers::{RANK_BITS, Registers};
 
 /// The estimator's constant for many registers, 1 / (2 ln 2).
 const ALPHA: f64 = std::f64::consts::LOG2_E / 2.0;

@@ -1,6 +1,6 @@
 //! Maps an element to its register and its rank.
 
-use super::{INDEX_BITS, RANK_BITS, REGISTERS};
+use super::registers::{INDEX_BITS, RANK_BITS, REGISTERS};
 
 /// The seed is part of the format: values made with different seeds cannot be merged.
 const SEED: u64 = 0xadc8_3b19;

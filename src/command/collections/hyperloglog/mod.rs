@@ -7,6 +7,7 @@
 mod dense;
 mod estimate;
 mod hash;
+mod registers;
 mod sketch;
 mod sparse;
 #[cfg(test)]
@@ -20,26 +21,8 @@ use crate::command::integer::saturating_i64;
 use crate::command::updates::UpdateContextExt;
 use crate::coordinator::UpdateContext;
 
+use registers::{REGISTERS, Registers};
 use sketch::Sketch;
-
-/// The bits of an element's hash that choose its register.
-const INDEX_BITS: usize = 14;
-/// The other bits, which give the element's rank: the position of the lowest one that is set, counted from 1.
-const RANK_BITS: usize = 64 - INDEX_BITS;
-const REGISTERS: usize = 1 << INDEX_BITS;
-
-/// For each register, the highest rank among its elements. All are below 64.
-type Registers = [u8; REGISTERS];
-
-/// A sparse value whose runs do not add up to the number of registers.
-#[derive(PartialEq, Eq, Debug)]
-struct Corrupt;
-
-impl From<Corrupt> for CommandError {
-    fn from(_: Corrupt) -> Self {
-        Self::text("INVALIDOBJ Corrupted HLL object detected")
-    }
-}
 
 const PER_KEY: &str = "O(N), N being the number of keys";
 const SOURCES: KeySpec = KeySpec { first: 2, ..KeySpec::every(1, &["RO", "access"]) };

@@ -9,8 +9,10 @@
 
 use std::borrow::Cow;
 
-use super::{Corrupt, REGISTERS, Registers, dense, sparse};
 use crate::value::limits::SPARSE_HYPERLOGLOG_BYTES;
+
+use super::registers::{Corrupt, REGISTERS, Registers};
+use super::{dense, sparse};
 
 const ENCODING_AT: usize = 4;
 const COUNT_AT: usize = 8;

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::{Corrupt, Registers};
+use super::registers::{Corrupt, Registers};
 
 const RANK_MAX: u8 = 32;
 const NONZERO_RUN_MAX: usize = 4;

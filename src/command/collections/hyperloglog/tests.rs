@@ -1,5 +1,6 @@
 //! Tests of the encodings and the estimator. The conformance suite covers the commands.
 
+use super::registers::Corrupt;
 use super::*;
 
 fn registers_of(sketch: &Sketch<'_>) -> Result<Registers, Corrupt> {

@@ -20,6 +20,7 @@
 //!   far future in place of none.
 
 mod sequence;
+mod steps;
 
 use std::hash::BuildHasher;
 
@@ -35,7 +36,7 @@ use crate::command::updates;
 use crate::coordinator::UpdateCommand;
 use crate::ring::Slot;
 
-use super::updates::moves::parse_copy_options;
+use super::qualify::parse_copy_options;
 
 use sequence::{MoveSequence, NextStep};
 

@@ -4,13 +4,14 @@ use bytes::Bytes;
 
 use crate::codec::reply;
 use crate::command::errors::CommandError;
-use crate::command::key::updates::moves::{
-    DeleteResult, MovedValue, Overwrite, Resolution, WriteResult, delete_source, finish_destination,
-    parse_delete_result, parse_finished, parse_source, parse_write_result, read_source, write_destination,
-};
+use crate::command::key::updates::moves::MovedValue;
 use crate::coordinator::UpdateCommand;
 use crate::time::UnixMs;
 
+use super::steps::{
+    DeleteResult, Overwrite, Resolution, WriteResult, delete_source, finish_destination, parse_delete_result,
+    parse_finished, parse_source, parse_write_result, read_source, write_destination,
+};
 use super::{Move, MoveKind};
 
 /// How often a move is tried while its source keeps changing.

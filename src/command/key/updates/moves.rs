@@ -5,28 +5,25 @@
 //! deletes it. Until then the destination has a temporary expiry that no other value has (the argument `mark`), by
 //! which the steps recognise it.
 
-use bytes::{Buf, Bytes};
-use smallvec::smallvec;
+use bytes::Bytes;
 
-use crate::codec::Protocol;
 use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
-use crate::command::key::databases::parse_database;
-use crate::command::updates::{UpdateContextExt, apply_update};
-use crate::coordinator::{CurrentValue, UpdateCommand, UpdateContext};
-use crate::database::{Database, name_of};
-use crate::ring::Slot;
+use crate::command::key::qualify::{parse_copy_options, parse_database};
+use crate::command::updates::UpdateContextExt;
+use crate::coordinator::{CurrentValue, UpdateContext};
+use crate::database::name_of;
 use crate::time::UnixMs;
 use crate::value::Value;
 
 /// The word for no expiry.
 const NEVER: Bytes = Bytes::from_static(b"-");
 /// Length of the expiry that precedes the value in the reply to RHOLD.
-const EXPIRY_BYTES: usize = size_of::<u64>();
+pub(crate) const EXPIRY_BYTES: usize = size_of::<u64>();
 
 /// Set in that expiry if the value is an encoded collection. No key expires so late.
-const COLLECTION_BIT: u64 = 1 << 63;
+pub(crate) const COLLECTION_BIT: u64 = 1 << 63;
 /// Says the same before the expiry that follows the value in RPLACE and RTAKE.
 const COLLECTION_PREFIX: &[u8] = b"c";
 
@@ -70,22 +67,6 @@ pub(crate) fn copy(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// Whether COPY with these options replaces a key that exists, and the database of its destination.
-pub(in crate::command) fn parse_copy_options<'a>(
-    mut options: impl Iterator<Item = &'a [u8]>,
-) -> Result<(bool, Option<Database>), CommandError> {
-    let (mut replace, mut destination) = (false, None);
-    while let Some(option) = options.next() {
-        if option.eq_ignore_ascii_case(b"REPLACE") {
-            replace = true;
-            continue;
-        }
-        let database = options.next().filter(|_| option.eq_ignore_ascii_case(b"DB")).ok_or(CommandError::Syntax)?;
-        destination = Some(parse_database(database)?);
-    }
-    Ok((replace, destination))
-}
-
 /// A value to move or copy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::command) struct MovedValue {
@@ -95,7 +76,7 @@ pub(in crate::command) struct MovedValue {
 }
 
 impl MovedValue {
-    fn into_words(self) -> [Bytes; 2] {
+    pub(crate) fn into_words(self) -> [Bytes; 2] {
         let prefix = if self.is_collection { COLLECTION_PREFIX } else { b"" };
         [self.value, [prefix, &format_expiry(self.expires_at)].concat().into()]
     }
@@ -111,142 +92,6 @@ fn parse_moved(context: &mut UpdateContext<'_>) -> Result<(Value, Option<UnixMs>
     match expiry.strip_prefix(COLLECTION_PREFIX) {
         Some(expiry) => Ok((Value::decode_collection(value).map_err(|_| CommandError::Syntax)?, parse_expiry(expiry)?)),
         None => Ok((value.into(), parse_expiry(expiry)?)),
-    }
-}
-
-/// Which values of a key may be overwritten, besides those that the same move has written before.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::command) enum Overwrite {
-    /// Any value.
-    Always,
-    /// None.
-    Never,
-}
-
-/// Result of [`write_destination`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::command) enum WriteResult {
-    /// A present value must not be overwritten.
-    Occupied,
-    /// The value was written.
-    Written,
-    /// The value was written over an equal one. Another move of the same key may have written that, and relies on it.
-    SameValue,
-}
-
-/// What happens to the value at the destination.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::command) enum Resolution {
-    /// It stays, with this expiry.
-    Keep(Option<UnixMs>),
-    /// It is deleted.
-    Delete,
-}
-
-/// Result of [`delete_source`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::command) enum DeleteResult {
-    /// The key had the expected value and is deleted.
-    Deleted,
-    /// The key does not exist: it was deleted or moved by another client, or has expired.
-    Missing,
-    /// The key has another value or expiry.
-    Changed,
-}
-
-/// The step that reads `key`.
-pub(in crate::command) fn read_source(key: Bytes) -> UpdateCommand {
-    build_update(b"RHOLD", key, [])
-}
-
-/// The step that writes `content` to `key`. `before` is the temporary expiry of what the same move has written there.
-pub(in crate::command) fn write_destination(
-    key: Bytes,
-    content: MovedValue,
-    before: Option<UnixMs>,
-    overwrite: Overwrite,
-) -> UpdateCommand {
-    let words = content.into_words().into_iter().chain([format_expiry(before)]);
-    let condition = (overwrite == Overwrite::Never).then_some(Bytes::from_static(b"NX"));
-    build_update(b"RPLACE", key, words.chain(condition))
-}
-
-/// The step that deletes `key` if it holds `content`.
-pub(in crate::command) fn delete_source(key: Bytes, content: MovedValue) -> UpdateCommand {
-    build_update(b"RTAKE", key, content.into_words())
-}
-
-/// The step that applies `resolution` to the value at `key`, if that still has this temporary expiry.
-pub(in crate::command) fn finish_destination(key: Bytes, temp_expiry: UnixMs, resolution: Resolution) -> UpdateCommand {
-    let expiry = if let Resolution::Keep(expires_at) = resolution { Some(format_expiry(expires_at)) } else { None };
-    build_update(b"RSETTLE", key, [format_expiry(Some(temp_expiry))].into_iter().chain(expiry))
-}
-
-fn build_update(name: &'static [u8], key: Bytes, words: impl IntoIterator<Item = Bytes>) -> UpdateCommand {
-    UpdateCommand {
-        slot: Slot::of_key(&key),
-        args: [Bytes::from_static(name), key.clone()].into_iter().chain(words).collect(),
-        keys: smallvec![key],
-        protocol: Protocol::Resp2,
-        update_fn: apply_update,
-        propose_locally: false,
-    }
-}
-
-/// Parses the reply to [`read_source`].
-///
-/// # Errors
-/// The step failed; this is the reply that says why.
-pub(in crate::command) fn parse_source(mut reply: Bytes) -> Result<Option<MovedValue>, Bytes> {
-    if reply.starts_with(b"$-") {
-        return Ok(None);
-    }
-    let header = reply.iter().position(|&byte| byte == b'\n').filter(|_| reply.starts_with(b"$"));
-    let Some(header) = header.filter(|header| reply.len() >= header + 1 + EXPIRY_BYTES + 2) else {
-        return Err(reply);
-    };
-    reply.advance(header + 1);
-    reply.truncate(reply.len() - 2);
-    let word = reply.get_u64();
-    let (is_collection, expiry) = (word & COLLECTION_BIT != 0, word & !COLLECTION_BIT);
-    Ok(Some(MovedValue { value: reply, is_collection, expires_at: (expiry != 0).then_some(UnixMs(expiry)) }))
-}
-
-/// Parses the reply to [`write_destination`].
-///
-/// # Errors
-/// The step failed; this is the reply that says why.
-pub(in crate::command) fn parse_write_result(reply: Bytes) -> Result<WriteResult, Bytes> {
-    match &*reply {
-        b":0\r\n" => Ok(WriteResult::Occupied),
-        b":1\r\n" => Ok(WriteResult::Written),
-        b":2\r\n" => Ok(WriteResult::SameValue),
-        _ => Err(reply),
-    }
-}
-
-/// Parses the reply to [`finish_destination`]: whether the value was still there.
-///
-/// # Errors
-/// The step failed; this is the reply that says why.
-pub(in crate::command) fn parse_finished(reply: Bytes) -> Result<bool, Bytes> {
-    match &*reply {
-        b":1\r\n" => Ok(true),
-        b":0\r\n" => Ok(false),
-        _ => Err(reply),
-    }
-}
-
-/// Parses the reply to [`delete_source`].
-///
-/// # Errors
-/// The step failed; this is the reply that says why.
-pub(in crate::command) fn parse_delete_result(reply: Bytes) -> Result<DeleteResult, Bytes> {
-    match &*reply {
-        b":1\r\n" => Ok(DeleteResult::Deleted),
-        b":0\r\n" => Ok(DeleteResult::Missing),
-        b":-1\r\n" => Ok(DeleteResult::Changed),
-        _ => Err(reply),
     }
 }
 
@@ -314,7 +159,7 @@ pub(crate) fn rsettle(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     Ok(())
 }
 
-fn format_expiry(expires_at: Option<UnixMs>) -> Bytes {
+pub(crate) fn format_expiry(expires_at: Option<UnixMs>) -> Bytes {
     expires_at.map_or(NEVER, |at| Bytes::from(at.0.to_string()))
 }
 

@@ -1,0 +1,147 @@
+//! The steps of a RENAME or COPY as updates, and their replies as results. Their handlers are in `key/updates/moves.rs`.
+
+use bytes::{Buf, Bytes};
+use smallvec::smallvec;
+
+use crate::codec::Protocol;
+use crate::command::key::updates::moves::{COLLECTION_BIT, EXPIRY_BYTES, MovedValue, format_expiry};
+use crate::command::updates::apply_update;
+use crate::coordinator::UpdateCommand;
+use crate::ring::Slot;
+use crate::time::UnixMs;
+
+/// Which values of a key may be overwritten, besides those that the same move has written before.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::command) enum Overwrite {
+    /// Any value.
+    Always,
+    /// None.
+    Never,
+}
+
+/// Result of [`write_destination`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::command) enum WriteResult {
+    /// A present value must not be overwritten.
+    Occupied,
+    /// The value was written.
+    Written,
+    /// The value was written over an equal one. Another move of the same key may have written that, and relies on it.
+    SameValue,
+}
+
+/// What happens to the value at the destination.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::command) enum Resolution {
+    /// It stays, with this expiry.
+    Keep(Option<UnixMs>),
+    /// It is deleted.
+    Delete,
+}
+
+/// Result of [`delete_source`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::command) enum DeleteResult {
+    /// The key had the expected value and is deleted.
+    Deleted,
+    /// The key does not exist: it was deleted or moved by another client, or has expired.
+    Missing,
+    /// The key has another value or expiry.
+    Changed,
+}
+
+/// The step that reads `key`.
+pub(in crate::command) fn read_source(key: Bytes) -> UpdateCommand {
+    build_update(b"RHOLD", key, [])
+}
+
+/// The step that writes `content` to `key`. `before` is the temporary expiry of what the same move has written there.
+pub(in crate::command) fn write_destination(
+    key: Bytes,
+    content: MovedValue,
+    before: Option<UnixMs>,
+    overwrite: Overwrite,
+) -> UpdateCommand {
+    let words = content.into_words().into_iter().chain([format_expiry(before)]);
+    let condition = (overwrite == Overwrite::Never).then_some(Bytes::from_static(b"NX"));
+    build_update(b"RPLACE", key, words.chain(condition))
+}
+
+/// The step that deletes `key` if it holds `content`.
+pub(in crate::command) fn delete_source(key: Bytes, content: MovedValue) -> UpdateCommand {
+    build_update(b"RTAKE", key, content.into_words())
+}
+
+/// The step that applies `resolution` to the value at `key`, if that still has this temporary expiry.
+pub(in crate::command) fn finish_destination(key: Bytes, temp_expiry: UnixMs, resolution: Resolution) -> UpdateCommand {
+    let expiry = if let Resolution::Keep(expires_at) = resolution { Some(format_expiry(expires_at)) } else { None };
+    build_update(b"RSETTLE", key, [format_expiry(Some(temp_expiry))].into_iter().chain(expiry))
+}
+
+fn build_update(name: &'static [u8], key: Bytes, words: impl IntoIterator<Item = Bytes>) -> UpdateCommand {
+    UpdateCommand {
+        slot: Slot::of_key(&key),
+        args: [Bytes::from_static(name), key.clone()].into_iter().chain(words).collect(),
+        keys: smallvec![key],
+        protocol: Protocol::Resp2,
+        update_fn: apply_update,
+        propose_locally: false,
+    }
+}
+
+/// Parses the reply to [`read_source`].
+///
+/// # Errors
+/// The step failed; this is the reply that says why.
+pub(in crate::command) fn parse_source(mut reply: Bytes) -> Result<Option<MovedValue>, Bytes> {
+    if reply.starts_with(b"$-") {
+        return Ok(None);
+    }
+    let header = reply.iter().position(|&byte| byte == b'\n').filter(|_| reply.starts_with(b"$"));
+    let Some(header) = header.filter(|header| reply.len() >= header + 1 + EXPIRY_BYTES + 2) else {
+        return Err(reply);
+    };
+    reply.advance(header + 1);
+    reply.truncate(reply.len() - 2);
+    let word = reply.get_u64();
+    let (is_collection, expiry) = (word & COLLECTION_BIT != 0, word & !COLLECTION_BIT);
+    Ok(Some(MovedValue { value: reply, is_collection, expires_at: (expiry != 0).then_some(UnixMs(expiry)) }))
+}
+
+/// Parses the reply to [`write_destination`].
+///
+/// # Errors
+/// The step failed; this is the reply that says why.
+pub(in crate::command) fn parse_write_result(reply: Bytes) -> Result<WriteResult, Bytes> {
+    match &*reply {
+        b":0\r\n" => Ok(WriteResult::Occupied),
+        b":1\r\n" => Ok(WriteResult::Written),
+        b":2\r\n" => Ok(WriteResult::SameValue),
+        _ => Err(reply),
+    }
+}
+
+/// Parses the reply to [`finish_destination`]: whether the value was still there.
+///
+/// # Errors
+/// The step failed; this is the reply that says why.
+pub(in crate::command) fn parse_finished(reply: Bytes) -> Result<bool, Bytes> {
+    match &*reply {
+        b":1\r\n" => Ok(true),
+        b":0\r\n" => Ok(false),
+        _ => Err(reply),
+    }
+}
+
+/// Parses the reply to [`delete_source`].
+///
+/// # Errors
+/// The step failed; this is the reply that says why.
+pub(in crate::command) fn parse_delete_result(reply: Bytes) -> Result<DeleteResult, Bytes> {
+    match &*reply {
+        b":1\r\n" => Ok(DeleteResult::Deleted),
+        b":0\r\n" => Ok(DeleteResult::Missing),
+        b":-1\r\n" => Ok(DeleteResult::Changed),
+        _ => Err(reply),
+    }
+}

@@ -1,0 +1,73 @@
+//! What a connection is subscribed to.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::command::client::tracking_options::TrackingOptions;
+use crate::pubsub::{MessageFeed, SubscriptionKind};
+
+/// What a client is subscribed to, and the messages for it. Kept until the connection ends or is reset.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Subscriber {
+    pub(crate) feed: Arc<MessageFeed>,
+    pub(super) channels: BTreeSet<Bytes>,
+    pub(super) patterns: BTreeSet<Bytes>,
+    pub(super) shard_channels: BTreeSet<Bytes>,
+    /// Set while it tracks keys.
+    pub(crate) tracking: Option<TrackingOptions>,
+}
+
+/// To how many names of each kind a client is subscribed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct SubscriptionCounts {
+    /// Channels.
+    pub channels: usize,
+    /// Patterns.
+    pub patterns: usize,
+    /// Shard channels.
+    pub shard_channels: usize,
+}
+
+impl SubscriptionCounts {
+    /// Whether there is any subscription.
+    #[must_use]
+    pub fn any(self) -> bool {
+        self.channels + self.patterns + self.shard_channels > 0
+    }
+}
+
+impl Subscriber {
+    pub(super) fn new(feed: Arc<MessageFeed>) -> Self {
+        Self {
+            feed,
+            channels: BTreeSet::new(),
+            patterns: BTreeSet::new(),
+            shard_channels: BTreeSet::new(),
+            tracking: None,
+        }
+    }
+
+    pub(super) fn names(&mut self, kind: SubscriptionKind) -> &mut BTreeSet<Bytes> {
+        match kind {
+            SubscriptionKind::Channel => &mut self.channels,
+            SubscriptionKind::Pattern => &mut self.patterns,
+            SubscriptionKind::ShardChannel => &mut self.shard_channels,
+        }
+    }
+
+    /// Each name that it is subscribed to, and whether that is a pattern.
+    pub(crate) fn subscriptions(&self) -> impl Iterator<Item = (&Bytes, bool)> {
+        let channels = self.channels.iter().chain(&self.shard_channels).map(|name| (name, false));
+        channels.chain(self.patterns.iter().map(|name| (name, true)))
+    }
+
+    pub(super) fn counts(&self) -> SubscriptionCounts {
+        SubscriptionCounts {
+            channels: self.channels.len(),
+            patterns: self.patterns.len(),
+            shard_channels: self.shard_channels.len(),
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! What a connection keeps between MULTI and EXEC.
+
+use smallvec::SmallVec;
+
+use crate::codec::Request;
+use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::errors::CommandError;
+use crate::database::Database;
+use crate::ring::Slot;
+
+use super::queue::{self, QueuedCommands};
+
+/// A transaction between MULTI and EXEC.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Transaction {
+    pub(super) queue: QueuedCommands,
+    pub(super) slots: KeySlots,
+    /// The database that the commands so far leave selected.
+    pub(super) database: Database,
+    /// Whether a command was refused, so that EXEC does nothing.
+    pub(super) has_failed: bool,
+}
+
+/// Which slots the keys of a transaction have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum KeySlots {
+    #[default]
+    None,
+    One(Slot),
+    Several,
+}
+
+impl KeySlots {
+    pub(super) fn with(self, slot: Slot) -> Self {
+        match self {
+            Self::None => Self::One(slot),
+            Self::One(known) if known == slot => self,
+            Self::One(_) | Self::Several => Self::Several,
+        }
+    }
+}
+
+impl Transaction {
+    /// The database of the next command, if its names become keys now. The others are dispatched again by EXEC.
+    pub(crate) fn database_of(&self, spec: &CommandSpec) -> Option<Database> {
+        queue::is_in_update(spec).then_some(self.database)
+    }
+
+    /// Queues a command, unless an earlier one was refused. `selected` returns the database that the argument of SELECT
+    /// names; if that is going to fail, the database stays.
+    pub(crate) fn push<'a>(
+        &mut self,
+        spec: &CommandSpec,
+        request: &'a Request<'_>,
+        selected: impl FnOnce(&'a [u8]) -> Option<Database>,
+    ) -> Result<(), CommandError> {
+        if self.has_failed {
+            return Ok(());
+        }
+        self.queue.push(spec, request, self.database)?;
+        if spec.id == CommandId::Select {
+            self.database = selected(request.arg(1)).unwrap_or(self.database);
+        }
+        let args: SmallVec<[&[u8]; 8]> = request.args().collect();
+        for argument in spec.key_positions(&args).into_iter().filter(|_| queue::is_in_update(spec)) {
+            self.slots = self.slots.with(Slot::of_key(request.arg(argument)));
+        }
+        Ok(())
+    }
+
+    /// Notes that a command was refused. The others are not needed any more.
+    #[cold]
+    pub(crate) fn fail(&mut self) {
+        *self = Self { has_failed: true, ..Self::default() };
+    }
+
+    /// The words of each queued command.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = Vec<&[u8]>> {
+        self.queue.iter()
+    }
+
+    /// Fails unless each queued command still `is_allowed`.
+    pub(crate) fn fail_unless(&mut self, is_allowed: impl Fn(&[&[u8]]) -> bool) {
+        if !self.queue.iter().all(|args| is_allowed(&args)) {
+            self.fail();
+        }
+    }
+
+    /// Copies what is queued out of the buffers in which it has arrived, before the client is waited for.
+    #[cold]
+    pub(crate) fn detach(&mut self) {
+        self.queue.detach();
+    }
+}

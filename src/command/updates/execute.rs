@@ -1,0 +1,40 @@
+//! Carries out an update on its own, outside of a batch.
+
+use bytes::Bytes;
+
+use crate::codec::reply;
+use crate::command::errors::CommandError;
+use crate::command::server::Server;
+use crate::coordinator::UpdateCommand;
+use crate::peer::Feature;
+use crate::time::UnixMs;
+
+/// Carries out an update at once if it has no keys or this node is their only replica, and appends the reply to `out`.
+/// False: nothing has happened.
+pub(crate) fn run_now(server: &Server, update: &UpdateCommand, now: UnixMs, out: &mut Vec<u8>) -> bool {
+    if update.keys.is_empty() {
+        return update.evaluate(&[], now, out).is_empty();
+    }
+    update.with_ref(|update| server.store.update_local(update, now, out))
+}
+
+/// Carries out an update, here if that is possible, and returns its reply.
+pub(crate) async fn run(server: &Server, update: UpdateCommand) -> Bytes {
+    let mut out = Vec::new();
+    if run_now(server, &update, server.store.replica.wall.now(), &mut out) {
+        return out.into();
+    }
+    if let Err(refusal) = server.store.check_transaction(&update.slots()) {
+        reply::error(&mut out, &refusal.to_string());
+        return out.into();
+    }
+    server.store.update(vec![update]).await.pop().unwrap_or_default()
+}
+
+/// Fails if a node of the cluster does not know transactions, because it has an earlier release.
+pub(crate) fn check_nodes(server: &Server) -> Result<(), CommandError> {
+    match server.store.replica.nodes_without(Feature::Transactions).next() {
+        Some(peer) => Err(CommandError::EarlierNode(server.store.replica.topology.name(peer).to_owned())),
+        None => Ok(()),
+    }
+}
