@@ -7,6 +7,9 @@
 //! The frequent replies are functions without an intermediate frame. A header is followed by its elements in further
 //! calls; [`frame`] writes a whole tree.
 
+use std::fmt::Display;
+
+use bytes::Bytes;
 use redis_protocol::resp3::types::{BytesFrame, Resp3Frame, VerbatimStringFormat};
 
 use super::Protocol;
@@ -34,6 +37,18 @@ pub fn ok(out: &mut Vec<u8>) {
 /// `-text`, where the text begins with a code such as `ERR`. Line ends in the text become spaces.
 pub fn error(out: &mut Vec<u8>, text: &str) {
     line(out, b'-', text.as_bytes());
+}
+
+/// As [`error`], as a reply of its own.
+pub fn encoded_error(text: &(impl Display + ?Sized)) -> Bytes {
+    let mut out = Vec::new();
+    error(&mut out, &text.to_string());
+    out.into()
+}
+
+/// `:count`, or the largest integer if it does not fit.
+pub fn count(out: &mut Vec<u8>, count: impl TryInto<i64>) {
+    integer(out, count.try_into().unwrap_or(i64::MAX));
 }
 
 /// `:number`

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use redis_protocol::resp3::types::BytesFrame;
 
 use crate::codec::{Request, reply};
@@ -63,7 +64,7 @@ impl Flow {
     }
 
     /// Ends the batch and awaits `reply`, which returns the command's encoded reply.
-    pub(super) fn task(reply: impl Future<Output = Vec<u8>> + Send + 'static) -> Self {
+    pub(super) fn task(reply: impl Future<Output = impl Into<Bytes>> + Send + 'static) -> Self {
         Self::defer(move |DeferredContext { batch, .. }| {
             Box::pin(async move {
                 batch.push_encoded(&reply.await.into());

@@ -28,6 +28,14 @@ pub(crate) struct DeferredContext<'a> {
 /// Work that has begun. It appends the reply, or returns the error that is the reply.
 pub(crate) type Running<'a> = Pin<Box<dyn Future<Output = Result<(), QuorumError>> + Send + 'a>>;
 
+/// Work that always appends its reply itself, also if that is an error.
+pub(super) fn infallible<'a>(work: impl Future<Output = ()> + Send + 'a) -> Running<'a> {
+    Box::pin(async move {
+        work.await;
+        Ok(())
+    })
+}
+
 /// The work of a deferred command.
 pub(crate) trait Deferred: FnOnce(DeferredContext<'_>) -> Running<'_> + Send + 'static {}
 

@@ -309,7 +309,7 @@ pub enum CommandError {
     /// A subcommand with a wrong number of arguments.
     #[error("ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.")]
     SubcommandSyntax {
-        /// The subcommand as the client wrote it.
+        /// The subcommand, as Redis repeats it.
         name: String,
         /// The command in upper case.
         container: &'static str,
@@ -329,14 +329,6 @@ pub enum CommandError {
     /// COMMAND GETKEYS of a command with too few or too many arguments.
     #[error("ERR Invalid number of arguments specified for command")]
     GetKeysWrongArity,
-    /// A subcommand with too many arguments, where Redis checks their number in the subcommand itself.
-    #[error("ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.")]
-    SubcommandArguments {
-        /// The subcommand in upper case.
-        name: &'static str,
-        /// The command in upper case.
-        container: &'static str,
-    },
     /// CLIENT PAUSE with a mode that does not exist.
     #[error("ERR CLIENT PAUSE mode must be WRITE or ALL")]
     PauseMode,

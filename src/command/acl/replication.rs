@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::codec::reply;
@@ -61,8 +62,8 @@ pub(super) fn publish(server: &Server, generation: u64, success: Vec<u8>) -> Flo
                 _ => failure = Some(format!("{name} has not confirmed it")),
             }
         }
-        failure.map_or(success, |failure| {
-            error_reply(&format!("ERR the change is in effect here and will be retried, but {failure}"))
+        failure.map_or(success.into(), |failure| {
+            reply::encoded_error(&format!("ERR the change is in effect here and will be retried, but {failure}"))
         })
     })
 }
@@ -72,16 +73,10 @@ pub(super) fn save(server: &Server) -> Flow {
     let users = Arc::clone(server.users());
     Flow::task(async move {
         match users.save().await {
-            Ok(()) => b"+OK\r\n".to_vec(),
-            Err(error) => error_reply(&format!("ERR cannot save the users: {error}")),
+            Ok(()) => Bytes::from_static(b"+OK\r\n"),
+            Err(error) => reply::encoded_error(&format!("ERR cannot save the users: {error}")),
         }
     })
-}
-
-fn error_reply(text: &str) -> Vec<u8> {
-    let mut out = Vec::new();
-    reply::error(&mut out, text);
-    out
 }
 
 /// RUSERS: merges the changes of a peer.

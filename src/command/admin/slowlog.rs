@@ -63,7 +63,7 @@ pub(crate) fn get(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         reply::array(out, 6);
         reply::integer(out, saturating_i64(entry.id));
         reply::integer(out, saturating_i64(entry.at.0 / 1000));
-        reply::integer(out, i64::try_from(entry.took.as_micros()).unwrap_or(i64::MAX));
+        reply::count(out, entry.took.as_micros());
         reply::array(out, entry.args.len());
         for arg in &entry.args {
             reply::bulk(out, arg);

@@ -1,8 +1,7 @@
 //! The specifications of the commands on the state and the settings of a node.
 
+use crate::command::catalog::common::LOADING_STALE;
 use crate::command::catalog::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
-
-const LOADING_STALE: Flags = Flags::LOADING.union(Flags::STALE);
 
 pub(crate) const SERVER: &[CommandSpec] = &[
     CommandSpec::new(CommandId::Time, "time", 1, "Returns the node's clock: Unix seconds, and microseconds in them.")
@@ -14,7 +13,7 @@ pub(crate) const SERVER: &[CommandSpec] = &[
         .flags(LOADING_STALE)
         .also_in(Categories::DANGEROUS)
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-        .arguments(&[Argument::new("section", ArgumentKind::String).optional().multiple()]),
+        .arguments(&[Argument::string("section").optional().multiple()]),
     CommandSpec::new(CommandId::Ready, "ready", 1, "Answers READY, or why clients should be sent to other nodes.")
         .documented(Group::Server, "0.2.0", "O(1)")
         .flags(LOADING_STALE.union(Flags::FAST))
@@ -47,17 +46,15 @@ const CONFIG: &[CommandSpec] = &[
     .documented(Group::Server, "2.0.0", "O(N), N being the number of settings")
     .flags(LOADING_STALE.union(Flags::ADMIN).union(Flags::NOSCRIPT))
     .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-    .arguments(&[Argument::block(
-        "parameter_value",
-        &[Argument::new("parameter", ArgumentKind::String), Argument::new("value", ArgumentKind::String)],
-    )
-    .multiple()]),
+    .arguments(&[
+        Argument::block("parameter_value", &[Argument::string("parameter"), Argument::string("value")]).multiple()
+    ]),
 ];
 
 const ADMIN: Flags = LOADING_STALE.union(Flags::ADMIN);
 const ADMIN_NOSCRIPT: Flags = ADMIN.union(Flags::NOSCRIPT);
 const NONDETERMINISTIC: &str = "nondeterministic_output";
-const EVENT: Argument = Argument::new("event", ArgumentKind::String);
+const EVENT: Argument = Argument::string("event");
 
 pub(crate) const MONITORING: &[CommandSpec] = &[
     CommandSpec::new(CommandId::Monitor, "monitor", 1, "Shows every command that clients send to this node.")
@@ -81,7 +78,7 @@ const SLOWLOG: &[CommandSpec] = &[
     .documented(Group::Server, "2.2.12", "O(N), N being the number of commands returned")
     .flags(ADMIN)
     .tips(&["request_policy:all_nodes", NONDETERMINISTIC])
-    .arguments(&[Argument::new("count", ArgumentKind::Integer).optional()]),
+    .arguments(&[Argument::integer("count").optional()]),
     CommandSpec::new(CommandId::SlowLogHelp, "slowlog|help", 2, "Lists the subcommands of SLOWLOG.")
         .documented(Group::Server, "6.2.0", "O(1)")
         .flags(LOADING_STALE),
@@ -108,7 +105,7 @@ const LATENCY: &[CommandSpec] = &[
     .documented(Group::Server, "7.0.0", "O(N), N being the number of commands")
     .flags(ADMIN_NOSCRIPT)
     .tips(&[NONDETERMINISTIC, "request_policy:all_nodes", "response_policy:special"])
-    .arguments(&[Argument::new("command", ArgumentKind::String).optional().multiple()]),
+    .arguments(&[Argument::string("command").optional().multiple()]),
     CommandSpec::new(CommandId::LatencyHistory, "latency|history", 3, "Returns nothing: no events are recorded.")
         .documented(Group::Server, "2.8.13", "O(1)")
         .flags(ADMIN_NOSCRIPT)

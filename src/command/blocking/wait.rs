@@ -128,7 +128,7 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
                 continue;
             }
             if let Some(error) = lost_group(server, quorum, &command, key, &reply).await {
-                return Some(error_reply(error));
+                return Some(reply::encoded_error(error));
             }
             if !is_ready(left()).await {
                 return Some(reply);
@@ -201,7 +201,7 @@ async fn lost_group(
 async fn attempt(server: &Server, quorum: Quorum, command: &BlockingCommand, words: Vec<Bytes>) -> Bytes {
     let update = match parse_update(words, command.protocol) {
         Ok(update) => update,
-        Err(error) => return error_reply(&error),
+        Err(error) => return reply::encoded_error(&error),
     };
     if command.spec.id != CommandId::XRead {
         return updates::run(server, update).await;
@@ -211,14 +211,8 @@ async fn attempt(server: &Server, quorum: Quorum, command: &BlockingCommand, wor
             let outcomes: Vec<Outcome> = records.into_iter().map(Outcome::Read).collect();
             server.store.answer_queries(quorum, vec![(update, &outcomes)]).await.remove(0)
         }
-        Err(error) => error_reply(&error.to_string()),
+        Err(error) => reply::encoded_error(&error),
     }
-}
-
-fn error_reply(text: &str) -> Bytes {
-    let mut out = Vec::new();
-    reply::error(&mut out, text);
-    out.into()
 }
 
 async fn until(deadline: Option<Instant>) {

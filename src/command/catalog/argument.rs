@@ -77,6 +77,14 @@ impl Argument {
         }
     }
 
+    pub(crate) const fn string(name: &'static str) -> Self {
+        Self::new(name, ArgumentKind::String)
+    }
+
+    pub(crate) const fn integer(name: &'static str) -> Self {
+        Self::new(name, ArgumentKind::Integer)
+    }
+
     /// A key.
     pub(crate) const fn key() -> Self {
         Self::new("key", ArgumentKind::Key)

@@ -2,6 +2,7 @@
 
 pub(super) mod argument;
 pub(super) mod command_docs;
+pub(super) mod common;
 mod families;
 pub(super) mod frame;
 pub mod help;

@@ -1,9 +1,9 @@
 //! The specifications of COMMAND and its subcommands.
 
-use super::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
+use super::common::LOADING_STALE;
+use super::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Group};
 
-const LOADING_STALE: Flags = Flags::LOADING.union(Flags::STALE);
-const COMMAND_NAMES: &[Argument] = &[Argument::new("command-name", ArgumentKind::String).optional().multiple()];
+const COMMAND_NAMES: &[Argument] = &[Argument::string("command-name").optional().multiple()];
 
 const UNORDERED: &[&str] = &["nondeterministic_output_order"];
 
@@ -27,10 +27,7 @@ const COMMAND: &[CommandSpec] = &[
         .arguments(COMMAND_NAMES),
     subcommand(CommandId::CommandGetKeys, "command|getkeys", -4, "Returns the keys of a complete command.")
         .documented(Group::Server, "2.8.13", "O(N), N being the number of arguments")
-        .arguments(&[
-            Argument::new("command", ArgumentKind::String),
-            Argument::new("arg", ArgumentKind::String).multiple(),
-        ]),
+        .arguments(&[Argument::string("command"), Argument::string("arg").multiple()]),
     subcommand(CommandId::CommandHelp, "command|help", 2, "Lists the subcommands of COMMAND.").documented(
         Group::Server,
         "5.0.0",
@@ -46,8 +43,8 @@ const COMMAND: &[CommandSpec] = &[
         .arguments(&[Argument::one_of(
             "filterby",
             &[
-                Argument::new("module-name", ArgumentKind::String).token("MODULE"),
-                Argument::new("category", ArgumentKind::String).token("ACLCAT"),
+                Argument::string("module-name").token("MODULE"),
+                Argument::string("category").token("ACLCAT"),
                 Argument::new("pattern", ArgumentKind::Pattern).token("PATTERN"),
             ],
         )

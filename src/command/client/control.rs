@@ -44,7 +44,7 @@ pub(crate) fn reply_mode(context: &mut Context<'_>) -> Result<Flow, CommandError
 pub(crate) fn pause(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let request = context.request;
     if request.len() > 4 {
-        return Err(CommandError::SubcommandArguments { name: "PAUSE", container: "CLIENT" });
+        return Err(CommandError::subcommand_syntax(b"PAUSE", "CLIENT"));
     }
     let scope = match (request.len() > 3).then(|| request.arg(3).to_ascii_lowercase()).as_deref() {
         None | Some(b"all") => PauseScope::All,
@@ -71,7 +71,7 @@ pub(crate) fn unblock(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         4 if request.arg(3).eq_ignore_ascii_case(b"timeout") => Unblock::Timeout,
         4 if request.arg(3).eq_ignore_ascii_case(b"error") => Unblock::Error,
         4 => return Err(CommandError::UnblockReason),
-        _ => return Err(CommandError::SubcommandArguments { name: "UNBLOCK", container: "CLIENT" }),
+        _ => return Err(CommandError::subcommand_syntax(b"UNBLOCK", "CLIENT")),
     };
     let client = parse_i64(request.arg(2)).ok_or(CommandError::NotAnInteger)?;
     Ok(context.integer(context.server.clients.blocked.unblock(client.cast_unsigned(), how).into()))

@@ -1,13 +1,14 @@
 //! The specifications of the commands on connections, and of SHUTDOWN.
 
-use crate::command::catalog::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
+use crate::command::catalog::common::{LOADING_STALE, NONDETERMINISTIC};
+use crate::command::catalog::spec::{Argument, Categories, CommandId, CommandSpec, Flags, Group};
 
 const FAST: Flags = Flags::FAST.union(Flags::LOADING).union(Flags::STALE);
 /// For commands that are allowed before authentication.
 const PREAUTH: Flags = FAST.union(Flags::NOSCRIPT).union(Flags::NO_AUTH).union(Flags::ALLOW_BUSY);
-const MESSAGE: Argument = Argument::new("message", ArgumentKind::String);
-const USERNAME: Argument = Argument::new("username", ArgumentKind::String);
-const PASSWORD: Argument = Argument::new("password", ArgumentKind::String);
+const MESSAGE: Argument = Argument::string("message");
+const USERNAME: Argument = Argument::string("username");
+const PASSWORD: Argument = Argument::string("password");
 
 pub(crate) const CONNECTION: &[CommandSpec] = &[
     command(CommandId::Ping, "ping", -1, "1.0.0", "Answers PONG, or the message if one is given.")
@@ -20,9 +21,9 @@ pub(crate) const CONNECTION: &[CommandSpec] = &[
         .arguments(&[Argument::block(
             "arguments",
             &[
-                Argument::new("protover", ArgumentKind::Integer),
+                Argument::integer("protover"),
                 Argument::block("username_password", &[USERNAME, PASSWORD]).token("AUTH").optional(),
-                Argument::new("clientname", ArgumentKind::String).token("SETNAME").optional(),
+                Argument::string("clientname").token("SETNAME").optional(),
             ],
         )
         .optional()]),
@@ -31,7 +32,7 @@ pub(crate) const CONNECTION: &[CommandSpec] = &[
         .arguments(&[USERNAME.optional(), PASSWORD]),
     command(CommandId::Select, "select", 2, "1.0.0", "Chooses the database of the connection.")
         .flags(FAST)
-        .arguments(&[Argument::new("index", ArgumentKind::Integer)]),
+        .arguments(&[Argument::integer("index")]),
     command(CommandId::Quit, "quit", -1, "1.0.0", "Answers OK and closes the connection.").flags(PREAUTH),
     command(CommandId::Reset, "reset", 1, "6.2.0", "Puts the connection into the state of a new one.").flags(PREAUTH),
     CommandSpec::new(CommandId::Client, "client", -2, "Groups the commands on client connections.")
@@ -42,7 +43,6 @@ pub(crate) const CONNECTION: &[CommandSpec] = &[
 const NOSCRIPT: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
 const ADMIN: Flags = NOSCRIPT.union(Flags::ADMIN);
 const PER_CLIENT: &str = "O(N), N being the number of connections";
-const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 
 const ON_OFF: Argument = Argument::one_of("enabled", &[Argument::word("on", "ON"), Argument::word("off", "OFF")]);
 const TYPE: Argument = Argument::one_of(
@@ -56,17 +56,17 @@ const TYPE: Argument = Argument::one_of(
 )
 .token("TYPE")
 .optional();
-const CLIENT_ID: Argument = Argument::new("client-id", ArgumentKind::Integer);
-const ADDRESS: Argument = Argument::new("ip:port", ArgumentKind::String);
+const CLIENT_ID: Argument = Argument::integer("client-id");
+const ADDRESS: Argument = Argument::string("ip:port");
 const KILL_FILTERS: Argument = Argument::block(
     "filters",
     &[
         CLIENT_ID.token("ID").optional(),
         TYPE,
-        Argument::new("username", ArgumentKind::String).token("USER").optional(),
+        Argument::string("username").token("USER").optional(),
         ADDRESS.token("ADDR").optional(),
         ADDRESS.token("LADDR").optional(),
-        Argument::new("yes/no", ArgumentKind::String).token("SKIPME").optional(),
+        Argument::string("yes/no").token("SKIPME").optional(),
     ],
 );
 
@@ -83,8 +83,7 @@ const CLIENT: &[CommandSpec] = &[
     command(CommandId::ClientGetRedir, "client|getredir", 2, "6.0.0", "Returns who gets the invalidations.")
         .flags(NOSCRIPT),
     command(CommandId::ClientGetName, "client|getname", 2, "2.6.9", "Returns the connection's name.").flags(NOSCRIPT),
-    command(CommandId::ClientHelp, "client|help", 2, "5.0.0", "Lists the subcommands of CLIENT.")
-        .flags(Flags::LOADING.union(Flags::STALE)),
+    command(CommandId::ClientHelp, "client|help", 2, "5.0.0", "Lists the subcommands of CLIENT.").flags(LOADING_STALE),
     command(CommandId::ClientId, "client|id", 2, "5.0.0", "Returns the connection's number on this node.")
         .flags(NOSCRIPT),
     command(CommandId::ClientInfo, "client|info", 2, "6.2.0", "Describes this connection.")
@@ -107,7 +106,7 @@ const CLIENT: &[CommandSpec] = &[
         .arguments(&[ON_OFF]),
     command(CommandId::ClientPause, "client|pause", -3, "2.9.50", "Lets the clients of this node wait for some time.")
         .flags(ADMIN)
-        .arguments(&[Argument::new("timeout", ArgumentKind::Integer), PAUSE_MODE]),
+        .arguments(&[Argument::integer("timeout"), PAUSE_MODE]),
     command(CommandId::ClientReply, "client|reply", 3, "3.2.0", "Switches the connection's replies on or off.")
         .flags(NOSCRIPT)
         .arguments(&[Argument::one_of(
@@ -118,20 +117,17 @@ const CLIENT: &[CommandSpec] = &[
         .flags(NOSCRIPT)
         .arguments(&[Argument::one_of(
             "attr",
-            &[
-                Argument::new("libname", ArgumentKind::String).token("LIB-NAME"),
-                Argument::new("libver", ArgumentKind::String).token("LIB-VER"),
-            ],
+            &[Argument::string("libname").token("LIB-NAME"), Argument::string("libver").token("LIB-VER")],
         )]),
     command(CommandId::ClientSetName, "client|setname", 3, "2.6.9", "Names the connection.")
         .flags(NOSCRIPT)
-        .arguments(&[Argument::new("connection-name", ArgumentKind::String)]),
+        .arguments(&[Argument::string("connection-name")]),
     command(CommandId::ClientTracking, "client|tracking", -3, "6.0.0", "Has the client told when keys change.")
         .flags(NOSCRIPT)
         .arguments(&[
             ON_OFF,
-            Argument::new("client-id", ArgumentKind::Integer).token("REDIRECT").optional(),
-            Argument::new("prefix", ArgumentKind::String).token("PREFIX").optional().multiple_with_token(),
+            Argument::integer("client-id").token("REDIRECT").optional(),
+            Argument::string("prefix").token("PREFIX").optional().multiple_with_token(),
             Argument::word("bcast", "BCAST").optional(),
             Argument::word("optin", "OPTIN").optional(),
             Argument::word("optout", "OPTOUT").optional(),
@@ -168,8 +164,8 @@ pub(crate) const CONTROL: &[CommandSpec] = &[
     .flags(NOSCRIPT.union(Flags::FAST))
     .also_in(Categories::CONNECTION)
     .arguments(&[
-        Argument::new("replicas", ArgumentKind::Integer).token("READ").optional(),
-        Argument::new("replicas", ArgumentKind::Integer).token("WRITE").optional(),
+        Argument::integer("replicas").token("READ").optional(),
+        Argument::integer("replicas").token("WRITE").optional(),
     ]),
 ];
 

@@ -109,12 +109,15 @@ pub(crate) fn serve_move(context: &mut Context<'_>, spec: &CommandSpec) -> Resul
 /// FLUSHALL and FLUSHDB. ASYNC and SYNC are accepted and make no difference: the keys are gone when the reply is sent,
 /// and their memory is freed in the background.
 pub(crate) fn flush(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let options: Vec<&[u8]> = context.request.args().skip(1).take(2).collect();
-    match options.as_slice() {
-        [] => {}
-        [mode] if mode.eq_ignore_ascii_case(b"async") || mode.eq_ignore_ascii_case(b"sync") => {}
-        _ => return Err(CommandError::Syntax),
+    if !has_flush_mode(context.request, 1) {
+        return Err(CommandError::Syntax);
     }
     let is_all = context.request.arg(0).eq_ignore_ascii_case(b"flushall");
     Ok(if is_all { flush_all() } else { context.flush_database() })
+}
+
+/// Whether the arguments from position `first` on are ASYNC, SYNC or none.
+pub(crate) fn has_flush_mode(request: &Request<'_>, first: usize) -> bool {
+    let is_mode = |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
+    request.len() <= first + 1 && request.args().skip(first).all(is_mode)
 }

@@ -103,7 +103,7 @@ pub(crate) fn count_keys() -> Flow {
     Flow::defer(move |DeferredContext { server, state, batch, .. }| {
         Box::pin(async move {
             let keys = server.store.count_keys(state.database).await?;
-            reply::integer(&mut batch.out, i64::try_from(keys).unwrap_or(i64::MAX));
+            reply::count(&mut batch.out, keys);
             Ok(())
         })
     })

@@ -1,5 +1,8 @@
 //! The specifications of the commands on keys.
 
+use crate::command::catalog::common::{
+    LOADING_STALE, NONDETERMINISTIC, PER_KEY, READ_FAST, VALUE, WRITE_DENYOOM, WRITE_FAST,
+};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
 };
@@ -8,36 +11,25 @@ use super::updates::moves::move_key;
 
 const KEY: &[Argument] = &[Argument::key()];
 const KEYS: &[Argument] = &[Argument::key().multiple()];
-const VALUE: Argument = Argument::new("value", ArgumentKind::String);
 /// Conditions of SET; IFEQ is Valkey's.
 const CONDITION: Argument = Argument::one_of(
     "condition",
-    &[
-        Argument::word("nx", "NX"),
-        Argument::word("xx", "XX"),
-        Argument::new("comparison-value", ArgumentKind::String).token("IFEQ"),
-    ],
+    &[Argument::word("nx", "NX"), Argument::word("xx", "XX"), Argument::string("comparison-value").token("IFEQ")],
 );
 const EXPIRATION: Argument = Argument::one_of(
     "expiration",
     &[
-        Argument::new("seconds", ArgumentKind::Integer).token("EX"),
-        Argument::new("milliseconds", ArgumentKind::Integer).token("PX"),
+        Argument::integer("seconds").token("EX"),
+        Argument::integer("milliseconds").token("PX"),
         Argument::new("unix-time-seconds", ArgumentKind::UnixTime).token("EXAT"),
         Argument::new("unix-time-milliseconds", ArgumentKind::UnixTime).token("PXAT"),
         Argument::word("keepttl", "KEEPTTL"),
     ],
 );
 
-const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
-const WRITE_DENYOOM: Flags = Flags::WRITE.union(Flags::DENYOOM);
-const PER_KEY: &str = "O(N), N being the number of keys";
-
 /// A client that knows the slots may split such a command by key and merge the replies.
 const MULTI_SHARD: &str = "request_policy:multi_shard";
 const MULTI_SHARD_SUM: &[&str] = &[MULTI_SHARD, "response_policy:agg_sum"];
-/// The time that a key has left changes from call to call.
-const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 
 pub(crate) const READS_AND_WRITES: &[CommandSpec] = &[
     CommandSpec::new(CommandId::Get, "get", 2, "Returns a key's value, or nil if the key does not exist.")
@@ -92,7 +84,7 @@ pub(crate) const READS_AND_WRITES: &[CommandSpec] = &[
         .arguments(KEYS),
     CommandSpec::new(CommandId::Unlink, "unlink", -2, "Does the same as DEL.")
         .documented(Group::Generic, "4.0.0", PER_KEY)
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(WRITE_FAST)
         .also_in(Categories::KEYSPACE)
         .tips(MULTI_SHARD_SUM)
         .keys(KeySpec::every(1, &["RM", "delete"]))
@@ -117,11 +109,9 @@ pub(crate) const READS_AND_WRITES: &[CommandSpec] = &[
     expiry_query(CommandId::PExpireTime, "pexpiretime", "7.0.0", "Returns when a key expires, in Unix milliseconds."),
 ];
 
-const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
 /// The source of RENAME and RENAMENX.
 const RENAMED: KeySpec = KeySpec::first(&["RW", "access", "delete"]);
 const RENAME_ARGUMENTS: &[Argument] = &[Argument::key(), Argument::key_of(1, "newkey")];
-const LOADING_STALE: Flags = Flags::LOADING.union(Flags::STALE);
 
 /// Conditions for setting a new expiry.
 const EXPIRE_CONDITION: Argument = Argument::one_of(
@@ -133,12 +123,12 @@ const EXPIRE_CONDITION: Argument = Argument::one_of(
 pub(crate) const ANY_TYPE: &[CommandSpec] = &[
     expiry(CommandId::Expire, "expire", "1.0.0", "Lets a key expire in so many seconds.").arguments(&[
         Argument::key(),
-        Argument::new("seconds", ArgumentKind::Integer),
+        Argument::integer("seconds"),
         EXPIRE_CONDITION,
     ]),
     expiry(CommandId::PExpire, "pexpire", "2.6.0", "Lets a key expire in so many milliseconds.").arguments(&[
         Argument::key(),
-        Argument::new("milliseconds", ArgumentKind::Integer),
+        Argument::integer("milliseconds"),
         EXPIRE_CONDITION,
     ]),
     expiry(CommandId::ExpireAt, "expireat", "1.2.0", "Lets a key expire at a Unix time in seconds.").arguments(&[
@@ -157,7 +147,7 @@ pub(crate) const ANY_TYPE: &[CommandSpec] = &[
         .arguments(KEY),
     CommandSpec::new(CommandId::Touch, "touch", -2, "Counts the keys that exist, as EXISTS does.")
         .documented(Group::Generic, "3.2.1", "O(N), N being the number of keys")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .also_in(Categories::KEYSPACE)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .keys(KeySpec::every(1, &["RO"]))
@@ -182,7 +172,7 @@ pub(crate) const ANY_TYPE: &[CommandSpec] = &[
         .arguments(&[
             Argument::key_of(0, "source"),
             Argument::key_of(1, "destination"),
-            Argument::new("destination-db", ArgumentKind::Integer).token("DB").optional(),
+            Argument::integer("destination-db").token("DB").optional(),
             Argument::word("replace", "REPLACE").optional(),
         ]),
     CommandSpec::new(CommandId::Dump, "dump", 2, "Returns a key's value in a form that RESTORE takes, Redis' too.")
@@ -199,12 +189,12 @@ pub(crate) const ANY_TYPE: &[CommandSpec] = &[
         .keys(KeySpec::first(&["OW", "update"]))
         .arguments(&[
             Argument::key(),
-            Argument::new("ttl", ArgumentKind::Integer),
-            Argument::new("serialized-value", ArgumentKind::String),
+            Argument::integer("ttl"),
+            Argument::string("serialized-value"),
             Argument::word("replace", "REPLACE").optional(),
             Argument::word("absttl", "ABSTTL").optional(),
-            Argument::new("seconds", ArgumentKind::Integer).token("IDLETIME").optional(),
-            Argument::new("frequency", ArgumentKind::Integer).token("FREQ").optional(),
+            Argument::integer("seconds").token("IDLETIME").optional(),
+            Argument::integer("frequency").token("FREQ").optional(),
         ]),
     CommandSpec::new(CommandId::Object, "object", -2, "Groups the commands on what a value is made of.")
         .documented(Group::Generic, "2.2.3", "That of the subcommand")
@@ -243,7 +233,7 @@ const MEMORY: &[CommandSpec] = &[
         .documented(Group::Server, "4.0.0", "O(1)")
         .flags(Flags::READONLY)
         .keys(KeySpec::second(&["RO"]))
-        .arguments(&[Argument::key(), Argument::new("count", ArgumentKind::Integer).token("SAMPLES").optional()]),
+        .arguments(&[Argument::key(), Argument::integer("count").token("SAMPLES").optional()]),
 ];
 
 const PATTERN: Argument = Argument::new("pattern", ArgumentKind::Pattern);
@@ -253,12 +243,12 @@ pub(crate) const KEYSPACE: &[CommandSpec] = &[
         .documented(Group::Generic, "2.8.0", "O(1) for a call, O(N) for all keys, N being their number")
         .flags(Flags::READONLY)
         .also_in(Categories::KEYSPACE)
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .arguments(&[
-            Argument::new("cursor", ArgumentKind::Integer),
+            Argument::integer("cursor"),
             PATTERN.token("MATCH").optional(),
-            Argument::new("count", ArgumentKind::Integer).token("COUNT").optional(),
-            Argument::new("type", ArgumentKind::String).token("TYPE").optional(),
+            Argument::integer("count").token("COUNT").optional(),
+            Argument::string("type").token("TYPE").optional(),
         ]),
     CommandSpec::new(CommandId::Keys, "keys", 2, "Returns the keys of the whole cluster that match a pattern.")
         .documented(Group::Generic, "1.0.0", "O(N), N being the number of keys")
@@ -270,24 +260,21 @@ pub(crate) const KEYSPACE: &[CommandSpec] = &[
         .documented(Group::Generic, "1.0.0", "O(1)")
         .flags(Flags::READONLY)
         .also_in(Categories::KEYSPACE)
-        .tips(&["nondeterministic_output"]),
+        .tips(NONDETERMINISTIC),
     CommandSpec::new(CommandId::Wait, "wait", 3, "Waits until other replicas hold what this connection has written.")
         .documented(Group::Generic, "3.0.0", "O(N), N being the number of slots written to")
         .flags(Flags::NOSCRIPT)
         .also_in(Categories::CONNECTION)
-        .arguments(&[
-            Argument::new("numreplicas", ArgumentKind::Integer),
-            Argument::new("timeout", ArgumentKind::Integer),
-        ]),
+        .arguments(&[Argument::integer("numreplicas"), Argument::integer("timeout")]),
 ];
 
 pub(crate) const MOVE: &[CommandSpec] =
     &[CommandSpec::new(CommandId::Move, "move", 3, "Moves a key to another database, unless that has the name.")
         .documented(Group::Generic, "1.0.0", "O(1)")
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(WRITE_FAST)
         .also_in(Categories::KEYSPACE)
         .keys(KeySpec::first(&["RW", "access", "update"]))
-        .arguments(&[Argument::key(), Argument::new("db", ArgumentKind::Integer)])
+        .arguments(&[Argument::key(), Argument::integer("db")])
         .handler(move_key)];
 
 const FLUSH_MODE: &[Argument] =
@@ -296,7 +283,7 @@ const FLUSH_MODE: &[Argument] =
 pub(crate) const DATABASE: &[CommandSpec] = &[
     CommandSpec::new(CommandId::DbSize, "dbsize", 1, "Counts the keys of the whole cluster.")
         .documented(Group::Server, "1.0.0", "O(N), N being the number of nodes")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .also_in(Categories::KEYSPACE),
     flush(CommandId::FlushAll, "flushall", "Removes every key of the cluster."),
     flush(CommandId::FlushDb, "flushdb", "Deletes all keys of the selected database, in the whole cluster."),

@@ -22,7 +22,7 @@ use super::catalog::spec::{CommandId, CommandSpec};
 use super::client::client_registry::Client;
 use super::client::state::{ReplyMode, SessionState};
 use super::context::{Context, Flow};
-use super::deferred::DeferredContext;
+use super::deferred::{DeferredContext, infallible};
 use super::errors::CommandError;
 use super::server::Server;
 
@@ -122,10 +122,7 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
         let (channel, payload) = (context.request.bytes(1), context.request.bytes(2));
         let request = PublishRequest { is_sharded, channel, payload, updated };
         return Flow::defer(move |DeferredContext { server, state, batch, .. }| {
-            Box::pin(async move {
-                publish_after_updates(&server.store, state, request, &mut batch.out).await;
-                Ok(())
-            })
+            infallible(publish_after_updates(&server.store, state, request, &mut batch.out))
         });
     }
     let (channel, payload) = (context.request.arg(1), context.request.arg(2));
@@ -182,12 +179,7 @@ fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
     put_subscriber(context, subscriber);
     match spared_until {
         _ if next < request.len() => Flow::Resume(next),
-        Some(until) => Flow::defer(move |_| {
-            Box::pin(async move {
-                tokio::time::sleep_until(until).await;
-                Ok(())
-            })
-        }),
+        Some(until) => Flow::defer(move |_| infallible(tokio::time::sleep_until(until))),
         None => Flow::Next,
     }
 }
@@ -248,7 +240,7 @@ fn write_confirmation(out: &mut Vec<u8>, protocol: Protocol, word: &str, name: O
         Some(name) => reply::bulk(out, name),
         None => reply::null(out, protocol),
     }
-    reply::integer(out, i64::try_from(left).unwrap_or(i64::MAX));
+    reply::count(out, left);
 }
 
 /// Whether what is written to the batch reaches the client.

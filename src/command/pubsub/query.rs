@@ -31,7 +31,7 @@ pub(super) fn channels(
     let pattern = match context.request.len() {
         2 => None,
         3 => Some(context.request.bytes(2)),
-        _ => return Err(CommandError::SubcommandArguments { name, container: "PUBSUB" }),
+        _ => return Err(CommandError::subcommand_syntax(name.as_bytes(), "PUBSUB")),
     };
     Ok(ask_all_nodes(PubSubQuery::Names(kind, pattern)))
 }
@@ -77,7 +77,7 @@ pub(crate) async fn serve_query(
                 reply::integer(out, found.get(name).map_or(0, |count| count.cast_signed()));
             }
         }
-        PubSubQuery::PatternCount => reply::integer(out, i64::try_from(found.len()).unwrap_or(i64::MAX)),
+        PubSubQuery::PatternCount => reply::count(out, found.len()),
     }
     Ok(())
 }

@@ -1,15 +1,16 @@
 //! The specifications of the commands of publish/subscribe.
 
+use crate::command::catalog::common::LOADING_STALE;
 use crate::command::catalog::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Flags, Group, KeySpec};
 
-const ANY_STATE: Flags = Flags::LOADING.union(Flags::STALE);
+const ANY_STATE: Flags = LOADING_STALE;
 const PUBSUB: Flags = ANY_STATE.union(Flags::PUBSUB);
 const PUBLISH: Flags = PUBSUB.union(Flags::FAST);
 const SUBSCRIBE: Flags = PUBSUB.union(Flags::NOSCRIPT);
-const CHANNEL: Argument = Argument::new("channel", ArgumentKind::String);
-const SHARD_CHANNEL: Argument = Argument::new("shardchannel", ArgumentKind::String);
+const CHANNEL: Argument = Argument::string("channel");
+const SHARD_CHANNEL: Argument = Argument::string("shardchannel");
 const PATTERN: Argument = Argument::new("pattern", ArgumentKind::Pattern);
-const MESSAGE: Argument = Argument::new("message", ArgumentKind::String);
+const MESSAGE: Argument = Argument::string("message");
 const PER_NAME: &str = "O(N), N being the number of names";
 const PER_SUBSCRIPTION: &str = "O(N), N being the number of names with subscribers";
 

@@ -4,11 +4,11 @@
 use crate::codec::reply;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
+use crate::command::key::databases::has_flush_mode;
 
 /// `FUNCTION FLUSH [ASYNC | SYNC]`
 pub(crate) fn flush(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let is_mode = |word: &[u8]| word.eq_ignore_ascii_case(b"ASYNC") || word.eq_ignore_ascii_case(b"SYNC");
-    match context.request.len() <= 3 && context.request.args().skip(2).all(is_mode) {
+    match has_flush_mode(context.request, 2) {
         true => Ok(context.ok()),
         false => Err(CommandError::text("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
     }

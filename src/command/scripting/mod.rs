@@ -28,9 +28,10 @@ use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::client::state::SessionState;
 use super::context::{Context, Flow};
-use super::deferred::DeferredContext;
+use super::deferred::{DeferredContext, infallible};
 use super::errors::CommandError;
 use super::integer::parse_i64;
+use super::key::databases::has_flush_mode;
 use super::server::Server;
 use super::updates::check_nodes;
 
@@ -59,12 +60,7 @@ pub(crate) enum ScriptCall {
 
 /// Changes the caches of all nodes before the reply.
 fn defer_change(change: CacheChange) -> Flow {
-    Flow::defer(move |DeferredContext { server, batch, .. }| {
-        Box::pin(async move {
-            change_caches(server, change, &mut batch.out).await;
-            Ok(())
-        })
-    })
+    Flow::defer(move |DeferredContext { server, batch, .. }| infallible(change_caches(server, change, &mut batch.out)))
 }
 
 impl Context<'_> {
@@ -73,10 +69,7 @@ impl Context<'_> {
         let Self { server, request, now, .. } = *self;
         let alone = |call| {
             Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
-                Box::pin(async move {
-                    run_alone(server, state, call, batch).await;
-                    Ok(())
-                })
+                infallible(run_alone(server, state, call, batch))
             }))
         };
         let is_single_node = server.store.replica.topology.is_single_node();
@@ -116,10 +109,7 @@ impl Context<'_> {
         let digests: Vec<Bytes> = (2..request.len()).map(|argument| request.bytes(argument)).collect();
         if linked_nodes(server).next().is_some() && !unknown_digests(server, request.args().skip(2)).is_empty() {
             return Flow::defer(move |DeferredContext { server, batch, .. }| {
-                Box::pin(async move {
-                    find(server, &digests, &mut batch.out).await;
-                    Ok(())
-                })
+                infallible(find(server, digests, &mut batch.out))
             });
         }
         write_known(server, &digests, &mut self.batch.out);
@@ -128,8 +118,7 @@ impl Context<'_> {
 
     /// SCRIPT FLUSH [ASYNC|SYNC].
     pub(super) fn script_flush(&mut self) -> Result<Flow, CommandError> {
-        let is_mode = |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
-        if self.request.len() > 3 || self.request.args().nth(2).is_some_and(|word| !is_mode(word)) {
+        if !has_flush_mode(self.request, 2) {
             return Err(CommandError::ScriptFlushMode);
         }
         self.server.scripts.clear();
@@ -223,10 +212,10 @@ pub(super) async fn fetch(server: &Server, digests: HashSet<ScriptDigest>) {
 }
 
 /// Serves SCRIPT EXISTS with the help of the other nodes.
-pub(super) async fn find(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {
+pub(super) async fn find(server: &Server, digests: Vec<Bytes>, out: &mut Vec<u8>) {
     let unknown = unknown_digests(server, digests.iter().map(|word| &**word));
     fetch(server, unknown).await;
-    write_known(server, digests, out);
+    write_known(server, &digests, out);
 }
 
 fn write_known(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {

@@ -30,9 +30,7 @@ pub(in crate::command) async fn run(server: &Server, update: UpdateCommand, batc
         }
     }
     if let Err(error) = check_nodes(server) {
-        let mut out = Vec::new();
-        reply::error(&mut out, &error.to_string());
-        return out.into();
+        return reply::encoded_error(&error);
     }
     let mut reply = updates::run(server, wrap(update, found)).await;
     if reply.first() == Some(&SLOTS_MARK)

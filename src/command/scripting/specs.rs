@@ -1,13 +1,14 @@
 //! The specifications of the commands on scripts and functions.
 
-use crate::command::catalog::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
+use crate::command::catalog::common::LOADING_STALE;
+use crate::command::catalog::spec::{Argument, Categories, CommandId, CommandSpec, Flags, Group};
 
 const RUNS: Flags = Flags::NOSCRIPT.union(Flags::STALE).union(Flags::SKIP_MONITOR).union(Flags::COUNTED_KEYS);
-const SCRIPT: Argument = Argument::new("script", ArgumentKind::String);
-const SHA1: Argument = Argument::new("sha1", ArgumentKind::String);
-const KEY_COUNT: Argument = Argument::new("numkeys", ArgumentKind::Integer);
+const SCRIPT: Argument = Argument::string("script");
+const SHA1: Argument = Argument::string("sha1");
+const KEY_COUNT: Argument = Argument::integer("numkeys");
 const KEYS: Argument = Argument::key().optional().multiple();
-const ARGS: Argument = Argument::new("arg", ArgumentKind::String).optional().multiple();
+const ARGS: Argument = Argument::string("arg").optional().multiple();
 const OF_THE_SCRIPT: &str = "That of the script";
 
 pub(crate) const SCRIPTS: &[CommandSpec] = &[
@@ -43,7 +44,7 @@ const SUBCOMMANDS: &[CommandSpec] = &[
         .optional()]),
     command(CommandId::ScriptHelp, "script|help", 2, "5.0.0", "Lists the subcommands.")
         .documented(Group::Scripting, "5.0.0", "O(1)")
-        .flags(Flags::LOADING.union(Flags::STALE)),
+        .flags(LOADING_STALE),
     command(CommandId::ScriptKill, "script|kill", 2, "2.6.0", "Ends a script; here each ends by itself in a second.")
         .documented(Group::Scripting, "2.6.0", "O(1)")
         .flags(Flags::NOSCRIPT.union(Flags::ALLOW_BUSY)),
@@ -63,8 +64,7 @@ pub(crate) const FUNCTIONS: &[CommandSpec] = &[CommandSpec::new(
 .subcommands(&[
     function(CommandId::FunctionFlush, "function|flush", -2, "Deletes all functions; there are none.")
         .flags(Flags::WRITE.union(Flags::NOSCRIPT)),
-    function(CommandId::FunctionHelp, "function|help", 2, "Lists the subcommands.")
-        .flags(Flags::LOADING.union(Flags::STALE)),
+    function(CommandId::FunctionHelp, "function|help", 2, "Lists the subcommands.").flags(LOADING_STALE),
     function(CommandId::FunctionList, "function|list", -2, "Lists the libraries of functions; there are none.")
         .flags(Flags::NOSCRIPT),
 ])];

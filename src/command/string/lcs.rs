@@ -126,7 +126,7 @@ fn write_reply(table: &LcsTable<'_>, options: LcsOptions, protocol: Protocol, ou
 }
 
 fn write_position(out: &mut Vec<u8>, position: usize) {
-    reply::integer(out, i64::try_from(position).unwrap_or(i64::MAX));
+    reply::count(out, position);
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! The specifications of the commands on counters, strings and bitmaps. GET and SET are among those on keys.
 
+use crate::command::catalog::common::{KEY, OFFSET, PER_KEY, READ_FAST, START, VALUE, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
 };
 
-const WRITE_DENYOOM_FAST: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
+const WRITE_DENYOOM_FAST: Flags = WRITE_DENYOOM.union(Flags::FAST);
 
 pub(crate) const COUNTERS: &[CommandSpec] = &[
     counter(CommandId::Incr, "incr", 2, "Adds one to a key's integer and returns the sum; a missing key counts as 0.")
@@ -20,17 +21,14 @@ pub(crate) const COUNTERS: &[CommandSpec] = &[
         .documented(Group::String, "2.6.0", "O(1)")
         .arguments(&[Argument::key(), Argument::new("increment", ArgumentKind::Double)]),
     counter(CommandId::IncrBy, "incrby", 3, "Adds to a key's integer and returns the sum.")
-        .arguments(&[Argument::key(), Argument::new("increment", ArgumentKind::Integer)]),
+        .arguments(&[Argument::key(), Argument::integer("increment")]),
     counter(CommandId::DecrBy, "decrby", 3, "Takes from a key's integer and returns the rest.")
-        .arguments(&[Argument::key(), Argument::new("decrement", ArgumentKind::Integer)]),
+        .arguments(&[Argument::key(), Argument::integer("decrement")]),
 ];
 
-const KEY: Argument = Argument::key();
-const VALUE: Argument = Argument::new("value", ArgumentKind::String);
-const SECONDS: Argument = Argument::new("seconds", ArgumentKind::Integer);
-const MILLISECONDS: Argument = Argument::new("milliseconds", ArgumentKind::Integer);
-const RANGE_ARGUMENTS: &[Argument] =
-    &[KEY, Argument::new("start", ArgumentKind::Integer), Argument::new("end", ArgumentKind::Integer)];
+const SECONDS: Argument = Argument::integer("seconds");
+const MILLISECONDS: Argument = Argument::integer("milliseconds");
+const RANGE_ARGUMENTS: &[Argument] = &[KEY, Argument::integer("start"), Argument::integer("end")];
 /// GETEX's options.
 const EXPIRATION: Argument = Argument::one_of(
     "expiration",
@@ -43,10 +41,6 @@ const EXPIRATION: Argument = Argument::one_of(
     ],
 );
 
-const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
-const WRITE_DENYOOM: Flags = Flags::WRITE.union(Flags::DENYOOM);
-
-const PER_KEY: &str = "O(N), N being the number of keys";
 const PER_BYTE: &str = "O(N), N being the length of the value";
 
 pub(crate) const STRINGS: &[CommandSpec] = &[
@@ -96,7 +90,7 @@ pub(crate) const STRINGS: &[CommandSpec] = &[
         .documented(Group::String, "2.2.0", PER_BYTE)
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "update"]))
-        .arguments(&[KEY, Argument::new("offset", ArgumentKind::Integer), VALUE]),
+        .arguments(&[KEY, Argument::integer("offset"), VALUE]),
     string(CommandId::Lcs, "lcs", -3, "Returns the longest subsequence that two values have in common.")
         .documented(Group::String, "7.0.0", "O(N*M), N and M being the lengths of the values")
         .flags(Flags::READONLY)
@@ -106,15 +100,13 @@ pub(crate) const STRINGS: &[CommandSpec] = &[
             Argument::key_of(0, "key2"),
             Argument::word("len", "LEN").optional(),
             Argument::word("idx", "IDX").optional(),
-            Argument::new("len", ArgumentKind::Integer).token("MINMATCHLEN").optional(),
+            Argument::integer("len").token("MINMATCHLEN").optional(),
             Argument::word("withmatchlen", "WITHMATCHLEN").optional(),
         ]),
 ];
 
-const OFFSET: Argument = Argument::new("offset", ArgumentKind::Integer);
-const START: Argument = Argument::new("start", ArgumentKind::Integer);
-const END: Argument = Argument::new("end", ArgumentKind::Integer);
-const ENCODING: Argument = Argument::new("encoding", ArgumentKind::String);
+const END: Argument = Argument::integer("end");
+const ENCODING: Argument = Argument::string("encoding");
 const UNIT: Argument =
     Argument::one_of("index_unit", &[Argument::word("byte", "BYTE"), Argument::word("bit", "BIT")]).optional();
 /// GET of a BITFIELD.
@@ -128,19 +120,13 @@ const OVERFLOW: Argument = Argument::one_of(
 const WRITES: Argument = Argument::one_of(
     "write_operation",
     &[
-        Argument::block("encoding_offset_value", &[ENCODING, OFFSET, Argument::new("value", ArgumentKind::Integer)])
-            .token("SET"),
-        Argument::block(
-            "encoding_offset_increment",
-            &[ENCODING, OFFSET, Argument::new("increment", ArgumentKind::Integer)],
-        )
-        .token("INCRBY"),
+        Argument::block("encoding_offset_value", &[ENCODING, OFFSET, Argument::integer("value")]).token("SET"),
+        Argument::block("encoding_offset_increment", &[ENCODING, OFFSET, Argument::integer("increment")])
+            .token("INCRBY"),
     ],
 );
 
 const BITOP_SOURCES: KeySpec = KeySpec { first: 3, ..KeySpec::every(1, &["RO", "access"]) };
-
-const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
 
 const PER_FIELD: &str = "O(N), N being the number of fields";
 
@@ -149,7 +135,7 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
         .documented(Group::Bitmap, "2.2.0", PER_BYTE)
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "access", "update"]))
-        .arguments(&[KEY, OFFSET, Argument::new("value", ArgumentKind::Integer)]),
+        .arguments(&[KEY, OFFSET, Argument::integer("value")]),
     bitmap(CommandId::GetBit, "getbit", 3, "Returns a bit.")
         .documented(Group::Bitmap, "2.2.0", "O(1)")
         .flags(READ_FAST)
@@ -166,7 +152,7 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(&[
             KEY,
-            Argument::new("bit", ArgumentKind::Integer),
+            Argument::integer("bit"),
             Argument::block("index", &[START, Argument::block("end_index", &[END, UNIT]).optional()]).optional(),
         ]),
     bitmap(CommandId::BitOp, "bitop", -4, "Combines the values of keys of one slot bit by bit into another value.")
@@ -174,7 +160,7 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::second(&["OW", "update"]).then(&BITOP_SOURCES))
         .arguments(&[
-            Argument::new("operation", ArgumentKind::String),
+            Argument::string("operation"),
             Argument::key_of(0, "destkey"),
             Argument::key_of(1, "key").multiple(),
         ]),

@@ -160,7 +160,7 @@ impl<'a> TransactionContext<'a> {
             ));
         }
         self.messages.push(message.into());
-        write_count(self.scope.map_or(0, |scope| scope.replica.subscriptions.receiver_count(message)), out);
+        reply::count(out, self.scope.map_or(0, |scope| scope.replica.subscriptions.receiver_count(message)));
         Ok(())
     }
 
@@ -266,7 +266,9 @@ impl<'a> TransactionContext<'a> {
                     self.write_reply(ReadQuery::ValueOrNil, key, protocol, out);
                 }
             }
-            Id::Exists | Id::Touch => write_count(keys.iter().filter(|&&key| self.current(key).is_some()).count(), out),
+            Id::Exists | Id::Touch => {
+                reply::count(out, keys.iter().filter(|&&key| self.current(key).is_some()).count());
+            }
             Id::BitFieldRo => {
                 let operations = bitfield::parse_operations(args[2..].iter().copied())?;
                 let fields = bitfield::read_only_fields(&operations).ok_or(CommandError::BitfieldReadOnly)?;
@@ -352,10 +354,6 @@ pub(in crate::command) fn key_names<'a>(spec: &CommandSpec, args: &[&'a [u8]]) -
 fn reply_error(out: &mut Vec<u8>, error: &CommandError) -> Result<(), MissingKeys> {
     reply::error(out, &error.to_string());
     Ok(())
-}
-
-fn write_count(count: usize, out: &mut Vec<u8>) {
-    reply::integer(out, i64::try_from(count).unwrap_or(i64::MAX));
 }
 
 #[cfg(test)]

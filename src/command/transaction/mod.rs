@@ -24,7 +24,7 @@ use super::catalog::spec::Flags;
 use super::catalog::table;
 use super::client::state::SessionState;
 use super::context::{Context, Flow};
-use super::deferred::DeferredContext;
+use super::deferred::{DeferredContext, infallible};
 use super::errors::CommandError;
 use super::server::Server;
 use super::updates::{self, check_nodes};
@@ -116,10 +116,7 @@ impl Context<'_> {
         if transaction.queue.has_scripts {
             let execution = ScriptedExecution { watched, queue: transaction.queue };
             return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
-                Box::pin(async move {
-                    run_scripted(server, client, state, execution, batch).await;
-                    Ok(())
-                })
+                infallible(run_scripted(server, client, state, execution, batch))
             }));
         }
         let execution = Execution::new(watched, transaction.queue);

@@ -150,7 +150,7 @@ async fn run_update(server: &Server, update: UpdateCommand, is_open: bool, batch
             batch.recent_updates.add(slots.into_iter().flatten(), replica.wall.now(), replica.config.request_timeout());
             reply
         }
-        Err(error) => error_reply(&error),
+        Err(error) => reply::encoded_error(&error),
     }
 }
 
@@ -166,7 +166,7 @@ async fn serve_alone(
     let (requests, began) = (Requests::of_one(words), Instant::now());
     let request = requests.first();
     if table::resolve(request.args()).is_ok_and(|spec| spec.id == CommandId::Monitor) {
-        return error_reply(&CommandError::MonitorInTransaction);
+        return reply::encoded_error(&CommandError::MonitorInTransaction);
     }
     let (mut batch, mut resume_at) = (RequestBatch::default(), 0);
     // A message waits for the updates before it.
@@ -206,10 +206,4 @@ async fn serve_alone(
     session_batch.recent_updates = batch.recent_updates;
     batch.timer.finish(began.elapsed(), &server.metrics);
     batch.out.into()
-}
-
-fn error_reply(error: &CommandError) -> Bytes {
-    let mut out = Vec::new();
-    reply::error(&mut out, &error.to_string());
-    out.into()
 }

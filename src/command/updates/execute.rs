@@ -25,8 +25,7 @@ pub(crate) async fn run(server: &Server, update: UpdateCommand) -> Bytes {
         return out.into();
     }
     if let Err(refusal) = server.store.check_transaction(&update.slots()) {
-        reply::error(&mut out, &refusal.to_string());
-        return out.into();
+        return reply::encoded_error(&refusal);
     }
     server.store.update(vec![update]).await.pop().unwrap_or_default()
 }

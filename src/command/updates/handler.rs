@@ -92,7 +92,7 @@ impl<'a> UpdateContextExt<'a> for UpdateContext<'a> {
     }
 
     fn length(&mut self, length: usize) {
-        reply::integer(self.out, i64::try_from(length).unwrap_or(i64::MAX));
+        reply::count(self.out, length);
     }
 
     fn bulk(&mut self, bytes: &[u8]) {

@@ -28,7 +28,7 @@ pub(super) fn write_reply(context: &mut Context<'_>) {
             reply::bulk(out, value.as_bytes());
         }
         reply::bulk(out, b"create-time");
-        reply::integer(out, i64::try_from(since).unwrap_or(i64::MAX));
+        reply::count(out, since);
         reply::bulk(out, b"events");
         reply::bulk(out, b"rw");
         for name in ["send-buffer-allocated", "send-buffer-used"] {

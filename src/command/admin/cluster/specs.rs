@@ -1,11 +1,11 @@
 //! The specifications of the commands on slots and nodes.
 
-use crate::command::catalog::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
+use crate::command::catalog::common::{LOADING_STALE, NONDETERMINISTIC};
+use crate::command::catalog::spec::{Argument, Categories, CommandId, CommandSpec, Flags, Group};
 
 const FAST_LOADING_STALE: Flags = Flags::FAST.union(Flags::LOADING).union(Flags::STALE);
 const PER_NODE: &str = "O(N), N being the number of nodes";
 const PER_RANGE: &str = "O(N), N being the number of slot ranges";
-const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(
@@ -27,37 +27,30 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(CommandId::RMember, "rmember", 2, "Takes a step in a change of the members.")
         .documented(Group::Internal, "0.2.0", PER_NODE)
         .flags(Flags::INTERNAL.union(Flags::READONLY).union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE))
-        .arguments(&[Argument::new("request", ArgumentKind::String)]),
+        .arguments(&[Argument::string("request")]),
 ];
 
 const CLUSTER: &[CommandSpec] = &[
     change(CommandId::ClusterCancel, "cluster|cancel", 2, "Gives up the change that is under way."),
     subcommand(CommandId::ClusterCountKeysInSlot, "cluster|countkeysinslot", 3, "Counts this node's keys of a slot.")
-        .arguments(&[Argument::new("slot", ArgumentKind::Integer)]),
+        .arguments(&[Argument::integer("slot")]),
     subcommand(CommandId::ClusterGetKeysInSlot, "cluster|getkeysinslot", 4, "Returns this node's keys of a slot.")
         .documented(Group::Cluster, "3.0.0", "O(N), N being the number of keys asked for")
         .tips(NONDETERMINISTIC)
-        .arguments(&[Argument::new("slot", ArgumentKind::Integer), Argument::new("count", ArgumentKind::Integer)]),
+        .arguments(&[Argument::integer("slot"), Argument::integer("count")]),
     subcommand(CommandId::ClusterHelp, "cluster|help", 2, "Lists the subcommands of CLUSTER.")
         .documented(Group::Cluster, "5.0.0", "O(1)")
-        .flags(Flags::LOADING.union(Flags::STALE)),
+        .flags(LOADING_STALE),
     subcommand(CommandId::ClusterInfo, "cluster|info", 2, "Reports the cluster's state as this node sees it.")
         .tips(NONDETERMINISTIC),
     change(CommandId::ClusterJoin, "cluster|join", -4, "Admits a node, and returns what it needs to start.").arguments(
-        &[
-            Argument::new("name", ArgumentKind::String),
-            Argument::new("address", ArgumentKind::String),
-            Argument::new("option", ArgumentKind::String).optional().multiple(),
-        ],
+        &[Argument::string("name"), Argument::string("address"), Argument::string("option").optional().multiple()],
     ),
     subcommand(CommandId::ClusterKeySlot, "cluster|keyslot", 3, "Returns the slot of a key.")
         .documented(Group::Cluster, "3.0.0", "O(N), N being the length of the key")
-        .arguments(&[Argument::new("key", ArgumentKind::String)]),
+        .arguments(&[Argument::string("key")]),
     change(CommandId::ClusterLeave, "cluster|leave", -3, "Moves the slots of members to the others, and removes them.")
-        .arguments(&[
-            Argument::new("name", ArgumentKind::String).multiple(),
-            Argument::new("option", ArgumentKind::String).optional().multiple(),
-        ]),
+        .arguments(&[Argument::string("name").multiple(), Argument::string("option").optional().multiple()]),
     subcommand(
         CommandId::ClusterLinks,
         "cluster|links",
@@ -74,16 +67,16 @@ const CLUSTER: &[CommandSpec] = &[
         .flags(Flags::STALE.union(Flags::NOSCRIPT))
         .tips(NONDETERMINISTIC),
     change(CommandId::ClusterRecover, "cluster|recover", -3, "Goes on without members that are lost for good.")
-        .arguments(&[Argument::new("name", ArgumentKind::String).multiple()]),
+        .arguments(&[Argument::string("name").multiple()]),
     subcommand(CommandId::ClusterReplicas, "cluster|replicas", 3, "Returns nothing, since every node is a master.")
         .documented(Group::Cluster, "5.0.0", PER_NODE)
         .flags(Flags::STALE.union(Flags::ADMIN))
         .tips(NONDETERMINISTIC)
-        .arguments(&[Argument::new("node-id", ArgumentKind::String)]),
+        .arguments(&[Argument::string("node-id")]),
     change(CommandId::ClusterSet, "cluster|set", -4, "Changes settings that all members share.").arguments(&[
-        Argument::new("setting", ArgumentKind::String),
-        Argument::new("value", ArgumentKind::String),
-        Argument::new("more", ArgumentKind::String).optional().multiple(),
+        Argument::string("setting"),
+        Argument::string("value"),
+        Argument::string("more").optional().multiple(),
     ]),
     subcommand(CommandId::ClusterShards, "cluster|shards", 2, "Returns the slot ranges of each set of replicas.")
         .documented(Group::Cluster, "7.0.0", PER_RANGE)

@@ -1,14 +1,11 @@
 //! The specifications of the commands about the disk.
 
-use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
-};
+use crate::command::catalog::common::{INTERNAL, LOADING_STALE, NONDETERMINISTIC};
+use crate::command::catalog::spec::{Argument, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
 
 use super::evict::evict;
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
-
-const INTERNAL: Flags = Flags::INTERNAL.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 
 pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(CommandId::Save, "save", 1, "Writes a snapshot of this node and waits for it.")
@@ -28,18 +25,14 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         "Returns when this node last finished a snapshot, or started.",
     )
     .documented(Group::Server, "1.0.0", "O(1)")
-    .flags(Flags::LOADING.union(Flags::STALE).union(Flags::FAST))
+    .flags(LOADING_STALE.union(Flags::FAST))
     .also_in(Categories::ADMIN.union(Categories::DANGEROUS))
-    .tips(&["nondeterministic_output"]),
+    .tips(NONDETERMINISTIC),
     CommandSpec::new(CommandId::WaitAof, "waitaof", 4, "Waits until disks hold what this connection has written.")
         .documented(Group::Generic, "7.2.0", "O(N), N being the number of slots written to")
         .flags(Flags::NOSCRIPT)
         .also_in(Categories::CONNECTION)
-        .arguments(&[
-            Argument::new("numlocal", ArgumentKind::Integer),
-            Argument::new("numreplicas", ArgumentKind::Integer),
-            Argument::new("timeout", ArgumentKind::Integer),
-        ]),
+        .arguments(&[Argument::integer("numlocal"), Argument::integer("numreplicas"), Argument::integer("timeout")]),
     CommandSpec::new(CommandId::ReplConf, "replconf", -1, "Prepares the connection for SYNC.")
         .documented(Group::Server, "3.0.0", "O(1)")
         .flags(ADMIN.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY)),
@@ -54,15 +47,11 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(CommandId::RDisk, "rdisk", -2, "Reports on this node's log, or lists what it holds of a slot.")
         .documented(Group::Internal, "0.2.0", "O(1)")
         .flags(INTERNAL.union(Flags::READONLY))
-        .arguments(&[Argument::new("request", ArgumentKind::String).multiple()]),
+        .arguments(&[Argument::string("request").multiple()]),
     CommandSpec::new(CommandId::REvict, "revict", 4, "Deletes a key or writes it again, if it still has a version.")
         .documented(Group::Internal, "0.2.0", "O(1)")
         .flags(INTERNAL.union(Flags::WRITE))
         .keys(KeySpec::first(&["RW", "update"]))
-        .arguments(&[
-            Argument::key(),
-            Argument::new("version", ArgumentKind::String),
-            Argument::new("action", ArgumentKind::String),
-        ])
+        .arguments(&[Argument::key(), Argument::string("version"), Argument::string("action")])
         .handler(evict),
 ];

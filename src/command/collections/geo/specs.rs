@@ -1,5 +1,6 @@
 //! The descriptions of the commands on positions.
 
+use crate::command::catalog::common::{COUNT, KEY, MEMBER, WRITE_DENYOOM};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySearch, KeySpec,
 };
@@ -14,11 +15,8 @@ const OVERWRITTEN: &[&str] = &["OW", "update"];
 const PER_MEMBER: &str = "O(log N) for each member, N being the size of the sorted set";
 const SEARCH: &str = "O(log N + M log M) for M members in or near the area, of N in all";
 
-const KEY: Argument = Argument::key();
 const DESTINATION: Argument = Argument::key_of(0, "destination");
 const SOURCE: Argument = Argument::key_of(1, "source");
-const MEMBER: Argument = Argument::new("member", ArgumentKind::String);
-const COUNT: Argument = Argument::new("count", ArgumentKind::Integer);
 const CONDITION: Argument =
     Argument::one_of("condition", &[Argument::word("nx", "NX"), Argument::word("xx", "XX")]).optional();
 const CH: Argument = Argument::word("ch", "CH").optional();
@@ -49,7 +47,7 @@ const STOREDIST: Argument = Argument::key_of(2, "key").token("STOREDIST").option
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::GeoAdd, "geoadd", -5, "Adds members with their positions, or moves them.")
         .documented(Group::Geo, "3.2.0", PER_MEMBER)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, CONDITION, CH, Argument::block("data", &[LONGITUDE, LATITUDE, MEMBER]).multiple()])
         .handler(members::geoadd),
@@ -71,13 +69,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| search(context, Form::Search)),
     command(CommandId::GeoSearchStore, "geosearchstore", -8, "Stores the members within a circle or a box.")
         .documented(Group::Geo, "6.2.0", SEARCH)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(OVERWRITTEN).then(&KeySpec::second(READ)))
         .arguments(&[DESTINATION, SOURCE, FROM, BY, ORDER, LIMIT, Argument::word("storedist", "STOREDIST").optional()])
         .handler(|context| search(context, Form::SearchStore)),
     command(CommandId::GeoRadius, "georadius", -6, "Returns or stores the members near a point.")
         .documented(Group::Geo, "3.2.0", SEARCH)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(READ).then(&destination("STORE", 6).then(&destination("STOREDIST", 6))))
         .arguments(&[KEY, POINT, CIRCLE, WITHCOORD, WITHDIST, WITHHASH, LIMIT, ORDER, STORE, STOREDIST])
         .handler(|context| search(context, Form::Radius { may_store: true })),
@@ -87,7 +85,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| search(context, Form::Radius { may_store: false })),
     command(CommandId::GeoRadiusByMember, "georadiusbymember", -5, "Returns or stores the members near a member.")
         .documented(Group::Geo, "3.2.0", SEARCH)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(READ).then(&destination("STORE", 5).then(&destination("STOREDIST", 5))))
         .arguments(&[KEY, MEMBER, CIRCLE, WITHCOORD, WITHDIST, WITHHASH, LIMIT, ORDER, STORE, STOREDIST])
         .handler(|context| search(context, Form::RadiusByMember { may_store: true })),

@@ -1,82 +1,80 @@
 //! The specifications of the commands on hashes.
 
+use crate::command::catalog::common::{COUNT, KEY, NONDETERMINISTIC, READ_FAST, VALUE, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
 };
 
 use super::{read, write};
 
-const KEY: Argument = Argument::key();
-const FIELD: Argument = Argument::new("field", ArgumentKind::String);
-const VALUE: Argument = Argument::new("value", ArgumentKind::String);
-const COUNT: Argument = Argument::new("count", ArgumentKind::Integer);
+const FIELD: Argument = Argument::string("field");
 const PAIRS: Argument = Argument::block("field_value", &[FIELD, VALUE]).multiple();
 const SAMPLE: Argument = Argument::block("options", &[COUNT, Argument::word("withvalues", "WITHVALUES").optional()]);
 
 pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::HSet, "hset", -4, "Writes fields of a hash and returns how many of them are new.")
         .documented(Group::Hash, "2.0.0", "O(log N) for each field")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, PAIRS])
         .handler(write::hset),
     command(CommandId::HMSet, "hmset", -4, "Writes fields of a hash, as HSET does, and answers OK.")
         .documented(Group::Hash, "2.0.0", "O(log N) for each field")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, PAIRS])
         .handler(write::hmset),
     command(CommandId::HSetNx, "hsetnx", 4, "Writes a field unless the hash already has it.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, FIELD, VALUE])
         .handler(write::hsetnx),
     command(CommandId::HDel, "hdel", -3, "Removes fields from a hash and returns how many it had.")
         .documented(Group::Hash, "2.0.0", "O(log N) for each field")
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, FIELD.multiple()])
         .handler(write::hdel),
     command(CommandId::HIncrBy, "hincrby", 4, "Adds to a field's integer and returns the sum.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "access", "update"]))
-        .arguments(&[KEY, FIELD, Argument::new("increment", ArgumentKind::Integer)])
+        .arguments(&[KEY, FIELD, Argument::integer("increment")])
         .handler(write::hincrby),
     command(CommandId::HIncrByFloat, "hincrbyfloat", 4, "Adds to a field's decimal fraction and returns the sum.")
         .documented(Group::Hash, "2.6.0", "O(log N)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "access", "update"]))
         .arguments(&[KEY, FIELD, Argument::new("increment", ArgumentKind::Double)])
         .handler(write::hincrbyfloat),
     command(CommandId::HGet, "hget", 3, "Reads one field of a hash.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(&[KEY, FIELD])
         .handler(read::hget),
     command(CommandId::HMGet, "hmget", -3, "Reads several fields of a hash, with nil for each missing one.")
         .documented(Group::Hash, "2.0.0", "O(log N) for each field")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(&[KEY, FIELD.multiple()])
         .handler(read::hmget),
     command(CommandId::HExists, "hexists", 3, "Tells whether a hash has a field.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .keys(KeySpec::first(&["RO"]))
         .arguments(&[KEY, FIELD])
         .handler(read::hexists),
     command(CommandId::HStrLen, "hstrlen", 3, "Counts the bytes of a field's value.")
         .documented(Group::Hash, "3.2.0", "O(log N)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .keys(KeySpec::first(&["RO"]))
         .arguments(&[KEY, FIELD])
         .handler(read::hstrlen),
     command(CommandId::HLen, "hlen", 2, "Counts the fields of a hash.")
         .documented(Group::Hash, "2.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .keys(KeySpec::first(&["RO"]))
         .arguments(&[KEY])
         .handler(read::hlen),
@@ -104,18 +102,18 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::HRandField, "hrandfield", -2, "Picks fields of a hash at random.")
         .documented(Group::Hash, "6.2.0", "O(log N) for each field")
         .flags(Flags::READONLY)
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(&[KEY, SAMPLE.optional()])
         .handler(read::hrandfield),
     command(CommandId::HScan, "hscan", -3, "Lists a hash page by page, with a cursor that is good at every node.")
         .documented(Group::Hash, "2.8.0", "O(log N + count)")
         .flags(Flags::READONLY)
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(&[
             KEY,
-            Argument::new("cursor", ArgumentKind::Integer),
+            Argument::integer("cursor"),
             Argument::new("pattern", ArgumentKind::Pattern).token("MATCH").optional(),
             COUNT.token("COUNT").optional(),
         ])

@@ -1,5 +1,6 @@
 //! The specifications of the commands on lists.
 
+use crate::command::catalog::common::{COUNT, KEY, NUMKEYS, READ_FAST, START, STOP, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
 };
@@ -7,13 +8,8 @@ use crate::command::catalog::spec::{
 use super::ends::{self, End};
 use super::{by_index, by_value};
 
-const KEY: Argument = Argument::key();
-const ELEMENT: Argument = Argument::new("element", ArgumentKind::String);
-const COUNT: Argument = Argument::new("count", ArgumentKind::Integer);
-const INDEX: Argument = Argument::new("index", ArgumentKind::Integer);
-const START: Argument = Argument::new("start", ArgumentKind::Integer);
-const STOP: Argument = Argument::new("stop", ArgumentKind::Integer);
-const NUMKEYS: Argument = Argument::new("numkeys", ArgumentKind::Integer);
+const ELEMENT: Argument = Argument::string("element");
+const INDEX: Argument = Argument::integer("index");
 const TIMEOUT: Argument = Argument::new("timeout", ArgumentKind::Double);
 const SOURCE: Argument = Argument::key_of(0, "source");
 const DESTINATION: Argument = Argument::key_of(1, "destination");
@@ -29,37 +25,37 @@ const DESTINATION_KEY: KeySpec = KeySpec::second(&["RW", "insert"]);
 pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::LPush, "lpush", -3, "Puts elements at the head of a list and returns its length.")
         .documented(Group::List, "1.0.0", "O(log N) for each element")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, ELEMENT.multiple()])
         .handler(|context| ends::push(context, End::Left)),
     command(CommandId::RPush, "rpush", -3, "Puts elements at the tail of a list and returns its length.")
         .documented(Group::List, "1.0.0", "O(log N) for each element")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, ELEMENT.multiple()])
         .handler(|context| ends::push(context, End::Right)),
     command(CommandId::LPushX, "lpushx", -3, "Does what LPUSH does, but creates no list.")
         .documented(Group::List, "2.2.0", "O(log N) for each element")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, ELEMENT.multiple()])
         .handler(|context| ends::push_if_exists(context, End::Left)),
     command(CommandId::RPushX, "rpushx", -3, "Does what RPUSH does, but creates no list.")
         .documented(Group::List, "2.2.0", "O(log N) for each element")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, ELEMENT.multiple()])
         .handler(|context| ends::push_if_exists(context, End::Right)),
     command(CommandId::LPop, "lpop", -2, "Takes elements from the head of a list.")
         .documented(Group::List, "1.0.0", "O(log N + count)")
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "access", "delete"]))
         .arguments(&[KEY, COUNT.optional()])
         .handler(|context| ends::pop(context, End::Left)),
     command(CommandId::RPop, "rpop", -2, "Takes elements from the tail of a list.")
         .documented(Group::List, "1.0.0", "O(log N + count)")
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "access", "delete"]))
         .arguments(&[KEY, COUNT.optional()])
         .handler(|context| ends::pop(context, End::Right)),
@@ -71,13 +67,13 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(ends::lmpop),
     command(CommandId::LMove, "lmove", 5, "Moves an element from an end of one list to an end of another.")
         .documented(Group::List, "6.2.0", "O(log N)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, FROM, TO])
         .handler(ends::lmove),
     command(CommandId::RPopLPush, "rpoplpush", 3, "Moves the tail of one list to the head of another.")
         .documented(Group::List, "1.2.0", "O(log N)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION])
         .handler(ends::rpoplpush),
@@ -101,19 +97,19 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(ends::blmpop),
     command(CommandId::BLMove, "blmove", 6, "Does what LMOVE does, but waits for an element.")
         .documented(Group::List, "6.2.0", "O(log N)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::BLOCKING).union(Flags::NOSCRIPT))
+        .flags(WRITE_DENYOOM.union(Flags::BLOCKING).union(Flags::NOSCRIPT))
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, FROM, TO, TIMEOUT])
         .handler(ends::lmove),
     command(CommandId::BRPopLPush, "brpoplpush", 4, "Does what RPOPLPUSH does, but waits for an element.")
         .documented(Group::List, "2.2.0", "O(log N)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::BLOCKING).union(Flags::NOSCRIPT))
+        .flags(WRITE_DENYOOM.union(Flags::BLOCKING).union(Flags::NOSCRIPT))
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, TIMEOUT])
         .handler(ends::rpoplpush),
     command(CommandId::LLen, "llen", 2, "Counts the elements of a list.")
         .documented(Group::List, "1.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .keys(KeySpec::first(&["RO"]))
         .arguments(&[KEY])
         .handler(by_index::llen),
@@ -125,7 +121,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(by_index::lindex),
     command(CommandId::LSet, "lset", 4, "Replaces the element at an index of a list.")
         .documented(Group::List, "1.0.0", "O(log N)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, INDEX, ELEMENT])
         .handler(by_index::lset),
@@ -148,9 +144,9 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[
             KEY,
             ELEMENT,
-            Argument::new("rank", ArgumentKind::Integer).token("RANK").optional(),
-            Argument::new("num-matches", ArgumentKind::Integer).token("COUNT").optional(),
-            Argument::new("len", ArgumentKind::Integer).token("MAXLEN").optional(),
+            Argument::integer("rank").token("RANK").optional(),
+            Argument::integer("num-matches").token("COUNT").optional(),
+            Argument::integer("len").token("MAXLEN").optional(),
         ])
         .handler(by_value::lpos),
     command(CommandId::LRem, "lrem", 4, "Removes the first, the last or all occurrences of an element.")
@@ -161,9 +157,9 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(by_value::lrem),
     command(CommandId::LInsert, "linsert", 5, "Puts an element next to the first occurrence of another.")
         .documented(Group::List, "2.2.0", "O(N)")
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "insert"]))
-        .arguments(&[KEY, SIDE, Argument::new("pivot", ArgumentKind::String), ELEMENT])
+        .arguments(&[KEY, SIDE, Argument::string("pivot"), ELEMENT])
         .handler(by_value::linsert),
 ];
 

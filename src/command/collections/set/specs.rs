@@ -1,15 +1,14 @@
 //! The specifications of the commands on sets.
 
+use crate::command::catalog::common::{
+    COUNT, KEY, MEMBER, NONDETERMINISTIC, NUMKEYS, READ_FAST, WRITE_DENYOOM, WRITE_FAST,
+};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
 };
 
 use super::{algebra, members};
 
-const KEY: Argument = Argument::key();
-const MEMBER: Argument = Argument::new("member", ArgumentKind::String);
-const COUNT: Argument = Argument::new("count", ArgumentKind::Integer);
-const NUMKEYS: Argument = Argument::new("numkeys", ArgumentKind::Integer);
 const SOURCE: Argument = Argument::key_of(0, "source");
 const DESTINATION: Argument = Argument::key_of(1, "destination");
 const RESULT: Argument = Argument::key_of(0, "destination");
@@ -21,44 +20,44 @@ const OPERAND_KEYS: KeySpec = KeySpec::rest(2, &["RO", "access"]);
 pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::SAdd, "sadd", -3, "Puts members into a set and returns how many of them are new.")
         .documented(Group::Set, "1.0.0", "O(log N) for each member")
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, MEMBER.multiple()])
         .handler(members::sadd),
     command(CommandId::SRem, "srem", -3, "Takes members out of a set and returns how many it had.")
         .documented(Group::Set, "1.0.0", "O(log N) for each member")
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, MEMBER.multiple()])
         .handler(members::srem),
     command(CommandId::SMove, "smove", 4, "Takes a member out of one set and puts it into another.")
         .documented(Group::Set, "1.0.0", "O(log N)")
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, MEMBER])
         .handler(members::smove),
     command(CommandId::SPop, "spop", -2, "Takes members out of a set at random.")
         .documented(Group::Set, "1.0.0", "O(log N) for each member")
-        .flags(Flags::WRITE.union(Flags::FAST))
-        .tips(&["nondeterministic_output"])
+        .flags(WRITE_FAST)
+        .tips(NONDETERMINISTIC)
         .keys(KeySpec::first(&["RW", "access", "delete"]))
         .arguments(&[KEY, COUNT.optional()])
         .handler(members::spop),
     command(CommandId::SCard, "scard", 2, "Counts the members of a set.")
         .documented(Group::Set, "1.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .keys(KeySpec::first(&["RO"]))
         .arguments(&[KEY])
         .handler(members::scard),
     command(CommandId::SIsMember, "sismember", 3, "Tells whether a set has a member.")
         .documented(Group::Set, "1.0.0", "O(log N)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .keys(KeySpec::first(&["RO"]))
         .arguments(&[KEY, MEMBER])
         .handler(members::sismember),
     command(CommandId::SMIsMember, "smismember", -3, "Tells for each of several members whether a set has it.")
         .documented(Group::Set, "6.2.0", "O(log N) for each member")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(&[KEY, MEMBER.multiple()])
         .handler(members::smismember),
@@ -72,18 +71,18 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::SRandMember, "srandmember", -2, "Picks members of a set at random and leaves them in it.")
         .documented(Group::Set, "1.0.0", "O(log N) for each member")
         .flags(Flags::READONLY)
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(&[KEY, COUNT.optional()])
         .handler(members::srandmember),
     command(CommandId::SScan, "sscan", -3, "Lists a set page by page, with a cursor that is good at every node.")
         .documented(Group::Set, "2.8.0", "O(log N + count)")
         .flags(Flags::READONLY)
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(&[
             KEY,
-            Argument::new("cursor", ArgumentKind::Integer),
+            Argument::integer("cursor"),
             Argument::new("pattern", ArgumentKind::Pattern).token("MATCH").optional(),
             COUNT.token("COUNT").optional(),
         ])
@@ -99,7 +98,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .documented(Group::Set, "7.0.0", "O(log N) for each key and member of the smallest set")
         .flags(Flags::READONLY)
         .keys(KeySpec::counted(1, &["RO", "access"]))
-        .arguments(&[NUMKEYS, KEY.multiple(), Argument::new("limit", ArgumentKind::Integer).token("LIMIT").optional()])
+        .arguments(&[NUMKEYS, KEY.multiple(), Argument::integer("limit").token("LIMIT").optional()])
         .handler(algebra::sintercard),
     command(CommandId::SUnion, "sunion", -2, "Lists the members that are in any of the sets.")
         .documented(Group::Set, "1.0.0", "O(N log N) for N members in all")
@@ -117,19 +116,19 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| algebra::reply(context, algebra::Operation::Difference)),
     command(CommandId::SInterStore, "sinterstore", -3, "Writes the result of SINTER to a key.")
         .documented(Group::Set, "1.0.0", "O(log N) for each key and member of the smallest set")
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
         .handler(|context| algebra::store(context, algebra::Operation::Intersection)),
     command(CommandId::SUnionStore, "sunionstore", -3, "Writes the result of SUNION to a key.")
         .documented(Group::Set, "1.0.0", "O(N log N) for N members in all")
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["OW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
         .handler(|context| algebra::store(context, algebra::Operation::Union)),
     command(CommandId::SDiffStore, "sdiffstore", -3, "Writes the result of SDIFF to a key.")
         .documented(Group::Set, "1.0.0", "O(N log N) for N members in all")
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["OW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
         .handler(|context| algebra::store(context, algebra::Operation::Difference)),

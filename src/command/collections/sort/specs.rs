@@ -1,5 +1,6 @@
 //! The descriptions of SORT and `SORT_RO`.
 
+use crate::command::catalog::common::{COUNT, OFFSET, WRITE_DENYOOM};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySearch, KeySpec,
 };
@@ -15,8 +16,6 @@ const CATEGORIES: Categories =
 const COMPLEXITY: &str = "O(N log N), N being the number of elements";
 
 const BY: Argument = Argument::new("by-pattern", ArgumentKind::Pattern).token("BY").optional();
-const OFFSET: Argument = Argument::new("offset", ArgumentKind::Integer);
-const COUNT: Argument = Argument::new("count", ArgumentKind::Integer);
 const LIMIT: Argument = Argument::block("limit", &[OFFSET, COUNT]).token("LIMIT").optional();
 const GET: Argument = Argument::new("get-pattern", ArgumentKind::Pattern).token("GET").optional().multiple_with_token();
 const ORDER: Argument =
@@ -27,7 +26,7 @@ const STORE: Argument = Argument::key_of(2, "destination").token("STORE").option
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new(CommandId::Sort, "sort", -2, "Returns or stores the elements of a collection in order.")
         .documented(Group::Generic, "1.0.0", COMPLEXITY)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .also_in(CATEGORIES)
         .keys(SOURCE.then(&PATTERNS.then(&DESTINATION)))
         .arguments(&[Argument::key(), BY, LIMIT, GET, ORDER, ALPHA, STORE])

@@ -1,5 +1,8 @@
 //! The descriptions of the commands on sorted sets.
 
+use crate::command::catalog::common::{
+    COUNT, KEY, MEMBER, NONDETERMINISTIC, NUMKEYS, OFFSET, READ_FAST, START, STOP, WRITE_DENYOOM, WRITE_FAST,
+};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
 };
@@ -22,24 +25,17 @@ const ALL_INPUTS: &str = "O(N log N), N being the size of all inputs together";
 const SMALLEST_INPUT: &str = "O(K M log N) for K inputs of sizes from M to N";
 const FIRST_INPUT: &str = "O(K M log N) for K inputs of sizes up to N, the first of size M";
 
-const KEY: Argument = Argument::key();
 const DESTINATION: Argument = Argument::key_of(0, "destination");
 const SOURCE: Argument = Argument::key_of(1, "source");
-const MEMBER: Argument = Argument::new("member", ArgumentKind::String);
-const COUNT: Argument = Argument::new("count", ArgumentKind::Integer);
 const CONDITION: Argument =
     Argument::one_of("condition", &[Argument::word("nx", "NX"), Argument::word("xx", "XX")]).optional();
 const CH: Argument = Argument::word("ch", "CH").optional();
-const NUMKEYS: Argument = Argument::new("numkeys", ArgumentKind::Integer);
-const OFFSET: Argument = Argument::new("offset", ArgumentKind::Integer);
-const START: Argument = Argument::new("start", ArgumentKind::Integer);
-const STOP: Argument = Argument::new("stop", ArgumentKind::Integer);
-const CURSOR: Argument = Argument::new("cursor", ArgumentKind::Integer);
+const CURSOR: Argument = Argument::integer("cursor");
 const SCORE: Argument = Argument::new("score", ArgumentKind::Double);
 const INCREMENT: Argument = Argument::new("increment", ArgumentKind::Double);
 const TIMEOUT: Argument = Argument::new("timeout", ArgumentKind::Double);
-const MIN: Argument = Argument::new("min", ArgumentKind::String);
-const MAX: Argument = Argument::new("max", ArgumentKind::String);
+const MIN: Argument = Argument::string("min");
+const MAX: Argument = Argument::string("max");
 const PATTERN: Argument = Argument::new("pattern", ArgumentKind::Pattern).token("MATCH").optional();
 const WEIGHT: Argument = Argument::new("weight", ArgumentKind::Double).token("WEIGHTS").optional().multiple();
 const INCR: Argument = Argument::word("incr", "INCR").optional();
@@ -62,66 +58,66 @@ const LIMIT: Argument = Argument::block("limit", &[OFFSET, COUNT]).token("LIMIT"
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::ZAdd, "zadd", -4, "Adds members to a sorted set or changes their scores.")
         .documented(Group::SortedSet, "1.2.0", PER_MEMBER)
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, CONDITION, COMPARISON, CH, INCR, Argument::block("data", &[SCORE, MEMBER]).multiple()])
         .handler(add::zadd),
     command(CommandId::ZIncrBy, "zincrby", 4, "Adds a number to a member's score.")
         .documented(Group::SortedSet, "1.2.0", LOOKUP)
-        .flags(Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST))
+        .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "access", "update"]))
         .arguments(&[KEY, INCREMENT, MEMBER])
         .handler(add::zincrby),
     command(CommandId::ZRem, "zrem", -3, "Removes the named members.")
         .documented(Group::SortedSet, "1.2.0", PER_MEMBER)
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(WRITE_FAST)
         .keys(REMOVED_FROM)
         .arguments(&[KEY, MEMBER.multiple()])
         .handler(members::zrem),
     command(CommandId::ZCard, "zcard", 2, "Counts the members of a sorted set.")
         .documented(Group::SortedSet, "1.2.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .keys(KeySpec::first(&["RO"]))
         .arguments(&[KEY])
         .handler(members::zcard),
     command(CommandId::ZScore, "zscore", 3, "Returns a member's score.")
         .documented(Group::SortedSet, "1.2.0", LOOKUP)
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .arguments(&[KEY, MEMBER])
         .handler(members::zscore),
     command(CommandId::ZMScore, "zmscore", -3, "Returns the scores of several members.")
         .documented(Group::SortedSet, "6.2.0", PER_MEMBER)
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .arguments(&[KEY, MEMBER.multiple()])
         .handler(members::zmscore),
     command(CommandId::ZRank, "zrank", 3, "Returns a member's rank, counted from the lowest score.")
         .documented(Group::SortedSet, "2.0.0", LOOKUP)
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .arguments(&[KEY, MEMBER])
         .handler(|context| members::zrank(context, Ascending)),
     command(CommandId::ZRevRank, "zrevrank", 3, "Returns a member's rank, counted from the highest score.")
         .documented(Group::SortedSet, "2.0.0", LOOKUP)
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .arguments(&[KEY, MEMBER])
         .handler(|context| members::zrank(context, Descending)),
     command(CommandId::ZRandMember, "zrandmember", -2, "Returns members that are chosen at random.")
         .documented(Group::SortedSet, "6.2.0", PER_MEMBER)
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .arguments(&[KEY, Argument::block("options", &[COUNT, WITHSCORES]).optional()])
         .handler(members::zrandmember),
     command(CommandId::ZScan, "zscan", -3, "Returns some members with their scores, and a cursor for the rest.")
         .documented(Group::SortedSet, "2.8.0", RANGE)
-        .tips(&["nondeterministic_output"])
+        .tips(NONDETERMINISTIC)
         .arguments(&[KEY, CURSOR, PATTERN, COUNT_OPTION])
         .handler(members::zscan),
     command(CommandId::ZCount, "zcount", 4, "Counts the members between two scores.")
         .documented(Group::SortedSet, "2.0.0", LOOKUP)
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .arguments(&[KEY, MIN, MAX])
         .handler(|context| range::count(context, By::Score)),
     command(CommandId::ZLexCount, "zlexcount", 4, "Counts the members between two strings.")
         .documented(Group::SortedSet, "2.8.9", LOOKUP)
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .arguments(&[KEY, MIN, MAX])
         .handler(|context| range::count(context, By::Lex)),
     command(CommandId::ZRange, "zrange", -4, "Returns the members between two ranks, scores or strings.")
@@ -150,7 +146,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| range::read(context, Form::Fixed(By::Lex, Descending))),
     command(CommandId::ZRangeStore, "zrangestore", -5, "Copies a range of a sorted set to a key.")
         .documented(Group::SortedSet, "6.2.0", PER_MEMBER)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(OVERWRITTEN.then(&KeySpec::second(READ)))
         .arguments(&[DESTINATION, SOURCE, MIN, MAX, BY, REV, LIMIT])
         .handler(range::store),
@@ -174,13 +170,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| range::remove(context, By::Lex)),
     command(CommandId::ZPopMin, "zpopmin", -2, "Pops the members with the lowest scores.")
         .documented(Group::SortedSet, "5.0.0", PER_MEMBER)
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(WRITE_FAST)
         .keys(KeySpec::first(POPPED))
         .arguments(&[KEY, COUNT.optional()])
         .handler(|context| pop::zpop(context, Ascending)),
     command(CommandId::ZPopMax, "zpopmax", -2, "Pops the members with the highest scores.")
         .documented(Group::SortedSet, "5.0.0", PER_MEMBER)
-        .flags(Flags::WRITE.union(Flags::FAST))
+        .flags(WRITE_FAST)
         .keys(KeySpec::first(POPPED))
         .arguments(&[KEY, COUNT.optional()])
         .handler(|context| pop::zpop(context, Descending)),
@@ -215,7 +211,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| combine(context, Operation::Union, Output::Reply)),
     command(CommandId::ZUnionStore, "zunionstore", -4, "Stores the members that are in any input.")
         .documented(Group::SortedSet, "2.0.0", ALL_INPUTS)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(OVERWRITTEN.then(&KeySpec::counted(2, READ)))
         .arguments(&[DESTINATION, NUMKEYS, SOURCE.multiple(), WEIGHT, AGGREGATE])
         .handler(|context| combine(context, Operation::Union, Output::Store)),
@@ -226,7 +222,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| combine(context, Operation::Difference, Output::Reply)),
     command(CommandId::ZDiffStore, "zdiffstore", -4, "Stores the members that are only in the first input.")
         .documented(Group::SortedSet, "6.2.0", FIRST_INPUT)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(OVERWRITTEN.then(&KeySpec::counted(2, READ)))
         .arguments(&[DESTINATION, NUMKEYS, SOURCE.multiple()])
         .handler(|context| combine(context, Operation::Difference, Output::Store)),
@@ -237,7 +233,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| combine(context, Operation::Intersection, Output::Reply)),
     command(CommandId::ZInterStore, "zinterstore", -4, "Stores the members that are in every input.")
         .documented(Group::SortedSet, "2.0.0", SMALLEST_INPUT)
-        .flags(Flags::WRITE.union(Flags::DENYOOM))
+        .flags(WRITE_DENYOOM)
         .keys(OVERWRITTEN.then(&KeySpec::counted(2, READ)))
         .arguments(&[DESTINATION, NUMKEYS, SOURCE.multiple(), WEIGHT, AGGREGATE])
         .handler(|context| combine(context, Operation::Intersection, Output::Store)),

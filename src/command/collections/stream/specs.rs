@@ -1,18 +1,18 @@
 //! The specifications of the commands on streams.
 
+use crate::command::catalog::common::{KEY, LOADING_STALE, NONDETERMINISTIC, READ_FAST, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
 };
 
 use super::{claim, groups, info, pending, range, read, write};
 
-const KEY: Argument = Argument::key();
-const ID: Argument = string("id");
-const START: Argument = string("start");
-const END: Argument = string("end");
-const GROUP: Argument = string("group");
-const CONSUMER: Argument = string("consumer");
-const MIN_IDLE: Argument = string("min-idle-time");
+const ID: Argument = Argument::string("id");
+const START: Argument = Argument::string("start");
+const END: Argument = Argument::string("end");
+const GROUP: Argument = Argument::string("group");
+const CONSUMER: Argument = Argument::string("consumer");
+const MIN_IDLE: Argument = Argument::string("min-idle-time");
 const COUNT: Argument = option("COUNT", "count");
 const BLOCK: Argument = option("BLOCK", "milliseconds");
 const ENTRIES_READ: Argument = option("ENTRIESREAD", "entries_read");
@@ -24,18 +24,14 @@ const TRIM: Argument = Argument::block(
     &[
         Argument::one_of("strategy", &[Argument::word("maxlen", "MAXLEN"), Argument::word("minid", "MINID")]),
         Argument::one_of("operator", &[Argument::word("equal", "="), Argument::word("approximately", "~")]).optional(),
-        string("threshold"),
+        Argument::string("threshold"),
         option("LIMIT", "count"),
     ],
 );
 const FILTERS: Argument = Argument::block(
     "filters",
-    &[option("IDLE", "min-idle-time"), START, END, Argument::new("count", ArgumentKind::Integer), CONSUMER.optional()],
+    &[option("IDLE", "min-idle-time"), START, END, Argument::integer("count"), CONSUMER.optional()],
 );
-
-const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
-const WRITE_DENYOOM: Flags = Flags::WRITE.union(Flags::DENYOOM);
-const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 
 const LOGARITHMIC: &str = "O(log N), N being the size of the stream";
 const RANGE: &str = "O(log N + M), N being the size of the stream and M the number of entries returned or removed";
@@ -53,12 +49,12 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             Argument::word("nomkstream", "NOMKSTREAM").optional(),
             TRIM.optional(),
             Argument::one_of("id_or_auto", &[Argument::word("auto_id", "*"), ID]),
-            Argument::block("field_value", &[string("field"), string("value")]).multiple(),
+            Argument::block("field_value", &[Argument::string("field"), Argument::string("value")]).multiple(),
         ])
         .handler(write::add),
     stream(CommandId::XLen, "xlen", 2, "Counts the entries of a stream.")
         .documented(Group::Stream, "5.0.0", "O(1)")
-        .flags(Flags::READONLY.union(Flags::FAST))
+        .flags(READ_FAST)
         .keys(KeySpec::first(&["RO"]))
         .arguments(&[KEY])
         .handler(range::len),
@@ -93,9 +89,9 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[
             KEY,
-            string("last-id"),
+            Argument::string("last-id"),
             option("ENTRIESADDED", "entries_added"),
-            string("max_deleted_entry_id").token("MAXDELETEDID").optional(),
+            Argument::string("max_deleted_entry_id").token("MAXDELETEDID").optional(),
         ])
         .handler(write::set_id),
     stream(CommandId::XRead, "xread", -4, "Returns the entries of streams above given IDs, or waits for some.")
@@ -195,7 +191,7 @@ const XGROUP: &[CommandSpec] = &[
         .handler(groups::destroy),
     stream(CommandId::XGroupHelp, "xgroup|help", 2, "Lists the subcommands of XGROUP.")
         .documented(Group::Stream, "5.0.0", "O(1)")
-        .flags(Flags::LOADING.union(Flags::STALE)),
+        .flags(LOADING_STALE),
     stream(CommandId::XGroupSetId, "xgroup|setid", -5, "Sets the ID above which entries are new to a group.")
         .documented(Group::Stream, "5.0.0", LOGARITHMIC)
         .flags(Flags::WRITE)
@@ -220,7 +216,7 @@ const XINFO: &[CommandSpec] = &[
         .handler(info::groups),
     stream(CommandId::XInfoHelp, "xinfo|help", 2, "Lists the subcommands of XINFO.")
         .documented(Group::Stream, "5.0.0", "O(1)")
-        .flags(Flags::LOADING.union(Flags::STALE)),
+        .flags(LOADING_STALE),
     stream(CommandId::XInfoStream, "xinfo|stream", -3, "Describes a stream, with FULL also its entries and groups.")
         .documented(Group::Stream, "5.0.0", PER_ITEM)
         .flags(Flags::READONLY)
@@ -233,11 +229,7 @@ const fn stream(id: CommandId, name: &'static str, arity: i8, summary: &'static 
     CommandSpec::new(id, name, arity, summary).also_in(Categories::STREAM)
 }
 
-const fn string(name: &'static str) -> Argument {
-    Argument::new(name, ArgumentKind::String)
-}
-
 /// An optional keyword with an integer.
 const fn option(token: &'static str, name: &'static str) -> Argument {
-    Argument::new(name, ArgumentKind::Integer).token(token).optional()
+    Argument::integer(name).token(token).optional()
 }

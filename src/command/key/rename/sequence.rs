@@ -94,7 +94,7 @@ impl MoveSequence {
         let Some(content) = source else {
             return match (self.task.kind, self.written) {
                 (MoveKind::Copy { .. }, _) => NextStep::Reply(self.final_reply(false)),
-                (_, None) => NextStep::Reply(error_reply(&CommandError::NoSuchKey)),
+                (_, None) => NextStep::Reply(reply::encoded_error(&CommandError::NoSuchKey)),
                 (_, Some(written)) => self.abort(written, &CommandError::NoSuchKey),
             };
         };
@@ -147,7 +147,7 @@ impl MoveSequence {
     /// Ends with `error`. Deletes what was written to the destination, unless another move may rely on it.
     fn abort(&mut self, written: WrittenValue, error: &CommandError) -> NextStep {
         let resolution = if written.is_shared { Resolution::Keep(written.expires_at) } else { Resolution::Delete };
-        self.finish(written.temp_expiry, resolution, error_reply(error))
+        self.finish(written.temp_expiry, resolution, reply::encoded_error(error))
     }
 
     fn finish(&mut self, temp_expiry: UnixMs, resolution: Resolution, reply: Bytes) -> NextStep {
@@ -172,12 +172,6 @@ impl MoveSequence {
         }
         out.into()
     }
-}
-
-fn error_reply(error: &CommandError) -> Bytes {
-    let mut out = Vec::new();
-    reply::error(&mut out, &error.to_string());
-    out.into()
 }
 
 #[cfg(test)]

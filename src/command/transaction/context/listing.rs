@@ -54,7 +54,7 @@ impl TransactionContext<'_> {
             }
         };
         if command == CommandId::DbSize {
-            super::write_count(listing.count.saturating_add_signed(self.added_keys(database)), out);
+            reply::count(out, listing.count.saturating_add_signed(self.added_keys(database)));
             return Ok(());
         }
         if command == CommandId::Scan {
