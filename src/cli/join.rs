@@ -47,7 +47,7 @@ pub struct JoinArguments {
     serve: ServeArguments,
 }
 
-/// What a node that is not in cluster.toml knows of itself.
+/// The settings of a node that is not in cluster.toml.
 #[derive(Clone, Debug)]
 pub struct JoinedNode {
     /// Its name and addresses.

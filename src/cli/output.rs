@@ -35,7 +35,7 @@ pub(super) fn write_final(write: impl FnOnce() -> io::Result<()> + Send + 'stati
     let _ = is_done.recv_timeout(FINAL_WRITE_TIMEOUT);
 }
 
-/// Why ringkv ends with an exit code other than 0.
+/// An error with which ringkv ends, with an exit code other than 0.
 #[derive(Debug)]
 pub(super) struct Failure {
     pub(super) exit_code: u8,

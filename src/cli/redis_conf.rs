@@ -23,7 +23,7 @@ use super::{ServeArguments, log_filter};
 /// How deeply files may include each other.
 const INCLUDE_DEPTH_MAX: usize = 8;
 
-/// What a redis.conf says.
+/// The content of a redis.conf.
 #[derive(Debug)]
 pub(super) struct RedisConf {
     pub(super) config: LoadedConfig,
@@ -115,7 +115,7 @@ impl RedisConf {
             "dir" => server.dir = optional?.map(PathBuf::from),
             "appendonly" => server.appendonly = Some(switch(value?)?),
             "appendfsync" => server.appendfsync = value?.parse()?,
-            // Lines add up, and an empty one begins anew.
+            // Lines add up, and an empty one clears them.
             "save" => match values.join(" ").parse()? {
                 SaveRules(rules) if rules.is_empty() => server.save = Some(SaveRules::default()),
                 SaveRules(rules) => server.save.get_or_insert_default().0.extend(rules),

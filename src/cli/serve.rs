@@ -13,7 +13,7 @@ use crate::ring::NodeNumber;
 /// The port of a node that runs without a file: the one that every Redis client tries.
 pub(super) const DEFAULT_PORT: u16 = 6379;
 
-/// What a node needs to serve.
+/// The options with which a node serves.
 #[derive(Clone, Debug)]
 pub struct ServeOptions {
     /// The cluster.

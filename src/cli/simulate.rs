@@ -77,7 +77,7 @@ pub struct Sizes(Vec<u16>);
 
 /// The figures of one ring.
 #[derive(Clone, Copy, Default, Debug)]
-struct Figures {
+struct RingStatistics {
     /// The largest share divided by the mean: of slots as primary, and of all slots kept.
     primary: f64,
     all: f64,
@@ -92,7 +92,7 @@ struct Figures {
     lookup_ns: f64,
 }
 
-/// What moves when the list of nodes changes by one.
+/// The slots that move when the list of nodes changes by one.
 #[derive(Clone, Copy, Default, Debug)]
 struct Movement {
     /// The fraction of all copies that are new to their node.
@@ -138,13 +138,13 @@ fn sizes(text: &str) -> Result<Sizes, String> {
 }
 
 /// The figures of a ring of `size` nodes: the worse of both ways to name them.
-fn figures(size: u16, ring_params: (u32, u16)) -> Figures {
+fn figures(size: u16, ring_params: (u32, u16)) -> RingStatistics {
     let plain = measured(size, ring_params, |number| format!("node-{number}"));
     let addresses = measured(size, ring_params, |number| format!("10.0.{}.{}:6379", number / 250, number % 250));
     plain.worse(&addresses)
 }
 
-fn measured(size: u16, (virtual_nodes, factor): (u32, u16), name: impl Fn(u16) -> String) -> Figures {
+fn measured(size: u16, (virtual_nodes, factor): (u32, u16), name: impl Fn(u16) -> String) -> RingStatistics {
     let build = |numbers: &[u16]| {
         let mut ids: Vec<NodeId> = numbers.iter().map(|&number| NodeId::from(name(number).as_str())).collect();
         ids.sort_unstable();
@@ -170,7 +170,7 @@ fn measured(size: u16, (virtual_nodes, factor): (u32, u16), name: impl Fn(u16) -
     let ring = &here.1;
     let (config_bytes, config_ms) = config_cost(&here.0, virtual_nodes);
     let (primary, all) = largest_to_mean(&ring.shares());
-    Figures {
+    RingStatistics {
         primary,
         all,
         join: moved(&here, &joined),
@@ -253,7 +253,7 @@ fn lookup_ns(ring: &HashRing) -> f64 {
     begun.elapsed().as_secs_f64() * 1e9 / f64::from(LOOKUP_ROUNDS) / f64::from(SLOT_COUNT)
 }
 
-impl Figures {
+impl RingStatistics {
     fn worse(&self, other: &Self) -> Self {
         Self {
             primary: self.primary.max(other.primary),
@@ -277,7 +277,7 @@ impl Movement {
     }
 }
 
-fn cells(size: u16, figures: &Figures) -> [String; COLUMNS] {
+fn cells(size: u16, figures: &RingStatistics) -> [String; COLUMNS] {
     let (join, leave) = ideal(size);
     let percent = |part: f64| format!("{:.2}%", 100.0 * part);
     [
@@ -300,9 +300,18 @@ fn cells(size: u16, figures: &Figures) -> [String; COLUMNS] {
     ]
 }
 
-fn json(size: u16, figures: &Figures) -> String {
-    let Figures {
-        primary, all, ranges, slots_bytes, config_bytes, config_ms, memory_bytes, build_ms, lookup_ns, ..
+fn json(size: u16, figures: &RingStatistics) -> String {
+    let RingStatistics {
+        primary,
+        all,
+        ranges,
+        slots_bytes,
+        config_bytes,
+        config_ms,
+        memory_bytes,
+        build_ms,
+        lookup_ns,
+        ..
     } = figures;
     let (join, leave) = ideal(size);
     format!(

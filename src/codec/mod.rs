@@ -33,7 +33,7 @@ pub use reply_decoder::{ReplyDecoder, ReplyFrame};
 pub use request_decoder::RequestDecoder;
 pub use requests::{Request, Requests};
 
-/// Which version of RESP a connection speaks. It starts with version 2; `HELLO 3` changes it.
+/// The version of RESP that a connection speaks. It starts with version 2; `HELLO 3` changes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Protocol {
     /// RESP2: a value that has no type of its own there is sent as the nearest type that exists.

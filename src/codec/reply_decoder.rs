@@ -27,7 +27,7 @@ pub enum ReplyFrame {
     Array(Vec<Bytes>),
 }
 
-/// What the bytes at the start of the buffer belong to.
+/// The part of a reply that the buffer begins with.
 #[derive(Clone, Copy, Debug)]
 enum DecodeStage {
     /// A new reply; its first byte tells the type.

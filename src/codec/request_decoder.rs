@@ -11,7 +11,7 @@ use super::bulk_array::BulkArrayReader;
 use super::requests::Requests;
 use super::{DecodeLimits, ProtocolError, fast_path, inline};
 
-/// What the bytes at the start of the buffer belong to.
+/// The part of a request that the buffer begins with.
 #[derive(Clone, Copy, Debug)]
 enum DecodeStage {
     /// A new request; its first byte tells the form.

@@ -18,7 +18,7 @@ pub struct Requests {
     extents: Vec<Extent>,
 }
 
-/// Which part of a batch is one request.
+/// The part of a batch that is one request.
 #[derive(Clone, Copy)]
 struct Extent {
     first_span: u32,
@@ -101,7 +101,7 @@ impl Requests {
         self.extents.iter().map(|extent| self.request(extent))
     }
 
-    /// Forgets all requests and lets go of their buffer. Keeps its own memory unless that is large.
+    /// Forgets all requests and releases their buffer. Keeps its own memory unless that is large.
     #[inline]
     pub fn clear(&mut self) {
         self.buffer = Bytes::new();

@@ -13,9 +13,9 @@ use super::key::qualify::parse_database;
 use super::transaction::is_in_update;
 use super::{acl, pubsub};
 
-/// What happens to a command before it is served, if the connection has not authenticated or has sent MULTI.
+/// The treatment of a restricted connection's command that is not refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Admission {
+pub(super) enum Disposition {
     /// It is served now.
     Serve,
     /// It was queued, and the reply is `QUEUED`.
@@ -28,7 +28,7 @@ impl Context<'_> {
     /// # Errors
     /// The connection has to authenticate first, or the command is not allowed to its user, in a transaction or to a
     /// subscriber.
-    pub(super) fn admit(&mut self, spec: &'static CommandSpec) -> Result<Admission, CommandError> {
+    pub(super) fn admit(&mut self, spec: &'static CommandSpec) -> Result<Disposition, CommandError> {
         use CommandId as Id;
         if requires_auth_for(self.state, spec) {
             return Err(match spec.id {
@@ -41,9 +41,9 @@ impl Context<'_> {
         if self.batch.checks_writes {
             check_write(self, spec)?;
         }
-        let Some(transaction) = &mut self.state.transaction else { return Ok(Admission::Serve) };
+        let Some(transaction) = &mut self.state.transaction else { return Ok(Disposition::Serve) };
         if matches!(spec.id, Id::Multi | Id::Exec | Id::Discard | Id::Watch | Id::Quit | Id::Reset) {
-            return Ok(Admission::Serve);
+            return Ok(Disposition::Serve);
         }
         if spec.is_internal() {
             return Err(CommandError::HandshakeRequired(spec.name));
@@ -64,6 +64,6 @@ impl Context<'_> {
         self.batch.timer.exclude_up_to(self.request.frame_len());
         self.state.last_command = Some(spec.id);
         reply::simple(&mut self.batch.out, "QUEUED");
-        Ok(Admission::Queued)
+        Ok(Disposition::Queued)
     }
 }

@@ -1,4 +1,4 @@
-//! What a command works with, and how it tells its session to continue.
+//! The context of a command, and the result by which it tells its session how to continue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::time::UnixMs;
 
 use super::batch::RequestBatch;
 use super::blocking::BlockingCommand;
-use super::client::client_registry::Client;
+use super::client::registry::Client;
 use super::client::state::SessionState;
 use super::deferred::{Deferred, DeferredCommand, DeferredContext};
 use super::server::Server;
@@ -32,7 +32,7 @@ pub(crate) struct Context<'a> {
     pub(crate) batch: &'a mut RequestBatch,
 }
 
-/// What the session does after a command was dispatched.
+/// The session's next step after a command was dispatched.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Flow {
     /// Continues with the next command.

@@ -10,11 +10,11 @@ use crate::coordinator::QuorumError;
 use crate::topology::Quorum;
 
 use super::batch::RequestBatch;
-use super::client::client_registry::Client;
+use super::client::registry::Client;
 use super::client::state::SessionState;
 use super::server::Server;
 
-/// What a deferred command works with.
+/// The node, the connection and the batch of a deferred command.
 pub(crate) struct DeferredContext<'a> {
     pub(crate) server: &'a Server,
     pub(crate) client: &'a Arc<Client>,
@@ -26,10 +26,10 @@ pub(crate) struct DeferredContext<'a> {
 }
 
 /// Work that has begun. It appends the reply, or returns the error that is the reply.
-pub(crate) type Running<'a> = Pin<Box<dyn Future<Output = Result<(), QuorumError>> + Send + 'a>>;
+pub(crate) type DeferredFuture<'a> = Pin<Box<dyn Future<Output = Result<(), QuorumError>> + Send + 'a>>;
 
 /// Work that always appends its reply itself, also if that is an error.
-pub(super) fn infallible<'a>(work: impl Future<Output = ()> + Send + 'a) -> Running<'a> {
+pub(super) fn infallible<'a>(work: impl Future<Output = ()> + Send + 'a) -> DeferredFuture<'a> {
     Box::pin(async move {
         work.await;
         Ok(())
@@ -37,9 +37,9 @@ pub(super) fn infallible<'a>(work: impl Future<Output = ()> + Send + 'a) -> Runn
 }
 
 /// The work of a deferred command.
-pub(crate) trait Deferred: FnOnce(DeferredContext<'_>) -> Running<'_> + Send + 'static {}
+pub(crate) trait Deferred: FnOnce(DeferredContext<'_>) -> DeferredFuture<'_> + Send + 'static {}
 
-impl<F: FnOnce(DeferredContext<'_>) -> Running<'_> + Send + 'static> Deferred for F {}
+impl<F: FnOnce(DeferredContext<'_>) -> DeferredFuture<'_> + Send + 'static> Deferred for F {}
 
 /// A command whose work has not begun.
 pub(crate) struct DeferredCommand(pub(super) Box<dyn Deferred>);

@@ -9,14 +9,14 @@ use crate::time::UnixMs;
 
 use super::admin::persistence::{self, sync};
 use super::admin::{cluster, config_get, config_set, info, latency, membership, ready, slowlog};
-use super::admission::Admission;
+use super::admission::Disposition;
 use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec, Flags};
 use super::catalog::table;
 use super::catalog::unsupported::Reason;
-use super::client::client_registry::Client;
+use super::client::registry::Client;
 use super::client::state::SessionState;
-use super::client::{client_commands, connection, control, monitor, tracking};
+use super::client::{self, connection, control, monitor, tracking};
 use super::context::{Context, Flow};
 use super::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
 use super::internal::peer_commands;
@@ -84,12 +84,12 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
         return Some(flow);
     }
     match context.admit(spec) {
-        Ok(Admission::Serve) if context.state.tracking().is_some() && !spec.is_internal() => {
+        Ok(Disposition::Serve) if context.state.tracking().is_some() && !spec.is_internal() => {
             Some(tracking::serve(context, spec, |context| dispatch_timed(spec, context)))
         }
-        Ok(Admission::Serve) if context.is_notified_write(spec) => Some(dispatch_timed(spec, context)),
-        Ok(Admission::Serve) => None,
-        Ok(Admission::Queued) => Some(Flow::Next),
+        Ok(Disposition::Serve) if context.is_notified_write(spec) => Some(dispatch_timed(spec, context)),
+        Ok(Disposition::Serve) => None,
+        Ok(Disposition::Queued) => Some(Flow::Next),
         Err(refusal) => {
             let Context { server, request, .. } = *context;
             Some(reject(&refusal, Some(spec), server, context.state, request, context.batch))
@@ -300,15 +300,15 @@ impl Context<'_> {
             Id::Watch => self.watch(),
             Id::Unwatch => Ok(self.unwatch()),
             Id::ReadOnly | Id::ReadWrite => Ok(self.ok()),
-            Id::ClientId => client_commands::id(self),
-            Id::ClientGetName => client_commands::get_name(self),
-            Id::ClientSetName => client_commands::set_name(self),
-            Id::ClientSetInfo => client_commands::set_info(self),
-            Id::ClientInfo => client_commands::info(self),
-            Id::ClientList => client_commands::list(self),
-            Id::ClientKill => client_commands::kill(self),
-            Id::ClientNoEvict => client_commands::no_evict(self),
-            Id::ClientNoTouch => client_commands::no_touch(self),
+            Id::ClientId => client::commands::id(self),
+            Id::ClientGetName => client::commands::get_name(self),
+            Id::ClientSetName => client::commands::set_name(self),
+            Id::ClientSetInfo => client::commands::set_info(self),
+            Id::ClientInfo => client::commands::info(self),
+            Id::ClientList => client::commands::list(self),
+            Id::ClientKill => client::commands::kill(self),
+            Id::ClientNoEvict => client::commands::no_evict(self),
+            Id::ClientNoTouch => client::commands::no_touch(self),
             Id::Time => config_get::time(self),
             Id::ConfigGet => config_get::get(self),
             Id::ConfigResetStat => {

@@ -28,7 +28,7 @@ pub const QUOTE_BYTES_MAX: usize = 128;
 /// clients wait for it.
 pub const SLOW_REQUEST_BYTES_MAX: usize = 64 << 10;
 
-/// Why a command is not executed.
+/// The reason why a command is not executed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CommandError {
     /// No command has this name.

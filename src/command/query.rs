@@ -44,12 +44,12 @@ impl Context<'_> {
                 query.evaluate_slowly(records.into_vec(), |record| CurrentValue::of(record), now).await.0
             });
         }
-        self.batch.push_query(self.to_update(slot, positions), &slots, keys.len() == 1 && self.may_travel(slot));
+        self.batch.push_query(self.to_update(slot, positions), &slots, keys.len() == 1 && self.may_forward_query(slot));
         if reads_any_key { Flow::Yield } else { Flow::Next }
     }
 
     /// Whether a query of a long string in this slot is forwarded to a node that has the string.
-    pub(super) fn may_travel(&self, slot: Slot) -> bool {
+    pub(super) fn may_forward_query(&self, slot: Slot) -> bool {
         let replica = &self.server.store.replica;
         !replica.topology.replicas(slot).contains(replica.number) && replica.all_support(Feature::VersionReads)
     }

@@ -13,8 +13,8 @@ use crate::tls::Tls;
 
 use super::acl::Users;
 use super::admin::runtime_config::RuntimeConfig;
-use super::client::client_registry::Clients;
 use super::client::pause::Pause;
+use super::client::registry::Clients;
 use super::internal::rejected_peers::RejectedPeers;
 use super::metrics::{Metrics, Statistics};
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::ClusterConfig;
 
-/// What a client may rely on, per key.
+/// The guarantees that a client has for each key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Consistency {
     /// Every operation takes effect at one moment between its request and its reply, whichever nodes serve it.

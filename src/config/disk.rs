@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use super::{AppendFsync, ServerConfig};
 
-/// How a node keeps its data on disk.
+/// The settings of persistence.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DiskConfig {
     /// The directory of this node alone.

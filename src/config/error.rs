@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::fmt;
 
-/// Why a configuration cannot be used. The operator has to correct it; nothing has been started or changed.
+/// An error that makes a configuration unusable. The operator has to correct it; nothing has been started or changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigError {
     file: Option<String>,

@@ -19,7 +19,7 @@ use super::values::{parse_http_address, parse_memory, parse_move_rate, parse_pat
 use super::{ClusterConfig, ConfigError, OutputLimits, Secret, ServerConfig, UserConfig, defaults};
 use crate::ring::NodeNumber;
 
-/// What one file says: the cluster, which is the same on every node, and the server.
+/// The content of one file: the cluster, which is the same on every node, and the server.
 #[derive(Clone, Debug)]
 pub struct LoadedConfig {
     /// The cluster.

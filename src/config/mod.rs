@@ -97,7 +97,7 @@ pub struct ClusterConfig {
     pub users: Vec<UserConfig>,
 }
 
-/// What a node listens on beside its address.
+/// The ports that a node listens on beside its address.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodePorts {
     /// Its port for TLS.

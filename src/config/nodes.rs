@@ -9,7 +9,7 @@ use super::raw::{Document, RawNode, Table};
 use super::{ConfigError, NodeConfig, NodePorts, address, parse_http_address};
 use crate::ring::NodeId;
 
-/// What the `[[nodes]]` tables say.
+/// The content of the `[[nodes]]` tables.
 pub(super) struct NodeTables {
     /// Sorted by id.
     pub(super) nodes: Vec<NodeConfig>,

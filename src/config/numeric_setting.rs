@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 /// The most nodes of a cluster.
 pub const NODES_MAX: usize = 1024;
-/// The most bytes of a node's id or a cluster's name, which travel in messages.
+/// The most bytes of a node's id or a cluster's name, which are sent in messages.
 pub const NAME_BYTES_MAX: usize = 64;
 /// The most bytes of a cluster's secret or a password.
 pub const SECRET_BYTES_MAX: usize = 1024;

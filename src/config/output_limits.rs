@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-/// How many bytes of replies may wait for a client, and for how long. 0 is no limit.
+/// A limit on the bytes of replies that wait for a client, and on their time. 0 is no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct OutputLimit {
     /// A client with more bytes waiting is closed at once.

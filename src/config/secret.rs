@@ -6,7 +6,7 @@ use subtle::ConstantTimeEq;
 
 use super::numeric_setting::SECRET_BYTES_MAX;
 
-/// What a node must present to be accepted as a peer, or a client to be served. Never logged: its debug form is `***`.
+/// A password: that of the nodes of a cluster, or that of clients. Never logged: its debug form is `***`.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub struct Secret(String);
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::{ClusterConfig, LoadedConfig, NodeConfig, ServerConfig, TlsAuthClients};
 use crate::ring::NodeNumber;
 
-/// How a node uses TLS.
+/// The settings of TLS.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TlsConfig {
     /// The port for TLS. If it is the port of the node's address, the node has no plain port.

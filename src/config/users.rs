@@ -1,4 +1,4 @@
-//! Parses the `[[users]]` tables of cluster.toml. What their rules mean is the business of the ACL.
+//! Parses the `[[users]]` tables of cluster.toml. The ACL interprets their rules.
 
 use toml::Spanned;
 

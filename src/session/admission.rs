@@ -29,7 +29,7 @@ the node. 3) If you started the node manually just for testing, restart it with 
 up an authentication password, 'requirepass' below [server] in cluster.toml or '--requirepass'. NOTE: You only need to do \
 one of the above things in order for the node to start accepting connections from the outside.\r\n";
 
-/// Which connections are admitted.
+/// The connections that are admitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Admission {
     /// Clients and peers.

@@ -29,7 +29,7 @@ impl Session {
         if self.state.authenticated != was_authenticated {
             self.requests.set_limits(decode_limits(&self.server, &self.state), is_unauthenticated(&self.state));
         }
-        // A handshake that is under way gets the verdict as its reply.
+        // A handshake that is under way gets the result as its reply.
         if let Some(claim) = &mut self.state.claim
             && let Err(error) = confirm_peer(&self.server, claim).await
             && self.state.peer.is_some()

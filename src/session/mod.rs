@@ -81,7 +81,7 @@ impl Drop for Session {
     }
 }
 
-/// Why a batch ended.
+/// The reason why a batch ended.
 #[derive(PartialEq, Eq)]
 enum BatchEnd {
     /// No complete command is left.
@@ -117,7 +117,7 @@ impl Session {
             batch: RequestBatch::default(),
             speculative_retry: SpeculativeRetry::default(),
             kill_deadline: None,
-            current_worker: CurrentWorker::here(),
+            current_worker: CurrentWorker::on_this_thread(),
         }
     }
 

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 /// The most pieces in one write. More would not make it cheaper.
 const SLICES_MAX: usize = 16;
 
-/// What is still to be sent, in order.
+/// The bytes that are still to be sent, in order.
 #[derive(Debug)]
 pub(super) struct PendingOutput<'a> {
     pieces: &'a [&'a [u8]],

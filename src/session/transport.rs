@@ -11,7 +11,7 @@ use tokio_util::io::poll_read_buf;
 
 use crate::tls::ServerStream;
 
-/// What carries the bytes of a session.
+/// The socket of a session, plain or with TLS.
 pub(super) enum Transport {
     Plain(TcpStream),
     Tls(Box<ServerStream>),

@@ -32,7 +32,7 @@ impl Session {
             false => Box::pin(async { tokio::join!(operation_outcomes, store.update(updates)) }).await,
         };
         if !updated_slots.is_empty() {
-            batch.note_updates(store, &updated_slots);
+            batch.record_updates(store, &updated_slots);
         }
         let to_retry = batch.reads_to_retry(&outcomes);
         let retried = match to_retry.is_empty() {
@@ -90,7 +90,7 @@ impl Session {
         let Some(reply) = command::serve_blocking(&self.server, &self.client, quorum, command, left).await else {
             return BatchEnd::Close;
         };
-        self.batch.note_updates(&self.server.store, &slots);
+        self.batch.record_updates(&self.server.store, &slots);
         self.server.metrics.add_deferred(self.batch.timer.current().id, Duration::ZERO, &reply);
         self.client.record_command(self.state.last_command, self.server.store.replica.wall.now());
         self.batch.out.extend_from_slice(&reply);

@@ -117,7 +117,7 @@ pub(super) struct CurrentWorker {
 
 impl CurrentWorker {
     /// The worker of this thread, where the session has not been active yet.
-    pub(super) fn here() -> Self {
+    pub(super) fn on_this_thread() -> Self {
         let worker = THIS_WORKER.with_borrow(Weak::upgrade);
         let round = worker.as_ref().map_or(0, |worker| worker.round.load(Ordering::Relaxed));
         Self { worker, round: round.wrapping_sub(1) }
@@ -141,7 +141,7 @@ impl Session {
     async fn resume(mut self) {
         self.connection.reregister();
         self.speculative_retry = SpeculativeRetry::default();
-        self.current_worker = CurrentWorker::here();
+        self.current_worker = CurrentWorker::on_this_thread();
         self.serve().await;
     }
 }

@@ -20,7 +20,7 @@ pub struct AccessArguments {
     tls: TlsArguments,
 }
 
-/// What a connection to a node needs.
+/// The credentials and TLS settings of a connection to a node.
 #[derive(Clone, Debug, Default)]
 pub(in crate::cli) struct Access {
     pub(in crate::cli) user: Option<String>,

@@ -159,7 +159,7 @@ async fn watch(fetch: impl AsyncFn() -> String, period: Duration) -> Result<u8, 
         loop {
             rounds.tick().await;
             let text = fetch().await;
-            let shown = if is_terminal { screen(&text, is_first) } else { text };
+            let shown = if is_terminal { redraw(&text, is_first) } else { text };
             is_first = false;
             match write(&shown) {
                 Ok(()) => {}
@@ -197,7 +197,7 @@ async fn fetch_status(seeds: &[String], access: &Access, timeout: Duration, form
     }
 }
 
-/// How the status is shown.
+/// The format of the status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum OutputFormat {
     Table,
@@ -205,7 +205,7 @@ enum OutputFormat {
 }
 
 /// Replaces what the terminal shows by `text`, each line over the former one, so that nothing flickers.
-fn screen(text: &str, is_first: bool) -> String {
+fn redraw(text: &str, is_first: bool) -> String {
     let start = if is_first { "\x1b[2J\x1b[H" } else { "\x1b[H" };
     format!("{start}{}\x1b[J", text.replace('\n', "\x1b[K\n"))
 }
@@ -271,8 +271,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_terminal_is_written_over_line_by_line() {
-        assert_eq!(screen("a\nb\n", true), "\x1b[2J\x1b[Ha\x1b[K\nb\x1b[K\n\x1b[J");
-        assert_eq!(screen("a\n", false), "\x1b[Ha\x1b[K\n\x1b[J");
+        assert_eq!(redraw("a\nb\n", true), "\x1b[2J\x1b[Ha\x1b[K\nb\x1b[K\n\x1b[J");
+        assert_eq!(redraw("a\n", false), "\x1b[Ha\x1b[K\n\x1b[J");
     }
 
     #[tokio::test]

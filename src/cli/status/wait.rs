@@ -32,7 +32,7 @@ const READY_DURATION: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The exit code when the time is up.
 const NOT_READY: u8 = 1;
-/// First words of errors by which a node refuses this client for good.
+/// First words of errors by which a node refuses this client permanently.
 const AUTH_ERRORS: [&str; 4] = ["NOAUTH", "WRONGPASS", "NOPERM", "DENIED"];
 
 /// Parses the words after `--wait`.
@@ -61,8 +61,8 @@ pub(super) async fn wait_ready(
     limit: Duration,
 ) -> Result<u8, Failure> {
     let deadline = Instant::now() + limit;
-    let mut obstacles: Obstacles =
-        seeds.iter().map(|address| (address.clone(), Obstacle::new("does not answer", String::new()))).collect();
+    let mut reasons: NotReadyReasons =
+        seeds.iter().map(|address| (address.clone(), NotReadyReason::new("does not answer", String::new()))).collect();
     let mut addresses: BTreeSet<String> = seeds.into_iter().collect();
     let mut ready_since: Option<ReadySince> = None;
     let mut reporter = ProgressReporter::default();
@@ -76,8 +76,8 @@ pub(super) async fn wait_ready(
         }
         // The node that was named first may be the one that restarts.
         addresses.extend(found.reports.keys().chain(found.errors.keys()).cloned());
-        obstacles = obstacles_in(&found);
-        if obstacles.is_empty() {
+        reasons = reasons_in(&found);
+        if reasons.is_empty() {
             let now = ReadySince { since: began, incarnations: incarnations(&found) };
             let before = ready_since.take().filter(|before| before.incarnations == now.incarnations).unwrap_or(now);
             if before.since + READY_DURATION <= began {
@@ -86,14 +86,14 @@ pub(super) async fn wait_ready(
             ready_since = Some(before);
         } else {
             ready_since = None;
-            reporter.report(&obstacles, began);
+            reporter.report(&reasons, began);
         }
         if began + POLL_INTERVAL >= deadline {
             break;
         }
         sleep_until(began + POLL_INTERVAL).await;
     }
-    Err(Failure { exit_code: NOT_READY, message: not_ready(limit, &obstacles) })
+    Err(Failure { exit_code: NOT_READY, message: not_ready(limit, &reasons) })
 }
 
 fn ready(nodes: usize) -> String {
@@ -101,13 +101,13 @@ fn ready(nodes: usize) -> String {
     format!("ready: {nodes}, caught up and owed nothing\n")
 }
 
-fn not_ready(limit: Duration, obstacles: &Obstacles) -> String {
-    let left: Vec<String> = obstacles.iter().map(|(node, obstacle)| format!("{node} {obstacle}")).collect();
+fn not_ready(limit: Duration, reasons: &NotReadyReasons) -> String {
+    let left: Vec<String> = reasons.iter().map(|(node, reason)| format!("{node} {reason}")).collect();
     let left = if left.is_empty() { "it has been ready for less than a second".to_owned() } else { left.join("; ") };
     format!("not ready after {} s: {left}", limit.as_secs())
 }
 
-/// Since when everything has been ready.
+/// The time since which all nodes have been ready.
 struct ReadySince {
     since: Instant,
     /// The incarnation of each node, which changes when the node restarts.
@@ -127,58 +127,58 @@ fn auth_error(survey: &Survey) -> Option<String> {
     ))
 }
 
-/// Why a node keeps the cluster from being ready.
+/// The reason why a node keeps the cluster from being ready.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Obstacle {
+struct NotReadyReason {
     text: String,
     /// The part that changes all the time.
     progress: String,
 }
 
-impl std::fmt::Display for Obstacle {
+impl std::fmt::Display for NotReadyReason {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "{}{}", self.text, self.progress)
     }
 }
 
-/// Why the cluster is not ready, by node, or by address if no node replies.
-type Obstacles = BTreeMap<String, Obstacle>;
+/// The reasons why the cluster is not ready, by node, or by address if no node replies.
+type NotReadyReasons = BTreeMap<String, NotReadyReason>;
 
-impl Obstacle {
+impl NotReadyReason {
     fn new(text: impl Into<String>, progress: String) -> Self {
         Self { text: text.into(), progress }
     }
 }
 
 /// What keeps the cluster from being ready; empty if it is.
-fn obstacles_in(survey: &Survey) -> Obstacles {
+fn reasons_in(survey: &Survey) -> NotReadyReasons {
     let reports: Vec<&NodeReport> = survey.reports.values().collect();
     if reports.is_empty() {
         return survey.errors.iter().map(|(address, reason)| (address.clone(), no_reply(Some(reason)))).collect();
     }
     let names = reports.iter().flat_map(|report| report.peers.keys().chain([&report.id]));
     let ids: BTreeSet<&String> = names.collect();
-    ids.into_iter().filter_map(|id| Some((id.clone(), obstacle(survey, &reports, id)?))).collect()
+    ids.into_iter().filter_map(|id| Some((id.clone(), not_ready_reason(survey, &reports, id)?))).collect()
 }
 
-fn no_reply(reason: Option<&String>) -> Obstacle {
-    Obstacle::new("does not answer", reason.map(|reason| format!(" ({reason})")).unwrap_or_default())
+fn no_reply(reason: Option<&String>) -> NotReadyReason {
+    NotReadyReason::new("does not answer", reason.map(|reason| format!(" ({reason})")).unwrap_or_default())
 }
 
 /// Why `id` keeps the cluster from being ready, if it does.
-fn obstacle(survey: &Survey, reports: &[&NodeReport], id: &str) -> Option<Obstacle> {
+fn not_ready_reason(survey: &Survey, reports: &[&NodeReport], id: &str) -> Option<NotReadyReason> {
     let views = || reports.iter().filter_map(|report| report.peers.get(id));
     let Some(own) = reports.iter().find(|report| report.id == id) else {
         return Some(no_reply(views().find_map(|view| survey.errors.get(&view.address))));
     };
     if let Some(why) = &own.disk_trouble {
-        return Some(Obstacle::new("cannot write to its disk", format!(" ({why})")));
+        return Some(NotReadyReason::new("cannot write to its disk", format!(" ({why})")));
     }
     if own.slots_syncing > 0 {
         let progress = own.sync_percent.map(|percent| format!(", {percent} %")).unwrap_or_default();
-        return Some(Obstacle::new("has not caught up", progress));
+        return Some(NotReadyReason::new("has not caught up", progress));
     }
-    // A node that has just started does not know the others yet, and is an obstacle itself.
+    // A node that has just started does not know the others yet, and is not ready itself.
     for report in reports.iter().filter(|report| report.id != id && report.slots_syncing == 0) {
         let text = match report.view_of(id) {
             Some(NodeState::Alive) => continue,
@@ -187,41 +187,40 @@ fn obstacle(survey: &Survey, reports: &[&NodeReport], id: &str) -> Option<Obstac
             Some(NodeState::NoQuorum | NodeState::Down) => format!("cannot be reached by {}", report.id),
             None => format!("is not known to {}: their configurations differ", report.id),
         };
-        return Some(Obstacle::new(text, String::new()));
+        return Some(NotReadyReason::new(text, String::new()));
     }
     let hints = views().filter_map(|view| view.hints).fold(0_u64, |sum, (count, _)| sum.saturating_add(count));
-    (hints > 0).then(|| Obstacle::new("is still sent the writes that it missed", format!(", {hints} left")))
+    (hints > 0).then(|| NotReadyReason::new("is still sent the writes that it missed", format!(", {hints} left")))
 }
 
 /// Reports on standard error what the wait is for: when that changes, and its progress from time to time.
 #[derive(Default)]
 struct ProgressReporter {
-    reported: Obstacles,
+    reported: NotReadyReasons,
     reported_at: Option<Instant>,
 }
 
 impl ProgressReporter {
-    fn report(&mut self, obstacles: &Obstacles, now: Instant) {
-        let text = self.changes(obstacles, now);
+    fn report(&mut self, reasons: &NotReadyReasons, now: Instant) {
+        let text = self.changes(reasons, now);
         // If standard error is closed, the exit code still tells.
         let _ = io::stderr().lock().write_all(text.as_bytes());
     }
 
-    /// A line for each node whose obstacle is new or has progressed.
-    fn changes(&mut self, obstacles: &Obstacles, now: Instant) -> String {
+    /// A line for each node whose reason is new or has progressed.
+    fn changes(&mut self, reasons: &NotReadyReasons, now: Instant) -> String {
         let is_due = self.reported_at.is_none_or(|reported_at| reported_at + PROGRESS_INTERVAL <= now);
-        let is_news = |node: &String, obstacle: &Obstacle| match self.reported.get(node) {
-            Some(previous) => previous.text != obstacle.text || is_due && previous.progress != obstacle.progress,
+        let is_news = |node: &String, reason: &NotReadyReason| match self.reported.get(node) {
+            Some(previous) => previous.text != reason.text || is_due && previous.progress != reason.progress,
             None => true,
         };
-        let news: Vec<_> = obstacles.iter().filter(|(node, obstacle)| is_news(node, obstacle)).collect();
-        let lines: Vec<String> =
-            news.iter().map(|(node, obstacle)| format!("waits for {node}: {obstacle}\n")).collect();
+        let news: Vec<_> = reasons.iter().filter(|(node, reason)| is_news(node, reason)).collect();
+        let lines: Vec<String> = news.iter().map(|(node, reason)| format!("waits for {node}: {reason}\n")).collect();
         if !news.is_empty() {
             self.reported_at = Some(now);
         }
-        let reported = news.into_iter().map(|(node, obstacle)| (node.clone(), obstacle.clone())).collect::<Vec<_>>();
-        self.reported.retain(|node, _| obstacles.contains_key(node));
+        let reported = news.into_iter().map(|(node, reason)| (node.clone(), reason.clone())).collect::<Vec<_>>();
+        self.reported.retain(|node, _| reasons.contains_key(node));
         self.reported.extend(reported);
         lines.concat()
     }

@@ -22,7 +22,7 @@ fn found(replies: &[String]) -> BTreeMap<String, String> {
             survey.errors.insert(address, "refused".to_owned());
         }
     }
-    obstacles_in(&survey).into_iter().map(|(node, obstacle)| (node, obstacle.to_string())).collect()
+    reasons_in(&survey).into_iter().map(|(node, reason)| (node, reason.to_string())).collect()
 }
 
 fn only(node: &str, text: &str) -> BTreeMap<String, String> {
@@ -87,8 +87,8 @@ fn a_reason_is_reported_when_it_changes_and_progress_at_intervals() {
     let mut reporter = ProgressReporter::default();
     let begin = Instant::now();
     let mut report = |second, text: &str, progress: &str| {
-        let obstacle = Obstacle { text: text.to_owned(), progress: progress.to_owned() };
-        reporter.changes(&BTreeMap::from([("a".to_owned(), obstacle)]), begin + Duration::from_secs(second))
+        let reason = NotReadyReason { text: text.to_owned(), progress: progress.to_owned() };
+        reporter.changes(&BTreeMap::from([("a".to_owned(), reason)]), begin + Duration::from_secs(second))
     };
     assert_eq!(report(0, "is behind", ", 1 %"), "waits for a: is behind, 1 %\n");
     assert_eq!(report(1, "is behind", ", 2 %"), "");

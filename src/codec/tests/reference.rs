@@ -17,7 +17,7 @@ fn any_bytes() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// Bytes that often look like the start of something.
-fn any_rubbish() -> impl Strategy<Value = Vec<u8>> {
+fn any_garbage() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         prop::sample::select(vec!["*", "$", "\r\n", "\r", "\n", "-1", "+", ":", "\"", "'", "\\x4", " ", "_", "0", "a"])
             .prop_map(|text| text.as_bytes().to_vec()),
@@ -110,7 +110,7 @@ proptest! {
 
     #[test]
     fn splitting_random_input_changes_nothing(
-        input in any_rubbish(),
+        input in any_garbage(),
         cuts in prop::collection::vec(any::<usize>(), 0..12),
     ) {
         let pieces = cut(&input, &cuts);

@@ -2,13 +2,13 @@
 //! user's rules, with tabs between them. A line without rules deletes the user.
 
 use super::DEFAULT_USER;
-use super::rule::{Author, SEPARATOR};
+use super::rule::{RuleSource, SEPARATOR};
 use super::user::User;
 use crate::version::Version;
 
 /// The whole state of a user after ACL SETUSER or DELUSER. Of two changes, the one with the higher version wins.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Change {
+pub(super) struct UserChange {
     pub(super) version: Version,
     pub(super) name: Vec<u8>,
     /// `None` if it is deleted.
@@ -20,7 +20,7 @@ pub(super) struct Change {
 #[error("line {0} does not describe a user")]
 pub(super) struct InvalidLine(usize);
 
-impl Change {
+impl UserChange {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut fields = vec![self.version.to_text().to_vec(), self.name.clone()];
         fields.extend(self.user.iter().flat_map(User::stored_rules));
@@ -44,7 +44,7 @@ impl Change {
             }
             let mut user = None;
             for rule in fields {
-                user.get_or_insert_with(|| User::blank(name)).apply(rule, Author::Node).map_err(|_| invalid)?;
+                user.get_or_insert_with(|| User::blank(name)).apply(rule, RuleSource::Node).map_err(|_| invalid)?;
             }
             if user.is_none() && name == DEFAULT_USER {
                 return Err(invalid);

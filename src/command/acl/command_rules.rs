@@ -7,7 +7,7 @@ use crate::command::catalog::spec::{Categories, CommandId, CommandSpec};
 use crate::command::catalog::table;
 use crate::command::catalog::unsupported::Reason;
 
-use super::rule::{Author, RuleError, is_word};
+use super::rule::{RuleError, RuleSource, is_word};
 
 /// A set of commands, and the rules that have made it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -40,14 +40,14 @@ impl CommandRules {
     }
 
     /// Allows or forbids what `name`, in lower case, stands for.
-    pub(super) fn apply(&mut self, allow: bool, name: &[u8], author: Author) -> Result<(), RuleError> {
+    pub(super) fn apply(&mut self, allow: bool, name: &[u8], source: RuleSource) -> Result<(), RuleError> {
         if let Some(category) = name.strip_prefix(b"@") {
             commands_in(category).ok_or(RuleError::UnknownName)?.for_each(|spec| self.set(spec.id, allow));
         } else if let Some(command) = table::find_visible(name) {
             std::iter::once(command).chain(command.subcommands).for_each(|spec| self.set(spec.id, allow));
         } else if !is_missing_command(name) {
             let applied = if allow { self.allow_first_argument(name) } else { Err(RuleError::UnknownName) };
-            if author == Author::Operator {
+            if source == RuleSource::Operator {
                 applied?;
             }
         }

@@ -15,7 +15,7 @@ use crate::version::Version;
 
 use super::command_rules::commands_in;
 use super::permissions::Denial;
-use super::rule::{Author, hex, is_word, join_selectors};
+use super::rule::{RuleSource, hex, is_word, join_selectors};
 use super::selector::Selector;
 use super::{DEFAULT_USER, replication};
 
@@ -92,7 +92,7 @@ pub(in crate::command) fn set_user(context: &mut Context<'_>) -> Result<Flow, Co
     let generation = context.server.users().generation();
     context.server.users().change(name, new_version(context), |mut user| {
         for rule in &rules {
-            user.apply(rule, Author::Operator)
+            user.apply(rule, RuleSource::Operator)
                 .map_err(|error| quoting("Error in ACL SETUSER modifier", rule, &format!(": {error}")))?;
         }
         Ok(Some(user))

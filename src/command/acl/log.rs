@@ -15,17 +15,18 @@ const TEXT_BYTES_MAX: usize = 1024;
 /// Equal denials that follow each other within this time share an entry.
 const GROUPING_MS: u64 = 60_000;
 
-/// What was denied to whom.
+/// A request or login that was denied, and its user.
 #[derive(PartialEq, Eq)]
-struct Event {
+struct DeniedRequest {
     reason: &'static str,
     context: &'static str,
     object: Vec<u8>,
     username: Vec<u8>,
 }
 
+/// Equal denials that followed each other, as one entry of the log.
 struct Entry {
-    event: Event,
+    event: DeniedRequest,
     count: i64,
     last_at: UnixMs,
     client_info: Vec<u8>,
@@ -46,7 +47,7 @@ impl DenialLog {
         now: UnixMs,
     ) {
         let shortened = |text: &[u8]| text[..text.len().min(TEXT_BYTES_MAX)].to_vec();
-        let event = Event { reason, context, object: shortened(object), username: shortened(username) };
+        let event = DeniedRequest { reason, context, object: shortened(object), username: shortened(username) };
         let client_info = shortened(client_info.as_bytes());
         let mut entries = self.0.lock();
         let equal = entries.iter().position(|entry| entry.event == event && now.0 <= entry.last_at.0 + GROUPING_MS);

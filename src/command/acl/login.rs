@@ -12,7 +12,7 @@ use super::users::{Account, Users};
 /// The generation of a connection that began before the node had asked its peers for their users.
 pub(super) const BEFORE_LOADING: u64 = 0;
 
-/// How a connection came to its user.
+/// The way in which a connection came to its user.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Authentication {
     /// It has yet to log in.

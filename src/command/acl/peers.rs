@@ -17,7 +17,7 @@ pub(crate) struct PeerClaim {
     node: NodeId,
     question: DialbackQuestion,
     /// Whether it is believed, or why not; `None` if the member has not been asked.
-    verdict: Option<Result<(), String>>,
+    confirmation: Option<Result<(), String>>,
 }
 
 /// Whether a client could make a handshake, and would gain by it.
@@ -40,23 +40,24 @@ pub(in crate::command) fn check_claim(
     kept: &mut Option<Box<PeerClaim>>,
     args: &[&[u8]],
 ) -> Option<Result<(), String>> {
-    // Any other step makes nobody a peer.
+    // No other step makes the connection a peer's.
     let Ok(Hello { node, .. }) = Hello::parse_args(args) else { return Some(Ok(())) };
     let question = DialbackQuestion::about(args, server.node.id.clone());
     kept.take_if(|claim| claim.node != node || claim.question != question);
-    let claim = kept.get_or_insert_with(|| Box::new(PeerClaim { node, question, verdict: None }));
-    claim.verdict.clone().or_else(|| (!needs_dialback(server)).then_some(Ok(())))
+    let claim = kept.get_or_insert_with(|| Box::new(PeerClaim { node, question, confirmation: None }));
+    claim.confirmation.clone().or_else(|| (!needs_dialback(server)).then_some(Ok(())))
 }
 
 /// Asks the member about a claim, if that is needed and was not done. Returns why it is not believed.
 pub(crate) async fn confirm_peer(server: &Server, claim: &mut PeerClaim) -> Result<(), String> {
-    if claim.verdict.is_none() && needs_dialback(server) {
-        let verdict = ask_member(server, claim).await;
-        claim.verdict = Some(
-            verdict.map_err(|why| format!("the dialback has failed: {why}; with `secret` in [cluster] none is needed")),
+    if claim.confirmation.is_none() && needs_dialback(server) {
+        let confirmation = ask_member(server, claim).await;
+        claim.confirmation = Some(
+            confirmation
+                .map_err(|why| format!("the dialback has failed: {why}; with `secret` in [cluster] none is needed")),
         );
     }
-    claim.verdict.clone().unwrap_or(Ok(()))
+    claim.confirmation.clone().unwrap_or(Ok(()))
 }
 
 async fn ask_member(server: &Server, PeerClaim { node, question, .. }: &PeerClaim) -> Result<(), String> {

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use crate::command::catalog::spec::CommandSpec;
 use crate::command::errors::CommandError;
 
-use super::rule::{Author, RuleError, SEPARATOR};
+use super::rule::{RuleError, RuleSource, SEPARATOR};
 use super::selector::Selector;
 
-/// Why a request is not allowed. Of several selectors, the one that gets furthest in this order gives the reason.
+/// The reason why a request is not allowed. Of several selectors, the one that gets furthest in this order gives the reason.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(in crate::command) enum Denial {
     Command,
@@ -56,15 +56,15 @@ pub(in crate::command) struct Permissions {
 }
 
 impl Permissions {
-    pub(super) fn apply(&mut self, rule: &[u8], author: Author) -> Result<(), RuleError> {
+    pub(super) fn apply(&mut self, rule: &[u8], source: RuleSource) -> Result<(), RuleError> {
         match rule {
             [b'(', inner @ .., b')'] => {
                 let mut selector = Selector::default();
-                inner.split(u8::is_ascii_whitespace).try_for_each(|rule| selector.apply(rule, author))?;
+                inner.split(u8::is_ascii_whitespace).try_for_each(|rule| selector.apply(rule, source))?;
                 self.others.push(selector);
             }
             _ if rule.eq_ignore_ascii_case(b"clearselectors") => self.others.clear(),
-            _ => self.root.apply(rule, author)?,
+            _ => self.root.apply(rule, source)?,
         }
         Ok(())
     }
@@ -95,7 +95,7 @@ impl Permissions {
         rules
     }
 
-    /// The form in which they travel with a script.
+    /// The form in which they are sent with a script.
     pub(in crate::command) fn encode(&self) -> Vec<u8> {
         self.rules().join(&SEPARATOR)
     }
@@ -112,7 +112,9 @@ impl Permissions {
                 return Some(Rc::clone(permissions));
             }
             let mut permissions = Self::default();
-            text.split(|&byte| byte == SEPARATOR).try_for_each(|rule| permissions.apply(rule, Author::Node)).ok()?;
+            text.split(|&byte| byte == SEPARATOR)
+                .try_for_each(|rule| permissions.apply(rule, RuleSource::Node))
+                .ok()?;
             latest.truncate(KEPT_MAX - 1);
             latest.insert(0, (text.to_vec(), Rc::new(permissions)));
             Some(Rc::clone(&latest[0].1))

@@ -1,4 +1,4 @@
-//! Keeps the users equal on all nodes. A change travels in three ways:
+//! Keeps the users equal on all nodes. A change is sent in three ways:
 //!
 //! * The node that makes it sends it to all linked nodes (`RUSERS lines`) and waits for them before it replies.
 //! * The reply to a handshake has all changes, so a link is never up before its node knows the users of the other end.

@@ -3,7 +3,7 @@
 /// Stands between rules in files and between nodes. No rule that ringkv writes contains it.
 pub(super) const SEPARATOR: u8 = b'\t';
 
-/// Why a rule is refused. Clients match on these texts.
+/// The reason why a rule is refused. Clients match on these texts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum RuleError {
     #[error("Syntax error")]
@@ -28,9 +28,9 @@ pub(super) enum RuleError {
     InvalidHash,
 }
 
-/// Who has written a rule.
+/// The origin of a rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Author {
+pub(super) enum RuleSource {
     /// A person, so an unknown command is a mistake.
     Operator,
     /// A node, whose release may know more commands.

@@ -5,9 +5,9 @@ use crate::glob::{self, Case};
 
 use super::command_rules::CommandRules;
 use super::permissions::Denial;
-use super::rule::{Author, RuleError, is_word};
+use super::rule::{RuleError, RuleSource, is_word};
 
-/// What is done with the value of a key. A command such as EXISTS does neither, so any matching pattern allows it.
+/// The kinds of access to the value of a key. A command such as EXISTS does neither, so any matching pattern allows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Access {
     read: bool,
@@ -88,7 +88,7 @@ impl Selector {
         self.all_keys && self.all_channels && self.commands.allows_all()
     }
 
-    pub(super) fn apply(&mut self, rule: &[u8], author: Author) -> Result<(), RuleError> {
+    pub(super) fn apply(&mut self, rule: &[u8], source: RuleSource) -> Result<(), RuleError> {
         match rule.to_ascii_lowercase().as_slice() {
             b"" => {}
             b"allkeys" | b"~*" => (self.all_keys, self.keys) = (true, Vec::new()),
@@ -97,7 +97,7 @@ impl Selector {
             b"resetchannels" => (self.all_channels, self.channels) = (false, Vec::new()),
             b"allcommands" | b"+@all" => self.commands = CommandRules::all(true),
             b"nocommands" | b"-@all" => self.commands = CommandRules::all(false),
-            [sign @ (b'+' | b'-'), name @ ..] => self.commands.apply(*sign == b'+', name, author)?,
+            [sign @ (b'+' | b'-'), name @ ..] => self.commands.apply(*sign == b'+', name, source)?,
             [b'~' | b'%', ..] if self.all_keys => return Err(RuleError::AfterAllKeys),
             [b'~', ..] => self.add_keys(Pattern::new(&rule[1..])?, Access::FULL),
             [b'%', rest @ ..] => {

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::catalog::table;
-use crate::command::client::client_registry::Client;
+use crate::command::client::registry::Client;
 use crate::command::client::state::SessionState;
 use crate::command::context::Context;
 use crate::command::errors::CommandError;

@@ -13,6 +13,7 @@ use super::selector::Selector;
 const COMMANDS_MAX: usize = 512;
 const WORD_BYTES: usize = size_of::<u64>();
 
+/// The decision on one command that is known in advance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Allowed {
     Unknown,
@@ -20,7 +21,7 @@ enum Allowed {
     WithPrefix,
 }
 
-/// What a selector is known to allow.
+/// The requests that a selector is known to allow.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Shortcuts {
     by_command: [Allowed; COMMANDS_MAX],

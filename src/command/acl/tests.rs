@@ -7,8 +7,8 @@ use crate::peer::UserDirectory;
 use crate::ring::NodeNumber;
 use crate::version::{Hlc, Incarnation, Version};
 
-use super::change::Change;
-use super::rule::Author;
+use super::change::UserChange;
+use super::rule::RuleSource;
 use super::shortcuts::Shortcuts;
 use super::user::{User, hash};
 use super::{DEFAULT_USER, Permissions, Users};
@@ -29,7 +29,7 @@ fn version(time: u64, node: u16) -> Version {
 fn randomized(mut user: User, random: &mut fastrand::Rng) -> User {
     for _ in 0..random.usize(..16) {
         let mut changed = user.clone();
-        if changed.apply(RULES[random.usize(..RULES.len())].as_bytes(), Author::Operator).is_ok() {
+        if changed.apply(RULES[random.usize(..RULES.len())].as_bytes(), RuleSource::Operator).is_ok() {
             user = changed;
         }
     }
@@ -41,8 +41,8 @@ fn a_user_means_the_same_on_another_node_and_in_a_script() {
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..500 {
         let user = randomized(User::default(), &mut random);
-        let line = Change { version: version(1, 0), name: b"u".to_vec(), user: Some(user.clone()) }.encode();
-        let received = Change::decode_all(&line, |_, _| true).unwrap().remove(0).user.unwrap();
+        let line = UserChange { version: version(1, 0), name: b"u".to_vec(), user: Some(user.clone()) }.encode();
+        let received = UserChange::decode_all(&line, |_, _| true).unwrap().remove(0).user.unwrap();
         assert_eq!(received.shown_rules(), user.shown_rules());
         let in_script = Permissions::decode(&user.permissions.encode()).unwrap();
         for request in ["get a", "get b)", "set a 1", "incr c", "config get a", "config set a b", "publish ab 1"] {
@@ -52,7 +52,7 @@ fn a_user_means_the_same_on_another_node_and_in_a_script() {
                 .map(|permissions| permissions.check(spec, &args, |name| name));
             assert_eq!(verdicts, [verdicts[0]; 3], "{request}: {}", line.escape_ascii());
         }
-        assert!(Change::decode_all(&line[..random.usize(1..line.len())], |_, _| true).is_err());
+        assert!(UserChange::decode_all(&line[..random.usize(1..line.len())], |_, _| true).is_err());
     }
 }
 
@@ -83,7 +83,7 @@ fn nodes_agree_whatever_the_order_of_their_messages_and_their_clocks() {
 fn a_change_of_permissions_leaves_each_node_its_requirepass() {
     let (open, closed) = (Users::new(None), Users::new(Some(&Secret::new("sesame".to_owned()))));
     let edit = |mut user: User| {
-        user.apply(b"-flushall", Author::Operator).unwrap();
+        user.apply(b"-flushall", RuleSource::Operator).unwrap();
         Ok(Some(user))
     };
     open.change(DEFAULT_USER, version(1, 0), edit).unwrap();
@@ -97,7 +97,7 @@ fn a_change_of_permissions_leaves_each_node_its_requirepass() {
 #[test]
 fn users_are_bounded_but_can_always_be_deleted() {
     let (users, mut large) = (Users::new(None), User::default());
-    large.apply(&vec![b'~'; 1 << 20], Author::Operator).unwrap();
+    large.apply(&vec![b'~'; 1 << 20], RuleSource::Operator).unwrap();
     let create = |name: &[u8]| users.change(name, version(1, 0), |_| Ok(Some(large.clone())));
     assert!(create(b"a").is_ok() && create(b"b").is_err() && !users.contains(b"b"));
     users.change(b"a", version(1, 0), |_| Ok(None)).unwrap();
@@ -124,7 +124,7 @@ fn a_shortcut_allows_nothing_that_the_full_check_denies() {
     let (mut random, mut taken) = (fastrand::Rng::with_seed(2), 0);
     for pattern in ["~a*", "%R~a*", "%W~a*", "~abcdefgh*", "~abcdefghi*", "~a?*", "~*"].iter().cycle().take(42) {
         let mut user = User::default();
-        ["+@all", pattern].iter().try_for_each(|rule| user.apply(rule.as_bytes(), Author::Operator)).unwrap();
+        ["+@all", pattern].iter().try_for_each(|rule| user.apply(rule.as_bytes(), RuleSource::Operator)).unwrap();
         let permissions = if random.bool() { randomized(user, &mut random) } else { user }.permissions;
         let shortcuts = Shortcuts::of(&permissions.root);
         for key in ["a", "b", "abcdefghi", "abcdefghx", "bbcdefghi"] {

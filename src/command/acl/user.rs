@@ -6,7 +6,7 @@ use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq;
 
 use super::permissions::Permissions;
-use super::rule::{Author, RuleError, hex};
+use super::rule::{RuleError, RuleSource, hex};
 use super::selector::Selector;
 use crate::config::Secret;
 
@@ -93,7 +93,7 @@ impl User {
         Self { uses_requirepass: name == super::DEFAULT_USER, ..Self::default() }
     }
 
-    pub(super) fn apply(&mut self, rule: &[u8], author: Author) -> Result<(), RuleError> {
+    pub(super) fn apply(&mut self, rule: &[u8], source: RuleSource) -> Result<(), RuleError> {
         match rule.to_ascii_lowercase().as_slice() {
             b"on" => self.is_enabled = true,
             b"off" => self.is_enabled = false,
@@ -101,7 +101,7 @@ impl User {
             b"skip-sanitize-payload" => self.payload_flag = Some("skip-sanitize-payload"),
             b"reset" => *self = Self { payload_flag: Some("sanitize-payload"), ..Self::default() },
             _ if self.passwords.apply(rule)? => self.uses_requirepass = false,
-            _ => self.permissions.apply(rule, author)?,
+            _ => self.permissions.apply(rule, source)?,
         }
         Ok(())
     }

@@ -12,9 +12,9 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::change::Change;
+use super::change::UserChange;
 use super::log::DenialLog;
-use super::rule::{Author, is_word, join_selectors};
+use super::rule::{RuleSource, is_word, join_selectors};
 use super::shortcuts::Shortcuts;
 use super::user::{Passwords, User};
 use super::{DEFAULT_USER, file};
@@ -27,7 +27,7 @@ use crate::version::Version;
 /// The size of all changes at which no user may grow any more. They are sent in one piece in every handshake.
 const CHANGES_BYTES_MAX: usize = 2 << 20;
 
-/// Why a node cannot start with its users. It quotes no rule, since a misspelt one may be a password.
+/// An error in the users with which a node starts. It quotes no rule, since a misspelt one may be a password.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct UsersError(String);
@@ -51,8 +51,9 @@ struct StoredChange {
     generation: u64,
 }
 
+/// The accounts of a node, and the changes that have made them.
 #[derive(Default)]
-struct State {
+struct UserTable {
     accounts: BTreeMap<Vec<u8>, Arc<Account>>,
     changes: BTreeMap<Vec<u8>, StoredChange>,
     requirepass: Passwords,
@@ -63,7 +64,7 @@ struct State {
 /// All users of a node.
 #[derive(Default)]
 pub struct Users {
-    state: Mutex<State>,
+    state: Mutex<UserTable>,
     /// Grows with every change, while `state` is locked.
     generation: AtomicU64,
     changed: Notify,
@@ -218,7 +219,7 @@ impl Users {
         let previous = state.changes.get(name);
         let hlc = previous.map_or(version.hlc(), |previous| previous.version.hlc().next().max(version.hlc()));
         let change =
-            Change { version: Version::new(hlc, version.node(), version.incarnation()), name: name.to_vec(), user };
+            UserChange { version: Version::new(hlc, version.node(), version.incarnation()), name: name.to_vec(), user };
         let growth = change.encode().len().saturating_sub(previous.map_or(0, |previous| previous.line.len()));
         let bytes = || state.changes.values().map(|change| change.line.len()).sum::<usize>();
         if change.user.is_some() && growth > 0 && bytes() + growth > CHANGES_BYTES_MAX {
@@ -230,8 +231,8 @@ impl Users {
         Ok(())
     }
 
-    fn record(&self, state: &mut State, change: Change) {
-        let is_open = |state: &State| state.accounts[DEFAULT_USER].user.is_open();
+    fn record(&self, state: &mut UserTable, change: UserChange) {
+        let is_open = |state: &UserTable| state.accounts[DEFAULT_USER].user.is_open();
         let (line, was_open) = (change.encode(), is_open(state));
         self.put(state, &change.name, change.user);
         if was_open && !is_open(state) {
@@ -242,7 +243,7 @@ impl Users {
             .insert(change.name, StoredChange { version: change.version, line, generation: self.generation() });
     }
 
-    fn put(&self, state: &mut State, name: &[u8], user: Option<User>) {
+    fn put(&self, state: &mut UserTable, name: &[u8], user: Option<User>) {
         let generation = self.generation.fetch_add(1, Ordering::AcqRel) + 1;
         let created = state.accounts.remove(name).map_or(generation, |account| account.created);
         if let Some(mut user) = user {
@@ -291,9 +292,10 @@ impl UserDirectory for Users {
     }
 
     fn merge(&self, changes: &[u8]) -> Result<(), String> {
-        let is_new =
-            |state: &State, name: &[u8], version| state.changes.get(name).is_none_or(|known| known.version < version);
-        let changes = Change::decode_all(changes, |name, version| is_new(&self.state.lock(), name, version));
+        let is_new = |state: &UserTable, name: &[u8], version| {
+            state.changes.get(name).is_none_or(|known| known.version < version)
+        };
+        let changes = UserChange::decode_all(changes, |name, version| is_new(&self.state.lock(), name, version));
         let mut state = self.state.lock();
         for change in changes.map_err(|error| error.to_string())? {
             if is_new(&state, &change.name, change.version) {
@@ -317,7 +319,7 @@ fn parse(UserConfig { name, rules, .. }: &UserConfig) -> Result<User, String> {
     let words = rules.reveal().split_ascii_whitespace().map(str::as_bytes);
     let mut user = User::blank(name.as_bytes());
     for (rule, number) in join_selectors(words).map_err(|_| "a parenthesis is not closed")?.iter().zip(1..) {
-        user.apply(rule, Author::Operator).map_err(|error| format!("rule {number} is wrong: {error}"))?;
+        user.apply(rule, RuleSource::Operator).map_err(|error| format!("rule {number} is wrong: {error}"))?;
     }
     Ok(user)
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::codec::{Request, reply};
 use crate::command::catalog::spec::CommandSpec;
-use crate::command::client::client_registry::Client;
+use crate::command::client::registry::Client;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::{parse_i64, saturating_i64};

@@ -323,7 +323,7 @@ impl RequestBatch {
 
     /// Makes the connection's later reads, messages and WAIT see updates of these slots, which were answered just now. A
     /// replica that has not received them after `request_timeout` is known to be down.
-    pub(crate) fn note_updates(&mut self, store: &ConsistentHashingKvStore, slots: &[Slot]) {
+    pub(crate) fn record_updates(&mut self, store: &ConsistentHashingKvStore, slots: &[Slot]) {
         for &slot in slots {
             self.written_slots.insert(slot);
         }
@@ -350,7 +350,7 @@ impl RequestBatch {
 
     /// Puts all replies together, in order: those known during dispatch and those made from `outcomes`; `updated` are
     /// the replies of the updates.
-    #[allow(clippy::needless_pass_by_value, reason = "nobody has a use for the outcomes afterwards")]
+    #[allow(clippy::needless_pass_by_value, reason = "the outcomes are not used afterwards")]
     pub(crate) fn finish(&mut self, outcomes: Outcomes, updated: Vec<Bytes>) {
         if self.replies.is_empty() {
             return;

@@ -4,7 +4,7 @@ use crate::codec::reply;
 use crate::coordinator::{Outcome, ReplacedRecord};
 use crate::peer::ReadRecord;
 
-/// Which outcomes count in one part of a multi-key command.
+/// The kind of outcome that counts in one part of a multi-key command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum PartialReply {
     /// Reads that found a value.

@@ -10,7 +10,7 @@ const REPLY_BYTES_TARGET: usize = 4 << 20;
 /// Maximum number of reads in a session's first batch.
 const READS_INITIAL: usize = 16;
 
-/// The limit of one session.
+/// The limit on the reads that one session has in flight.
 #[derive(Debug)]
 pub(crate) struct ReadWindow {
     reads_max: usize,

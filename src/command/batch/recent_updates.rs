@@ -17,7 +17,7 @@ use crate::coordinator::WrittenSlots;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 
-/// The slots, the time of the latest update, and for how many milliseconds it matters.
+/// The slots that a connection has updated, with the time of the latest update and how long that matters.
 #[derive(Debug, Default)]
 pub(crate) struct RecentUpdates {
     slots: WrittenSlots,

@@ -11,7 +11,7 @@ use crate::value::Value;
 use super::multi_key::{MultiKeyResult, PartialReply};
 use super::reply_writer::{LargeValue, push_large};
 
-/// How the outcomes of a command's operations become its reply.
+/// The way in which the outcomes of a command's operations become its reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReplyKind {
     /// The reply to this query, from the outcome of one read.

@@ -12,15 +12,15 @@ use super::queues::WaitQueues;
 
 /// The blocked clients of this node, and the wait queues that it keeps.
 #[derive(Debug, Default)]
-pub struct Blocked {
+pub struct BlockedClients {
     /// By the id of the client.
-    pub(super) clients: Mutex<HashMap<u64, Arc<Mailbox>>>,
+    pub(super) clients: Mutex<HashMap<u64, Arc<WakeSignal>>>,
     pub(super) queues: Mutex<WaitQueues>,
     /// When the last wait began, in microseconds; no two of a node begin at the same time.
     pub(super) last_began: AtomicU64,
 }
 
-impl Blocked {
+impl BlockedClients {
     /// How many clients of this node are blocked.
     pub fn count(&self) -> usize {
         self.clients.lock().len()
@@ -28,25 +28,25 @@ impl Blocked {
 
     /// Ends all waits as their timeouts would. Returns how many there were.
     pub fn time_out_all(&self) -> usize {
-        self.clients.lock().values().inspect(|mailbox| mailbox.unblock(Unblock::Timeout)).count()
+        self.clients.lock().values().inspect(|signal| signal.unblock(Unblock::Timeout)).count()
     }
 
     /// CLIENT UNBLOCK: ends the wait of a client. False if it does not wait.
     pub(in crate::command) fn unblock(&self, client: u64, how: Unblock) -> bool {
-        self.clients.lock().get(&client).map(|mailbox| mailbox.unblock(how)).is_some()
+        self.clients.lock().get(&client).map(|signal| signal.unblock(how)).is_some()
     }
 }
 
-/// How CLIENT UNBLOCK ends a wait.
+/// The reply with which CLIENT UNBLOCK ends a wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::command) enum Unblock {
     Timeout,
     Error,
 }
 
-/// What others tell a blocked client.
+/// The signal that wakes or unblocks one blocked client.
 #[derive(Debug, Default)]
-pub(super) struct Mailbox {
+pub(super) struct WakeSignal {
     pub(super) began: u64,
     /// The keys for which it was woken.
     pub(super) woken_for: Mutex<Vec<Bytes>>,
@@ -54,7 +54,7 @@ pub(super) struct Mailbox {
     pub(super) arrived: Notify,
 }
 
-impl Mailbox {
+impl WakeSignal {
     /// Wakes the client, unless the wait that `began` then is over.
     pub(super) fn wake(&self, began: u64, key: &Bytes) {
         let mut keys = self.woken_for.lock();

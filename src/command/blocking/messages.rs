@@ -25,27 +25,27 @@ use crate::coordinator::CurrentValue;
 use crate::peer::PeerMessage;
 use crate::ring::{NodeNumber, Slot};
 
-use super::queues::{TURN, Waiter, WaiterId};
+use super::queues::{WAKE_TIMEOUT, Waiter, WaiterId};
 
 /// An entry is renewed after each `request_timeout`, and dropped after this many of them.
 const ENTRY_TIMEOUTS: u32 = 3;
 
 /// One message about a client that waits for a key.
-pub(super) enum Message {
+pub(super) enum WaitMessage {
     Wait(Vec<Bytes>),
     Done,
     Wake,
 }
 
 /// Sends a message to a node, which may be this one.
-pub(super) fn send(server: &Server, to: NodeNumber, id: WaiterId, key: &Bytes, message: Message) {
+pub(super) fn send(server: &Server, to: NodeNumber, id: WaiterId, key: &Bytes, message: WaitMessage) {
     if to == server.store.replica.number {
         return handle(server, id, key, message).expect("the command was tried here before");
     }
     let (verb, words): (&[u8], &[Bytes]) = match &message {
-        Message::Wait(words) => (b"WAIT", words),
-        Message::Done => (b"DONE", &[]),
-        Message::Wake => (b"WAKE", &[]),
+        WaitMessage::Wait(words) => (b"WAIT", words),
+        WaitMessage::Done => (b"DONE", &[]),
+        WaitMessage::Wake => (b"WAKE", &[]),
     };
     let (began, client) = (id.began.to_string(), id.client.to_string());
     let head = [b"RBLOCK", verb, began.as_bytes(), client.as_bytes(), key];
@@ -63,9 +63,9 @@ pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, 
     let number = |at| parse_i64(request.arg(at)).map(i64::cast_unsigned).ok_or(CommandError::NotAnInteger);
     let node = context.state.peer.ok_or(CommandError::HandshakeRequired("rblock"))?;
     let message = match request.arg(1) {
-        b"WAIT" if request.len() > 5 => Message::Wait(request.args().skip(5).map(Bytes::copy_from_slice).collect()),
-        b"DONE" => Message::Done,
-        b"WAKE" => Message::Wake,
+        b"WAIT" if request.len() > 5 => WaitMessage::Wait(request.args().skip(5).map(Bytes::copy_from_slice).collect()),
+        b"DONE" => WaitMessage::Done,
+        b"WAKE" => WaitMessage::Wake,
         _ => return Err(CommandError::Syntax),
     };
     let id = WaiterId { began: number(2)?, node, client: number(3)? };
@@ -73,10 +73,10 @@ pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, 
     Ok(context.ok())
 }
 
-fn handle(server: &Server, id: WaiterId, key: &Bytes, message: Message) -> Result<(), CommandError> {
+fn handle(server: &Server, id: WaiterId, key: &Bytes, message: WaitMessage) -> Result<(), CommandError> {
     let (blocked, replica) = (&server.clients.blocked, &server.store.replica);
     match message {
-        Message::Wait(words) => {
+        WaitMessage::Wait(words) => {
             let spec = table::resolve(words.iter().map(|word| &**word))?;
             let command = parse_update(words, Protocol::Resp2).map_err(CommandError::text)?;
             if !spec.flags.contains(Flags::BLOCKING) || spec.group == Group::Stream && command.keys.len() > 1 {
@@ -85,10 +85,10 @@ fn handle(server: &Server, id: WaiterId, key: &Bytes, message: Message) -> Resul
             let expires_at = Instant::now() + replica.config.request_timeout() * ENTRY_TIMEOUTS;
             blocked.queues.lock().insert(key.clone(), id, Waiter { spec, command, expires_at, woken_at: None });
         }
-        Message::Done => blocked.queues.lock().remove(key, id),
-        Message::Wake => {
-            if let Some(mailbox) = blocked.clients.lock().get(&id.client) {
-                mailbox.wake(id.began, key);
+        WaitMessage::Done => blocked.queues.lock().remove(key, id),
+        WaitMessage::Wake => {
+            if let Some(signal) = blocked.clients.lock().get(&id.client) {
+                signal.wake(id.began, key);
             }
             return Ok(());
         }
@@ -100,7 +100,7 @@ fn handle(server: &Server, id: WaiterId, key: &Bytes, message: Message) -> Resul
 /// Wakes the clients in this node's wait queues when their keys have something for them, until the future is dropped.
 pub async fn wake_clients(server: Arc<Server>) {
     let (replica, queues) = (&server.store.replica, &server.clients.blocked.queues);
-    let mut sweeps = interval(TURN);
+    let mut sweeps = interval(WAKE_TIMEOUT);
     sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let keys = tokio::select! {
@@ -117,7 +117,7 @@ pub async fn wake_clients(server: Arc<Server>) {
             };
             drop(queues);
             for id in woken {
-                send(&server, id.node, id, &key, Message::Wake);
+                send(&server, id.node, id, &key, WaitMessage::Wake);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Blocking commands: BLPOP, BLMOVE, BZPOPMIN, XREAD BLOCK and their kin.
+//! Blocking commands: BLPOP, BLMOVE, BZPOPMIN, XREAD BLOCK and their variants.
 //!
 //! Their handlers never wait: they reply nil if there is nothing to take. The client's node tries the command, and on
 //! nil puts the client into the *wait queue* of each key, which the key's first live replica keeps for the whole cluster
@@ -20,7 +20,7 @@ use super::catalog::spec::CommandSpec;
 use super::context::{Context, Flow};
 use super::errors::CommandError;
 
-pub use clients::Blocked;
+pub use clients::BlockedClients;
 pub(super) use clients::Unblock;
 pub(crate) use command::BlockingCommand;
 pub(super) use messages::serve_peer;

@@ -14,8 +14,8 @@ use crate::value::Kind;
 
 use super::command::is_nil;
 
-/// How long those behind a woken client wait for it to take its share. After that its node is taken to be gone.
-pub(super) const TURN: Duration = Duration::from_millis(250);
+/// How long the clients behind a woken one wait for it to take its elements. After that its node is taken to be gone.
+pub(super) const WAKE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Identifies one wait of a client, and orders it among the others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -102,7 +102,7 @@ impl WaitQueues {
                 waiter.woken_at = Some(at);
                 woken.push(id);
             }
-            is_taken |= takes && waiter.woken_at.is_some_and(|woken_at| at < woken_at + TURN);
+            is_taken |= takes && waiter.woken_at.is_some_and(|woken_at| at < woken_at + WAKE_TIMEOUT);
         }
         Some(woken)
     }
@@ -131,7 +131,7 @@ mod tests {
             queues.insert(
                 "k".into(),
                 id(began),
-                Waiter { spec, command, expires_at: start + 4 * TURN, woken_at: None },
+                Waiter { spec, command, expires_at: start + 4 * WAKE_TIMEOUT, woken_at: None },
             );
         }
         assert_eq!(queues.wake(b"k", None, NOW, start), Some(vec![]));
@@ -139,8 +139,8 @@ mod tests {
         assert_eq!(queues.wake(b"k", list, NOW, start), Some(vec![]), "it is the turn of the first");
         queues.remove(b"k", id(1));
         assert_eq!(queues.wake(b"k", list, NOW, start), Some(vec![id(2)]));
-        assert_eq!(queues.wake(b"k", list, NOW, start + TURN), Some(vec![id(3)]));
-        assert_eq!(queues.sweep(start + 4 * TURN), ["k"]);
-        assert_eq!(queues.wake(b"k", list, NOW, start + 4 * TURN), None, "no entry was renewed");
+        assert_eq!(queues.wake(b"k", list, NOW, start + WAKE_TIMEOUT), Some(vec![id(3)]));
+        assert_eq!(queues.sweep(start + 4 * WAKE_TIMEOUT), ["k"]);
+        assert_eq!(queues.wake(b"k", list, NOW, start + 4 * WAKE_TIMEOUT), None, "no entry was renewed");
     }
 }

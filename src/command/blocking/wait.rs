@@ -10,19 +10,19 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::codec::reply;
 use crate::command::catalog::spec::{CommandId, Group};
-use crate::command::client::client_registry::Client;
+use crate::command::client::registry::Client;
 use crate::command::server::Server;
 use crate::command::{parse_update, updates};
 use crate::coordinator::Outcome;
 use crate::ring::{NodeNumber, Slot};
 use crate::topology::Quorum;
 
-use super::clients::{Mailbox, Unblock};
+use super::clients::{Unblock, WakeSignal};
 use super::command::{BlockingCommand, is_nil, strings_of};
-use super::messages::{Message, send};
+use super::messages::{WaitMessage, send};
 use super::queues::WaiterId;
 
-/// The pause after a client was woken in vain, so that a replica that is behind does not keep it busy.
+/// The pause after a client was woken and found nothing, so that a replica that is behind does not keep it busy.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// A client's entries in wait queues, which are removed when this is dropped.
@@ -31,7 +31,7 @@ struct Registration<'a> {
     client: &'a Client,
     command: &'a BlockingCommand,
     id: WaiterId,
-    mailbox: Arc<Mailbox>,
+    signal: Arc<WakeSignal>,
     /// For each key, the node that has its entry.
     nodes: Vec<Option<NodeNumber>>,
 }
@@ -41,11 +41,11 @@ impl<'a> Registration<'a> {
         let (replica, blocked) = (&server.store.replica, &server.clients.blocked);
         blocked.last_began.fetch_max(replica.wall.now_micros(), Ordering::Relaxed);
         let began = blocked.last_began.fetch_add(1, Ordering::Relaxed);
-        let mailbox = Arc::new(Mailbox { began, ..Mailbox::default() });
-        blocked.clients.lock().insert(client.id, Arc::clone(&mailbox));
+        let signal = Arc::new(WakeSignal { began, ..WakeSignal::default() });
+        blocked.clients.lock().insert(client.id, Arc::clone(&signal));
         client.update_info(|info| info.is_blocked = true);
         let id = WaiterId { began, node: replica.number, client: client.id };
-        Self { server, client, command, id, mailbox, nodes: vec![None; command.keys.len()] }
+        Self { server, client, command, id, signal, nodes: vec![None; command.keys.len()] }
     }
 
     /// Adds or renews the entries, each at the first live replica of its key.
@@ -54,22 +54,22 @@ impl<'a> Registration<'a> {
             let key = &self.command.words[position];
             let first = self.server.store.first_eligible(Slot::of_key(key));
             if let Some(former) = std::mem::replace(node, first).filter(|&former| Some(former) != first) {
-                send(self.server, former, self.id, key, Message::Done);
+                send(self.server, former, self.id, key, WaitMessage::Done);
             }
             if let Some(first) = first {
-                send(self.server, first, self.id, key, Message::Wait(self.command.for_key(position)));
+                send(self.server, first, self.id, key, WaitMessage::Wait(self.command.for_key(position)));
             }
         }
     }
 
-    /// Waits for mail, and meanwhile keeps the entries alive.
+    /// Waits for the signal, and meanwhile keeps the entries alive.
     async fn wait(&mut self) {
         let replica = &self.server.store.replica;
         loop {
             let cluster_changed = replica.cluster_changed.notified();
             self.renew();
             tokio::select! {
-                () = self.mailbox.arrived.notified() => break,
+                () = self.signal.arrived.notified() => break,
                 () = cluster_changed => {}
                 () = sleep(replica.config.request_timeout()) => {}
             }
@@ -84,7 +84,7 @@ impl Drop for Registration<'_> {
     fn drop(&mut self) {
         for (key, node) in self.command.words[self.command.keys.clone()].iter().zip(&self.nodes) {
             if let Some(node) = *node {
-                send(self.server, node, self.id, key, Message::Done);
+                send(self.server, node, self.id, key, WaitMessage::Done);
             }
         }
         self.server.clients.blocked.clients.lock().remove(&self.client.id);
@@ -114,10 +114,10 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
             () = until(deadline) => break Unblock::Timeout,
             () = registration.wait() => {}
         }
-        if let Some(how) = registration.mailbox.unblocked.lock().take() {
+        if let Some(how) = registration.signal.unblocked.lock().take() {
             break how;
         }
-        let woken_for = std::mem::take(&mut *registration.mailbox.woken_for.lock());
+        let woken_for = std::mem::take(&mut *registration.signal.woken_for.lock());
         for position in command.keys.clone().filter(|&position| woken_for.contains(&command.words[position])) {
             let key = &command.words[position];
             if is_ready(left()).await {
@@ -160,7 +160,7 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
                 return Some(reply);
             }
         } else if command.spec.id == CommandId::XRead && command.words[id] == "$" {
-            // What is new is judged from now on, and not anew with each attempt.
+            // What is new is judged from now on, and not again with each attempt.
             let mut last = ["XREVRANGE", "", "+", "-", "COUNT", "1"].map(Bytes::from);
             last[1] = command.words[key].clone();
             let reply = attempt(server, quorum, command, last.into()).await;

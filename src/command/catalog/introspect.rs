@@ -83,7 +83,7 @@ pub fn get_keys(command: &[&[u8]]) -> Result<BytesFrame, CommandError> {
     Ok(array(spec.key_positions(command).into_iter().map(|position| bulk_copy(command[position]))))
 }
 
-/// Which commands COMMAND LIST names.
+/// The filter of COMMAND LIST.
 enum Filter<'a> {
     All,
     Module,

@@ -87,7 +87,7 @@ const FAMILIES: &[Family] = &[
     },
 ];
 
-/// Why a command is missing, as a part of its error; empty if Redis does not have the command either.
+/// The reason why a command is missing, as a part of its error; empty if Redis does not have it either.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reason(Option<&'static str>);
 

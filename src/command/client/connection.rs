@@ -20,7 +20,7 @@ use crate::command::pubsub;
 use crate::database::Database;
 
 use super::state::{ReplyMode, SessionState};
-use super::{client_commands, monitor};
+use super::{commands, monitor};
 
 /// The Redis version that ringkv claims to be. Some clients choose their commands by it.
 pub(crate) const REDIS_VERSION: &str = "7.0.15";
@@ -75,7 +75,7 @@ pub(crate) fn hello(context: &mut Context<'_>) -> Result<Flow, CommandError> {
                 rest
             }
             [name, rest @ ..] if option.eq_ignore_ascii_case(b"setname") => {
-                client_commands::set_client_name(context.client, name)?;
+                commands::set_client_name(context.client, name)?;
                 rest
             }
             _ => return Err(CommandError::hello_option(option)),
@@ -164,7 +164,7 @@ fn write_hello_reply(context: &mut Context<'_>) {
     reply::bulk(out, b"proto");
     reply::integer(out, protocol_number(protocol));
     reply::bulk(out, b"id");
-    reply::integer(out, client_commands::client_id(context.client));
+    reply::integer(out, commands::client_id(context.client));
     for (name, value) in [("mode", "standalone"), ("role", "master")] {
         reply::bulk(out, name.as_bytes());
         reply::bulk(out, value.as_bytes());

@@ -14,7 +14,7 @@ use crate::command::key::qualify::unqualified;
 use crate::command::metrics::redact_arg;
 use crate::command::server::Server;
 
-use super::client_registry::Client;
+use super::registry::Client;
 use super::state::SessionState;
 
 /// Maximum number of bytes of an argument that are shown.

@@ -18,7 +18,7 @@ use crate::command::catalog::table;
 /// The longest time after which a waiting session checks the pause again.
 const RECHECK_INTERVAL: Duration = Duration::from_hours(1);
 
-/// Which commands have to wait.
+/// The commands that have to wait during a pause.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum PauseScope {
     /// Commands that may change data.

@@ -1,4 +1,4 @@
-//! What a connection remembers between its commands.
+//! The state of a connection between its commands.
 
 use std::sync::Arc;
 
@@ -85,7 +85,7 @@ impl SessionState {
         }
     }
 
-    /// Lets go of the buffers in which a transaction has arrived so far, before the client is waited for.
+    /// Releases the buffers in which a transaction has arrived so far, before the client is waited for.
     #[inline]
     pub(crate) fn detach_transaction(&mut self) {
         if let Some(transaction) = &mut self.transaction {
@@ -109,14 +109,14 @@ impl SessionState {
     }
 }
 
-/// What a client has said by REPLCONF.
+/// The options that a client has set by REPLCONF.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct SyncOptions {
-    pub(crate) knows_marks: bool,
+    pub(crate) supports_eof_marker: bool,
     pub(crate) wants_file_only: bool,
 }
 
-/// Which replies a client gets.
+/// The replies that a client gets, as set by CLIENT REPLY.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ReplyMode {
     /// All.

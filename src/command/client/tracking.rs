@@ -19,7 +19,7 @@ use crate::command::server::Server;
 use crate::pubsub::{Tracker, Tracking};
 
 use super::state::SessionState;
-use super::tracking_options::{Mode, TrackingOptions};
+use super::tracking_options::{TrackingMode, TrackingOptions};
 
 /// The most prefixes of one client. Each write is compared with all.
 const PREFIXES_MAX: usize = 1024;
@@ -48,7 +48,8 @@ pub(crate) fn serve(
             spec.keys_with_access(args).for_each(|(position, _)| tracking.add_reader(client.id, args[position]));
         }
     };
-    let is_tracked = resume_at == 0 && mode != Mode::Broadcast && has_exception == (mode == Mode::OptIn);
+    let is_tracked =
+        resume_at == 0 && mode != TrackingMode::Broadcast && has_exception == (mode == TrackingMode::OptIn);
     match &context.state.transaction {
         Some(transaction) if is_tracked && spec.id == CommandId::Exec => {
             transaction.commands().for_each(|args| add_keys(&args));
@@ -107,14 +108,14 @@ pub(crate) fn tracking(context: &mut Context<'_>) -> Result<Flow, CommandError> 
 fn parse_options<'a>(
     server: &Server,
     mut words: impl Iterator<Item = &'a [u8]>,
-) -> Result<(TrackingOptions, Vec<Mode>), CommandError> {
+) -> Result<(TrackingOptions, Vec<TrackingMode>), CommandError> {
     let (mut options, mut modes) = (TrackingOptions::default(), Vec::new());
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(CommandError::Syntax);
         match word.to_ascii_lowercase().as_slice() {
-            b"bcast" => modes.push(Mode::Broadcast),
-            b"optin" => modes.push(Mode::OptIn),
-            b"optout" => modes.push(Mode::OptOut),
+            b"bcast" => modes.push(TrackingMode::Broadcast),
+            b"optin" => modes.push(TrackingMode::OptIn),
+            b"optout" => modes.push(TrackingMode::OptOut),
             b"noloop" => options.no_loop = true,
             b"prefix" => options.prefixes.extend([Bytes::copy_from_slice(value()?)]),
             b"redirect" => {
@@ -134,19 +135,19 @@ fn parse_options<'a>(
 
 impl TrackingOptions {
     /// Checks that the named modes fit each other and the options `before`, whose prefixes stay.
-    fn combine(&mut self, modes: &[Mode], before: Option<&Self>) -> Result<(), CommandError> {
+    fn combine(&mut self, modes: &[TrackingMode], before: Option<&Self>) -> Result<(), CommandError> {
         let refuse = |why: &str| Err(CommandError::text(format!("ERR {why}")));
         let refuse_switch = |what: &str| {
             refuse(&format!(
                 "You can't switch {what} before disabling tracking for this client, and then re-enabling it with a different mode."
             ))
         };
-        let is_broadcast = modes.contains(&Mode::Broadcast);
+        let is_broadcast = modes.contains(&TrackingMode::Broadcast);
         self.mode = modes.first().copied().unwrap_or_default();
         if !is_broadcast && !self.prefixes.is_empty() {
             return refuse("PREFIX option requires BCAST mode to be enabled");
         }
-        if before.is_some_and(|before| (before.mode == Mode::Broadcast) != is_broadcast) {
+        if before.is_some_and(|before| (before.mode == TrackingMode::Broadcast) != is_broadcast) {
             return refuse_switch("BCAST mode on/off");
         }
         if modes.iter().any(|&mode| mode != self.mode) {
@@ -157,7 +158,10 @@ impl TrackingOptions {
             });
         }
         if before.is_some_and(|before| {
-            matches!((before.mode, self.mode), (Mode::OptIn, Mode::OptOut) | (Mode::OptOut, Mode::OptIn))
+            matches!(
+                (before.mode, self.mode),
+                (TrackingMode::OptIn, TrackingMode::OptOut) | (TrackingMode::OptOut, TrackingMode::OptIn)
+            )
         }) {
             return refuse_switch("OPTIN/OPTOUT mode");
         }
@@ -177,8 +181,8 @@ pub(crate) fn caching(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let options = context.state.tracking().ok_or(CommandError::CachingWithoutTracking)?;
     let word = String::from_utf8_lossy(context.request.arg(2)).to_ascii_uppercase();
     let (mode, name) = match word.as_str() {
-        "YES" => (Mode::OptIn, "OPTIN"),
-        "NO" => (Mode::OptOut, "OPTOUT"),
+        "YES" => (TrackingMode::OptIn, "OPTIN"),
+        "NO" => (TrackingMode::OptOut, "OPTOUT"),
         _ => return Err(CommandError::Syntax),
     };
     if options.mode != mode {
@@ -196,12 +200,12 @@ pub(crate) fn tracking_info(context: &mut Context<'_>) -> Flow {
     let (mut flags, mut prefixes) = (vec!["off"], Vec::new());
     if let Some(options) = context.state.tracking() {
         flags = match (options.mode, options.has_exception) {
-            (Mode::Reads, _) => vec!["on"],
-            (Mode::Broadcast, _) => vec!["on", "bcast"],
-            (Mode::OptIn, false) => vec!["on", "optin"],
-            (Mode::OptIn, true) => vec!["on", "optin", "caching-yes"],
-            (Mode::OptOut, false) => vec!["on", "optout"],
-            (Mode::OptOut, true) => vec!["on", "optout", "caching-no"],
+            (TrackingMode::Reads, _) => vec!["on"],
+            (TrackingMode::Broadcast, _) => vec!["on", "bcast"],
+            (TrackingMode::OptIn, false) => vec!["on", "optin"],
+            (TrackingMode::OptIn, true) => vec!["on", "optin", "caching-yes"],
+            (TrackingMode::OptOut, false) => vec!["on", "optout"],
+            (TrackingMode::OptOut, true) => vec!["on", "optout", "caching-no"],
         };
         flags.extend(options.no_loop.then_some("noloop"));
         prefixes.extend(options.prefixes.iter().map(|prefix| bulk_copy(prefix)));

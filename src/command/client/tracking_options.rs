@@ -7,7 +7,7 @@ use bytes::Bytes;
 /// The options of a client that tracks keys.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct TrackingOptions {
-    pub(super) mode: Mode,
+    pub(super) mode: TrackingMode,
     pub(super) no_loop: bool,
     pub(super) redirect: Option<u64>,
     pub(super) prefixes: BTreeSet<Bytes>,
@@ -15,9 +15,9 @@ pub(crate) struct TrackingOptions {
     pub(super) has_exception: bool,
 }
 
-/// Which keys are tracked.
+/// The keys that are tracked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Mode {
+pub(super) enum TrackingMode {
     /// All that the client reads.
     #[default]
     Reads,

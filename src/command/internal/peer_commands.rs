@@ -97,12 +97,12 @@ fn handshake(context: &mut Context<'_>) -> Flow {
             replica.topology.number_of(&asker).is_some_and(|to| context.server.store.peers.has_dialled(to, &key));
         return context.integer(is_own.into());
     }
-    let Some(verdict) = acl::check_claim(context.server, &mut context.state.claim, &args) else {
+    let Some(confirmation) = acl::check_claim(context.server, &mut context.state.claim, &args) else {
         context.state.login.outdate();
         return Flow::Barrier;
     };
     let (users, out) = (&**context.server.users(), &mut context.batch.out);
-    let result = verdict.inspect_err(|why| reply::error(out, &format!("NOPERM {why}"))).and_then(|()| {
+    let result = confirmation.inspect_err(|why| reply::error(out, &format!("NOPERM {why}"))).and_then(|()| {
         context.state.handshake.reply(&**replica, Some(users), &args, out).map_err(|error| error.to_string())
     });
     let rejected_peers = &context.server.rejected_peers;

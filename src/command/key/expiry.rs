@@ -20,7 +20,7 @@ pub struct SetOptions<'a> {
     pub returns_old: bool,
 }
 
-/// When a key that is written expires.
+/// The expiry of a key that is written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Expiry {
     /// Never.
@@ -32,7 +32,7 @@ pub enum Expiry {
     At(UnixMs),
 }
 
-/// What a key has to hold for SET to write it.
+/// The condition on a key's value under which SET writes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SetCondition<'a> {
     /// NX: nothing.
@@ -43,7 +43,7 @@ pub enum SetCondition<'a> {
     Equal(&'a [u8]),
 }
 
-/// What GETEX does to a key's expiry.
+/// The change that GETEX makes to a key's expiry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GetExOptions<'a>(Option<ExpiryOption<'a>>);
 

@@ -62,7 +62,7 @@ impl Context<'_> {
             let refused = Err(CommandError::BitfieldReadOnly);
             return if spec.id == CommandId::BitField { self.update(spec).unwrap_or(refused) } else { refused };
         };
-        if self.may_travel(self.slot) {
+        if self.may_forward_query(self.slot) {
             return Ok(self.query(spec, self.slot, &request.args().collect::<Vec<_>>(), &[1]));
         }
         if let [field] = fields[..] {
@@ -350,7 +350,7 @@ impl Context<'_> {
     }
 }
 
-/// Whether a command's last key was reached.
+/// The part of a command's keys that a batch covers: up to the last one, or less.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Coverage {
     All,

@@ -14,7 +14,7 @@ use crate::store::{Lookup, Record};
 use crate::time::UnixMs;
 use crate::value::{Kind, ValueRef};
 
-/// What a command reads from a key's record.
+/// The property of a key's record that a command reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReadQuery {
     /// GET: the value.

@@ -66,7 +66,7 @@ impl ScanRequest {
     }
 }
 
-/// Which keys are returned.
+/// The filter on the keys that are returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Pattern {
     Any,

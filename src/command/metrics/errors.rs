@@ -11,7 +11,7 @@ const CODE_BYTES_MAX: usize = 32;
 /// The code of errors without one.
 const DEFAULT_CODE: &str = "ERR";
 
-/// How often each code was sent.
+/// The number of error replies with each code.
 #[derive(Debug, Default)]
 pub(crate) struct ErrorCounts(Mutex<BTreeMap<String, u64>>);
 

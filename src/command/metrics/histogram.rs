@@ -15,7 +15,7 @@ const BUCKETS: usize = bucket_of(NANOS_MAX) + 1;
 /// Start, in nanoseconds, of the bucket that ends at the first bound in [`Histogram::cumulative_counts`].
 const FIRST_BOUND: u64 = 1024;
 
-/// Counts by bucket; many threads add to them.
+/// A histogram of durations, to which many threads add.
 #[derive(Debug)]
 pub(crate) struct Histogram(Box<[AtomicU64]>);
 

@@ -14,7 +14,7 @@ use crate::command::KillToken;
 /// Most bytes that are buffered for one monitor: Redis' limit for subscribers.
 const PENDING_BYTES_MAX: usize = 32 << 20;
 
-/// All monitors.
+/// The clients in MONITOR mode.
 #[derive(Debug, Default)]
 pub(crate) struct Monitors {
     /// Number of monitors, which can be read without the lock.

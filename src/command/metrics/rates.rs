@@ -12,10 +12,11 @@ const SAMPLES: usize = 16;
 
 /// The rates of all counters that are sampled.
 #[derive(Debug, Default)]
-pub(crate) struct OpsPerSecond(Mutex<Sampled>);
+pub(crate) struct OpsPerSecond(Mutex<Rates>);
 
+/// The rate of each counter that is sampled.
 #[derive(Debug, Default)]
-struct Sampled {
+struct Rates {
     commands: Rate,
     input_bytes: Rate,
     output_bytes: Rate,
@@ -27,21 +28,21 @@ impl OpsPerSecond {
 
     /// Samples the counters, `elapsed` after the last sample.
     pub(crate) fn sample(&self, statistics: &Statistics, elapsed: Duration) {
-        let mut sampled = self.0.lock();
-        sampled.commands.sample(statistics.commands.load(Ordering::Relaxed), elapsed);
-        sampled.input_bytes.sample(statistics.input_bytes.load(Ordering::Relaxed), elapsed);
-        sampled.output_bytes.sample(statistics.output_bytes.load(Ordering::Relaxed), elapsed);
+        let mut rates = self.0.lock();
+        rates.commands.sample(statistics.commands.load(Ordering::Relaxed), elapsed);
+        rates.input_bytes.sample(statistics.input_bytes.load(Ordering::Relaxed), elapsed);
+        rates.output_bytes.sample(statistics.output_bytes.load(Ordering::Relaxed), elapsed);
     }
 
     /// Commands, bytes received and bytes sent, per second.
     pub(crate) fn per_second(&self) -> [u64; 3] {
-        let sampled = self.0.lock();
-        [&sampled.commands, &sampled.input_bytes, &sampled.output_bytes].map(Rate::per_second)
+        let rates = self.0.lock();
+        [&rates.commands, &rates.input_bytes, &rates.output_bytes].map(Rate::per_second)
     }
 
     /// Forgets all samples.
     pub(super) fn reset(&self) {
-        *self.0.lock() = Sampled::default();
+        *self.0.lock() = Rates::default();
     }
 }
 

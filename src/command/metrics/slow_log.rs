@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::codec::Request;
 use crate::command::catalog::spec::CommandSpec;
-use crate::command::client::client_registry::Client;
+use crate::command::client::registry::Client;
 use crate::time::UnixMs;
 
 use super::redaction::redact_arg;

@@ -111,7 +111,7 @@ impl Events<'_, '_> {
 
 /// The event of a command that changes a part of a value.
 fn modification(spec: &CommandSpec, args: &[&[u8]], key_count: usize) -> Option<KeyEvent> {
-    // LMPOP and its kin name the end behind their keys.
+    // LMPOP and its variants name the end behind their keys.
     let pops_at = |end: &[u8]| {
         args[key_count + 2 + usize::from(matches!(spec.id, Id::BLMPop | Id::BZMPop))].eq_ignore_ascii_case(end)
     };

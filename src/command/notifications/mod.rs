@@ -65,7 +65,7 @@ impl Context<'_> {
             Box::pin(async move {
                 update_each(&server.store, &each, &mut batch.out).await;
                 let slots: Vec<_> = each.iter().map(|update| update.slot).collect();
-                batch.note_updates(&server.store, &slots);
+                batch.record_updates(&server.store, &slots);
                 Ok(())
             })
         }))

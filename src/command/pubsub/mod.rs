@@ -19,7 +19,7 @@ use crate::pubsub::{INVALIDATION_CHANNEL, Message, MessageFeed, SubscriptionKind
 
 use super::batch::recent_updates::UpdatedSlots;
 use super::catalog::spec::{CommandId, CommandSpec};
-use super::client::client_registry::Client;
+use super::client::registry::Client;
 use super::client::state::{ReplyMode, SessionState};
 use super::context::{Context, Flow};
 use super::deferred::{DeferredContext, infallible};
@@ -164,20 +164,20 @@ fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
         SubscriptionKind::Pattern => "psubscribe",
         SubscriptionKind::ShardChannel => "ssubscribe",
     };
-    let (begin, mut spared_until) = (context.resume_at.max(1), None);
+    let (begin, mut confirm_at) = (context.resume_at.max(1), None);
     let mut next = begin;
     // Confirmations leave with the batch, so the command must not be divided if they have to wait.
-    while next < request.len() && (next - begin < NAMES_PER_BATCH || spared_until.is_some()) {
+    while next < request.len() && (next - begin < NAMES_PER_BATCH || confirm_at.is_some()) {
         let name = Bytes::copy_from_slice(request.arg(next));
         let is_new = subscriber.names(kind).insert(name.clone());
         confirm(context, &subscriber, (kind, word), Some(&name));
         if is_new {
-            spared_until = server.store.replica.subscriptions.subscribe(kind, name, &subscriber.feed);
+            confirm_at = server.store.replica.subscriptions.subscribe(kind, name, &subscriber.feed);
         }
         next += 1;
     }
     put_subscriber(context, subscriber);
-    match spared_until {
+    match confirm_at {
         _ if next < request.len() => Flow::Resume(next),
         Some(until) => Flow::defer(move |_| infallible(tokio::time::sleep_until(until))),
         None => Flow::Next,

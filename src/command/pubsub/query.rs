@@ -11,7 +11,7 @@ use crate::command::errors::CommandError;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::pubsub::{NameFilter, SubscriptionKind, SubscriptionQuery};
 
-/// What PUBSUB asks for.
+/// A query of PUBSUB.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum PubSubQuery {
     /// CHANNELS and SHARDCHANNELS: the names that have subscribers, if there is a pattern only those that match.

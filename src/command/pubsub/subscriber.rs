@@ -1,4 +1,4 @@
-//! What a connection is subscribed to.
+//! The subscriptions of a connection.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::command::client::tracking_options::TrackingOptions;
 use crate::pubsub::{MessageFeed, SubscriptionKind};
 
-/// What a client is subscribed to, and the messages for it. Kept until the connection ends or is reset.
+/// A client's subscriptions, and the messages for it. Kept until the connection ends or is reset.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Subscriber {
     pub(crate) feed: Arc<MessageFeed>,
@@ -19,7 +19,7 @@ pub(crate) struct Subscriber {
     pub(crate) tracking: Option<TrackingOptions>,
 }
 
-/// To how many names of each kind a client is subscribed.
+/// The number of a client's subscriptions of each kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SubscriptionCounts {
     /// Channels.

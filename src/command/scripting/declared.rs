@@ -33,7 +33,7 @@ pub(super) fn uses_only_declared_keys(source: &[u8]) -> bool {
             if results.len() == RESULTS_MAX {
                 results.clear();
             }
-            *results.entry(source.into()).or_insert(tokenize(source).is_some_and(|tokens| prove(&tokens)))
+            *results.entry(source.into()).or_insert(tokenize(source).is_some_and(|tokens| keys_are_declared(&tokens)))
         })
 }
 
@@ -68,7 +68,7 @@ fn is_in_name(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_'
 }
 
-fn prove(tokens: &[Token<'_>]) -> bool {
+fn keys_are_declared(tokens: &[Token<'_>]) -> bool {
     // The names that lead to keys, and the positions at which they are known to be harmless.
     let (mut names, mut harmless) = (HashSet::from([&b"KEYS"[..]]), HashSet::new());
     for at in 0..tokens.len() {

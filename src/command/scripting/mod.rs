@@ -1,4 +1,4 @@
-//! Scripts: EVAL and its kin, and SCRIPT.
+//! Scripts: EVAL and its variants, and SCRIPT.
 //!
 //! A script is an update: the engine (`crate::script`) runs it where its keys are updated, and its commands work on a
 //! [`TransactionContext`](super::transaction::context::TransactionContext), like those of a transaction. So all of its
@@ -33,14 +33,14 @@ use super::errors::CommandError;
 use super::integer::parse_i64;
 use super::key::databases::has_flush_mode;
 use super::server::Server;
-use super::updates::check_nodes;
+use super::updates::require_transactions;
 
 pub(super) use run::{apply, declared_keys, execute, parse_update};
 
 /// Between nodes: a script for the receiver's cache, none to empty it, or `GET` and the SHA1 of one to return.
 const CACHE_COMMAND: &[u8] = b"RSCRIPT";
 
-/// What all nodes are to do with their caches.
+/// A change of the script caches of all nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum CacheChange {
     /// SCRIPT LOAD: keep this text.
@@ -87,7 +87,7 @@ impl Context<'_> {
             return Ok(Flow::Barrier);
         }
         if !server.store.is_only_replica(update.slot) {
-            check_nodes(server)?;
+            require_transactions(server)?;
             self.batch.push_update_with_reply(update);
         } else if !update.with_ref(|update| server.store.update_local(update, now, &mut self.batch.out)) {
             return alone(ScriptCall::Prepared(update.args));
@@ -129,7 +129,7 @@ impl Context<'_> {
     pub(super) const SCRIPT_KILL: Result<Flow, CommandError> = Err(CommandError::NoScriptRuns);
 }
 
-/// Turns the words of EVAL or its kin into those of its update. After an error they are as before.
+/// Turns the words of EVAL or a variant into those of its update. After an error they are as before.
 fn prepare(
     server: &Server,
     state: &SessionState,

@@ -1,6 +1,6 @@
 //! Open updates: scripts, and transactions with scripts, that may use keys that they do not name.
 //!
-//! Such an update runs alone, between the commands before and behind it. It travels as `ROPEN count [key ...] word ...`,
+//! Such an update runs alone, between the commands before and behind it. It is sent as `ROPEN count [key ...] word ...`,
 //! with the keys that a trial run has found if it names none. Its reply begins with a line such as `@ 12 4051`: the
 //! slots that it has changed, which the connection's later reads, messages and WAIT have to know.
 
@@ -10,7 +10,7 @@ use crate::codec::{Protocol, reply};
 use crate::command::batch::RequestBatch;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
-use crate::command::updates::{self, check_nodes};
+use crate::command::updates::{self, require_transactions};
 use crate::coordinator::{OPEN_UPDATE, UpdateCommand, UpdateContext};
 use crate::ring::Slot;
 use crate::store::ascending_slots;
@@ -29,7 +29,7 @@ pub(in crate::command) async fn run(server: &Server, update: UpdateCommand, batc
             Err(keys) => found = keys,
         }
     }
-    if let Err(error) = check_nodes(server) {
+    if let Err(error) = require_transactions(server) {
         return reply::encoded_error(&error);
     }
     let mut reply = updates::run(server, wrap(update, found)).await;
@@ -39,7 +39,7 @@ pub(in crate::command) async fn run(server: &Server, update: UpdateCommand, batc
         let line = reply.split_to(end + 1);
         let line = String::from_utf8_lossy(&line[1..]);
         let slots = line.split_ascii_whitespace().filter_map(|number| Slot::new(number.parse().ok()?));
-        batch.note_updates(store, &slots.collect::<Vec<_>>());
+        batch.record_updates(store, &slots.collect::<Vec<_>>());
     }
     reply
 }

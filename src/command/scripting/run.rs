@@ -1,7 +1,7 @@
 //! A script on its way to the node that runs it: REVAL options seed source counts [key ...] [argument ...], and its run
 //! there.
 //!
-//! The word `counts` has the number of keys and that of the database. The text travels with each call, so that the node
+//! The word `counts` has the number of keys and that of the database. The text is sent with each call, so that the node
 //! needs no cache. The seed gives `math.random` and commands such as SPOP the same numbers in each run of one request.
 
 use std::rc::Rc;

@@ -29,7 +29,7 @@ pub(crate) enum BitFieldOp {
     IncrBy(Field, i64, Overflow),
 }
 
-/// What happens to a number that does not fit into a field.
+/// The treatment of a number that does not fit into a field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Overflow {
     /// Its lowest bits are written.

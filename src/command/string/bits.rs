@@ -17,7 +17,7 @@ pub(crate) struct Span {
     pub(crate) unit: SpanUnit,
 }
 
-/// What the ends of a [`Span`] are counted in.
+/// The unit of the ends of a [`Span`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SpanUnit {
     Byte,

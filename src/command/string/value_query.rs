@@ -11,7 +11,7 @@ use crate::command::integer::parse_i64;
 use super::bitfield::{self, Field};
 use super::bits::{self, Span, SpanUnit};
 
-/// What a command reads from a value.
+/// The part of a value that a command reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ValueQuery {
     /// GETRANGE, SUBSTR: these bytes.
@@ -33,7 +33,7 @@ pub(crate) enum ValueQuery {
     Field(Field),
 }
 
-/// What is wrong with an argument.
+/// An error in an argument.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ArgumentError {
     NotAnInteger,

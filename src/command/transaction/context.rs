@@ -65,7 +65,7 @@ pub(in crate::command) struct TransactionContext<'a> {
     interruption: Option<Interruption>,
 }
 
-/// What a key held when the update began, and how the commands so far have changed it.
+/// A key's value when the update began, and its change by the commands so far.
 struct WorkingCopy<'a> {
     name: Cow<'a, [u8]>,
     /// The value that the update was given.

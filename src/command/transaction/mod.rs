@@ -27,7 +27,7 @@ use super::context::{Context, Flow};
 use super::deferred::{DeferredContext, infallible};
 use super::errors::CommandError;
 use super::server::Server;
-use super::updates::{self, check_nodes};
+use super::updates::{self, require_transactions};
 
 use run::{Execution, ScriptedExecution, run, run_scripted};
 use state::{KeySlots, Transaction};
@@ -127,7 +127,7 @@ impl Context<'_> {
                 Box::pin(async move {
                     let slots = execution.slots();
                     run(server, client, state, execution, batch).await;
-                    batch.note_updates(&server.store, &slots);
+                    batch.record_updates(&server.store, &slots);
                     Ok(())
                 })
             }));
@@ -135,7 +135,7 @@ impl Context<'_> {
         let commands = execution.commands();
         let update = execution.into_update(self.state.protocol);
         if !updates::run_now(self.server, &update, self.now, &mut self.batch.out) {
-            check_nodes(self.server)?;
+            require_transactions(self.server)?;
             let is_slow = self.server.store.is_only_replica(update.slot);
             self.batch.push_update_with_reply(update);
             if is_slow {

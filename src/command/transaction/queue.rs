@@ -15,7 +15,7 @@ use crate::command::errors::CommandError;
 use crate::command::limits::{COMMANDS_MAX, QUEUE_BYTES_MAX};
 use crate::database::Database;
 
-/// How EXEC carries out a command.
+/// The place of a command relative to the transaction's update.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Placement {
     /// As a part of the atomic update.
@@ -44,6 +44,7 @@ pub(crate) fn is_in_update(spec: &CommandSpec) -> bool {
     Placement::of(spec) == Placement::InUpdate
 }
 
+/// A queued command, without its words.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct QueuedCommand {
     id: CommandId,

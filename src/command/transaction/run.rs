@@ -11,7 +11,7 @@ use crate::codec::{Protocol, Requests, reply};
 use crate::command::batch::RequestBatch;
 use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
-use crate::command::client::client_registry::Client;
+use crate::command::client::registry::Client;
 use crate::command::client::state::SessionState;
 use crate::command::context::Flow;
 use crate::command::deferred::DeferredContext;
@@ -20,7 +20,7 @@ use crate::command::errors::CommandError;
 use crate::command::key::wait;
 use crate::command::scripting;
 use crate::command::server::Server;
-use crate::command::updates::{self, check_nodes};
+use crate::command::updates::{self, require_transactions};
 use crate::coordinator::{Outcomes, UpdateCommand};
 use crate::ring::Slot;
 
@@ -142,7 +142,7 @@ pub(in crate::command) async fn run(
 
 /// Carries out an update and returns its reply.
 async fn run_update(server: &Server, update: UpdateCommand, is_open: bool, batch: &mut RequestBatch) -> Bytes {
-    match check_nodes(server) {
+    match require_transactions(server) {
         Ok(()) if is_open => scripting::open::run(server, update, batch).await,
         Ok(()) => {
             let (replica, slots) = (&server.store.replica, (!update.keys.is_empty()).then(|| update.slots()));

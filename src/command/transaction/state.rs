@@ -1,4 +1,4 @@
-//! What a connection keeps between MULTI and EXEC.
+//! The state of a connection between MULTI and EXEC.
 
 use smallvec::SmallVec;
 
@@ -21,7 +21,7 @@ pub(crate) struct Transaction {
     pub(super) has_failed: bool,
 }
 
-/// Which slots the keys of a transaction have.
+/// The slots of a transaction's keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum KeySlots {
     #[default]

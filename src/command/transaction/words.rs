@@ -29,7 +29,7 @@ const ABSENT: Bytes = Bytes::from_static(b"-");
 /// The words before the watched keys.
 const HEADER_WORDS: usize = 2;
 
-/// How the words of a transaction are divided.
+/// The division of a transaction's words into watched keys and commands.
 #[derive(PartialEq, Eq, Debug)]
 struct Layout {
     watched: usize,

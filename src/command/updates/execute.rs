@@ -31,7 +31,7 @@ pub(crate) async fn run(server: &Server, update: UpdateCommand) -> Bytes {
 }
 
 /// Fails if a node of the cluster does not know transactions, because it has an earlier release.
-pub(crate) fn check_nodes(server: &Server) -> Result<(), CommandError> {
+pub(crate) fn require_transactions(server: &Server) -> Result<(), CommandError> {
     match server.store.replica.nodes_without(Feature::Transactions).next() {
         Some(peer) => Err(CommandError::EarlierNode(server.store.replica.topology.name(peer).to_owned())),
         None => Ok(()),

@@ -12,7 +12,7 @@ mod parse;
 mod serve;
 
 pub(super) use apply::{apply_update, deletion};
-pub(super) use execute::{check_nodes, run, run_now};
+pub(super) use execute::{require_transactions, run, run_now};
 pub(super) use handler::{CurrentString, Handler, UpdateContextExt, check_length};
 pub(super) use lookup::{call, handler_of};
 pub use parse::parse_update;

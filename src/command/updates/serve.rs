@@ -40,7 +40,7 @@ impl Context<'_> {
     /// Carries out the most frequent updates of one key at once, if this node is the only replica and has no events to
     /// publish. False: nothing has happened.
     #[inline]
-    fn update_simply(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
+    fn update_single_key(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
         let (store, slot) = (&self.server.store, self.slot);
         if !store.is_only_replica(slot) || self.batch.checks_writes || !self.batch.may_update(slot) {
             return false;
@@ -60,10 +60,11 @@ impl Context<'_> {
 
     /// Serves a command that reads and writes its keys atomically; `None` if `spec` is not such a command.
     pub(crate) fn update(&mut self, spec: &CommandSpec) -> Option<Result<Flow, CommandError>> {
-        let handler = handler_of(spec).filter(|_| !read_query::reads_part(spec.id) || self.may_travel(self.slot))?;
+        let handler =
+            handler_of(spec).filter(|_| !read_query::reads_part(spec.id) || self.may_forward_query(self.slot))?;
         let request = self.request;
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
-        if self.update_simply(spec, &args) {
+        if self.update_single_key(spec, &args) {
             return Some(Ok(Flow::Next));
         }
         let positions = spec.key_positions(&args);

@@ -94,7 +94,7 @@ fn explain_value(key: &str, value: &str, quotes: Quotes) -> Option<String> {
     })
 }
 
-/// Whether a line has text in quotes.
+/// The state of a line's quotes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Quotes {
     None,
@@ -103,7 +103,7 @@ enum Quotes {
     Open,
 }
 
-/// What the characters of a line tell about it.
+/// The result of scanning the characters of a line.
 #[derive(Debug)]
 struct LineScan {
     /// All that stands neither in quotes nor in a comment.

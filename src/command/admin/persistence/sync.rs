@@ -30,7 +30,7 @@ pub(crate) fn configure(context: &mut Context<'_>) -> Result<Flow, CommandError>
     let options = &mut context.state.sync_options;
     for [name, value] in pairs {
         match name.as_slice() {
-            b"capa" => options.knows_marks |= value == b"eof",
+            b"capa" => options.supports_eof_marker |= value == b"eof",
             b"rdb-only" => options.wants_file_only = value == b"1",
             _ => return Err(CommandError::text(NO_REPLICAS)),
         }
@@ -40,7 +40,7 @@ pub(crate) fn configure(context: &mut Context<'_>) -> Result<Flow, CommandError>
 
 /// SYNC.
 pub(crate) fn sync(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    if context.state.sync_options != (SyncOptions { knows_marks: true, wants_file_only: true }) {
+    if context.state.sync_options != (SyncOptions { supports_eof_marker: true, wants_file_only: true }) {
         return Err(CommandError::text(NO_REPLICAS));
     }
     // Earlier replies leave first.

@@ -15,7 +15,7 @@ type Options = &'static [(&'static str, usize)];
 const STREAM_OPTIONS: Options = &[("GROUP", 2), ("COUNT", 1), ("BLOCK", 1)];
 const STORE_OPTIONS: Options = &[("STORE", 1), ("STOREDIST", 1), ("COUNT", 1), ("LIMIT", 2), ("BY", 1), ("GET", 1)];
 
-/// How the keys of a [`KeySpec`] are found.
+/// The method by which the keys of a [`KeySpec`] are found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeySearch {
     /// They are the arguments from `first` to `last`.
@@ -32,7 +32,7 @@ pub enum KeySearch {
     SortPatterns,
 }
 
-/// Which arguments are keys, counted from the command's name at 0.
+/// The positions of keys among the arguments, counted from the command's name at 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeySpec {
     /// How the keys are found.

@@ -48,7 +48,7 @@ pub(crate) struct Move {
     destination: Bytes,
 }
 
-/// What distinguishes the three commands.
+/// The differences between RENAME, RENAMENX and COPY.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum MoveKind {
     Rename,
@@ -82,7 +82,7 @@ impl Context<'_> {
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(async move {
                 run(server, task, transaction, &mut batch.out).await;
-                batch.note_updates(&server.store, &slots);
+                batch.record_updates(&server.store, &slots);
                 Ok(())
             })
         }))

@@ -24,7 +24,7 @@ const TEMP_EXPIRY_RANGE: u64 = 1 << 48;
 /// How much later than the true expiry, if there is one, a temporary one may be.
 const TEMP_EXPIRY_DELAY_MS: u64 = 1 << 12;
 
-/// What the caller has to do next.
+/// The caller's next step.
 #[derive(Debug)]
 pub(super) enum NextStep {
     /// Run this update, and continue with its reply.

@@ -10,7 +10,7 @@ use crate::coordinator::UpdateCommand;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 
-/// Which values of a key may be overwritten, besides those that the same move has written before.
+/// The values of a key that may be overwritten, besides those that the same move has written before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::command) enum Overwrite {
     /// Any value.
@@ -30,7 +30,7 @@ pub(in crate::command) enum WriteResult {
     SameValue,
 }
 
-/// What happens to the value at the destination.
+/// The last change of the value at the destination.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::command) enum Resolution {
     /// It stays, with this expiry.

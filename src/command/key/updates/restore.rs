@@ -49,6 +49,7 @@ fn decode(payload: &[u8]) -> Result<Value, CommandError> {
     }
 }
 
+/// The options of RESTORE.
 #[derive(Clone, Copy, Default)]
 struct Options {
     replace: bool,
@@ -56,7 +57,7 @@ struct Options {
     is_absolute: bool,
 }
 
-/// Which of IDLETIME and FREQ was given: they exclude each other.
+/// The one of IDLETIME and FREQ that was given; they exclude each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Usage {
     IdleTime,

@@ -1,4 +1,4 @@
-//! BITFIELD with operations that write, or that has travelled to its string.
+//! BITFIELD with operations that write, or that was forwarded to a node that has its string.
 
 use crate::codec::reply;
 use crate::command::errors::CommandError;

@@ -48,6 +48,7 @@ pub(crate) fn bit_op(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     Ok(())
 }
 
+/// An operation of BITOP.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BitOp {
     And,

@@ -17,7 +17,7 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::time::UnixMs;
 
-use super::client_registry::{Client, ClientInfo};
+use super::registry::{Client, ClientInfo};
 
 /// CLIENT ID: the connection's number on this node.
 pub(crate) fn id(context: &mut Context<'_>) -> Result<Flow, CommandError> {

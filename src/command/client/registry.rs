@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::codec::Protocol;
 use crate::command::acl::DEFAULT_USER;
-use crate::command::blocking::Blocked;
+use crate::command::blocking::BlockedClients;
 use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
 use crate::command::pubsub::subscriber::SubscriptionCounts;
@@ -20,7 +20,7 @@ use crate::time::{LastClockStep, UnixMs};
 
 use super::kill_token::KillToken;
 
-/// What a client has set for its connection. CLIENT LIST shows it to other clients.
+/// The settings that a client has made for its connection. CLIENT LIST shows it to other clients.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of CLIENT LIST")]
 pub struct ClientInfo {
@@ -174,7 +174,7 @@ impl Client {
 #[derive(Debug, Default)]
 pub struct Clients {
     /// Those that wait in blocking commands.
-    pub blocked: Blocked,
+    pub blocked: BlockedClients,
     connected: Mutex<BTreeMap<u64, Arc<Client>>>,
     next_id: AtomicU64,
 }
