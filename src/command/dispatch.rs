@@ -310,23 +310,6 @@ impl Context<'_> {
             Id::ClientNoEvict => client::commands::no_evict(self),
             Id::ClientNoTouch => client::commands::no_touch(self),
             Id::Time => config_get::time(self),
-            Id::ConfigGet => config_get::get(self),
-            Id::ConfigResetStat => {
-                info::reset_expired_keys(self);
-                config_get::reset_statistics(self)
-            }
-            Id::Monitor => Ok(monitor::monitor(self)),
-            Id::SlowLogGet => slowlog::get(self),
-            Id::SlowLogLen => Ok(slowlog::len(self)),
-            Id::SlowLogReset => Ok(slowlog::reset(self)),
-            Id::LatencyHistogram => latency::histogram(self),
-            Id::LatencyLatest | Id::LatencyHistory => Ok(latency::no_events(self)),
-            Id::LatencyReset => Ok(self.integer(0)),
-            Id::ConfigSet => config_set::set(self),
-            Id::ConfigRewrite => config_set::rewrite(self),
-            Id::ClusterGetKeysInSlot => cluster::get_keys_in_slot(self),
-            Id::ClusterLinks => cluster::links(self),
-            Id::ClusterReplicas => cluster::replicas(self),
             Id::ClientCaching => tracking::caching(self),
             Id::ClientGetRedir => Ok(tracking::redirection(self)),
             Id::ClientPause => control::pause(self),
@@ -335,18 +318,27 @@ impl Context<'_> {
             Id::ClientTrackingInfo => Ok(tracking::tracking_info(self)),
             Id::ClientUnblock => control::unblock(self),
             Id::ClientUnpause => control::unpause(self),
-            Id::Shutdown => control::shutdown(self),
             Id::Quorum => control::quorum(self),
-            Id::Info => info::info(self),
-            Id::ClusterInfo => cluster::info(self),
-            Id::ClusterMyId => cluster::my_id(self),
-            Id::ClusterNodes => cluster::nodes(self),
-            Id::ClusterSlots => cluster::slots(self),
-            Id::ClusterShards => cluster::shards(self),
-            Id::ClusterKeySlot => cluster::key_slot(self),
-            Id::ClusterCountKeysInSlot => cluster::count_keys_in_slot(self),
             Id::CommandInfo => Ok(self.command_info()),
             Id::GetDel | Id::GetSet => self.read_and_write(spec),
+            Id::WaitAof => wait::parse_durable(self),
+            Id::ObjectFreq => objects::frequency(self),
+            Id::Move => databases::serve_move(self, spec),
+            _ if spec.flags.contains(Flags::BLOCKING) => self.block(spec),
+            _ if spec.flags.contains(Flags::PUBSUB) => pubsub::dispatch(self, spec),
+            // Updates, and what reads one key; otherwise the commands for operators.
+            _ => match self.update(spec).or_else(|| self.read_one(spec)) {
+                Some(served) => served,
+                None => self.run_admin(spec),
+            },
+        }
+    }
+
+    /// As [`Self::run`], for the commands for operators. They stand apart to keep that function's stack frame small.
+    #[inline(never)]
+    fn run_admin(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
+        use CommandId as Id;
+        match spec.id {
             Id::AclCat => acl::commands::categories(self),
             Id::AclDelUser => acl::commands::delete_users(self),
             Id::AclDryRun => acl::commands::dry_run(self),
@@ -358,30 +350,48 @@ impl Context<'_> {
             Id::AclSetUser => acl::commands::set_user(self),
             Id::AclUsers => acl::commands::users(self),
             Id::AclWhoAmI => acl::commands::who_am_i(self),
+            Id::BgRewriteAof => persistence::rewrite_log(self),
+            Id::BgSave => persistence::background_save(self),
             Id::ClusterCancel => membership::cancel(self),
+            Id::ClusterCountKeysInSlot => cluster::count_keys_in_slot(self),
+            Id::ClusterGetKeysInSlot => cluster::get_keys_in_slot(self),
+            Id::ClusterInfo => cluster::info(self),
             Id::ClusterJoin => membership::join(self),
+            Id::ClusterKeySlot => cluster::key_slot(self),
             Id::ClusterLeave => membership::leave(self),
+            Id::ClusterLinks => cluster::links(self),
+            Id::ClusterMyId => cluster::my_id(self),
+            Id::ClusterNodes => cluster::nodes(self),
             Id::ClusterProgress => membership::progress(self),
             Id::ClusterRecover => membership::recover(self),
+            Id::ClusterReplicas => cluster::replicas(self),
             Id::ClusterSet => membership::set(self),
-            Id::Save => persistence::save(self),
-            Id::BgSave => persistence::background_save(self),
-            Id::BgRewriteAof => persistence::rewrite_log(self),
-            Id::LastSave => Ok(persistence::last_save(self)),
-            Id::WaitAof => wait::parse_durable(self),
-            Id::ReplConf => sync::configure(self),
-            Id::Sync => sync::sync(self),
+            Id::ClusterShards => cluster::shards(self),
+            Id::ClusterSlots => cluster::slots(self),
+            Id::ConfigGet => config_get::get(self),
+            Id::ConfigResetStat => {
+                info::reset_expired_keys(self);
+                config_get::reset_statistics(self)
+            }
+            Id::ConfigRewrite => config_set::rewrite(self),
+            Id::ConfigSet => config_set::set(self),
             Id::FunctionFlush => functions::flush(self),
             Id::FunctionList => functions::list(self),
-            Id::ObjectFreq => objects::frequency(self),
-            Id::Move => databases::serve_move(self, spec),
-            _ if spec.flags.contains(Flags::BLOCKING) => self.block(spec),
-            _ if spec.flags.contains(Flags::PUBSUB) => pubsub::dispatch(self, spec),
-            // Updates, and what reads one key; otherwise COMMAND and HELP, which need only the command table.
-            _ => match self.update(spec).or_else(|| self.read_one(spec)) {
-                Some(served) => served,
-                None => self.introspect(spec.id),
-            },
+            Id::Info => info::info(self),
+            Id::LastSave => Ok(persistence::last_save(self)),
+            Id::LatencyHistogram => latency::histogram(self),
+            Id::LatencyLatest | Id::LatencyHistory => Ok(latency::no_events(self)),
+            Id::LatencyReset => Ok(self.integer(0)),
+            Id::Monitor => Ok(monitor::monitor(self)),
+            Id::ReplConf => sync::configure(self),
+            Id::Save => persistence::save(self),
+            Id::Shutdown => control::shutdown(self),
+            Id::SlowLogGet => slowlog::get(self),
+            Id::SlowLogLen => Ok(slowlog::len(self)),
+            Id::SlowLogReset => Ok(slowlog::reset(self)),
+            Id::Sync => sync::sync(self),
+            // COMMAND and HELP need only the command table.
+            _ => self.introspect(spec.id),
         }
     }
 
