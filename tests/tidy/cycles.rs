@@ -6,12 +6,14 @@ use super::{assert_none, root, sources};
 
 const CYCLE_FILES_MAX: usize = 4;
 
-/// The layers with longer cycles. In the first three, many files add methods to the one type that holds their state. The
-/// command table names all handlers, and EXEC, EVAL, ACL and COMMAND look commands up in it.
-const EXEMPT: [&str; 4] = ["store", "replica", "coordinator", "command"];
+/// The layers with longer cycles: many of their files add methods to the one type that holds their state.
+const EXEMPT: [&str; 3] = ["store", "replica", "coordinator"];
 
 /// A module or an item, by its segments below the crate's root.
 type ItemPath = Vec<String>;
+
+/// The modules that each module imports.
+type Graph = BTreeMap<String, BTreeSet<String>>;
 
 /// The imports of all files but tests.
 #[derive(Default)]
@@ -22,43 +24,67 @@ struct Imports {
 }
 
 impl Imports {
+    /// Notes the `use` declarations of a file, and the paths that its code spells out.
     fn add(&mut self, module: &ItemPath, text: &str) {
-        let imports = self.by_module.entry(module.clone()).or_default();
-        for (at, _) in text.match_indices("use ") {
-            let visibility = text[..at].rsplit('\n').next().unwrap();
-            if !["", "pub ", "pub(crate) ", "pub(super) "].contains(&visibility) {
-                continue;
-            }
-            for path in expand(text[at + "use ".len()..].split(';').next().unwrap()) {
-                let target = absolute(module, &path);
+        let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        let code = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n");
+        let (mut imports, mut rest) = (Vec::new(), String::new());
+        // The names with which a path may begin.
+        let mut imported = BTreeSet::from(["crate", "super"].map(String::from));
+        for statement in code.split(';') {
+            let declaration = statement.match_indices("use ").find_map(|(at, word)| {
+                let visibility = statement[..at].rsplit('\n').next().unwrap().trim_start();
+                let is_export = visibility == "pub " || visibility.starts_with("pub(") && visibility.ends_with(") ");
+                (is_export || visibility.is_empty()).then_some((at, &statement[at + word.len()..], is_export))
+            });
+            rest = rest + &statement[..declaration.map_or(statement.len(), |(at, ..)| at)] + ";";
+            let Some((_, tree, is_export)) = declaration else { continue };
+            for target in expand(tree).iter().map(|path| absolute(module, path)) {
                 self.aliases.insert(module.iter().chain(target.last()).cloned().collect(), target.clone());
-                imports.extend(visibility.is_empty().then_some(target));
+                if !is_export {
+                    imported.extend(target.last().cloned());
+                    imports.push(target);
+                }
             }
         }
+        let words = rest.split(|sign: char| !sign.is_alphanumeric() && !"_:".contains(sign));
+        let paths = words.filter(|word| word.split_once("::").is_some_and(|(first, _)| imported.contains(first)));
+        imports.extend(paths.map(|path| absolute(module, path)));
+        self.by_module.insert(module.clone(), imports);
     }
 
-    /// The module that defines an item.
-    fn origin<'a>(&'a self, item: &'a [String]) -> &'a [String] {
-        let depth = (0..=item.len()).rfind(|&depth| self.by_module.contains_key(&item[..depth])).unwrap_or(0);
-        let alias =
-            item.get(..=depth).and_then(|name| self.aliases.get(name).filter(|target| !target.starts_with(name)));
-        alias.map_or(&item[..depth], |target| self.origin(target))
-    }
-
-    fn reachable<'a>(&'a self, from: &'a [String]) -> BTreeSet<&'a [String]> {
-        let (mut found, mut next) = (BTreeSet::new(), vec![from]);
-        while let Some(module) = next.pop() {
-            let origins = self.by_module.get(module).into_iter().flatten().map(|item| self.origin(item));
-            next.extend(origins.filter(|origin| origin.first() == from.first() && found.insert(*origin)));
+    /// The module that defines an item; `None` for a module itself, of which only the items that are used count.
+    fn origin(&self, item: &[String]) -> Option<&[String]> {
+        let module = (0..=item.len()).rev().find_map(|depth| self.by_module.get_key_value(&item[..depth]))?.0;
+        let (name, inner) = item.split_at_checked(module.len() + 1)?;
+        match self.aliases.get(name).filter(|target| !target.starts_with(name)) {
+            Some(target) => self.origin(&[target, inner].concat()),
+            None => Some(module),
         }
-        found
     }
 
-    /// The modules of all cycles through this one.
-    fn cycle_of(&self, module: &[String]) -> Vec<String> {
-        let leads_back = |other: &&[String]| self.reachable(other).contains(module);
-        self.reachable(module).into_iter().filter(leads_back).map(|other| other.join("::")).collect()
+    /// The groups of modules of one layer that import each other.
+    fn cycles(&self) -> BTreeSet<Vec<String>> {
+        let imported = |(module, items): (&ItemPath, &Vec<ItemPath>)| {
+            let origins = items.iter().filter_map(|item| self.origin(item));
+            let in_layer = origins.filter(|origin| origin.first() == module.first());
+            (module.join("::"), in_layer.map(|origin| origin.join("::")).collect())
+        };
+        let graph: Graph = self.by_module.iter().map(imported).collect();
+        let reach: BTreeMap<_, _> = graph.keys().map(|module| (module, reachable(&graph, module))).collect();
+        let cycle_of = |module: &String| {
+            reach[module].iter().filter(|other| reach[*other].contains(module)).copied().cloned().collect::<Vec<_>>()
+        };
+        graph.keys().map(cycle_of).filter(|cycle| cycle.len() > 1).collect()
     }
+}
+
+fn reachable<'a>(graph: &'a Graph, from: &'a String) -> BTreeSet<&'a String> {
+    let (mut found, mut next) = (BTreeSet::new(), vec![from]);
+    while let Some(module) = next.pop() {
+        next.extend(graph[module].iter().filter(|other| found.insert(*other)));
+    }
+    found
 }
 
 /// The paths of an import with groups.
@@ -102,8 +128,7 @@ fn import_cycles_are_short() {
             imports.add(&module, &source.text);
         }
     }
-    let cycles: BTreeSet<_> = imports.by_module.keys().map(|module| imports.cycle_of(module)).collect();
-    let too_long = cycles.iter().filter(|cycle| cycle.len() > CYCLE_FILES_MAX);
+    let too_long = imports.cycles().into_iter().filter(|cycle| cycle.len() > CYCLE_FILES_MAX);
     assert_none(&too_long.map(|cycle| cycle.join(", ")).collect::<Vec<_>>());
 }
 
@@ -114,5 +139,17 @@ fn a_cycle_is_found_through_groups_and_re_exports() {
     imports.add(&module("m::a"), "use super::{b::{self, B}, c::C};");
     imports.add(&module("m::b"), "use crate::m::A;");
     imports.add(&module("m::c"), "// use super::A;");
-    assert_eq!(imports.cycle_of(&module("m::a")), ["m::a", "m::b"]);
+    assert_eq!(Vec::from_iter(imports.cycles()), [["m::a", "m::b"]]);
+}
+
+#[test]
+fn a_cycle_is_found_through_paths_in_the_code() {
+    let (mut imports, module) = (Imports::default(), |path| absolute(&Vec::new(), path));
+    imports.add(&module("m"), "pub(in crate::m) use a::run;");
+    imports.add(&module("m::a"), "fn run() { super::b::run() }");
+    imports.add(&module("m::b"), "fn run() { crate::m::c::run() }");
+    imports.add(&module("m::c"), "fn run() {\n    use super::d::Item;\n}");
+    imports.add(&module("m::d"), "use crate::m;\nfn run() { m::run(); super::e::run() }");
+    imports.add(&module("m::e"), "#[cfg(test)]\nmod tests {\n    use crate::m::run;\n}");
+    assert_eq!(Vec::from_iter(imports.cycles()), [["m::a", "m::b", "m::c", "m::d"]]);
 }
