@@ -29,7 +29,8 @@ pub(super) const OVERHEAD_BYTES_MAX: usize = LARGE_BULK_BYTES / 16;
 /// What ends a header and a bulk string.
 const LINE_END: &[u8] = b"\r\n";
 
-/// The position of a bulk string in its frame. Half the size of a range of `usize`, so that a [`ByteSpans`] is small to move.
+/// The position of a bulk string in its frame. Half the size of a range of `usize`, so that a [`ByteSpans`] is small to
+/// move.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ByteSpan {
     start: u32,

@@ -6,6 +6,10 @@
 //! [`integer`], [`key::expiry`] and [`glob`]. Any mistake in it becomes a [`errors::CommandError`] with exactly the text of
 //! Redis, since client libraries match on it. COMMAND and HELP are served from the same table by [`catalog::introspect`] and
 //! [`catalog::help`], so they cannot disagree with the commands that exist.
+//!
+//! Each family of commands has a folder with its specifications (`specs.rs`) and the code that serves it. A
+//! specification names at most a handler, a plain function of values. Whatever needs the node or the connection has an
+//! arm in `dispatch.rs`, so the table depends on none of that code, and all of it may use the table.
 
 mod acl;
 mod admin;

@@ -37,8 +37,8 @@ struct Entry {
 pub(super) struct DenialLog(Mutex<VecDeque<Entry>>);
 
 impl DenialLog {
-    /// Records that a request was denied because of `object`. `context` is where it stood, and `client_info` the line of its
-    /// client in CLIENT LIST.
+    /// Records that a request was denied because of `object`. `context` is where it stood, and `client_info` the line
+    /// of its client in CLIENT LIST.
     pub(super) fn add(
         &self,
         (reason, object): (&'static str, &[u8]),

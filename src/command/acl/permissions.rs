@@ -9,7 +9,8 @@ use crate::command::errors::CommandError;
 use super::rule::{RuleError, RuleSource, SEPARATOR};
 use super::selector::Selector;
 
-/// The reason why a request is not allowed. Of several selectors, the one that gets furthest in this order gives the reason.
+/// The reason why a request is not allowed. Of several selectors, the one that gets furthest in this order gives the
+/// reason.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(in crate::command) enum Denial {
     Command,

@@ -1,4 +1,5 @@
-//! Users in a session: how a connection logs in, how its commands are checked, and what a change of its user does to it.
+//! Users in a session: how a connection logs in, how its commands are checked, and what a change of its user does to
+//! it.
 
 use std::sync::Arc;
 
@@ -25,8 +26,8 @@ impl SessionState {
         self.login = login;
     }
 
-    /// Takes over the changes of the connection's user. False if the connection has to be closed: the user is deleted or
-    /// has lost a channel that it is subscribed to, or the client got in only because this node had missed a change.
+    /// Takes over the changes of the connection's user. False if the connection has to be closed: the user is deleted
+    /// or has lost a channel that it is subscribed to, or the client got in only because this node had missed a change.
     pub(crate) fn refresh_login(&mut self, users: &Users, client: &Client) -> bool {
         if self.login.generation == BEFORE_LOADING || self.peer.is_some() {
             self.set_login(Login::initial(users), client);

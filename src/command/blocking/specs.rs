@@ -1,4 +1,5 @@
-//! The specification of the command by which nodes keep wait queues. Blocking commands have theirs with their data types.
+//! The specification of the command by which nodes keep wait queues. Blocking commands have theirs with their data
+//! types.
 
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, Group};
 

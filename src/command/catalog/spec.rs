@@ -1,4 +1,4 @@
-//! Descriptions of commands.
+//! The specification of a command.
 //!
 //! One description serves the dispatcher (arity, keys), clients that route by COMMAND INFO, and people who read COMMAND
 //! DOCS and HELP. Properties that Redis derives are derived here too ([`CommandSpec::categories`]), so a description

@@ -1,8 +1,8 @@
 //! Open updates: scripts, and transactions with scripts, that may use keys that they do not name.
 //!
-//! Such an update runs alone, between the commands before and behind it. It is sent as `ROPEN count [key ...] word ...`,
-//! with the keys that a trial run has found if it names none. Its reply begins with a line such as `@ 12 4051`: the
-//! slots that it has changed, which the connection's later reads, messages and WAIT have to know.
+//! Such an update runs alone, between the commands before and behind it. It is sent as `ROPEN count [key ...] word
+//! ...`, with the keys that a trial run has found if it names none. Its reply begins with a line such as `@ 12 4051`:
+//! the slots that it has changed, which the connection's later reads, messages and WAIT have to know.
 
 use bytes::Bytes;
 

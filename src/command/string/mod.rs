@@ -1,4 +1,4 @@
-//! Commands that look into a string, and their arithmetic.
+//! Commands on strings, counters and bitmaps, and their arithmetic.
 
 pub(super) mod bitfield;
 pub(super) mod bits;

@@ -2,7 +2,7 @@
 //!
 //! Between MULTI and EXEC a connection's commands are only queued (`queue.rs`). EXEC makes one update of them, whose
 //! words carry the commands and the versions of the watched keys (`words.rs`), and the coordinator makes that atomic as
-//! it does INCR. Where the update is computed, a [`TransactionContext`] carries out the commands one after the other
+//! it does INCR. Where the update is computed, a `TransactionContext` carries out the commands one after the other
 //! (`context.rs`). Commands that need the client's node are served beside the update (`run.rs`).
 
 pub(super) mod context;

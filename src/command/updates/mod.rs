@@ -2,7 +2,7 @@
 //!
 //! Each has a handler, a plain function of the command's words and its keys' values; [`crate::coordinator`] makes
 //! reading and writing them atomic. The handler checks the words, too, so that each command has one place and errors
-//! come in Redis' order. If a handler returns an error, nothing changes.
+//! come in Redis' order. If a handler returns an error, nothing changes. The handlers are with their families.
 
 mod apply;
 mod execute;

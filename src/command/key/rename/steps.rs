@@ -1,4 +1,5 @@
-//! The steps of a RENAME or COPY as updates, and their replies as results. Their handlers are in `key/updates/moves.rs`.
+//! The steps of a RENAME or COPY as updates, and their replies as results. Their handlers are in
+//! `key/updates/moves.rs`.
 
 use bytes::{Buf, Bytes};
 use smallvec::smallvec;
