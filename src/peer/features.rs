@@ -67,6 +67,8 @@ pub enum Feature {
     VersionReads,
     /// Updates in one round: `RCAS`.
     OneRoundUpdates,
+    /// A node settles transactions when another one asks it to: `RTXN SETTLE`.
+    Settling,
 }
 
 impl Feature {
@@ -88,6 +90,7 @@ impl Feature {
         Self::MemberSettings,
         Self::VersionReads,
         Self::OneRoundUpdates,
+        Self::Settling,
     ];
 
     /// Its name in a [`Hello`](super::Hello): lower case and without commas.
@@ -109,6 +112,7 @@ impl Feature {
             Self::MemberSettings => "member-settings",
             Self::VersionReads => "version-reads",
             Self::OneRoundUpdates => "one-round-updates",
+            Self::Settling => "settling",
         }
     }
 

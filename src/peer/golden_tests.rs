@@ -19,7 +19,9 @@ use crate::time::UnixMs;
 use crate::value::Kind;
 use crate::version::{Base, Hlc, Incarnation, LogPosition, Version};
 
-use super::golden::{COLLECTIONS, DISK, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, bytes_of, lines};
+use super::golden::{
+    COLLECTIONS, DISK, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, SETTLING, bytes_of, lines,
+};
 use super::testing::{decode_replies, decode_requests};
 use super::values::{ValueOffer, ValueRequest, encode_offer};
 use super::{
@@ -361,6 +363,11 @@ fn requests_keep_their_bytes() {
         (COLLECTIONS, "request:", collection_requests()),
         (ONE_ROUND, "request:", vec![("write", conditional_write())]),
         (DISK, "request:", disk_requests()),
+        (
+            SETTLING,
+            "request:",
+            vec![("settle", PeerRequest::Transaction(TransactionRequest::Settle { keys: vec![b"a", b"b"] }))],
+        ),
     ];
     for (golden, kind, messages) in messages {
         let encoded = |(name, request): (&'static str, PeerRequest<'_>)| {

@@ -53,6 +53,12 @@ pub enum TransactionRequest<'a> {
     /// A node that catches up asks for the transactions that may not be decided, which it has to know before it counts:
     /// `RTXN LIST`.
     List,
+    /// Asks the receiver to settle the transactions of these keys: `RTXN SETTLE key key [key ..]`. It replies at once, with
+    /// `OK` if it is going to. Only for peers with [`Feature::Settling`](super::Feature).
+    Settle {
+        /// All keys of these transactions.
+        keys: Vec<&'a [u8]>,
+    },
 }
 
 /// The keys of a transaction that may not be decided.
@@ -148,14 +154,22 @@ impl<'a> TransactionRequest<'a> {
                 reply::bulk(out, NAME.as_bytes());
                 reply::bulk(out, LIST);
             }
+            Self::Settle { keys } => {
+                reply::array(out, 2 + keys.len());
+                for word in [NAME.as_bytes(), SETTLES].iter().chain(keys) {
+                    reply::bulk(out, word);
+                }
+            }
         }
     }
 
     /// Reads the arguments behind the command's name.
     pub(super) fn parse(args: &[&'a [u8]]) -> Result<Self, ParseError> {
         let wrong = || wrong_arguments(NAME.as_bytes());
-        if args == [LIST] {
-            return Ok(Self::List);
+        match args {
+            [LIST] => return Ok(Self::List),
+            [SETTLES, keys @ ..] if keys.len() > 1 => return Ok(Self::Settle { keys: keys.into() }),
+            _ => {}
         }
         let (&[word, ballot], rest) = args.split_first_chunk().ok_or_else(wrong)?;
         let ballot = parse_version(ballot)?;

@@ -12,7 +12,7 @@ use super::updates::accept_reply;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ArrivedValue, Intent, PeerReply, TransactionRequest, TransactionWrite};
-use crate::ring::Slot;
+use crate::ring::{NodeNumber, Slot};
 use crate::store::{RevertResult, UpdateWrite};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -48,7 +48,26 @@ impl Replica {
                 self.store.resolve_transaction(ballot, has_settled);
                 PeerReply::Ok
             }
+            TransactionRequest::Settle { keys } => {
+                if !self.is_disk_well() || !self.reaches_quorums(keys.iter().copied()) {
+                    return PeerReply::Refused("ERR this node cannot settle transactions at present".to_owned());
+                }
+                self.forwarded.refresh(keys.into_iter().map(Bytes::copy_from_slice).collect());
+                PeerReply::Ok
+            }
         }
+    }
+
+    /// Whether enough replicas of each key are reachable and in sync for an update, as far as known here.
+    pub(crate) fn reaches_quorums<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
+        let needed = usize::from(self.topology.quorum.update_quorum());
+        keys.map(Slot::of_key).all(|slot| {
+            let counts = |&&node: &&NodeNumber| match node == self.number {
+                true => self.may_ack(slot),
+                false => self.peers[node.as_usize()].is_linked.load(Ordering::Relaxed) && !self.is_peer_syncing(node),
+            };
+            self.topology.replicas(slot).iter().filter(counts).count() >= needed
+        })
     }
 
     /// As [`Self::accept_all`], for writes whose values may be deltas.

@@ -4,9 +4,10 @@ use std::cell::RefCell;
 use std::io::Write as _;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, Once};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::checker::Violation;
 use crate::simulation::Simulation;
@@ -14,6 +15,8 @@ use crate::support::history::History;
 
 /// After how many seeds a long run prints a line.
 const SEEDS_PER_LINE: u64 = 500;
+/// Most seeds take less than a second.
+const SEED_TIME_USUAL_MAX: Duration = Duration::from_mins(1);
 
 thread_local! {
     /// The panics of the seed that runs on this thread; `None` while none runs.
@@ -56,6 +59,19 @@ pub(crate) fn run(seed: u64) -> SeedResult {
     SeedResult { seed, history: history.render(), verdict }
 }
 
+/// Runs one seed, and names it if it takes so long that it may never end.
+fn run_watched(seed: u64) -> SeedResult {
+    let (running, ended) = mpsc::sync_channel::<()>(0);
+    thread::spawn(move || {
+        if ended.recv_timeout(SEED_TIME_USUAL_MAX) == Err(RecvTimeoutError::Timeout) {
+            print(&format!("seed {seed} has been running for {SEED_TIME_USUAL_MAX:?}"));
+        }
+    });
+    let result = run(seed);
+    drop(running);
+    result
+}
+
 /// Keeps the panics of simulated nodes for the verdict, and prints all others as usual.
 fn capture_panics() {
     static ONCE: Once = Once::new();
@@ -90,7 +106,7 @@ pub(crate) fn first_failure(
             {
                 return;
             }
-            let result = run(seed);
+            let result = run_watched(seed);
             progress(seed + 1 - first);
             if result.verdict.is_err() {
                 let mut found = found.lock().expect("no holder panics");

@@ -19,7 +19,7 @@ use super::{Change, UpdateCommand, UpdateContext, query, repair, slow};
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, eviction};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::ReplyHold;
+use crate::peer::{Feature, PeerMessage, PeerReply, PeerRequest, ReplyHold, TransactionRequest};
 use crate::replica::ForwardedUpdate;
 use crate::ring::{NodeNumber, Slot};
 
@@ -49,8 +49,11 @@ pub async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
         store.update_for_peers(forwarded.into_iter().filter_map(|call| store.parse_forwarded(call, parse)).collect());
         let (single, several): (Vec<_>, Vec<_>) = to_refresh.into_iter().partition(|keys| keys.len() == 1);
         let groups = store.updates.queues.next(single.into_iter().map(refresh));
-        let settling = several.into_iter().filter_map(|keys| store.settle(keys));
-        let started = groups.into_iter().filter_map(|group| store.start_proposal(group)).chain(settling).collect();
+        for keys in several.into_iter().filter(|keys| store.updates.settling.begin(keys)) {
+            let store = Arc::clone(&store);
+            tasks.spawn(async move { store.settle(keys).await });
+        }
+        let started = groups.into_iter().filter_map(|group| store.start_proposal(group)).collect();
         let retries = std::mem::take(&mut *store.updates.retries.lock());
         let (at_once, later) = retries.into_iter().partition(|proposal| proposal.pause().is_zero());
         for proposals in [started, at_once, later] {
@@ -157,14 +160,39 @@ impl ConsistentHashingKvStore {
         Some(proposal)
     }
 
-    /// Starts to settle the transactions of these keys, unless that is under way. This does not wait for updates of the
+    /// Has the transactions of these keys settled, here if no other node does it. This does not wait for updates of the
     /// keys, since they wait for this.
-    fn settle(&self, keys: Vec<Bytes>) -> Option<Proposal> {
-        if !self.updates.settling.begin(&keys) {
-            return None;
+    async fn settle(&self, mut keys: Vec<Bytes>) {
+        while self.hand_over_settling(&keys).await {
+            let count = keys.len();
+            keys = self.updates.settling.next_attempt(keys);
+            if keys.len() == count {
+                return self.updates.settling.end(&keys);
+            }
+        }
+        // An attempt that cannot succeed would only interrupt a node that reaches more replicas.
+        if !self.replica.reaches_quorums(keys.iter().map(|key| &**key)) {
+            return self.updates.settling.end(&keys);
         }
         let group = UpdateGroup { keys: keys.iter().cloned().collect(), updates: smallvec![refresh(keys)] };
-        Some(Proposal::new(group, self.replica.config.request_timeout()))
+        self.requeue(Proposal::new(group, self.replica.config.request_timeout()));
+    }
+
+    /// Asks the replicas of these keys to settle them, in the order of their numbers and up to this node. Returns whether
+    /// one is going to.
+    async fn hand_over_settling(&self, keys: &[Bytes]) -> bool {
+        let replicas = self.replicas_of(keys.iter().map(|key| Slot::of_key(key)));
+        for node in replicas.into_iter().take_while(|&node| node != self.replica.number) {
+            if self.is_linked(node) && self.replica.peer_supports(node, Feature::Settling) {
+                let mut message = PeerMessage::new();
+                let keys = keys.iter().map(|key| &**key).collect();
+                message.push(&PeerRequest::Transaction(TransactionRequest::Settle { keys }));
+                if self.peers.exchange(node, message).await.replies == [PeerReply::Ok] {
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     /// Carries out updates of keys whose only replica is this node. Unless the thread `may_block`, a slow one and those

@@ -1,7 +1,8 @@
 //! The keys that this node is settling.
 //!
-//! Two settling transactions with a key in common would keep each other from it. So keys that are to be settled together
-//! with one of these join the next attempt of the transaction that has it.
+//! Two settling transactions with a key in common would keep each other from it. So each node asks the replica with the
+//! lowest number to settle (`proposer.rs`), and there keys that have to be settled together with one of these join the next
+//! attempt of the transaction that has it.
 
 use std::collections::BTreeSet;
 
