@@ -8,6 +8,8 @@ mod clusters;
 mod eviction;
 #[path = "persistence/files.rs"]
 mod files;
+#[path = "persistence/format_3.rs"]
+mod format_3;
 #[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
 mod harness;
 #[path = "persistence/processes.rs"]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{ConsistentHashingKvStore, QuorumError};
 use crate::database::Database;
+use crate::flush::FlushMarker;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Exchange, Feature, LinkState, PeerMessage, PeerReply, PeerRequest};
 use crate::ring::{NodeNumber, Slot};
@@ -77,15 +78,17 @@ impl ConsistentHashingKvStore {
     /// [`QuorumError::TooFewForWrite`] if too few nodes can be reached (nothing was dropped),
     /// [`QuorumError::Indeterminate`] if too few confirmed.
     pub async fn flush_all(&self) -> Result<(), QuorumError> {
-        self.flush(false).await.map(drop)
+        self.flush(None).await
     }
 
-    /// As [`Self::flush_all`], unless a node uses other databases than 0. Returns whether it has flushed.
+    /// As [`Self::flush_all`], for the keys of one database. All nodes must support [`Feature::DatabaseFlushes`], unless
+    /// one has no databases at all.
     ///
     /// # Errors
     /// Those of [`Self::flush_all`].
-    pub async fn flush_only_database(&self) -> Result<bool, QuorumError> {
-        self.flush(true).await
+    pub async fn flush_database(&self, database: Database) -> Result<(), QuorumError> {
+        let is_only_one = database == Database::DEFAULT && !self.replica.all_support(Feature::Databases);
+        self.flush(Some(database).filter(|_| !is_only_one)).await
     }
 
     /// Whether a flush `marker` might drop keys of other databases than 0.
@@ -97,7 +100,7 @@ impl ConsistentHashingKvStore {
             || self.replica.uses_databases(marker, self.replica.wall.now())
     }
 
-    async fn flush(&self, spares_databases: bool) -> Result<bool, QuorumError> {
+    async fn flush(&self, mut database: Option<Database>) -> Result<(), QuorumError> {
         let _permit = self.permit().await?;
         let nodes = self.all_nodes();
         let total = u16::try_from(nodes.len()).unwrap_or(u16::MAX);
@@ -107,27 +110,28 @@ impl ConsistentHashingKvStore {
         let reachable = u16::try_from(below.len()).unwrap_or(u16::MAX);
         if reachable < needed {
             // A marker that flushes nothing: it ends the pause, and nodes promise again.
-            self.broadcast_flush(Version::default(), &others, &[]).await;
+            self.broadcast_flush(FlushMarker::default(), &others, &[]).await;
             return Err(QuorumError::TooFewForWrite { reachable, needed });
         }
         let version = self.stamp_flush();
-        if spares_databases && self.uses_databases(version, &others).await {
-            self.broadcast_flush(Version::default(), &others, &[]).await;
-            return Ok(false);
+        // The marker of a database would end the way back to a release that knows none.
+        if database == Some(Database::DEFAULT) && !self.uses_databases(version, &others).await {
+            database = None;
         }
-        let FlushReplies { acks, reason } = self.broadcast_flush(version, &others, &below).await;
+        let marker = FlushMarker { database, version };
+        let FlushReplies { acks, reason } = self.broadcast_flush(marker, &others, &below).await;
         if acks < needed {
             return Err(QuorumError::Indeterminate { acks, needed, reason });
         }
-        self.commit_flush(version, &others);
-        Ok(true)
+        self.commit_flush(marker, &others);
+        Ok(())
     }
 
-    /// Sends the flush marker `version` to all nodes; acks of those in `below` count, even after a restart since their
+    /// Sends a flush marker to all nodes; acks of those in `below` count, even after a restart since their
     /// clocks were read: a node gets the marker in its next handshake, before it counts for anything else.
-    async fn broadcast_flush(&self, version: Version, others: &[NodeNumber], below: &[NodeNumber]) -> FlushReplies {
-        let exchanges = self.send_to_each(&PeerRequest::Flush { version, is_committed: false }, others);
-        let here = self.replica.flush(self.replica.number, version, self.replica.wall.now());
+    async fn broadcast_flush(&self, marker: FlushMarker, others: &[NodeNumber], below: &[NodeNumber]) -> FlushReplies {
+        let exchanges = self.send_to_each(&PeerRequest::flush(marker, false), others);
+        let here = self.replica.flush(self.replica.number, marker, self.replica.wall.now());
         let mut replies = FlushReplies::default();
         replies.add(here, self.name(self.replica.number), below.contains(&self.replica.number));
         for (node, exchange) in exchanges {
@@ -140,9 +144,9 @@ impl ConsistentHashingKvStore {
     }
 
     /// Tells all nodes that the flush is committed. A node that this does not reach learns it from the others.
-    fn commit_flush(&self, version: Version, others: &[NodeNumber]) {
-        drop(self.replica.flush_committed(version, self.replica.wall.now()));
-        drop(self.send_to_each(&PeerRequest::Flush { version, is_committed: true }, others));
+    fn commit_flush(&self, marker: FlushMarker, others: &[NodeNumber]) {
+        drop(self.replica.flush_committed(marker, self.replica.wall.now()));
+        drop(self.send_to_each(&PeerRequest::flush(marker, true), others));
     }
 
     /// Reads the clocks of `others` and of this node. Returns the nodes whose clocks are below a version drawn now.

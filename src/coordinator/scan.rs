@@ -7,11 +7,12 @@
 
 use super::scan_pages::{ScanPart, ScanRange, ScannedKeys, is_enough, keys_per_node, merge, uncovered};
 use super::{ConsistentHashingKvStore, QuorumError};
+use crate::flush::MarkerSet;
 use crate::peer::{
     BASE_PROTOCOL, Exchange, LinkState, PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, ScanStop,
 };
 use crate::ring::{NodeNumber, ScanPosition, Slot};
-use crate::version::{Incarnation, Version};
+use crate::version::Incarnation;
 
 /// How often a page is requested, because nodes may not reply.
 const ATTEMPTS_MAX: usize = 3;
@@ -177,7 +178,7 @@ impl ConsistentHashingKvStore {
 
 impl ScanSource {
     fn new(node: NodeNumber, request: &PeerScanRequest) -> Self {
-        let part = ScanPart { flush_marker: Version::default(), stop: None, keys: Vec::new() };
+        let part = ScanPart { flush_markers: MarkerSet::default(), stop: None, keys: Vec::new() };
         Self { node, incarnation: None, part, request: Some(request.clone()) }
     }
 
@@ -188,7 +189,7 @@ impl ScanSource {
         incarnation: Incarnation,
         reply: Option<PeerReply>,
     ) -> Result<(), String> {
-        let PeerScanReply { flush_marker, stop, keys } = match reply {
+        let PeerScanReply { flush_markers, stop, keys } = match reply {
             Some(PeerReply::Scan(reply)) => reply,
             Some(other) => return Err(super::convert::refusal_reason(&other)),
             None => return Err("does not answer".to_owned()),
@@ -196,7 +197,7 @@ impl ScanSource {
         if *self.incarnation.get_or_insert(incarnation) != incarnation {
             return Err("has just restarted".to_owned());
         }
-        self.part.flush_marker = self.part.flush_marker.max(flush_marker);
+        self.part.flush_markers.extend(flush_markers.iter());
         self.part.keys.extend(keys);
         self.part.stop = stop.map(|stop| stop.position);
         if let Some(ScanStop { position, resume: Some(cursor) }) = stop {

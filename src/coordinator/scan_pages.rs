@@ -8,10 +8,10 @@ use std::cmp::Reverse;
 
 use bytes::Bytes;
 
+use crate::flush::MarkerSet;
 use crate::peer::ScannedKey;
 use crate::ring::{NodeNumber, SLOT_COUNT, ScanPosition, Slot};
 use crate::topology::Quorum;
-use crate::version::Version;
 
 /// All keys between two positions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -75,8 +75,8 @@ impl ScannedKeys {
 /// The keys that one node has returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ScanPart {
-    /// The newest FLUSHALL that it knows of.
-    pub(super) flush_marker: Version,
+    /// The flush markers that it has applied.
+    pub(super) flush_markers: MarkerSet,
     /// The position up to which all its keys were returned; `None` if nothing is left.
     pub(super) stop: Option<ScanPosition>,
     /// Some of its keys, perhaps with duplicates and with some after that position.
@@ -86,7 +86,8 @@ pub(super) struct ScanPart {
 /// The keys that exist according to all nodes, up to the position that all have reached, and at most up to `limit`.
 pub(super) fn merge(parts: Vec<ScanPart>, limit: Option<ScanPosition>) -> ScannedKeys {
     let next = parts.iter().filter_map(|part| part.stop).chain(limit).min();
-    let flush_marker = parts.iter().map(|part| part.flush_marker).max().unwrap_or_default();
+    let mut flush_markers = MarkerSet::default();
+    flush_markers.extend(parts.iter().flat_map(|part| part.flush_markers.iter()));
     let records = parts.into_iter().flat_map(|part| part.keys);
     let mut records: Vec<_> = records.map(|told| (ScanPosition::of_key(&told.key), told)).collect();
     records.retain(|(place, _)| next.is_none_or(|next| *place < next));
@@ -95,7 +96,7 @@ pub(super) fn merge(parts: Vec<ScanPart>, limit: Option<ScanPosition>) -> Scanne
         by_key.then_with(|| (Reverse(one.version), !one.is_gone).cmp(&(Reverse(other.version), !other.is_gone)))
     });
     records.dedup_by(|(_, other), (_, newest)| other.key == newest.key);
-    let exists = |record: &ScannedKey| !record.is_gone && record.version > flush_marker;
+    let exists = |record: &ScannedKey| !record.is_gone && record.version > flush_markers.of_key(&record.key);
     let keys = records.into_iter().filter(|(_, told)| exists(told)).map(|(_, told)| told.key).collect();
     ScannedKeys { keys, next }
 }
@@ -127,7 +128,7 @@ pub(super) fn uncovered<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::version::{Hlc, Incarnation};
+    use crate::version::{Hlc, Incarnation, Version};
 
     fn version(hlc: u64) -> Version {
         Version::new(Hlc(hlc), NodeNumber(0), Incarnation::FIRST)
@@ -139,7 +140,7 @@ mod tests {
     }
 
     fn part(keys: &[(&str, i64)], stop: Option<ScanPosition>) -> ScanPart {
-        ScanPart { flush_marker: Version::default(), stop, keys: keys.iter().copied().map(scanned_key).collect() }
+        ScanPart { flush_markers: MarkerSet::default(), stop, keys: keys.iter().copied().map(scanned_key).collect() }
     }
 
     fn names(scanned: &ScannedKeys) -> Vec<&str> {
@@ -162,7 +163,7 @@ mod tests {
     #[test]
     fn a_key_that_one_node_has_flushed_is_gone_although_another_has_it() {
         let (missed, mut knows) = (part(&[("old", 4), ("new", 6)], None), part(&[], None));
-        knows.flush_marker = version(5);
+        knows.flush_markers = version(5).into();
         assert_eq!(names(&merge(vec![missed, knows], None)), ["new"]);
     }
 

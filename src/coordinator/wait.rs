@@ -220,7 +220,7 @@ fn add_digests(by_slot: &mut [Vec<ReplicaDigest>], kept: &[usize], reply: PeerRe
     let PeerReply::Digests { flush_markers, digests } = reply else { return };
     for (&index, digest) in kept.iter().zip(digests) {
         if digest.state != DigestState::Syncing {
-            by_slot[index].push((flush_markers.started, digest.sum));
+            by_slot[index].push((flush_markers.started.newest(), digest.sum));
         }
     }
 }

@@ -11,10 +11,10 @@ use crate::ring::NodeNumber;
 use crate::topology::Topology;
 use crate::version::Incarnation;
 
-/// The format of logs, and of a snapshot in one file.
-const FORMAT: &str = "1";
-/// The same bytes, in a file that has only some slots. A release that knows no parts must not take it for all data.
-const FORMAT_WITH_PARTS: &str = "2";
+/// The format that this release writes.
+const FORMAT: &str = "3";
+/// Those that it reads. Each only adds to the one before: 2 has snapshots in parts, 3 has flush markers of databases.
+const FORMATS: [&str; 3] = ["1", "2", FORMAT];
 /// Ends the name of a file that is not complete yet.
 pub(super) const TEMPORARY: &str = ".tmp";
 
@@ -119,8 +119,7 @@ impl Header {
     pub(super) fn encode(self, identity: &Identity) -> Vec<u8> {
         let (release, incarnation) = (env!("CARGO_PKG_VERSION"), self.incarnation.get());
         let first_slot = (self.first_slot > 0).then(|| ("first_slot", self.first_slot.to_string()));
-        let format = if first_slot.is_some() { FORMAT_WITH_PARTS } else { FORMAT };
-        let mut text = format!("\nformat {format}\nwriter ringkv {release}\nincarnation {incarnation}\n");
+        let mut text = format!("\nformat {FORMAT}\nwriter ringkv {release}\nincarnation {incarnation}\n");
         let previous = self.previous.map(|LogEnd { number, bytes }| ("previous", format!("{number} {bytes}")));
         for (name, value) in identity.fields.iter().chain(&previous).chain(&first_slot) {
             writeln!(text, "{name} {value}").expect("a string takes any text");
@@ -134,11 +133,10 @@ impl Header {
         let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         let shown = |name| field(name).unwrap_or("?").to_owned();
         let unknown = || OpenError::Format { file: file.to_string(), format: shown("format"), writer: shown("writer") };
-        let first_slot = match field("format") {
-            Some(FORMAT) => 0,
-            Some(FORMAT_WITH_PARTS) => field("first_slot").and_then(|slot| slot.parse().ok()).ok_or_else(unknown)?,
-            _ => return Err(unknown()),
-        };
+        if !field("format").is_some_and(|format| FORMATS.contains(&format)) {
+            return Err(unknown());
+        }
+        let first_slot = field("first_slot").map_or(Ok(0), str::parse).map_err(|_| unknown())?;
         if let Some((name, ours)) = identity.fields.iter().find(|(name, ours)| field(name) != Some(ours)) {
             return Err(OpenError::Foreign { file: file.to_string(), name, theirs: shown(name), ours: ours.clone() });
         }

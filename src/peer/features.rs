@@ -69,6 +69,8 @@ pub enum Feature {
     OneRoundUpdates,
     /// A node settles transactions when another one asks it to: `RTXN SETTLE`.
     Settling,
+    /// Flush markers of single databases.
+    DatabaseFlushes,
 }
 
 impl Feature {
@@ -91,6 +93,7 @@ impl Feature {
         Self::VersionReads,
         Self::OneRoundUpdates,
         Self::Settling,
+        Self::DatabaseFlushes,
     ];
 
     /// Its name in a [`Hello`](super::Hello): lower case and without commas.
@@ -113,6 +116,7 @@ impl Feature {
             Self::VersionReads => "version-reads",
             Self::OneRoundUpdates => "one-round-updates",
             Self::Settling => "settling",
+            Self::DatabaseFlushes => "database-flushes",
         }
     }
 

@@ -8,6 +8,7 @@ pub(crate) const COLLECTIONS: &str = include_str!("../../tests/golden/collection
 pub(crate) const MEMBERSHIP: &str = include_str!("../../tests/golden/membership.txt");
 pub(crate) const ONE_ROUND: &str = include_str!("../../tests/golden/one-round.txt");
 pub(crate) const SETTLING: &str = include_str!("../../tests/golden/settling.txt");
+pub(crate) const DATABASE_FLUSHES: &str = include_str!("../../tests/golden/database-flushes.txt");
 pub(crate) const PUBSUB: &str = include_str!("../../tests/golden/pubsub.txt");
 pub(crate) const DISK: &str = include_str!("../../tests/golden/disk.txt");
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::codec::{Protocol, reply};
 use crate::database::Database;
-use crate::flush::FlushMarkers;
+use crate::flush::{FlushMarker, FlushMarkers};
 use crate::peer::{ConditionalWrite, Format, Payload, ReadValue, Summary};
 use crate::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
 use crate::ring::{NodeId, NodeNumber, ScanPosition, Slot};
@@ -20,7 +20,8 @@ use crate::value::Kind;
 use crate::version::{Base, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
-    COLLECTIONS, DISK, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, SETTLING, bytes_of, lines,
+    COLLECTIONS, DATABASE_FLUSHES, DISK, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, SETTLING, bytes_of,
+    lines,
 };
 use super::testing::{decode_replies, decode_requests};
 use super::values::{ValueOffer, ValueRequest, encode_offer};
@@ -64,7 +65,7 @@ fn version(hlc: u64) -> Version {
 }
 
 fn flush_markers() -> FlushMarkers {
-    FlushMarkers { started: version(9), committed: version(8) }
+    FlushMarkers { started: version(9).into(), committed: version(8).into() }
 }
 
 fn requests() -> Vec<(&'static str, PeerRequest<'static>)> {
@@ -177,7 +178,11 @@ fn replies() -> Vec<(&'static str, PeerReply)> {
     let listed = |is_gone, value_bytes| ListedRecord { key: key.clone(), version, is_gone, value_bytes };
     let scanned = |is_gone| ScannedKey { key: key.clone(), version, is_gone };
     let position = ScanPosition::of_key(&key);
-    let scan = |stop| PeerScanReply { flush_marker: self::version(9), stop, keys: vec![scanned(false), scanned(true)] };
+    let scan = |stop| PeerScanReply {
+        flush_markers: self::version(9).into(),
+        stop,
+        keys: vec![scanned(false), scanned(true)],
+    };
     let rest = Some(PeerTableCursor { position: 3, end: ScanPosition::HASHES });
     let refusals = vec![PeerReply::Ok, PeerReply::Stale(version), PeerReply::Syncing, PeerReply::Aborted];
     let results = vec![
@@ -364,6 +369,14 @@ fn requests_keep_their_bytes() {
         (ONE_ROUND, "request:", vec![("write", conditional_write())]),
         (DISK, "request:", disk_requests()),
         (
+            DATABASE_FLUSHES,
+            "request:",
+            vec![
+                ("flush", PeerRequest::flush(database_marker(), false)),
+                ("flush-decided", PeerRequest::flush(database_marker(), true)),
+            ],
+        ),
+        (
             SETTLING,
             "request:",
             vec![("settle", PeerRequest::Transaction(TransactionRequest::Settle { keys: vec![b"a", b"b"] }))],
@@ -391,6 +404,11 @@ fn replies_keep_their_bytes() {
     assert_golden(COLLECTIONS, "reply:", &[("summary", summary)], PeerReply::encode, read);
     let subscribers = PeerReply::Subscribers(vec![(Bytes::from_static(b"a"), 2), (Bytes::from_static(b"b\xff"), 1)]);
     assert_golden(PUBSUB, "reply:", &[("subscribers", subscribers)], PeerReply::encode, read);
+    let mut flush_markers = FlushMarkers::default();
+    flush_markers.advance(version(5).into(), true);
+    flush_markers.advance(database_marker(), false);
+    let digests = PeerReply::Digests { flush_markers, digests: Vec::new() };
+    assert_golden(DATABASE_FLUSHES, "reply:", &[("digests", digests)], PeerReply::encode, read);
 }
 
 #[test]
@@ -446,6 +464,10 @@ fn every_command_is_in_a_golden_file() {
         let is_in = |golden: &str| golden.contains(&format!("\\n{name}\\r"));
         assert!([PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB, MEMBERSHIP, ONE_ROUND].into_iter().any(is_in), "{name}");
     }
+}
+
+fn database_marker() -> FlushMarker {
+    FlushMarker { database: Database::new(3), version: version(9) }
 }
 
 fn conditional_write() -> PeerRequest<'static> {

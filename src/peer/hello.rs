@@ -6,12 +6,12 @@
 
 use std::fmt;
 
-use super::wire::{bulk_number, bulk_version, excerpt, parse_incarnation, parse_number};
+use super::wire::{bulk_number, excerpt, parse_incarnation, parse_number};
 use super::{Capabilities, Features, HandshakeError, SyncState};
 use crate::codec::reply;
-use crate::flush::FlushMarkers;
+use crate::flush::{FlushMarkers, MarkerSet};
 use crate::ring::NodeId;
-use crate::version::{Incarnation, Version};
+use crate::version::Incarnation;
 
 /// The protocol version in [`Hello`]. It never changes, because nodes refuse every other one. [`Capabilities`] say what
 /// a node supports beyond it.
@@ -87,9 +87,9 @@ impl Hello {
         reply::bulk(out, b"state");
         reply::bulk(out, self.sync_state.word().as_bytes());
         reply::bulk(out, b"flushed");
-        bulk_version(self.flush_markers.started, out);
+        reply::bulk(out, &self.flush_markers.started.to_text());
         reply::bulk(out, b"decided");
-        bulk_version(self.flush_markers.committed, out);
+        reply::bulk(out, &self.flush_markers.committed.to_text());
         if self.capabilities.exceed_protocol_5() {
             reply::bulk(out, b"speaks");
             bulk_number(u64::from(self.capabilities.newest_protocol), out);
@@ -145,8 +145,8 @@ impl Hello {
             fingerprint: parse_fingerprint(needed("fingerprint")?)?,
             sync_state: SyncState::parse(needed("state")?).ok_or_else(|| malformed("state"))?,
             flush_markers: FlushMarkers {
-                started: Version::parse(needed("flushed")?).ok_or_else(|| malformed("flushed"))?,
-                committed: Version::parse(needed("decided")?).ok_or_else(|| malformed("decided"))?,
+                started: MarkerSet::parse(needed("flushed")?).ok_or_else(|| malformed("flushed"))?,
+                committed: MarkerSet::parse(needed("decided")?).ok_or_else(|| malformed("decided"))?,
             },
             secret: field("secret").map(|[_, secret]| secret.to_vec()),
             topology: field("topology").map(|[_, json]| json.to_vec()),
@@ -208,6 +208,7 @@ mod tests {
     use super::*;
     use crate::peer::testing::{decode_requests, hello};
     use crate::ring::NodeNumber;
+    use crate::version::Version;
 
     fn parse(bytes: &[u8]) -> Result<Hello, HandshakeError> {
         let requests = decode_requests(bytes);
@@ -229,7 +230,7 @@ mod tests {
         ) {
             let (node, incarnation) = (NodeId::from(node.as_str()), Incarnation::new(incarnation));
             let marker = |hlc| Version::new(crate::version::Hlc(hlc), NodeNumber(1), incarnation);
-            let flush_markers = FlushMarkers { started: marker(3), committed: marker(2) };
+            let flush_markers = FlushMarkers { started: marker(3).into(), committed: marker(2).into() };
             let capabilities = match newest_protocol {
                 BASE_PROTOCOL => Capabilities::PROTOCOL_5,
                 newest_protocol => Capabilities { newest_protocol, features: Features::all() },

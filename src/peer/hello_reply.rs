@@ -7,13 +7,13 @@ use bytes::Bytes;
 
 use super::handshake::REFUSAL_CODE;
 use super::hello::malformed;
-use super::wire::{bulk_number, bulk_version, parse_incarnation, parse_number};
+use super::wire::{bulk_number, parse_incarnation, parse_number};
 use super::{Capabilities, Feature, Features, HandshakeError, SyncState};
 use crate::codec::{ReplyFrame, reply};
 use crate::flush::FlushMarkers;
 use crate::ring::NodeId;
 use crate::time::UnixMs;
-use crate::version::{Hlc, Incarnation, Version};
+use crate::version::{Hlc, Incarnation};
 
 /// The first element of the reply.
 const WELCOME: &[u8] = b"WELCOME";
@@ -66,8 +66,8 @@ impl HelloReply {
         bulk_number(self.clock.0, out);
         bulk_number(self.wall_clock.0, out);
         reply::bulk(out, self.sync_state.word().as_bytes());
-        bulk_version(self.flush_markers.started, out);
-        bulk_version(self.flush_markers.committed, out);
+        reply::bulk(out, &self.flush_markers.started.to_text());
+        reply::bulk(out, &self.flush_markers.committed.to_text());
         if caller.exceed_protocol_5() {
             bulk_number(u64::from(self.capabilities.newest_protocol), out);
             reply::bulk(out, self.capabilities.features.to_text().as_bytes());
@@ -113,7 +113,7 @@ impl HelloReply {
             clock: Hlc(parse_number(clock)?),
             wall_clock: UnixMs(parse_number(wall_clock)?),
             sync_state: SyncState::parse(sync_state)?,
-            flush_markers: FlushMarkers { started: Version::parse(started)?, committed: Version::parse(committed)? },
+            flush_markers: FlushMarkers::parse(started, committed)?,
             capabilities: match further {
                 [] => Capabilities::PROTOCOL_5,
                 [speaks, further @ ..] => Capabilities {
@@ -138,6 +138,7 @@ mod tests {
 
     use super::*;
     use crate::peer::testing::{decode_replies, versions};
+    use crate::version::Version;
 
     proptest! {
         #[test]
@@ -155,7 +156,7 @@ mod tests {
                 clock: Hlc(numbers[2]),
                 wall_clock: UnixMs(numbers[3]),
                 sync_state: [SyncState::Empty, SyncState::Syncing, SyncState::InSync][state_index],
-                flush_markers: FlushMarkers { started: markers[0], committed: markers[1] },
+                flush_markers: FlushMarkers { started: markers[0].into(), committed: markers[1].into() },
                 capabilities: Capabilities { newest_protocol, features: Features::all() },
             };
             let round_trip = |caller| {

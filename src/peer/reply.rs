@@ -178,8 +178,8 @@ impl PeerReply {
             Self::Digests { flush_markers, digests } => {
                 reply::array(out, digests.len() + 3);
                 reply::bulk(out, DIGESTS);
-                bulk_version(flush_markers.started, out);
-                bulk_version(flush_markers.committed, out);
+                reply::bulk(out, &flush_markers.started.to_text());
+                reply::bulk(out, &flush_markers.committed.to_text());
                 for digest in digests {
                     digest.encode(out);
                 }
@@ -358,8 +358,7 @@ fn parse_keys(next: &[u8], parts: &[Bytes]) -> Option<PeerReply> {
 
 fn parse_digests(started: &[u8], committed: &[u8], parts: &[Bytes]) -> Option<PeerReply> {
     let digests = parts.iter().map(Digest::parse).collect::<Option<_>>()?;
-    let flush_markers = FlushMarkers { started: Version::parse(started)?, committed: Version::parse(committed)? };
-    Some(PeerReply::Digests { flush_markers, digests })
+    Some(PeerReply::Digests { flush_markers: FlushMarkers::parse(started, committed)?, digests })
 }
 
 /// A record with this version and expiry. The caller adds the value, which has this format.
@@ -434,7 +433,10 @@ mod tests {
                 .prop_map(|(records, next)| PeerReply::Keys { records, next }),
             ([versions(), versions()], prop::collection::vec(digests(), 0..9)).prop_map(
                 |([started, committed], digests)| {
-                    PeerReply::Digests { flush_markers: FlushMarkers { started, committed }, digests }
+                    PeerReply::Digests {
+                        flush_markers: FlushMarkers { started: started.into(), committed: committed.into() },
+                        digests,
+                    }
                 }
             ),
             any::<u64>().prop_map(PeerReply::Integer),

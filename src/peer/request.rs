@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use crate::codec::{Request, reply};
 use crate::database::Database;
+use crate::flush::FlushMarker;
 use crate::pubsub::{Message, SubscriptionQuery};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
@@ -177,6 +178,15 @@ pub enum PeerRequest<'a> {
         /// Whether the flush is known to be committed: see [`FlushMarkers`](crate::flush::FlushMarkers).
         is_committed: bool,
     },
+    /// FLUSHDB: the same for the keys of one database: `RFLUSH version DB number [DECIDED]`.
+    FlushDatabase {
+        /// The database.
+        database: Database,
+        /// The flush marker.
+        version: Version,
+        /// Whether the flush is known to be committed.
+        is_committed: bool,
+    },
 }
 
 /// The commands of [`UpdateRequest`].
@@ -199,6 +209,15 @@ impl<'a> PeerRequest<'a> {
     #[must_use]
     pub fn is_command(word: &[u8]) -> bool {
         NAMES.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+    }
+
+    /// The request that carries a flush marker.
+    #[must_use]
+    pub fn flush(FlushMarker { database, version }: FlushMarker, is_committed: bool) -> Self {
+        match database {
+            None => Self::Flush { version, is_committed },
+            Some(database) => Self::FlushDatabase { database, version, is_committed },
+        }
     }
 
     /// Appends the request as an array of bulk strings to `out`.
@@ -275,13 +294,9 @@ impl<'a> PeerRequest<'a> {
             Self::Transaction(request) => request.encode(out),
             Self::Publish(message) => publish::encode_message(message, out),
             Self::Subscriptions(query) => publish::encode_query(query, out),
-            Self::Flush { version, is_committed } => {
-                reply::array(out, 2 + usize::from(*is_committed));
-                reply::bulk(out, b"RFLUSH");
-                bulk_version(*version, out);
-                if *is_committed {
-                    reply::bulk(out, COMMITTED);
-                }
+            Self::Flush { version, is_committed } => encode_flush(None, *version, *is_committed, out),
+            Self::FlushDatabase { database, version, is_committed } => {
+                encode_flush(Some(*database), *version, *is_committed, out);
             }
         }
     }
@@ -331,9 +346,7 @@ impl<'a> PeerRequest<'a> {
             (b"RDIGEST", args) => DigestScope::parse(args).map(Self::Digest),
             (b"RCOUNT", [alive]) => Ok(Self::Count { alive: scan::parse_nodes(alive)? }),
             (b"RCOUNT", [alive, number]) => {
-                let database = parse_number(number).and_then(|number| Database::new(number.try_into().ok()?));
-                let database = database.ok_or_else(|| wrong_argument("database", number))?;
-                Ok(Self::CountIn { alive: scan::parse_nodes(alive)?, database })
+                Ok(Self::CountIn { alive: scan::parse_nodes(alive)?, database: parse_database(number)? })
             }
             (b"RCLOCK", [b"DATABASES", marker]) => parse_version(marker).map(Self::UsesDatabases),
             (b"RCLOCK", []) => Ok(Self::Clock),
@@ -343,6 +356,10 @@ impl<'a> PeerRequest<'a> {
             (b"RFLUSH", [version]) => Ok(Self::Flush { version: parse_version(version)?, is_committed: false }),
             (b"RFLUSH", [version, COMMITTED]) => {
                 Ok(Self::Flush { version: parse_version(version)?, is_committed: true })
+            }
+            (b"RFLUSH", [version, b"DB", number, option @ ..]) if matches!(option, [] | [COMMITTED]) => {
+                let (database, version) = (parse_database(number)?, parse_version(version)?);
+                Ok(Self::FlushDatabase { database, version, is_committed: !option.is_empty() })
             }
             (b"RSCAN", args) => {
                 PeerScanRequest::parse(args).unwrap_or_else(|| Err(wrong_arguments(name))).map(Self::Scan)
@@ -362,6 +379,24 @@ impl<'a> PeerRequest<'a> {
             },
         }
     }
+}
+
+fn encode_flush(database: Option<Database>, version: Version, is_committed: bool, out: &mut Vec<u8>) {
+    reply::array(out, 2 + 2 * usize::from(database.is_some()) + usize::from(is_committed));
+    reply::bulk(out, b"RFLUSH");
+    bulk_version(version, out);
+    if let Some(database) = database {
+        reply::bulk(out, b"DB");
+        bulk_number(database.number().into(), out);
+    }
+    if is_committed {
+        reply::bulk(out, COMMITTED);
+    }
+}
+
+fn parse_database(word: &[u8]) -> Result<Database, ParseError> {
+    let database = parse_number(word).and_then(|number| Database::new(number.try_into().ok()?));
+    database.ok_or_else(|| wrong_argument("database", word))
 }
 
 fn encode_keys(slot: Slot, from: u32, out: &mut Vec<u8>) {

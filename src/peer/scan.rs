@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::request::PeerRequest;
 use super::wire::{ParseError, bulk_number, bulk_version, parse_number, parse_position, parse_slot, wrong_argument};
 use crate::codec::reply;
+use crate::flush::MarkerSet;
 use crate::ring::{NodeNumber, SLOT_COUNT, ScanPosition, Slot};
 use crate::version::{VERSION_TEXT_BYTES, Version};
 
@@ -52,12 +53,12 @@ pub struct ScanStop {
     pub resume: Option<PeerTableCursor>,
 }
 
-/// The reply: an array of `SCAN`, the newest flush marker, where the reply stops or `-`, then the key and the version
+/// The reply: an array of `SCAN`, the flush markers, where the reply stops or `-`, then the key and the version
 /// of each record, with the word `gone` after the version of a tombstone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerScanReply {
-    /// The newest flush marker that the receiver knows. Older records are gone, even where a node has missed the flush.
-    pub flush_marker: Version,
+    /// The flush markers that the receiver has applied. What they cover is gone, even where a node has missed a flush.
+    pub flush_markers: MarkerSet,
     /// Where the reply stops; `None` if no slot is left.
     pub stop: Option<ScanStop>,
     /// The keys in the order of their positions.
@@ -114,7 +115,7 @@ impl PeerScanReply {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         reply::array(out, 2 * self.keys.len() + 3);
         reply::bulk(out, SCAN);
-        bulk_version(self.flush_marker, out);
+        reply::bulk(out, &self.flush_markers.to_text());
         match self.stop {
             None => reply::bulk(out, NO_STOP),
             Some(stop) => reply::bulk(out, stop.to_text().as_bytes()),
@@ -131,7 +132,7 @@ impl PeerScanReply {
 
     /// Reads the elements after the first one.
     pub(super) fn parse(parts: &[Bytes]) -> Option<Self> {
-        let [flush_marker, stop, keys @ ..] = parts else { return None };
+        let [flush_markers, stop, keys @ ..] = parts else { return None };
         let stop = if stop == NO_STOP { None } else { Some(ScanStop::parse(stop)?) };
         let (pairs, []) = keys.as_chunks::<2>() else { return None };
         let key = |[key, details]: &[Bytes; 2]| {
@@ -141,7 +142,7 @@ impl PeerScanReply {
             Some(ScannedKey { key: key.clone(), version, is_gone })
         };
         let keys = pairs.iter().map(key).collect::<Option<_>>()?;
-        Some(Self { flush_marker: Version::parse(flush_marker)?, stop, keys })
+        Some(Self { flush_markers: MarkerSet::parse(flush_markers)?, stop, keys })
     }
 }
 
@@ -262,7 +263,7 @@ mod tests {
         ) -> PeerScanReply {
             let key = |(key, version, is_gone)| ScannedKey { key: Bytes::from(key), version, is_gone };
             let stop = stop.map(|(position, resume)| ScanStop { position, resume });
-            PeerScanReply { flush_marker, stop, keys: keys.into_iter().map(key).collect() }
+            PeerScanReply { flush_markers: flush_marker.into(), stop, keys: keys.into_iter().map(key).collect() }
         }
     }
 

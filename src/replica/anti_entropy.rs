@@ -249,7 +249,7 @@ impl AntiEntropy {
         }
         let digests = |(&scope, reply)| match reply {
             PeerReply::Digests { flush_markers, digests } => {
-                self.replica.apply_missed_flushes(flush_markers, self.replica.wall.now());
+                self.replica.apply_missed_flushes(&flush_markers, self.replica.wall.now());
                 (digests.len() == self.digest_count(node, scope)).then_some(digests)
             }
             _ => None,

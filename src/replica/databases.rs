@@ -41,6 +41,7 @@ impl Replica {
     pub(super) fn features_in_use(&self) -> impl Iterator<Item = Feature> {
         let counts = self.store.counts();
         let databases = (counts.live_keys > counts.live_keys_by_database[0]).then_some(Feature::Databases);
-        (counts.collections > 0).then_some(Feature::Collections).into_iter().chain(databases)
+        let flushes = self.store.has_database_markers().then_some(Feature::DatabaseFlushes);
+        (counts.collections > 0).then_some(Feature::Collections).into_iter().chain(databases).chain(flushes)
     }
 }

@@ -1,4 +1,4 @@
-//! A replica's part in FLUSHALL: applies flush markers, and catches up on those that it has missed.
+//! A replica's part in FLUSHALL and FLUSHDB: applies flush markers, and catches up on those that it has missed.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::clock::ClockDrift;
 use crate::config::ClusterConfig;
-use crate::flush::FlushMarkers;
+use crate::flush::{FlushMarker, FlushMarkers};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::PeerReply;
 use crate::ring::NodeNumber;
@@ -126,9 +126,19 @@ impl Replica {
         }
     }
 
+    pub(super) fn serve_flush(
+        &self,
+        from: NodeNumber,
+        marker: FlushMarker,
+        is_committed: bool,
+        now: UnixMs,
+    ) -> PeerReply {
+        if is_committed { self.flush_committed(marker, now) } else { self.flush(from, marker, now) }
+    }
+
     /// Applies the flush marker of the coordinator `from`, except in slots where a larger ballot was promised to an
     /// update.
-    pub(crate) fn flush(&self, from: NodeNumber, marker: Version, now: UnixMs) -> PeerReply {
+    pub(crate) fn flush(&self, from: NodeNumber, marker: FlushMarker, now: UnixMs) -> PeerReply {
         let applied = self.apply_started_flush(marker, now);
         self.promise_pauses.end(from);
         match applied {
@@ -140,7 +150,7 @@ impl Replica {
     }
 
     /// Applies a committed flush marker, whatever was promised.
-    pub(crate) fn flush_committed(&self, marker: Version, now: UnixMs) -> PeerReply {
+    pub(crate) fn flush_committed(&self, marker: FlushMarker, now: UnixMs) -> PeerReply {
         match self.apply_committed_flush(marker, now) {
             Ok(()) => PeerReply::Ok,
             Err(drift) => PeerReply::Drift(drift.to_string()),
@@ -148,17 +158,18 @@ impl Replica {
     }
 
     /// Applies the flush markers that this node has missed.
-    pub(super) fn apply_missed_flushes(&self, theirs: FlushMarkers, now: UnixMs) {
+    pub(super) fn apply_missed_flushes(&self, theirs: &FlushMarkers, now: UnixMs) {
         let ours = self.store.flush_markers();
-        let mut result = Ok(());
-        if theirs.committed > ours.committed {
-            result = self.apply_committed_flush(theirs.committed, now);
-        }
-        if theirs.started > ours.started.max(theirs.committed) && result.is_ok() {
-            result = self.apply_started_flush(theirs.started, now).map(drop);
-        }
+        let mut committed = theirs.committed.iter().filter(|&marker| !ours.committed.includes(marker));
+        let mut started = theirs
+            .started
+            .iter()
+            .filter(|&marker| !ours.started.includes(marker) && !theirs.committed.includes(marker));
+        let result = committed
+            .try_for_each(|marker| self.apply_committed_flush(marker, now))
+            .and_then(|()| started.try_for_each(|marker| self.apply_started_flush(marker, now).map(drop)));
         if let Err(drift) = result {
-            tracing::warn!(%drift, "cannot catch up on a FLUSHALL");
+            tracing::warn!(%drift, "cannot catch up on a flush");
         }
     }
 
@@ -175,28 +186,29 @@ impl Replica {
     }
 
     /// Returns the time of a ballot because of which some slots do not take the marker, if any.
-    fn apply_started_flush(&self, marker: Version, now: UnixMs) -> Result<Option<Hlc>, ClockDrift> {
-        self.clock.check(marker.hlc(), now)?;
+    fn apply_started_flush(&self, marker: FlushMarker, now: UnixMs) -> Result<Option<Hlc>, ClockDrift> {
+        self.clock.check(marker.version.hlc(), now)?;
         let FlushResult { dropped, conflicting_ballot } = self.store.flush(marker);
         self.finish_flush(marker, dropped, conflicting_ballot.is_none(), now)?;
         Ok(conflicting_ballot)
     }
 
-    fn apply_committed_flush(&self, marker: Version, now: UnixMs) -> Result<(), ClockDrift> {
-        self.clock.check(marker.hlc(), now)?;
+    fn apply_committed_flush(&self, marker: FlushMarker, now: UnixMs) -> Result<(), ClockDrift> {
+        self.clock.check(marker.version.hlc(), now)?;
         let dropped = self.store.flush_committed(marker);
         self.finish_flush(marker, dropped, true, now)
     }
 
     fn finish_flush(
         &self,
-        marker: Version,
+        marker: FlushMarker,
         dropped: DroppedRecords,
         is_complete: bool,
         now: UnixMs,
     ) -> Result<(), ClockDrift> {
-        if is_complete {
-            self.hints.drop_older_than(marker);
+        // Hints of a flushed database are sent all the same, and refused.
+        if is_complete && marker.database.is_none() {
+            self.hints.drop_older_than(marker.version);
         }
         // Freeing millions of records takes long: requests must not wait for it.
         match tokio::runtime::Handle::try_current() {
@@ -205,7 +217,7 @@ impl Replica {
             }
             Ok(_) | Err(_) => drop(dropped),
         }
-        self.clock.observe(marker.hlc(), now)
+        self.clock.observe(marker.version.hlc(), now)
     }
 }
 

@@ -45,6 +45,7 @@ use tokio::sync::Notify;
 use crate::clock::HybridClock;
 use crate::config::ClusterConfig;
 use crate::disk::Disk;
+use crate::flush::FlushMarker;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{
     BatchedWrite, Capabilities, Format, ListedRecord, PayloadRef, PeerReply, PeerRequest, SyncState, Watermark,
@@ -350,8 +351,13 @@ impl Replica {
             PeerRequest::Clock | PeerRequest::MaxPromise => PeerReply::Integer(self.clock.last().0).encode(out),
             PeerRequest::Heartbeat => PeerReply::Integer(self.clocks.system_now().0).encode(out),
             PeerRequest::PausePromises => self.pause_promises_for_peer(from, now).encode(out),
-            PeerRequest::Flush { version, is_committed: false } => self.flush(from, version, now).encode(out),
-            PeerRequest::Flush { version, is_committed: true } => self.flush_committed(version, now).encode(out),
+            PeerRequest::Flush { version, is_committed } => {
+                self.serve_flush(from, version.into(), is_committed, now).encode(out);
+            }
+            PeerRequest::FlushDatabase { database, version, is_committed } => {
+                self.serve_flush(from, FlushMarker { database: Some(database), version }, is_committed, now)
+                    .encode(out);
+            }
             PeerRequest::Update(request) => self.serve_update(from, request, &[], now, out),
             PeerRequest::Transaction(request) => self.serve_transaction(request, &[], now).encode(out),
         }

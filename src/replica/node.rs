@@ -54,7 +54,7 @@ impl LocalNode for Replica {
             self.peers[peer.as_usize()].latest_incarnation.fetch_max(theirs.incarnation.get(), Ordering::AcqRel);
         self.record_capabilities(peer, HandshakeMessage::Hello, theirs.incarnation, theirs.capabilities);
         self.update_max_drift();
-        self.apply_missed_flushes(theirs.flush_markers, now);
+        self.apply_missed_flushes(&theirs.flush_markers, now);
         if theirs.incarnation.get() >= remembered {
             self.set_peer_sync_state(peer, theirs.sync_state);
         }
@@ -104,7 +104,7 @@ impl LocalNode for Replica {
         if let Err(drift) = self.clock.observe(hello_reply.clock, now) {
             tracing::warn!(peer = %hello_reply.node, %drift, "the peer's clock is too far ahead; its writes are refused");
         }
-        self.apply_missed_flushes(hello_reply.flush_markers, now);
+        self.apply_missed_flushes(&hello_reply.flush_markers, now);
         self.set_peer_sync_state(peer, hello_reply.sync_state);
         Ok(())
     }

@@ -20,8 +20,8 @@ impl Replica {
     /// They count as read.
     pub(crate) fn scan(&self, request: &PeerScanRequest, now: UnixMs) -> PeerReply {
         let share = self.share(&request.nodes);
-        let flush_marker = self.store.flush_marker();
-        let mut reply = PeerScanReply { flush_marker, stop: None, keys: Vec::new() };
+        let flush_markers = self.store.applied_markers();
+        let mut reply = PeerScanReply { flush_markers, stop: None, keys: Vec::new() };
         let (mut left, mut bytes) = (RECORDS_PER_CALL, 0);
         let first = request.from.slot();
         for slot in (first.number()..request.end_slot).filter_map(Slot::new).filter(|&slot| share(slot)) {
@@ -85,8 +85,12 @@ impl Replica {
     pub(super) fn random_key_for_peer(&self, random: [u64; 2], nodes: &[NodeNumber], now: UnixMs) -> PeerReply {
         let key = self.random_key(random, nodes, now);
         let to_scanned_key = |key| ScannedKey { key, version: Version::default(), is_gone: false };
-        let flush_marker = self.store.flush_marker();
-        PeerReply::Scan(PeerScanReply { flush_marker, stop: None, keys: key.into_iter().map(to_scanned_key).collect() })
+        let flush_markers = self.store.applied_markers();
+        PeerReply::Scan(PeerScanReply {
+            flush_markers,
+            stop: None,
+            keys: key.into_iter().map(to_scanned_key).collect(),
+        })
     }
 
     /// Whether this node is among the first N-W+1 of a slot's replicas that are in `nodes`.

@@ -22,10 +22,10 @@ use crate::version::{Base, Version};
 impl SlotTable {
     /// Whether a key whose newest record is this one holds `base`. A value that has expired only by the proposer's
     /// clock is another one.
-    fn shows(&self, newest: Option<&Record>, base: Base, now: UnixMs) -> bool {
+    fn shows(&self, key: &[u8], newest: Option<&Record>, base: Base, now: UnixMs) -> bool {
         match newest {
             Some(record) => record.version() == base.version && (base.is_live || !record.is_live(now)),
-            None => self.flush_marker() == base.version && !base.is_live,
+            None => self.flush_marker(key) == base.version && !base.is_live,
         }
     }
 }
@@ -37,14 +37,17 @@ impl LocalKvStore {
         let table = self.slots[slot.as_usize()].lock();
         let newest = table.newest(self.hashed(key));
         let live = newest.filter(|record| record.is_live(now)).cloned();
-        (Base { version: newest.map_or_else(|| table.flush_marker(), Record::version), is_live: live.is_some() }, live)
+        (
+            Base { version: newest.map_or_else(|| table.flush_marker(key), Record::version), is_live: live.is_some() },
+            live,
+        )
     }
 
     /// Whether a key holds `base` and is in no undecided transaction. Then its record counts as read.
     pub(crate) fn confirm_base(&self, slot: Slot, key: &[u8], base: Base, now: UnixMs) -> bool {
         let (key, table) = (self.hashed(key), self.slots[slot.as_usize()].lock());
-        let is_confirmed =
-            table.shows(table.newest(key), base, now) && self.intents.conflict(key.hash, Version::default()).is_none();
+        let is_confirmed = table.shows(key.bytes, table.newest(key), base, now)
+            && self.intents.conflict(key.hash, Version::default()).is_none();
         if is_confirmed {
             table.look_up(key, now);
         }
@@ -55,7 +58,7 @@ impl LocalKvStore {
     /// [`Self::commit_reserved`] or [`Self::release`] has to follow.
     pub(crate) fn reserve(&self, slot: Slot, key: &[u8], base: Base, ballot: Version, now: UnixMs) -> bool {
         let (key, table) = (self.hashed(key), self.slots[slot.as_usize()].lock());
-        let is_free = table.shows(table.newest(key), base, now) && self.is_free_for(ballot, slot, key, now);
+        let is_free = table.shows(key.bytes, table.newest(key), base, now) && self.is_free_for(ballot, slot, key, now);
         if is_free {
             table.count_update(key, now);
             self.promises.raise_max_promised(slot, ballot);
@@ -71,7 +74,7 @@ impl LocalKvStore {
         let record =
             build_record(write.key, write.value, write.expires_at, now, |content| Record::committed(content, ballot));
         let is_stored = self.change(write.slot, now, |table, context| {
-            if base.is_live && (base.version..ballot).contains(&table.flush_marker()) {
+            if base.is_live && (base.version..ballot).contains(&table.flush_marker(key.bytes)) {
                 return false;
             }
             table.copy(key, record, CopyOrigin::Sent, context);
@@ -103,7 +106,7 @@ impl LocalKvStore {
             table.count_update(key, now);
             self.promises.end_superseded(key.hash, ballot, now);
             let newest = table.newest(key);
-            let is_acceptable = (table.shows(newest, base, now) || is_on(Mutation::AnyBaseIsAccepted))
+            let is_acceptable = (table.shows(key.bytes, newest, base, now) || is_on(Mutation::AnyBaseIsAccepted))
                 && (self.is_free_for(ballot, slot, key, now) || is_on(Mutation::OneRoundIgnoresPromises))
                 && !table.pending.is_aborted(key.hash, ballot, context);
             let replace = |below: Version, newest: Option<&Record>| {

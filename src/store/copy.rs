@@ -33,7 +33,7 @@ impl SlotTable {
         context: &SlotContext<'_>,
     ) -> CopyResult {
         self.pending.remove_abort_marker(key.hash, record.version());
-        let (mut record, flush_marker) = (Some(record), self.flush_marker());
+        let (mut record, flush_marker) = (Some(record), self.flush_marker(key.bytes));
         self.put(key, context, |newest_version, newest| {
             let is_fetched = newest.is_none() && origin != CopyOrigin::Sent;
             let refused = if is_fetched { flush_marker } else { newest_version };
@@ -48,7 +48,7 @@ impl SlotTable {
     /// Whether a copy of `version` would add anything.
     pub(super) fn needs_copy(&self, key: HashedKey<'_>, version: Version, context: &SlotContext<'_>) -> bool {
         match self.newest(key) {
-            _ if version <= self.flush_marker() => false,
+            _ if version <= self.flush_marker(key.bytes) => false,
             None => true,
             Some(newest) if newest.version() < version => true,
             Some(newest) if newest.is_observed() => false,
@@ -77,16 +77,16 @@ impl SlotTable {
     fn copy_older(&mut self, key: HashedKey<'_>, record: Record, context: &SlotContext<'_>) -> CopyResult {
         let version = record.version();
         let newest = self.newest(key);
-        if version == self.flush_marker() && newest.is_none() {
+        if version == self.flush_marker(key.bytes) && newest.is_none() {
             return CopyResult::Newest;
         }
-        let Some(newest) = newest.filter(|_| version > self.flush_marker()) else {
+        let Some(newest) = newest.filter(|_| version > self.flush_marker(key.bytes)) else {
             // This tombstone was deleted here, or might have been: all that it supersedes is refused without it.
-            let is_known = version > self.flush_marker() && record.is_tombstone();
+            let is_known = version > self.flush_marker(key.bytes) && record.is_tombstone();
             return if is_known {
                 CopyResult::Newest
             } else {
-                CopyResult::Older(self.gc_version().max(self.flush_marker()))
+                CopyResult::Older(self.gc_version().max(self.flush_marker(key.bytes)))
             };
         };
         let newer = newest.version();

@@ -1,9 +1,10 @@
-//! Entries: what the log and the snapshots consist of, and their bytes in format 1.
+//! Entries: what the log and the snapshots consist of, and their bytes.
 //!
 //! Every later release reads these bytes, so they never change. An entry is a tag and its fields. Fixed numbers are
 //! little endian, lengths are LEB128, and a version is its clock reading and its writer ID, eight bytes each.
 
-use crate::flush::FlushMarkers;
+use crate::database::Database;
+use crate::flush::{FlushMarker, FlushMarkers, MarkerSet};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::value::wire::{Reader, put_bytes, put_number};
@@ -21,6 +22,8 @@ const DISCARDED: u8 = 9;
 const COLLECTED: u8 = 10;
 const POSITION: u8 = 11;
 const END: u8 = 12;
+/// Since format 3: as `FLUSHED`, with markers of databases.
+const DATABASES_FLUSHED: u8 = 13;
 /// Added to the tag of a record that has an expiry.
 const EXPIRES: u8 = 0x80;
 
@@ -70,9 +73,15 @@ impl<'a> Entry<'a> {
                 out.push(REMOVED);
                 put_bytes(out, key);
             }
-            Self::Flushed(FlushMarkers { started, committed }) => {
-                put_head(FLUSHED, started, out);
-                put_version(committed, out);
+            Self::Flushed(FlushMarkers { ref started, ref committed }) => {
+                if started.has_databases() || committed.has_databases() {
+                    out.push(DATABASES_FLUSHED);
+                    put_markers(started, out);
+                    put_markers(committed, out);
+                } else {
+                    put_head(FLUSHED, started.of_all(), out);
+                    put_version(committed.of_all(), out);
+                }
             }
             Self::Intent { ballot, settles, ref keys } => {
                 put_head(INTENT, ballot, out);
@@ -112,7 +121,13 @@ impl<'a> Entry<'a> {
         let [tag] = take(input)?;
         Some(match tag {
             REMOVED => Self::Removed { key: take_bytes(input)? },
-            FLUSHED => Self::Flushed(FlushMarkers { started: take_version(input)?, committed: take_version(input)? }),
+            FLUSHED => Self::Flushed(FlushMarkers {
+                started: take_version(input)?.into(),
+                committed: take_version(input)?.into(),
+            }),
+            DATABASES_FLUSHED => {
+                Self::Flushed(FlushMarkers { started: take_markers(input)?, committed: take_markers(input)? })
+            }
             INTENT => Self::Intent {
                 ballot: take_version(input)?,
                 settles: take(input)? != [0],
@@ -189,6 +204,25 @@ fn take_word(input: &mut &[u8]) -> Option<u64> {
     take(input).map(u64::from_le_bytes)
 }
 
+/// The marker of all keys, the number of databases with one of their own, and the number and marker of each.
+fn put_markers(markers: &MarkerSet, out: &mut Vec<u8>) {
+    let databases = || markers.iter().filter_map(|marker| Some((marker.database?, marker.version)));
+    put_version(markers.of_all(), out);
+    put_number(out, databases().count());
+    for (database, version) in databases() {
+        put_head(database.number(), version, out);
+    }
+}
+
+fn take_markers(input: &mut &[u8]) -> Option<MarkerSet> {
+    let mut markers = MarkerSet::from(take_version(input)?);
+    for _ in 0..take_length(input)? {
+        let [number] = take(input)?;
+        markers.insert(FlushMarker { database: Some(Database::new(number)?), version: take_version(input)? });
+    }
+    Some(markers)
+}
+
 fn take_slot(input: &mut &[u8]) -> Option<Slot> {
     Slot::new(u16::from_le_bytes(take(input)?))
 }
@@ -224,7 +258,12 @@ mod tests {
             record(Some(UnixMs(5)), Body::Delta { base: Version::default(), delta: b"d" }),
             record(None, Body::Tombstone),
             Entry::Removed { key: b"" },
-            Entry::Flushed(FlushMarkers { started: version, committed: Version::default() }),
+            Entry::Flushed(FlushMarkers { started: version.into(), committed: MarkerSet::default() }),
+            Entry::Flushed(FlushMarkers {
+                started: MarkerSet::parse(format!("{} 0:{version} 15:{version}", Version::default()).as_bytes())
+                    .unwrap(),
+                committed: MarkerSet::default(),
+            }),
             Entry::Intent { ballot: version, settles: true, keys: vec![b"a", b"bc"] },
             Entry::Resolved { ballot: version, has_settled: false },
             Entry::Discarded { slot: Slot::of_key(b"a"), up_to: version },

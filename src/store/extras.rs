@@ -6,14 +6,15 @@ use super::eviction::SlotUsage;
 use super::frequency::FrequencySketch;
 use super::record::Record;
 use crate::database::Database;
+use crate::flush::MarkerSet;
 use crate::prefetch::prefetch;
 use crate::version::Version;
 
 /// Versions up to which a slot refuses records.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub(super) struct MinVersions {
-    /// Everything up to this version is deleted and refused.
-    pub(super) flush_marker: Version,
+    /// Everything up to these is deleted and refused.
+    pub(super) flush_markers: MarkerSet,
     /// The newest tombstone that was deleted as obsolete.
     pub(super) gc_version: Version,
 }
@@ -25,6 +26,8 @@ pub(super) struct ExtraCounts {
     pub(super) collections: u32,
     /// By the number of the database; 0 for the default one, which has all other keys.
     pub(super) keys: [u32; Database::NUMBERS],
+    /// A bit for each other database that may have a record here, live or not.
+    pub(super) databases: u32,
 }
 
 /// Nothing, until a slot is flushed, loses a tombstone, or gets a collection or a key of another database, or
@@ -44,8 +47,9 @@ struct Fields {
 }
 
 impl Extras {
-    pub(super) fn min_versions(&self) -> MinVersions {
-        self.0.as_ref().map(|extras| extras.min_versions).unwrap_or_default()
+    #[inline]
+    pub(super) fn min_versions(&self) -> Option<&MinVersions> {
+        self.0.as_ref().map(|extras| &extras.min_versions)
     }
 
     pub(super) fn min_versions_mut(&mut self) -> &mut MinVersions {
@@ -63,6 +67,11 @@ impl Extras {
             prefetch(std::ptr::from_ref(&extras.usage).cast());
             prefetch(std::ptr::from_ref(&extras.counts.collections).cast());
         }
+    }
+
+    /// Notes that no record of a database is left.
+    pub(super) fn forget_database(&mut self, database: Database) {
+        self.0.get_or_insert_default().counts.databases &= !(1 << database.number());
     }
 
     pub(super) fn reset_counts(&mut self) {
@@ -96,10 +105,14 @@ impl Extras {
     /// Counts a record that comes (1) or goes (-1), if it has a value. Returns whether it has.
     #[inline(never)]
     pub(super) fn count(&mut self, record: &Record, change: i32) -> bool {
+        let database = Database::of(record.key());
+        if database != Database::DEFAULT {
+            self.0.get_or_insert_default().counts.databases |= 1 << database.number();
+        }
         if record.is_tombstone() {
             return false;
         }
-        let (counts, database) = (&mut self.0.get_or_insert_default().counts, Database::of(record.key()));
+        let counts = &mut self.0.get_or_insert_default().counts;
         if record.is_collection() {
             counts.collections = counts.collections.strict_add_signed(change);
         }

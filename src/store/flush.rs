@@ -1,4 +1,4 @@
-//! FLUSHALL, slot by slot, while requests continue.
+//! FLUSHALL and FLUSHDB, slot by slot, while requests continue.
 //!
 //! A slot applies the newest committed flush marker, and a newer one that has only started if no larger ballot was ever
 //! promised in the slot.
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::LocalKvStore;
 use super::entry::Entry;
 use super::slot_table::{DroppedRecords, SlotTable};
-use crate::flush::FlushMarkers;
+use crate::flush::{FlushMarker, FlushMarkers, MarkerSet};
 use crate::mutation::{Mutation, is_on};
 use crate::pubsub::KeyEvent;
 use crate::ring::Slot;
@@ -28,15 +28,15 @@ pub(super) struct FlushTracker {
     next_slot: AtomicUsize,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct FlushState {
     markers: FlushMarkers,
-    /// The newest marker that all slots have applied.
-    complete: Version,
+    /// The markers that all slots have applied.
+    complete: MarkerSet,
 }
 
 /// The result of a flush.
-#[must_use = "dropping the debris here and now frees all the memory on this thread"]
+#[must_use = "dropping the records here and now frees all the memory on this thread"]
 pub struct FlushResult {
     /// The records that were removed.
     pub dropped: DroppedRecords,
@@ -45,44 +45,59 @@ pub struct FlushResult {
 }
 
 impl LocalKvStore {
-    /// Removes all records up to a flush marker, committed or not, and refuses such versions from now on, except in
-    /// slots where a larger ballot was promised. When this returns, no other slot has anything older.
-    pub fn flush(&self, marker: Version) -> FlushResult {
-        self.flush_slots(marker, false)
+    /// Removes the records that a flush marker covers, committed or not, and refuses such versions from now on, except in
+    /// slots where a larger ballot was promised. When this returns, no other slot has any of them.
+    pub fn flush(&self, marker: impl Into<FlushMarker>) -> FlushResult {
+        self.flush_slots(marker.into(), false)
     }
 
     /// As [`Self::flush`], for a committed marker: all slots apply it. Returns the removed records, to be freed where
     /// no request waits.
-    pub fn flush_committed(&self, marker: Version) -> DroppedRecords {
+    pub fn flush_committed(&self, marker: FlushMarker) -> DroppedRecords {
         self.flush_slots(marker, true).dropped
     }
 
     /// The newest flush markers that this store knows.
     #[must_use]
     pub fn flush_markers(&self) -> FlushMarkers {
-        self.flushes.state.lock().markers
+        self.flushes.state.lock().markers.clone()
     }
 
-    /// The newest marker that all slots have applied, or the default version.
+    /// The markers that all slots have applied.
+    #[must_use]
+    pub fn applied_markers(&self) -> MarkerSet {
+        self.flushes.state.lock().complete.clone()
+    }
+
+    /// Whether any marker that this store tells its peers is that of a single database.
+    #[must_use]
+    pub fn has_database_markers(&self) -> bool {
+        let FlushState { markers, complete } = &*self.flushes.state.lock();
+        [&markers.started, &markers.committed, complete].into_iter().any(MarkerSet::has_databases)
+    }
+
+    /// The newest marker of all keys that all slots have applied, or the default version.
     #[must_use]
     pub fn flush_marker(&self) -> Version {
-        self.flushes.state.lock().complete
+        self.flushes.state.lock().complete.of_all()
     }
 
     /// Up to `count` keys that a flush has skipped because of promises in their slots, although other nodes may have
     /// removed them. Each call searches some of the slots, and the next one continues there.
     #[must_use]
     pub fn skipped_by_flush(&self, count: usize) -> Vec<Bytes> {
-        let FlushState { markers: FlushMarkers { started, committed }, complete } = *self.flushes.state.lock();
-        if started == complete || started == committed {
+        let FlushState { markers: FlushMarkers { started, committed }, complete } = self.flushes.state.lock().clone();
+        let unfinished: Vec<_> =
+            started.iter().filter(|&marker| !complete.includes(marker) && !committed.includes(marker)).collect();
+        if unfinished.is_empty() {
             return Vec::new();
         }
         let mut keys = Vec::new();
         let from = self.flushes.next_slot.fetch_add(SLOTS_PER_CALL, Ordering::Relaxed);
         for slot in (from..from + SLOTS_PER_CALL).map(|number| number % self.slots.len()) {
             let table = self.slots[slot].lock();
-            if table.flush_marker() < started {
-                let older = table.records.iter().filter(|record| record.version() <= started);
+            for marker in unfinished.iter().filter(|&&marker| !table.has_applied(marker)) {
+                let older = table.records.iter().filter(|record| marker.covers(record.key(), record.version()));
                 keys.extend(older.take(count - keys.len()).map(|record| Bytes::copy_from_slice(record.key())));
             }
         }
@@ -90,13 +105,12 @@ impl LocalKvStore {
     }
 
     /// Notes a marker, which no slot applies yet.
-    pub(crate) fn announce_flush(&self, marker: Version, is_committed: bool) {
+    pub(crate) fn announce_flush(&self, marker: impl Into<FlushMarker>, is_committed: bool) {
         let mut state = self.flushes.state.lock();
-        let before = state.markers;
-        state.markers.advance(marker, is_committed);
+        let is_new = state.markers.advance(marker.into(), is_committed);
         let Some(journal) = self.journal() else { return };
-        if state.markers != before {
-            journal.append(&Entry::Flushed(state.markers));
+        if is_new {
+            journal.append(&Entry::Flushed(state.markers.clone()));
         }
         // No client's reply rests on the news that a flush is committed.
         if !is_committed {
@@ -109,39 +123,50 @@ impl LocalKvStore {
         let mut dropped = DroppedRecords::default();
         let mut table = self.slots[slot.as_usize()].lock();
         let (records, live) = (table.records.len(), table.stats.live);
-        self.apply_markers(slot, &mut table, &mut dropped);
+        self.apply_markers(&self.flush_markers(), slot, &mut table, &mut dropped);
         self.observers().note_dropped(&dropped, Some(KeyEvent::EVICTED));
         (records, live - table.stats.live)
     }
 
-    fn flush_slots(&self, marker: Version, is_committed: bool) -> FlushResult {
+    fn flush_slots(&self, marker: FlushMarker, is_committed: bool) -> FlushResult {
         let mut flushed = FlushResult { dropped: DroppedRecords::default(), conflicting_ballot: None };
         self.announce_flush(marker, is_committed);
-        if self.flush_marker() >= marker {
+        let FlushState { markers, complete } = self.flushes.state.lock().clone();
+        if complete.includes(marker) {
             return flushed;
         }
         for slot in Slot::all() {
             let mut table = self.slots[slot.as_usize()].lock();
-            self.apply_markers(slot, &mut table, &mut flushed.dropped);
-            if table.flush_marker() < marker {
-                flushed.conflicting_ballot = flushed.conflicting_ballot.max(self.promises.promised_above(slot, marker));
+            self.apply_markers(&markers, slot, &mut table, &mut flushed.dropped);
+            if !table.has_applied(marker) {
+                let ballot = self.promises.promised_above(slot, marker.version);
+                flushed.conflicting_ballot = flushed.conflicting_ballot.max(ballot);
             }
         }
         self.observers().tracking.invalidate_all();
         if flushed.conflicting_ballot.is_none() {
-            let mut state = self.flushes.state.lock();
-            state.complete = state.complete.max(marker);
+            self.flushes.state.lock().complete.insert(marker);
         }
         flushed
     }
 
-    /// Applies to a slot the newest marker that it may apply.
-    fn apply_markers(&self, slot: Slot, table: &mut SlotTable, dropped: &mut DroppedRecords) {
-        let FlushMarkers { started, committed } = self.flush_markers();
-        let may_take_all =
-            self.promises.promised_above(slot, started).is_none() || is_on(Mutation::FlushIgnoresPromises);
-        let pending_before = table.pending.bytes();
-        table.flush(if may_take_all { started } else { committed }, self.max_hlcs.of(slot), &self.hash_state, dropped);
-        self.uncommitted_bytes.fetch_sub(pending_before - table.pending.bytes(), Ordering::Relaxed);
+    /// Applies to a slot the markers that it may apply.
+    fn apply_markers(&self, markers: &FlushMarkers, slot: Slot, table: &mut SlotTable, dropped: &mut DroppedRecords) {
+        markers.started.iter().for_each(|marker| self.apply_started(marker, slot, table, dropped));
+        markers.committed.iter().for_each(|marker| self.apply_marker(marker, slot, table, dropped));
+    }
+
+    fn apply_started(&self, marker: FlushMarker, slot: Slot, table: &mut SlotTable, dropped: &mut DroppedRecords) {
+        if self.promises.promised_above(slot, marker.version).is_none() || is_on(Mutation::FlushIgnoresPromises) {
+            self.apply_marker(marker, slot, table, dropped);
+        }
+    }
+
+    fn apply_marker(&self, marker: FlushMarker, slot: Slot, table: &mut SlotTable, dropped: &mut DroppedRecords) {
+        if !table.has_applied(marker) {
+            let pending_before = table.pending.bytes();
+            table.flush(marker, self.max_hlcs.of(slot), &self.hash_state, dropped);
+            self.uncommitted_bytes.fetch_sub(pending_before - table.pending.bytes(), Ordering::Relaxed);
+        }
     }
 }

@@ -9,6 +9,7 @@ use super::abort_markers::AbortMarkers;
 use super::commit::SlotContext;
 use super::record::Record;
 use super::undo::{UndoEntry, UndoLog, UndoPosition};
+use crate::flush::FlushMarker;
 use crate::mutation::{Mutation, is_on};
 use crate::prefetch::prefetch;
 use crate::version::Version;
@@ -221,10 +222,12 @@ impl PendingWrites {
     }
 
     /// Removes everything up to the flush marker, and moves the records to `freed`.
-    pub(super) fn flush(&mut self, flush_marker: Version, freed: &mut Vec<Record>) {
+    pub(super) fn flush(&mut self, marker: FlushMarker, freed: &mut Vec<Record>) {
         if let Some(lists) = &mut self.0 {
-            lists.undo_log.flush(flush_marker, freed);
-            lists.abort_markers.flush(flush_marker);
+            lists.undo_log.flush(marker, freed);
+            if marker.database.is_none() {
+                lists.abort_markers.flush(marker.version);
+            }
         }
     }
 

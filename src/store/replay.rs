@@ -43,8 +43,8 @@ impl<'a> Replay<'a> {
             Entry::Record { key, version, expires_at, body } => self.apply_record(key, version, expires_at, body)?,
             Entry::Removed { key } => self.replace(key, None),
             Entry::Flushed(FlushMarkers { started, committed }) => {
-                self.flush_markers.advance(started, false);
-                self.flush_markers.advance(committed, true);
+                self.flush_markers.started.extend(started.iter());
+                self.flush_markers.committed.extend(committed.iter());
             }
             Entry::Intent { ballot, settles, keys } => {
                 self.newest = self.newest.max(ballot);
@@ -108,10 +108,10 @@ impl<'a> Replay<'a> {
 
     /// Completes the store. Returns the largest version that it has seen.
     pub(crate) fn finish(self) -> Version {
-        drop(self.store.flush_committed(self.flush_markers.committed));
-        drop(self.store.flush(self.flush_markers.started));
+        self.flush_markers.committed.iter().for_each(|marker| drop(self.store.flush_committed(marker)));
+        self.flush_markers.started.iter().for_each(|marker| drop(self.store.flush(marker)));
         self.store.commit_rules.commit_locally(self.newest);
-        self.newest.max(self.flush_markers.started)
+        self.newest.max(self.flush_markers.started.newest())
     }
 }
 

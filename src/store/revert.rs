@@ -37,7 +37,7 @@ impl SlotTable {
 
     /// Whether `version` was certainly never read here, and can be kept from ever being read.
     pub(super) fn may_revert(&self, key: HashedKey<'_>, version: Version, context: &SlotContext<'_>) -> bool {
-        let min_version = self.flush_marker().max(self.gc_version());
+        let min_version = self.flush_marker(key.bytes).max(self.gc_version());
         if version <= min_version || !self.pending.can_add_abort_marker(key.hash, version, context) {
             return false;
         }

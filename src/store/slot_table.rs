@@ -6,7 +6,7 @@
 use foldhash::fast::RandomState;
 
 use super::commit::{SlotContext, hash};
-use super::extras::{Extras, MinVersions};
+use super::extras::Extras;
 use super::max_hlc::MaxHlc;
 use super::outcome::{Lookup, Prior};
 use super::pending::{NewEntry, PendingWrites};
@@ -14,6 +14,7 @@ use super::record::Record;
 use super::stats::SlotStats;
 use super::table::HashTable;
 use crate::database::Database;
+use crate::flush::FlushMarker;
 use crate::pubsub::KeyEvent;
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -21,7 +22,7 @@ use crate::version::Version;
 /// The contents of one slot.
 #[derive(Default)]
 pub(super) struct SlotTable {
-    /// The newest record of each key. Invariant: all are newer than the flush marker.
+    /// The newest record of each key. Invariant: each is newer than the flush marker of its key.
     pub(super) records: HashTable<Record>,
     pub(super) pending: PendingWrites,
     pub(super) stats: SlotStats,
@@ -40,7 +41,7 @@ impl SlotTable {
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "once per request, and the call costs a tenth of it or more")]
     pub(super) fn look_up(&self, key: HashedKey<'_>, now: UnixMs) -> Lookup<'_> {
-        let Some(record) = self.newest(key) else { return self.missing() };
+        let Some(record) = self.newest(key) else { return self.missing(key.bytes) };
         if !record.was_read() {
             if self.extras.frequencies().is_some() {
                 return self.count_read(record, now);
@@ -88,7 +89,7 @@ impl SlotTable {
 
     /// The version of a key's newest record, or the flush marker. This does not count as a read.
     pub(super) fn version_of(&self, key: HashedKey<'_>) -> Version {
-        self.newest(key).map_or(self.flush_marker(), Record::version)
+        self.newest(key).map_or_else(|| self.flush_marker(key.bytes), Record::version)
     }
 
     /// Whether a key's newest record is `version` or newer.
@@ -96,15 +97,22 @@ impl SlotTable {
         self.version_of(key) >= version
     }
 
-    /// Everything up to this version is deleted and refused.
-    pub(super) fn flush_marker(&self) -> Version {
-        self.min_versions().flush_marker
+    /// The version up to which a key is deleted and refused.
+    #[inline]
+    pub(super) fn flush_marker(&self, key: &[u8]) -> Version {
+        self.extras.min_versions().map(|versions| versions.flush_markers.of_key(key)).unwrap_or_default()
+    }
+
+    /// Whether the slot has applied this marker, or a larger one.
+    pub(super) fn has_applied(&self, marker: FlushMarker) -> bool {
+        let applied = self.extras.min_versions();
+        applied.map_or(marker.version == Version::default(), |versions| versions.flush_markers.includes(marker))
     }
 
     /// The newest tombstone that was deleted. If a key has no record, versions up to this one arrive too late to be
     /// valid, unless another replica still has them.
     pub(super) fn gc_version(&self) -> Version {
-        self.min_versions().gc_version
+        self.extras.min_versions().map(|versions| versions.gc_version).unwrap_or_default()
     }
 
     /// Notes that tombstones up to `version` were deleted.
@@ -114,12 +122,8 @@ impl SlotTable {
         }
     }
 
-    fn min_versions(&self) -> MinVersions {
-        self.extras.min_versions()
-    }
-
-    fn missing(&self) -> Lookup<'_> {
-        match self.flush_marker() {
+    fn missing(&self, key: &[u8]) -> Lookup<'_> {
+        match self.flush_marker(key) {
             version if version == Version::default() => Lookup::Missing,
             version => Lookup::Tombstone { version },
         }
@@ -154,8 +158,8 @@ impl SlotTable {
                 Some(prior)
             }
             None => {
-                let MinVersions { flush_marker, gc_version } = self.min_versions();
-                let record = make(flush_marker.max(gc_version), None)?;
+                let flush_marker = self.flush_marker(key.bytes);
+                let record = make(flush_marker.max(self.gc_version()), None)?;
                 if context.keeps(&record) {
                     context.note_change(None, &record);
                     let entry = NewEntry::of_newest(&record);
@@ -180,19 +184,31 @@ impl SlotTable {
         }
     }
 
-    /// Raises the flush marker and moves all older records to `dropped`.
+    /// Applies a flush marker, and moves the records that it covers to `dropped`.
     pub(super) fn flush(
         &mut self,
-        flush_marker: Version,
+        marker: FlushMarker,
         max_hlc: &MaxHlc,
         hash_state: &RandomState,
         dropped: &mut DroppedRecords,
     ) {
-        if flush_marker <= self.flush_marker() {
+        if self.has_applied(marker) {
             return;
         }
-        self.extras.min_versions_mut().flush_marker = flush_marker;
-        self.drop_up_to(flush_marker, max_hlc, hash_state, dropped);
+        self.extras.min_versions_mut().flush_markers.insert(marker);
+        self.pending.flush(marker, &mut dropped.records);
+        let others = self.extras.counts().databases;
+        match marker.database {
+            None => self.drop_records(marker.version, max_hlc, hash_state, dropped),
+            Some(Database::DEFAULT) if others == 0 => self.drop_records(marker.version, max_hlc, hash_state, dropped),
+            Some(database) if database == Database::DEFAULT || others & (1 << database.number()) != 0 => {
+                self.drop_covered(marker, hash_state, dropped);
+                if max_hlc.is_before(marker.version) {
+                    self.extras.forget_database(database);
+                }
+            }
+            Some(_) => {}
+        }
     }
 
     /// Moves all records up to a version to `dropped`.
@@ -203,7 +219,18 @@ impl SlotTable {
         hash_state: &RandomState,
         dropped: &mut DroppedRecords,
     ) {
-        self.pending.flush(up_to, &mut dropped.records);
+        self.pending.flush(up_to.into(), &mut dropped.records);
+        self.drop_records(up_to, max_hlc, hash_state, dropped);
+    }
+
+    /// The same for the newest records alone. Mostly that is all of them, and none has to be looked at.
+    fn drop_records(
+        &mut self,
+        up_to: Version,
+        max_hlc: &MaxHlc,
+        hash_state: &RandomState,
+        dropped: &mut DroppedRecords,
+    ) {
         let are_all_older = || self.records.iter().all(|record| record.version() <= up_to);
         debug_assert!(!max_hlc.is_before(up_to) || are_all_older(), "a newer record was not noted");
         if max_hlc.is_before(up_to) || are_all_older() {
@@ -213,10 +240,14 @@ impl SlotTable {
             max_hlc.reset();
             return;
         }
+        self.drop_covered(up_to.into(), hash_state, dropped);
+    }
+
+    fn drop_covered(&mut self, marker: FlushMarker, hash_state: &RandomState, dropped: &mut DroppedRecords) {
         let stats = &mut self.stats;
         self.records.extract(
             |record| hash(hash_state, record.key()),
-            |record| record.version() <= up_to,
+            |record| marker.covers(record.key(), record.version()),
             |record| {
                 stats.remove(&record, record.version(), &mut self.extras);
                 dropped.records.push(record);

@@ -19,6 +19,7 @@ use std::collections::VecDeque;
 
 use super::commit::SlotContext;
 use super::record::Record;
+use crate::flush::FlushMarker;
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -175,10 +176,11 @@ impl UndoLog {
     /// Moves all records up to the flush marker to `freed`. The entries stay until they are due: a copy may have come
     /// before the write itself, and a `STALE` reply to a write that was already read would make its coordinator write
     /// it a second time, after the flush.
-    pub(super) fn flush(&mut self, flush_marker: Version, freed: &mut Vec<Record>) {
+    pub(super) fn flush(&mut self, marker: FlushMarker, freed: &mut Vec<Record>) {
         for entry in &mut self.entries {
-            freed.extend(entry.undo.take_if(|below| below.version() <= flush_marker));
-            entry.committed |= entry.version <= flush_marker;
+            freed.extend(entry.undo.take_if(|below| marker.covers(below.key(), below.version())));
+            // An entry does not know its database. That of a flushed record cannot be reverted, and is removed when it is due.
+            entry.committed |= marker.database.is_none() && entry.version <= marker.version;
         }
         self.bytes = self.entries.iter().map(|entry| entry_bytes(entry.undo.as_ref())).sum();
     }

@@ -174,7 +174,7 @@ impl SlotTable {
         is_delete: bool,
         context: &SlotContext<'_>,
     ) -> Option<Prior> {
-        let Some(newest) = self.newest(key).filter(|_| version > self.flush_marker()) else {
+        let Some(newest) = self.newest(key).filter(|_| version > self.flush_marker(key.bytes)) else {
             // The write was here before the flush.
             let entry = self.pending.entry(key.hash, version);
             return entry.filter(|entry| entry.was_newest).map(|_| Prior::default());
@@ -186,7 +186,7 @@ impl SlotTable {
     /// Refuses a late write for good, so the newer record must stay: it counts as read.
     #[cold]
     fn refuse(&self, key: HashedKey<'_>, version: Version) -> WriteResult {
-        if let Some(newer) = self.newest(key).filter(|_| version > self.flush_marker()) {
+        if let Some(newer) = self.newest(key).filter(|_| version > self.flush_marker(key.bytes)) {
             newer.mark_observed();
         }
         WriteResult::Stale(self.superseding_version(key))
@@ -195,7 +195,7 @@ impl SlotTable {
     /// The version that a refused write must exceed to be above all that is here, even if it was refused for an older
     /// flush.
     pub(super) fn superseding_version(&self, key: HashedKey<'_>) -> Version {
-        let min_version = self.flush_marker().max(self.gc_version());
+        let min_version = self.flush_marker(key.bytes).max(self.gc_version());
         self.newest(key).map_or(min_version, Record::version)
     }
 

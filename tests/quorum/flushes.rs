@@ -1,10 +1,11 @@
-//! FLUSHALL, also while some nodes are out of reach.
+//! FLUSHALL and FLUSHDB, also while some nodes are out of reach.
 
 use ringkv::peer::Payload;
 use ringkv::peer::{OmittedValues, UpdateRequest};
 use ringkv::version::Hlc;
 
 use super::*;
+use crate::support::cluster::{in_database, read};
 
 /// Node 2 is cut off during a FLUSHALL. No older key may come back with it, not even in the first read.
 #[tokio::test(start_paused = true)]
@@ -266,4 +267,46 @@ async fn updates_outlast_a_flush_that_waits_for_a_node_that_hangs() {
     let (flushed, counted) = tokio::join!(cluster.flush(0), counting);
 
     assert!(matches!(counted, ClientReply::Value(_)), "{counted:?} beside {flushed:?}");
+}
+
+/// Node 2 misses the FLUSHDB, and node 0 has hints for it from before.
+#[tokio::test(start_paused = true)]
+async fn a_flush_of_one_database_reaches_a_node_that_was_away_and_leaves_the_others() {
+    for flushed in [0, 1] {
+        let cluster = three().skews_ms(&[0, 0, 20_000]).start().await;
+        let set_in_all = |key| (0..3).map(|database| in_database(database, write(key, Some("v")))).collect();
+        assert!(cluster.batch(2, set_in_all("early")).await.iter().all(ClientReply::is_done));
+        cluster.isolate(2);
+        cluster.until_unlinked(2).await;
+        assert!(cluster.batch(0, set_in_all("hinted")).await.iter().all(ClientReply::is_done));
+        assert!(cluster.flush_database(1, flushed).await.is_done());
+        assert!(cluster.batch(0, set_in_all("late")).await.iter().all(ClientReply::is_done));
+        cluster.network.heal_all();
+        cluster.until_linked().await;
+        assert_eq!(cluster.single(2, in_database(flushed, read("early"))).await, ClientReply::nil());
+        cluster.until_hints_delivered(2).await;
+
+        for node in cluster.indices() {
+            for database in 0..3 {
+                let reads = ["early", "hinted", "late"].map(|key| in_database(database, read(key)));
+                let older = || if database == flushed { ClientReply::nil() } else { ClientReply::value("v") };
+                assert_eq!(cluster.batch(node, reads.into()).await, [older(), older(), ClientReply::value("v")]);
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_of_the_only_database_in_use_needs_no_marker_of_its_own() {
+    let cluster = three().start().await;
+    assert!(cluster.set(0, "k", "v").await.is_done());
+    assert!(cluster.flush_database(0, 0).await.is_done());
+    assert_eq!(cluster.get(1, "k").await, ClientReply::nil());
+    assert!(!cluster.node(1).replica().store.has_database_markers());
+
+    assert!(cluster.flush_database(0, 1).await.is_done());
+    assert!(cluster.node(1).replica().store.has_database_markers());
+    assert!(cluster.flush(0).await.is_done());
+    cluster.sleep_ms(10).await;
+    assert!(!cluster.node(1).replica().store.has_database_markers(), "FLUSHALL supersedes it");
 }

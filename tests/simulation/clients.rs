@@ -198,12 +198,18 @@ impl SimClient {
         }
     }
 
-    /// FLUSHALL: as if every key were deleted.
+    /// FLUSHALL or FLUSHDB: as if every key were deleted.
     async fn flush(&mut self, node: usize) {
         let simulation = Arc::clone(&self.simulation);
         let actions: Vec<_> = simulation.keys.iter().map(|key| (key.clone(), Action::Write(None))).collect();
         let count = actions.len();
-        let ask = async { vec![simulation.cluster.flush(node).await; count] };
+        let ask = async {
+            let flushed = match simulation.has_two_databases {
+                true => simulation.cluster.flush_database(node, 0).await,
+                false => simulation.cluster.flush(node).await,
+            };
+            vec![flushed; count]
+        };
         simulation.history.record_all((self.number, node), actions, ask).await;
     }
 

@@ -14,7 +14,7 @@ use crate::clients::SimClient;
 use crate::fault_injector::FaultInjector;
 use crate::fault_injector::eviction::despite_eviction;
 use crate::scenario::Scenario;
-use crate::support::cluster::{ClientReply, Setup, TOTAL, TRANSFER, TestCluster, index};
+use crate::support::cluster::{ClientReply, Setup, TOTAL, TRANSFER, TestCluster, in_database, index, read, write};
 use crate::support::equality;
 use crate::support::history::{Action, ClientRequest, FINAL_READER, History, RequestResult};
 use crate::support::rng::SeededRng;
@@ -36,6 +36,8 @@ pub(crate) struct Simulation {
     pub(crate) accounts: Vec<String>,
     /// Whether transfers also use WATCH and keys that they do not declare.
     pub(crate) has_watchers: bool,
+    /// Whether another database has keys, so that clients use FLUSHDB in place of FLUSHALL.
+    pub(crate) has_two_databases: bool,
     /// In every other seed of the themes of transactions, clients work on collections, too.
     pub(crate) collections: Option<Collections>,
     /// Wakes the clients when a fault has happened or is about to.
@@ -58,8 +60,10 @@ impl Simulation {
         let keys = (0..scenario.keys).map(|number| format!("k{number}")).collect();
         let accounts = (0..ACCOUNTS).map(|number| format!("account{number}")).collect();
         let cluster = Setup { disks: scenario.theme.disks, ..setup }.start().await;
+        let has_first_release = scenario.refusing().is_some() || scenario.theme.name.contains("two releases");
         let simulation = Arc::new(Self {
             collections: (scenario.theme.name.starts_with("transactions") && seed % 2 == 1).then(Collections::default),
+            has_two_databases: seed % 3 == 1 && scenario.theme.mix.flushes > 0 && !has_first_release,
             scenario,
             cluster,
             history,
@@ -72,6 +76,10 @@ impl Simulation {
         if let Some(collections) = &simulation.collections {
             collections.fill(&simulation).await;
         }
+        if simulation.has_two_databases {
+            let writes = simulation.keys.iter().map(|key| in_database(1, write(key, Some("kept")))).collect();
+            assert!(simulation.cluster.batch(0, writes).await.iter().all(ClientReply::is_done));
+        }
         simulation.run_under_faults(&mut rng).await;
         simulation.heal().await;
         simulation.check_writes().await?;
@@ -80,6 +88,7 @@ impl Simulation {
             collections.check(&simulation).await?;
         }
         simulation.check_reads().await?;
+        simulation.check_other_database().await?;
         simulation.check_history()
     }
 
@@ -208,6 +217,24 @@ impl Simulation {
         match self.history.requests().iter().find(is_failed) {
             Some(request) => Err(format!("a read fails although all is well:\n{request}")),
             None => Ok(()),
+        }
+    }
+
+    /// Checks that FLUSHDB has left the keys of the other database. With W = 1 a crash may have lost them.
+    async fn check_other_database(&self) -> Result<(), Violation> {
+        let (_, w, _) = self.scenario.quorum;
+        if !self.has_two_databases
+            || w == 1
+            || self.scenario.theme.name.starts_with("eviction")
+            || !self.cluster.converges()
+        {
+            return Ok(());
+        }
+        let reads = self.keys.iter().map(|key| in_database(1, read(key))).collect();
+        let replies = self.cluster.batch(self.cluster.running()[0], reads).await;
+        match replies.iter().all(|reply| *reply == ClientReply::value("kept")) {
+            true => Ok(()),
+            false => Err(format!("keys of another database are gone:\n{replies:?}")),
         }
     }
 

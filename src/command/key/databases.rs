@@ -1,6 +1,5 @@
 //! Databases: SELECT, MOVE, FLUSHDB and FLUSHALL.
 
-use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{Request, Requests, reply};
@@ -10,14 +9,10 @@ use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
-use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError, ScanRange};
 use crate::database::Database;
-use crate::ring::Slot;
+use crate::peer::Feature;
 
 use super::qualify::{parse_database, qualify};
-
-/// How many keys FLUSHDB looks at, and deletes at most, before other clients are served.
-const FLUSH_BATCH: usize = 1024;
 
 impl SessionState {
     /// Notes whether the names of the next requests have to be looked at one by one.
@@ -53,11 +48,14 @@ impl Context<'_> {
     }
 
     /// FLUSHDB, whose options were checked.
-    pub(crate) fn flush_database(&self) -> Flow {
-        let database = self.state.database;
-        Flow::defer(move |DeferredContext { server, batch, .. }| {
-            Box::pin(async move { delete_database(&server.store, database).await.map(|()| reply::ok(&mut batch.out)) })
-        })
+    pub(crate) fn flush_database(&self) -> Result<Flow, CommandError> {
+        let (database, replica) = (self.state.database, &self.server.store.replica);
+        if database != Database::DEFAULT || replica.all_support(Feature::Databases) {
+            replica.require(Feature::DatabaseFlushes).map_err(CommandError::text)?;
+        }
+        Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
+            Box::pin(async move { server.store.flush_database(database).await.map(|()| reply::ok(&mut batch.out)) })
+        }))
     }
 }
 
@@ -66,38 +64,6 @@ pub(crate) fn flush_all() -> Flow {
     Flow::defer(move |DeferredContext { server, batch, .. }| {
         Box::pin(async move { server.store.flush_all().await.map(|()| reply::ok(&mut batch.out)) })
     })
-}
-
-/// Deletes the keys of a database: by a flush marker if it is the only one in use, and otherwise one by one.
-async fn delete_database(store: &ConsistentHashingKvStore, database: Database) -> Result<(), QuorumError> {
-    if database == Database::DEFAULT && store.flush_only_database().await? {
-        return Ok(());
-    }
-    let delete = |key: Bytes| Operation {
-        slot: Slot::of_key(&key),
-        key,
-        kind: OperationKind::Write { value: None, expires_at: None },
-    };
-    let mut range = ScanRange::ALL;
-    loop {
-        let page = store.scan(range, FLUSH_BATCH).await?;
-        let keys: Vec<Bytes> = page.keys.into_iter().filter(|key| Database::of(key) == database).collect();
-        for keys in keys.chunks(FLUSH_BATCH) {
-            let deletes: Vec<Operation> = keys.iter().cloned().map(delete).collect();
-            for outcome in store.start(deletes, store.replica.wall.now()).wait().await {
-                if let Outcome::Failed(error) = outcome {
-                    return Err(partly_flushed(store, &error));
-                }
-            }
-        }
-        let Some(next) = page.next else { return Ok(()) };
-        range = range.from(next);
-    }
-}
-
-fn partly_flushed(store: &ConsistentHashingKvStore, error: &QuorumError) -> QuorumError {
-    let reason = Some(format!("some keys may be deleted, so repeat FLUSHDB; {error}"));
-    QuorumError::Indeterminate { acks: 0, needed: store.quorum().write, reason }
 }
 
 /// MOVE, whose database has to exist.
@@ -113,7 +79,7 @@ pub(crate) fn flush(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         return Err(CommandError::Syntax);
     }
     let is_all = context.request.arg(0).eq_ignore_ascii_case(b"flushall");
-    Ok(if is_all { flush_all() } else { context.flush_database() })
+    if is_all { Ok(flush_all()) } else { context.flush_database() }
 }
 
 /// Whether the arguments from position `first` on are ASYNC, SYNC or none.

@@ -227,7 +227,7 @@ impl Evictor {
     /// flush marker: in the handshake, or when replicas compare.
     async fn apply_horizon(&mut self) {
         let replica = Arc::clone(&self.store.replica);
-        let horizon = replica.store.flush_markers().committed;
+        let horizon = replica.store.flush_markers().committed.of_all();
         if horizon <= replica.store.flush_marker() {
             return;
         }
@@ -244,7 +244,7 @@ impl Evictor {
             replica.memory.evicted_keys.fetch_add(evicted.into(), Ordering::Relaxed);
             self.pace(records).await;
         }
-        drop(replica.flush_committed(horizon, replica.wall.now()));
+        drop(replica.flush_committed(horizon.into(), replica.wall.now()));
         self.kept_at = None;
     }
 }

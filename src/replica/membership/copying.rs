@@ -234,7 +234,7 @@ impl Copier<'_> {
         else {
             return false;
         };
-        self.replica.apply_missed_flushes(flush_markers, self.replica.wall.now());
+        self.replica.apply_missed_flushes(&flush_markers, self.replica.wall.now());
         let needs_intents = source.final_in.is_some() && next.is_none() && self.replica.membership.is_recovering();
         let has_records = !records.is_empty();
         if response.incarnation.get() != source.incarnation

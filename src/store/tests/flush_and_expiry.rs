@@ -1,6 +1,8 @@
 //! Flushes and expiry.
 
 use super::*;
+use crate::database::Database;
+use crate::flush::FlushMarker;
 use crate::store::NewValue;
 
 impl Bench {
@@ -224,4 +226,39 @@ fn what_was_deleted_or_overwritten_does_not_come_back_with_a_copy() {
     let _ = bench.store.sweep_expired(Slot::FIRST, 1000, LATER);
     copy();
     assert_eq!((bench.get("k"), bench.newest("k")), (None, Some(v(3))));
+}
+
+#[test]
+fn a_flush_of_one_database_leaves_the_records_and_reverts_of_the_others() {
+    for (flushed, other) in [(0, 1), (1, 0), (1, 2)] {
+        let (bench, [flushed, other]) = (Bench::new(), [flushed, other].map(|number| Database::new(number).unwrap()));
+        let write = |database: Database, name: &[u8], value, version| {
+            bench.store.write(bench.slot, &database.qualify(name), value, None, version, NOW)
+        };
+        let revert = |database: Database, name: &[u8], version| {
+            bench.store.revert(bench.slot, &database.qualify(name), version, NOW)
+        };
+        let newest = |database: Database, name: &[u8]| bench.store.version_of(bench.slot, &database.qualify(name));
+        for database in [flushed, other] {
+            write(database, b"deleted", None, v(1));
+            write(database, b"open", Some(b"v"), v(2));
+            write(database, b"newer", Some(b"below"), v(3));
+            write(database, b"newer", Some(b"above"), v(30));
+            assert_eq!(revert(database, b"late", v(4)), RevertResult::Confirmed);
+        }
+        drop(bench.store.flush(FlushMarker { database: Some(flushed), version: v(20) }));
+
+        let live_keys = [flushed, other].map(|database| bench.store.live_keys_in(bench.slot, database));
+        assert_eq!(live_keys, [1, 2]);
+        assert_eq!([newest(flushed, b"deleted"), newest(other, b"deleted")], [None, Some(v(1))]);
+        assert_eq!(write(flushed, b"open", Some(b"v"), v(5)), WriteResult::Stale(v(20)));
+        assert_eq!(write(other, b"late", Some(b"v"), v(4)), WriteResult::Aborted);
+        assert_eq!(write(other, b"new", Some(b"v"), v(5)), applied(Version::default(), false));
+        assert_eq!(
+            [flushed, other].map(|database| revert(database, b"open", v(2))),
+            [RevertResult::Refused, RevertResult::Confirmed]
+        );
+        assert_eq!([flushed, other].map(|database| revert(database, b"newer", v(30))), [RevertResult::Confirmed; 2]);
+        assert_eq!([newest(flushed, b"newer"), newest(other, b"newer")], [None, Some(v(3))]);
+    }
 }

@@ -19,6 +19,7 @@ use ringkv::config::{AppendFsync, ClusterConfig};
 use ringkv::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, QuorumError, UpdateCommand, run_updates,
 };
+use ringkv::database::Database;
 use ringkv::peer::{
     Capabilities, Features, InMemoryCommunicator, InMemoryNetwork, LinkOptions, LinkState, LocalNode, NodeCommunicator,
     PeerReply, PeerRequest,
@@ -251,9 +252,18 @@ impl TestCluster {
         flushed.map_or_else(ClientReply::from, |()| ClientReply::Done { existed: false })
     }
 
+    /// FLUSHDB.
+    pub(crate) async fn flush_database(&self, node: usize, database: u8) -> ClientReply {
+        let (Some(node), database) = (self.find(node), Database::new(database).unwrap()) else {
+            return ClientReply::Died;
+        };
+        let Some(flushed) = node.serve(node.store.flush_database(database)).await else { return ClientReply::Died };
+        flushed.map_or_else(ClientReply::from, |()| ClientReply::Done { existed: false })
+    }
+
     /// DBSIZE.
     pub(crate) async fn count(&self, node: usize) -> Result<u64, QuorumError> {
-        self.node(node).store.count_keys(ringkv::database::Database::DEFAULT).await
+        self.node(node).store.count_keys(Database::DEFAULT).await
     }
 
     /// The version that `node` holds of a key. Does not count as a read.
@@ -377,6 +387,11 @@ pub(crate) fn write(key: &str, value: Option<&str>) -> Operation {
 }
 
 /// An update in its words. DEL becomes the update that nodes use for it. GETDEL is proposed like DEL, but its reply tells more.
+/// The same operation in another database.
+pub(crate) fn in_database(database: u8, operation: Operation) -> Operation {
+    Operation { key: Database::new(database).unwrap().qualify(&operation.key), ..operation }
+}
+
 pub(crate) fn update(command: &str) -> UpdateCommand {
     let key = command.strip_prefix("DEL ");
     let command = key.map_or_else(|| command.to_owned(), |key| format!("PEXPIREAT {key} 0"));
