@@ -11,10 +11,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Replica;
 use super::fetch::{FetchResult, Fetcher, Purpose};
+use super::progress::{SyncMetrics, SyncProgress};
 use super::syncing_slots::{SourceState, SyncingSpan, is_in_sync};
 use crate::peer::{LinkState, NodeCommunicator, PeerMessage, PeerRequest};
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
+use crate::time::UnixMs;
 use crate::version::Incarnation;
+use std::sync::atomic::Ordering;
 
 /// Syncing replicas are asked again only every so many rounds while another replica was not fetched yet.
 const REPEAT_ROUNDS: u32 = 10;
@@ -243,5 +246,22 @@ impl CatchUpState {
         let replicas = self.replica.topology.replicas(slot);
         let place = replicas.iter().position(|&replica| replica == node);
         slot.as_usize() * replicas.len() + place.expect("the catch-up begins anew with each topology")
+    }
+}
+
+impl Replica {
+    /// The progress of this node's catch-up.
+    #[must_use]
+    pub fn sync_progress(&self) -> SyncProgress {
+        let SyncMetrics { began, ended, records, bytes } = &self.sync_metrics;
+        let ended = ended.load(Ordering::Acquire);
+        SyncProgress {
+            slots_total: self.syncing.count_at_start(),
+            slots_left: self.syncing.count(),
+            records_fetched: records.load(Ordering::Relaxed),
+            bytes_fetched: bytes.load(Ordering::Relaxed),
+            began: *began,
+            ended: (ended > 0).then_some(UnixMs(ended)),
+        }
     }
 }

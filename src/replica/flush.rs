@@ -1,98 +1,21 @@
 //! A replica's part in FLUSHALL and FLUSHDB: applies flush markers, and catches up on those that it has missed.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-
-use parking_lot::Mutex;
-
 use super::Replica;
 use bytes::Bytes;
 
 use crate::clock::ClockDrift;
-use crate::config::ClusterConfig;
 use crate::flush::{FlushMarker, FlushMarkers};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::PeerReply;
 use crate::ring::NodeNumber;
 use crate::store::{DroppedRecords, FlushResult};
-use crate::time::{LastClockStep, UnixMs};
+use crate::time::UnixMs;
 use crate::version::{Hlc, Incarnation, Version};
 
 /// Up to this many flushed records are freed within the request.
 const FREED_INLINE_MAX: usize = 1000;
-/// Flushes that can be in progress at a time. Further ones are refused.
-const PAUSES_MAX: usize = 1024;
-/// How long promises are paused if the flush marker does not arrive, in `request_timeout`s: one for the coordinator to
-/// hear from all nodes, and one for the marker.
-const PAUSE_TIMEOUTS: u32 = 2;
 /// Keys skipped by a flush that are refreshed at a time.
 const REFRESHED_AT_ONCE: usize = 256;
-
-/// A pause for each FLUSHALL that has read this node's clock, until its flush marker arrives. Meanwhile nothing is
-/// promised to updates, so that no slot has to refuse the marker.
-pub(super) struct PromisePauses {
-    pauses: Mutex<Vec<PromisePause>>,
-    /// After so many milliseconds the coordinator must be dead.
-    timeout_ms: AtomicU64,
-    last_step: LastClockStep,
-    /// The length of `pauses`, to be read without the lock.
-    count: AtomicUsize,
-}
-
-struct PromisePause {
-    /// The coordinator.
-    from: NodeNumber,
-    began: UnixMs,
-}
-
-impl PromisePauses {
-    pub(super) fn new(config: &ClusterConfig, last_step: LastClockStep) -> Self {
-        let pauses = Self { pauses: Mutex::default(), timeout_ms: 0.into(), last_step, count: 0.into() };
-        pauses.set_timeout(config);
-        pauses
-    }
-
-    pub(super) fn set_timeout(&self, config: &ClusterConfig) {
-        self.timeout_ms.store(u64::from(PAUSE_TIMEOUTS) * config.request_timeout_ms, Ordering::Relaxed);
-    }
-
-    /// Begins a pause. False if there are too many already.
-    fn begin(&self, from: NodeNumber, now: UnixMs) -> bool {
-        self.expire(now);
-        let mut pauses = self.pauses.lock();
-        let has_room = pauses.len() < PAUSES_MAX;
-        if has_room {
-            pauses.push(PromisePause { from, began: now });
-        }
-        self.count.store(pauses.len(), Ordering::SeqCst);
-        has_room
-    }
-
-    /// Drops pauses that are over. Otherwise they would be active again once the clock is set back.
-    fn expire(&self, now: UnixMs) {
-        if self.count.load(Ordering::SeqCst) > 0 {
-            let mut pauses = self.pauses.lock();
-            pauses.retain(|pause| self.is_active(pause, now));
-            self.count.store(pauses.len(), Ordering::SeqCst);
-        }
-    }
-
-    /// Ends the oldest pause of this coordinator, since its flush marker has arrived.
-    fn end(&self, from: NodeNumber) {
-        let mut pauses = self.pauses.lock();
-        if let Some(at) = pauses.iter().position(|pause| pause.from == from) {
-            pauses.remove(at);
-        }
-        self.count.store(pauses.len(), Ordering::SeqCst);
-    }
-
-    fn is_any_active(&self, now: UnixMs) -> bool {
-        self.count.load(Ordering::SeqCst) > 0 && self.pauses.lock().iter().any(|pause| self.is_active(pause, now))
-    }
-
-    fn is_active(&self, pause: &PromisePause, now: UnixMs) -> bool {
-        self.last_step.age_ms(pause.began, now) < self.timeout_ms.load(Ordering::Relaxed)
-    }
-}
 
 impl Replica {
     /// Reads the hybrid clock for a FLUSHALL of the coordinator `from`. Then nothing is promised to updates until the

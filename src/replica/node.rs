@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::capabilities::HandshakeMessage;
+use super::peer_capabilities::HandshakeMessage;
 use super::{MissedWrites, Replica};
 use crate::clock::latest_possible;
 use crate::peer::{

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{ForwardedUpdates, Replica, listed};
+use super::serve::listed;
+use super::{ForwardedUpdates, Replica};
 use crate::config::DiskConfig;
 use crate::disk::{Directory, Disk, Health, Identity, NodeState, OpenError, Writer};
 use crate::mutation::{Mutation, is_on};

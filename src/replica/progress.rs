@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::Replica;
 use crate::time::UnixMs;
 
 /// The progress of the catch-up after a start.
@@ -25,11 +24,11 @@ pub struct SyncProgress {
 /// The counters behind [`SyncProgress`].
 #[derive(Debug)]
 pub(super) struct SyncMetrics {
-    began: UnixMs,
+    pub(super) began: UnixMs,
     /// 0 while the catch-up runs.
-    ended: AtomicU64,
-    records: AtomicU64,
-    bytes: AtomicU64,
+    pub(super) ended: AtomicU64,
+    pub(super) records: AtomicU64,
+    pub(super) bytes: AtomicU64,
 }
 
 impl SyncMetrics {
@@ -44,22 +43,5 @@ impl SyncMetrics {
 
     pub(super) fn end(&self, now: UnixMs) {
         self.ended.store(now.0.max(1), Ordering::Release);
-    }
-}
-
-impl Replica {
-    /// The progress of this node's catch-up.
-    #[must_use]
-    pub fn sync_progress(&self) -> SyncProgress {
-        let SyncMetrics { began, ended, records, bytes } = &self.sync_metrics;
-        let ended = ended.load(Ordering::Acquire);
-        SyncProgress {
-            slots_total: self.syncing.count_at_start(),
-            slots_left: self.syncing.count(),
-            records_fetched: records.load(Ordering::Relaxed),
-            bytes_fetched: bytes.load(Ordering::Relaxed),
-            began: *began,
-            ended: (ended > 0).then_some(UnixMs(ended)),
-        }
     }
 }

@@ -11,7 +11,7 @@ use super::driver::POLL_INTERVAL;
 use super::feeds::Pull;
 use super::messages::Request;
 use super::pace::{Meter, Pace};
-use super::progress::Stage;
+use super::stage::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Exchange, ListedRecord, NodeCommunicator, PeerReply, PeerRequest, PeerResponse};
 use crate::replica::Replica;

@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Proposer;
 use super::messages::Step;
-use super::progress::{Stage, Statuses, laggards, last_stage, obstacles};
+use super::progress::{Statuses, laggards, last_stage, obstacles};
+use super::stage::Stage;
 use crate::topology::{ClusterState, MemberState, Role};
 
 /// How long to wait before paused members are asked again.

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::other_epoch;
+use super::state::{OpenFeed, other_epoch};
 use crate::peer::PeerReply;
-use crate::replica::{Replica, listed};
+use crate::replica::Replica;
+use crate::replica::serve::listed;
 use crate::ring::{NodeNumber, Slot};
-use crate::store::Feed;
 
 /// Asks for a batch of a feed. The reply is [`PeerReply::Keys`], whose `next` is the number of slots that are not listed
 /// yet, or `None` if nothing at all is left for now.
@@ -28,17 +28,6 @@ pub(super) struct Pull {
     /// The digests of what the reader has of the next slots.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) digests: BTreeMap<u16, u64>,
-}
-
-/// The feeds by reader.
-pub(super) type Feeds = BTreeMap<NodeNumber, OpenFeed>;
-
-pub(super) struct OpenFeed {
-    feed: Feed,
-    /// The epoch in which its reader began.
-    began: u64,
-    /// The latest batch, with its number.
-    latest: (u64, PeerReply),
 }
 
 impl Replica {

@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use super::driver::POLL_INTERVAL;
 use super::messages::Step;
-use super::progress::{Stage, aims};
+use super::progress::aims;
+use super::stage::Stage;
 use super::{Proposer, copying};
 use crate::config::{ClusterConfig, Secret};
 use crate::mutation::{Mutation, is_on};

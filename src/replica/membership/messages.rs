@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::capacity::Forecast;
 use super::feeds::Pull;
 use super::pace::Speed;
-use super::progress::Stage;
+use super::stage::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerMessage, PeerReply, PeerRequest};
 use crate::replica::Replica;

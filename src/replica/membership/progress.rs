@@ -2,35 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
 use super::capacity::amount;
 use super::messages::Status;
 use super::pace::Speed;
+use super::stage::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::topology::{ClusterState, MemberState, Role, Settings, Topology};
 
 /// The replies of the members that have installed the same epoch.
 pub(super) type Statuses = BTreeMap<NodeNumber, Status>;
-
-/// The stages that each registered process passes before a switch.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Stage {
-    /// It catches up after a start.
-    Syncing,
-    /// It cannot copy more because of its `maxmemory`.
-    Full,
-    /// It has copied so many percent of its next slots.
-    Copying(usize),
-    /// It has copied all of them, and follows their writes.
-    Copied,
-    /// It is paused, and its operations have ended.
-    Drained,
-    /// It has copied the last writes, durably if it has a log.
-    Finished,
-}
 
 /// The members that have to reach `stage` and have not, each with what it does instead.
 pub(super) fn laggards(state: &ClusterState, statuses: &Statuses, stage: Stage) -> Vec<String> {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::pace::Speed;
-use super::progress::Stage;
+use super::stage::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::topology::{Acceptor, ClusterState};
