@@ -8,12 +8,16 @@
 mod batch;
 mod cluster_wide;
 mod convert;
+mod counted_read;
+mod error;
 mod eviction;
 mod hint_collector;
+mod idle_nodes;
 mod in_flight_messages;
 mod in_flight_writes;
 mod key_write;
 mod message_builder;
+mod operation;
 mod operation_state;
 mod paused;
 mod prepare;
@@ -21,6 +25,8 @@ mod publish;
 mod random_key;
 mod read;
 mod read_repair;
+mod read_sampler;
+mod replica_choice;
 mod replica_plan;
 mod scan;
 mod scan_pages;
@@ -28,8 +34,10 @@ mod speculative_retry;
 mod transaction;
 mod update;
 mod wait;
+mod watermark_guard;
 mod write;
 mod write_coalescer;
+mod write_group;
 mod written_slots;
 
 use std::sync::Arc;
@@ -37,10 +45,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use smallvec::SmallVec;
 
 use crate::codec::LARGE_BULK_BYTES;
-use crate::peer::{NodeCommunicator, ReadRecord};
+use crate::peer::NodeCommunicator;
 use crate::replica::{HintStatus, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
@@ -48,158 +55,25 @@ use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::version::Version;
 
+use idle_nodes::IdleNodes;
 use in_flight_writes::InFlightWrites;
-use publish::IdleNodes;
-use read_repair::ReadRepair;
+use read_sampler::ReadSampler;
 use update::UpdateQueue;
-use write_coalescer::WriteCoalescer;
+use write_group::WriteGroup;
 
 pub use batch::PendingBatch;
+pub use error::QuorumError;
+pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
 pub use publish::PendingPublish;
 pub use scan_pages::{ScanRange, ScannedKeys};
 pub use speculative_retry::SpeculativeRetry;
 pub use transaction::TransactionError;
 pub use update::{Change, Changes, CurrentValue, UpdateCommand, UpdateContext, UpdateFn, UpdateRef};
-pub use update::{Interruption, KeyListing, KeyListings, OPEN_UPDATE, RunScope};
+pub use update::{ClusterReader, Interruption, KeyListing, KeyListings, OPEN_UPDATE, Reading, RunScope};
 pub use update::{ParseUpdate, run as run_updates};
 
 pub use write::ReplacedRecord;
 pub use written_slots::WrittenSlots;
-
-/// The operations of a batch. A single one, as a client without a pipeline sends, needs no heap memory.
-pub type Operations = SmallVec<[Operation; 1]>;
-
-/// The outcomes of a batch's operations, in order.
-pub type Outcomes = SmallVec<[Outcome; 1]>;
-
-/// A read or write of one key.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Operation {
-    /// The key's slot.
-    pub slot: Slot,
-    /// The key.
-    pub key: Bytes,
-    /// Read or write.
-    pub kind: OperationKind,
-}
-
-impl Operation {
-    /// The value that a write carries.
-    fn value(&self) -> Option<&Bytes> {
-        match &self.kind {
-            OperationKind::Write { value, .. } => value.as_ref(),
-            OperationKind::Read | OperationKind::ReadBrief => None,
-        }
-    }
-
-    pub(crate) fn is_read(&self) -> bool {
-        !matches!(self.kind, OperationKind::Write { .. })
-    }
-}
-
-/// The kinds of [`Operation`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum OperationKind {
-    /// Find the newest record.
-    Read,
-    /// The same, but of a long string its summary is enough.
-    ReadBrief,
-    /// Replace the record: `value: None` deletes.
-    Write {
-        /// The new value, or none. One of [`LARGE_BULK_BYTES`] or more is stored without a copy, so its buffer must not
-        /// hold much else.
-        value: Option<Bytes>,
-        /// When it expires, if ever.
-        expires_at: Option<UnixMs>,
-    },
-}
-
-/// The outcome of an [`Operation`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Outcome {
-    /// A read's newest record, `None` if there is none.
-    Read(Option<ReadRecord>),
-    /// A write has its quorum. This is the record that it replaced.
-    Written(ReplacedRecord),
-    /// The operation failed.
-    Failed(QuorumError),
-}
-
-impl Outcome {
-    /// What a read has found.
-    fn into_read(self) -> Result<Option<ReadRecord>, QuorumError> {
-        match self {
-            Self::Read(found) => Ok(found),
-            Self::Failed(error) => Err(error),
-            Self::Written(_) => unreachable!("a read ends as a read"),
-        }
-    }
-}
-
-/// Too few replicas. The message says what happened to a write: nothing written, reverted, or unknown.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum QuorumError {
-    /// Known before the start; nothing was written anywhere.
-    #[error("NOQUORUM {reachable} of {needed} replicas reachable; nothing was written")]
-    TooFewForWrite {
-        /// Reachable replicas that count toward the quorum.
-        reachable: u16,
-        /// The write quorum.
-        needed: u16,
-    },
-    /// The write was reverted on every replica that it was sent to. It has never been read, and never will be.
-    #[error("NOQUORUM {acks} of {needed} acks; reverted{}", because(.reason.as_deref()))]
-    Reverted {
-        /// Acks received before giving up.
-        acks: u16,
-        /// The write quorum.
-        needed: u16,
-        /// Why one of the others did not ack.
-        reason: Option<String>,
-    },
-    /// The write may stay, and then reaches every replica, or vanish.
-    #[error("INDETERMINATE {acks} of {needed} acks; the write may stay or vanish{}", because(.reason.as_deref()))]
-    Indeterminate {
-        /// Acks received before giving up.
-        acks: u16,
-        /// The write quorum.
-        needed: u16,
-        /// Why one of the others did not ack or did not confirm the revert.
-        reason: Option<String>,
-    },
-    /// A read found a record that too few replicas have, and that could not be written back to more: if it were
-    /// returned, a later read might go back in time. The record itself is unchanged.
-    #[error("NOQUORUM the value is on {holders} of {needed} replicas and could not be written to more{}", because(.reason.as_deref()))]
-    NotWrittenBack {
-        /// Replicas known to hold it.
-        holders: u16,
-        /// The write quorum.
-        needed: u16,
-        /// Why one of the others does not.
-        reason: Option<String>,
-    },
-    /// A transaction of the key was not decided in time, so the key cannot be read from enough replicas.
-    #[error("NOQUORUM a transaction of the key is not decided; try again")]
-    UndecidedTransaction,
-    /// The node has waited in vain for the next epoch of the topology.
-    #[error("NOQUORUM this node waits for the members to agree on a change of the cluster; nothing was written")]
-    Paused,
-    /// Too few replicas replied to a read.
-    #[error("NOQUORUM {answers} of {needed} replicas answered{}", because(.reason.as_deref()))]
-    TooFewForRead {
-        /// Replicas that replied.
-        answers: u16,
-        /// The read quorum.
-        needed: u16,
-        /// Why one of the others did not.
-        reason: Option<String>,
-    },
-}
-
-/// A reason in brackets, or nothing.
-fn because(reason: Option<&str>) -> String {
-    reason.map(|reason| format!(" ({reason})")).unwrap_or_default()
-}
 
 /// A key-value store that keeps each key on the N nodes that the ring names. Every node serves every key.
 pub struct ConsistentHashingKvStore {
@@ -211,13 +85,13 @@ pub struct ConsistentHashingKvStore {
     /// leave this node in order, and none is stale because of a later one. Never held across an await.
     stamp_lock: Mutex<InFlightWrites>,
     /// The next group of single writes, which leave as one batch.
-    next_group: Mutex<WriteCoalescer>,
+    next_group: Mutex<WriteGroup>,
     /// Operations on keys of which this node is no replica.
     forwarded: AtomicU64,
     /// Updates of which this node is the proposer.
     updates: UpdateQueue,
     /// Keys that were read from one replica and are to be compared on all.
-    read_repair: ReadRepair,
+    read_sampler: ReadSampler,
     /// Nodes that have no subscribers, so that messages need not be sent to them.
     idle_nodes: IdleNodes,
 }
@@ -228,7 +102,7 @@ impl ConsistentHashingKvStore {
     pub fn new(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) -> Self {
         let config = &replica.config;
         let is_compared = replica.topology.quorum.read == 1 && replica.topology.quorum.replicas > 1;
-        let read_repair = ReadRepair::new(if is_compared { config.read_repair_chance } else { 0.0 });
+        let read_sampler = ReadSampler::new(if is_compared { config.read_repair_chance } else { 0.0 });
         Self {
             peers,
             stamp_lock: Mutex::default(),
@@ -236,7 +110,7 @@ impl ConsistentHashingKvStore {
             forwarded: AtomicU64::new(0),
             updates: UpdateQueue::default(),
             idle_nodes: IdleNodes::new(config.nodes.len()),
-            read_repair,
+            read_sampler,
             replica,
         }
     }
@@ -284,7 +158,7 @@ impl ConsistentHashingKvStore {
             lookup => Some(found(lookup)),
         });
         if result.is_some() {
-            self.read_repair.sample(slot, key, now);
+            self.read_sampler.sample(slot, key, now);
         }
         result
     }
@@ -383,19 +257,6 @@ impl ConsistentHashingKvStore {
     fn stamp_above(&self, newest: Version, now: UnixMs) -> Version {
         let replica = &self.replica;
         Version::new(replica.clock.tick_above(newest.hlc(), now), replica.number, replica.incarnation())
-    }
-
-    /// Starts a client's batch. Before this returns, its writes are stamped and stored here where this node is a
-    /// replica, and all requests are queued on the links; with a large value, only [`PendingBatch::wait`] does that.
-    #[must_use]
-    pub fn start(&self, operations: impl Into<Operations>, now: UnixMs) -> PendingBatch<'_> {
-        self.start_with(self.quorum(), operations.into(), now)
-    }
-
-    /// As [`Self::start`], for a client with this quorum.
-    #[must_use]
-    pub fn start_with(&self, quorum: Quorum, operations: Operations, now: UnixMs) -> PendingBatch<'_> {
-        PendingBatch::new(self, quorum, operations, now)
     }
 
     /// Counts an operation if this node is no replica of its key.

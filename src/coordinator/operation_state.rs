@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::batch::CountedRead;
+use super::counted_read::CountedRead;
 use super::key_write::KeyWrite;
 use super::prepare::{PrepareOptions, PrepareProgress, PreparedKey};
 use super::read::ReadProgress;

@@ -6,7 +6,6 @@
 //! delays it only until it is known to be suspect.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,8 +15,8 @@ use tokio::time::{Instant, timeout_at};
 use super::{ConsistentHashingKvStore, WrittenSlots};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::peer::{Exchange, Feature, Health, LinkState, PeerMessage, PeerReply, PeerRequest};
-use crate::pubsub::{IDLE_PROMISE, Message, OwnedMessage, SubscriberCount, SubscriptionQuery};
-use crate::ring::{NodeNumber, NodeTable, Slot};
+use crate::pubsub::{Message, OwnedMessage, SubscriberCount, SubscriptionQuery};
+use crate::ring::{NodeNumber, Slot};
 
 /// How long to wait for other nodes' subscribers to be counted, as a fraction of `request_timeout`.
 const ANSWER_DIVISOR: u32 = 4;
@@ -25,35 +24,6 @@ const ANSWER_DIVISOR: u32 = 4;
 /// How long a message waits for earlier updates to reach all replicas. Others may go on changing the same slots, so that
 /// they never become equal.
 const UPDATE_PATIENCE: Duration = Duration::from_millis(10);
-
-/// Which nodes have promised to have no subscribers, and until when.
-#[derive(Debug)]
-pub(super) struct IdleNodes {
-    /// The times below are in microseconds after this one.
-    origin: Instant,
-    /// Until when each node is spared.
-    until: NodeTable<AtomicU64>,
-}
-
-impl IdleNodes {
-    pub(super) fn new(nodes: usize) -> Self {
-        Self { origin: Instant::now(), until: NodeTable::new(nodes) }
-    }
-
-    fn micros(&self, time: Instant) -> u64 {
-        u64::try_from(time.saturating_duration_since(self.origin).as_micros()).unwrap_or(u64::MAX)
-    }
-
-    /// Whether `node` has no subscribers at `now`.
-    fn contains(&self, node: NodeNumber, now: Instant) -> bool {
-        self.until[node.as_usize()].load(Ordering::Relaxed) > self.micros(now)
-    }
-
-    /// Records the promise that `node` has made in reply to a message sent at `sent_at`.
-    fn insert(&self, node: NodeNumber, sent_at: Instant) {
-        self.until[node.as_usize()].fetch_max(self.micros(sent_at + IDLE_PROMISE), Ordering::Relaxed);
-    }
-}
 
 /// A message that has been sent to all nodes. Nothing has to be waited for, unless the number of subscribers is wanted.
 #[derive(Debug)]

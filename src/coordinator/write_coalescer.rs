@@ -13,52 +13,11 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::message_builder::{SHARED_BYTES_MAX, SHARING_VALUE_BYTES_MAX, message_bytes};
-use super::{ConsistentHashingKvStore, Operation, Operations, Outcome, QuorumError, SpeculativeRetry};
+use super::write_group::WriteGroup;
+use super::{ConsistentHashingKvStore, Operation, Outcome, QuorumError, SpeculativeRetry};
 
 /// How often a growing group waits for more writes.
 const GATHERING_ROUNDS_MAX: usize = 3;
-
-/// The next group: its writes, and who waits for each.
-#[derive(Default)]
-pub(super) struct WriteCoalescer {
-    operations: Operations,
-    waiters: Waiters,
-    /// Approximate size of the message with all writes. Once it fills a request, the group leaves.
-    bytes: usize,
-}
-
-/// The clients that wait for the outcomes of a batch's operations, one for each. Empty if one client waits for all
-/// outcomes.
-#[derive(Default)]
-pub(super) struct Waiters(Vec<Option<oneshot::Sender<Outcome>>>);
-
-impl Waiters {
-    /// For a batch with one client.
-    pub(super) const fn none() -> Self {
-        Self(Vec::new())
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Passes the outcome of an operation to its waiter. False if it has none, or has passed the outcome before.
-    pub(super) fn notify(&mut self, operation: usize, outcome: impl FnOnce() -> Outcome) -> bool {
-        let Some(waiter) = self.0.get_mut(operation).and_then(Option::take) else { return false };
-        // The session may have ended.
-        let _ = waiter.send(outcome());
-        true
-    }
-}
-
-impl WriteCoalescer {
-    /// Takes the current group. The next one gets as much room at once, since the same clients are likely to join it.
-    fn take(&mut self) -> Self {
-        let count = self.operations.len();
-        let (operations, waiters) = (Operations::with_capacity(count), Waiters(Vec::with_capacity(count)));
-        std::mem::replace(self, Self { operations, waiters, bytes: 0 })
-    }
-}
 
 impl ConsistentHashingKvStore {
     /// Whether a client's only operation may join a group: a write that other nodes have to store, with the same
@@ -114,10 +73,7 @@ async fn flush(store: Arc<ConsistentHashingKvStore>) {
     }
 }
 
-async fn run_group(
-    store: Arc<ConsistentHashingKvStore>,
-    WriteCoalescer { operations, mut waiters, .. }: WriteCoalescer,
-) {
+async fn run_group(store: Arc<ConsistentHashingKvStore>, WriteGroup { operations, mut waiters, .. }: WriteGroup) {
     let pending = store.start(operations, store.replica.wall.now());
     store.peers.send_now();
     pending.wait_notifying(&mut SpeculativeRetry::default(), &mut waiters).await;

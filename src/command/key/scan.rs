@@ -22,9 +22,6 @@ use crate::value::Kind;
 
 use super::cursor::{COUNT_DEFAULT, CursorFormat, parse_cursor};
 
-/// How many keys are read at once to learn their types; their values are in memory meanwhile.
-const TYPES_AT_ONCE: usize = 32;
-
 /// The arguments of a SCAN.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ScanRequest {
@@ -47,22 +44,16 @@ impl ScanRequest {
         self.kind.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(kind.name().as_bytes()))
     }
 
-    /// For each key, whether it has the wanted type.
+    /// For each of `count` keys, whether it has the wanted type. Their `kinds` are awaited only if one is wanted.
     pub(crate) async fn check_types(
         &self,
-        store: &ConsistentHashingKvStore,
-        quorum: Quorum,
-        keys: &[Bytes],
+        count: usize,
+        kinds: impl Future<Output = Result<Vec<Option<Kind>>, QuorumError>>,
     ) -> Result<Vec<bool>, QuorumError> {
         if self.kind.is_none() {
-            return Ok(vec![true; keys.len()]);
+            return Ok(vec![true; count]);
         }
-        let mut are_wanted = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(TYPES_AT_ONCE) {
-            let values = store.read_all(quorum, keys).await?.into_iter().map(|record| record?.value);
-            are_wanted.extend(values.map(|value| value.is_some_and(|value| self.wants(value.kind()))));
-        }
-        Ok(are_wanted)
+        Ok(kinds.await?.into_iter().map(|kind| kind.is_some_and(|kind| self.wants(kind))).collect())
     }
 }
 
@@ -178,7 +169,7 @@ async fn serve_scan(
     };
     let mut found = scanned.keys;
     found.retain(|key| Database::of(key) == database && request.pattern.matches(name_of(key)));
-    let mut are_wanted = request.check_types(store, quorum, &found).await?.into_iter();
+    let mut are_wanted = request.check_types(found.len(), store.read_kinds(quorum, &found)).await?.into_iter();
     found.retain(|_| are_wanted.next() == Some(true));
     let cursors = CursorFormat::negotiated(store);
     reply::array(out, 2);

@@ -8,9 +8,9 @@
 mod counted_reads;
 mod counted_writes;
 mod large_values;
+mod pending;
 mod recovery_reads;
 mod recovery_writes;
-mod replica_choice;
 mod single_read;
 #[cfg(test)]
 mod tests;
@@ -20,120 +20,30 @@ mod update_rounds;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::convert::{prepare_reply, read_reply, revert_reply, write_back_reply, write_reply};
+use super::counted_read::CountedRead;
 use super::hint_collector::HintCollector;
 use super::in_flight_messages::{InFlightMessage, InFlightMessages, ReplyMap, next_response};
-use super::in_flight_writes::{InFlightWrites, WatermarkGuard};
+use super::in_flight_writes::InFlightWrites;
 use super::message_builder::{MessageBuilder, OutgoingMessage, ReplyTarget, RequestKind};
 use super::operation_state::{Completion, OperationState, Progress};
-use super::paused::PausedBatch;
 use super::replica_plan::ReplicaPlan;
 use super::speculative_retry::SpeculativeRetry;
-use super::write_coalescer::Waiters;
-use super::{ConsistentHashingKvStore, Operation, Operations, Outcome, Outcomes, QuorumError};
+use super::watermark_guard::WatermarkGuard;
+use super::write_group::Waiters;
+use super::{ConsistentHashingKvStore, Outcome, Outcomes, QuorumError};
 use crate::peer::{LinkFault, PeerReply, PeerResponse};
 use crate::replica::MissedWrites;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
-use crate::topology::{Permit, Quorum};
+use crate::topology::Quorum;
 use crate::version::{Hlc, Incarnation};
 
 use counted_reads::SingleReply;
-use large_values::LargeValueBatch;
-use single_read::SingleRead;
 
-pub(super) use counted_reads::CountedRead;
-
-/// A batch in progress; [`PendingBatch::wait`] returns its outcomes.
-pub struct PendingBatch<'a>(BatchKind<'a>, Option<Permit<'a>>);
-
-enum BatchKind<'a> {
-    SingleRead(Box<SingleRead<'a>>),
-    Any(Box<Batch<'a>>),
-    Large(Box<LargeValueBatch<'a>>),
-    Paused(Box<PausedBatch<'a>>),
-}
-
-impl<'a> PendingBatch<'a> {
-    /// Starts the operations of a client with this quorum.
-    pub(super) fn new(
-        coordinator: &'a ConsistentHashingKvStore,
-        quorum: Quorum,
-        operations: Operations,
-        now: UnixMs,
-    ) -> Self {
-        match coordinator.replica.topology.try_permit() {
-            Some(permit) => Self::with_permit(coordinator, permit, quorum, operations, now),
-            None => Self(BatchKind::Paused(Box::new(PausedBatch { coordinator, quorum, operations })), None),
-        }
-    }
-
-    #[inline]
-    pub(super) fn with_permit(
-        coordinator: &'a ConsistentHashingKvStore,
-        permit: Permit<'a>,
-        quorum: Quorum,
-        mut operations: Operations,
-        now: UnixMs,
-    ) -> Self {
-        let quorum = permit.fit(quorum);
-        let kind = if let Some(read) = SingleRead::try_start(coordinator, quorum, &mut operations, now) {
-            BatchKind::SingleRead(read)
-        } else if operations.iter().any(Operation::is_large) {
-            BatchKind::Large(Box::new(LargeValueBatch::new(coordinator, quorum, operations)))
-        } else {
-            Self::within_permit(coordinator, quorum, operations, now).0
-        };
-        Self(kind, Some(permit))
-    }
-
-    /// As [`Self::new`], for a caller that holds a permit, and has sent the replicas any large values.
-    pub(super) fn within_permit(
-        coordinator: &'a ConsistentHashingKvStore,
-        quorum: Quorum,
-        operations: Operations,
-        now: UnixMs,
-    ) -> Self {
-        let states = OperationState::of_client(coordinator, operations);
-        Self(BatchKind::Any(Batch::start(coordinator, quorum, states, now)), None)
-    }
-
-    /// Waits until every operation has its outcome, and returns them in order.
-    pub async fn wait(self) -> Outcomes {
-        self.wait_with(&mut SpeculativeRetry::default()).await
-    }
-
-    /// As [`PendingBatch::wait`], with a timer that the caller reuses.
-    pub async fn wait_with(self, timer: &mut SpeculativeRetry) -> Outcomes {
-        match self.0 {
-            BatchKind::SingleRead(read) => smallvec![read.wait(timer).await],
-            BatchKind::Any(batch) => batch.wait(timer, &mut Waiters::none()).await,
-            BatchKind::Large(batch) => batch.wait(timer).await,
-            BatchKind::Paused(batch) => Box::pin(batch.wait(timer)).await,
-        }
-    }
-
-    /// As [`PendingBatch::wait_with`], for a batch of one operation.
-    pub(crate) async fn wait_one(self, timer: &mut SpeculativeRetry) -> Outcome {
-        match self.0 {
-            BatchKind::SingleRead(read) => read.wait(timer).await,
-            other => Self(other, self.1).wait_with(timer).await.pop().expect("each operation has an outcome"),
-        }
-    }
-
-    /// Waits for the outcomes of a group, and passes each to its waiter as soon as it is known.
-    pub(super) async fn wait_notifying(self, timer: &mut SpeculativeRetry, waiters: &mut Waiters) {
-        let outcomes = match self.0 {
-            BatchKind::Any(batch) => batch.wait(timer, waiters).await,
-            other => Self(other, self.1).wait_with(timer).await,
-        };
-        for (operation, outcome) in outcomes.into_iter().enumerate() {
-            waiters.notify(operation, || outcome);
-        }
-    }
-}
+pub use pending::PendingBatch;
 
 /// Operations that were sent together, each with its progress.
 pub(super) struct Batch<'a> {

@@ -6,14 +6,14 @@
 use smallvec::smallvec;
 
 use super::Batch;
-use super::counted_reads::CountedRead;
-use super::replica_choice::{asking_order, piggyback_mask};
 use crate::codec::LARGE_BULK_BYTES;
+use crate::coordinator::counted_read::CountedRead;
 use crate::coordinator::in_flight_messages::{InFlightMessage, ReplyMap};
 use crate::coordinator::message_builder::{ReplyTarget, RequestKind};
 use crate::coordinator::operation_state::{OperationState, Progress};
+use crate::coordinator::replica_choice::{asking_order, piggyback_mask};
 use crate::coordinator::speculative_retry::SpeculativeRetry;
-use crate::coordinator::write_coalescer::Waiters;
+use crate::coordinator::write_group::Waiters;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome};
 use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, ReadRecord};
 use crate::ring::NodeNumber;

@@ -11,7 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use smallvec::smallvec;
 
-use super::{Batch, BatchKind};
+use super::Batch;
+use super::pending::BatchKind;
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::coordinator::in_flight_messages::ReplyMap;
 use crate::coordinator::message_builder::{ReplyTarget, RequestKind};

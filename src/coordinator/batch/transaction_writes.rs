@@ -15,7 +15,7 @@ use crate::coordinator::operation_state::{OperationState, Progress};
 use crate::coordinator::replica_plan::ReplicaPlan;
 use crate::coordinator::speculative_retry::SpeculativeRetry;
 use crate::coordinator::transaction::{TransactionKeys, TransactionWrites};
-use crate::coordinator::write_coalescer::Waiters;
+use crate::coordinator::write_group::Waiters;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, Outcomes, QuorumError};
 use crate::peer::{PeerReply, PeerRequest, TransactionRequest, TransactionWrite};
 use crate::ring::NodeNumber;

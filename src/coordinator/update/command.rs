@@ -196,3 +196,6 @@ impl PartialEq for UpdateCommand {
 }
 
 impl Eq for UpdateCommand {}
+
+/// Parses the arguments of an update that a peer has forwarded, or says what is wrong with them.
+pub type ParseUpdate = fn(Vec<Bytes>, Protocol) -> Result<UpdateCommand, String>;

@@ -8,7 +8,8 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::forward::{CONTENDED, error_reply};
-use super::run::{KeyListings, RunResult, RunScope};
+use super::run::RunResult;
+use super::scope::{KeyListings, RunScope};
 use super::{Change, Changes, CurrentValue, UpdateContext, UpdateRef};
 use crate::codec::reply;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};

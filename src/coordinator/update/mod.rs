@@ -42,11 +42,14 @@ mod repair;
 mod replies;
 mod round;
 mod run;
+mod scope;
 mod settling;
 mod slow;
+mod state;
 
-pub use command::{Change, Changes, CurrentValue, UpdateCommand, UpdateContext, UpdateFn, UpdateRef};
-pub use proposer::{ParseUpdate, run};
-pub use run::{Interruption, KeyListing, KeyListings, OPEN_UPDATE, RunScope};
+pub use command::{Change, Changes, CurrentValue, ParseUpdate, UpdateCommand, UpdateContext, UpdateFn, UpdateRef};
+pub use proposer::run;
+pub use run::OPEN_UPDATE;
+pub use scope::{ClusterReader, Interruption, KeyListing, KeyListings, Reading, RunScope};
 
-pub(super) use proposer::UpdateQueue;
+pub(super) use state::UpdateQueue;

@@ -1,48 +1,31 @@
 //! The proposer of updates: carries out what this node's sessions and its peers send it, one round at a time for each
 //! key.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use smallvec::{SmallVec, smallvec};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::forward::{REPLY_TIMEOUTS, error_reply, transaction_error_reply};
-use super::one_round::OneRoundSchedule;
 use super::proposal::Proposal;
-use super::queue::{KeyQueues, QueuedUpdate, ReplyTo, UpdateGroup};
-use super::replies::{self, PeerReplies, UnconfirmedReplies, UpdateReply};
-use super::settling::Settling;
-use super::{Change, UpdateCommand, UpdateContext, query, repair, slow};
+use super::queue::{QueuedUpdate, ReplyTo, UpdateGroup};
+use super::replies::{PeerReplies, UpdateReply};
+use super::round::Retries;
+use super::{Change, ParseUpdate, UpdateCommand, UpdateContext, query, repair, slow};
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, eviction};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Feature, PeerMessage, PeerReply, PeerRequest, ReplyHold, TransactionRequest};
+use crate::peer::{Feature, PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::replica::ForwardedUpdate;
 use crate::ring::{NodeNumber, Slot};
 
-/// Parses the arguments of an update that a peer has forwarded, or says what is wrong with them.
-pub type ParseUpdate = fn(Vec<Bytes>, Protocol) -> Result<UpdateCommand, String>;
-
-/// The updates of which this node is the proposer.
-#[derive(Default)]
-pub(in crate::coordinator) struct UpdateQueue {
-    pub(super) one_round: Mutex<OneRoundSchedule>,
-    pub(super) queues: KeyQueues,
-    /// The proposals that have to start again.
-    retries: Mutex<Vec<Proposal>>,
-    pub(super) settling: Settling,
-    pub(super) replies: UnconfirmedReplies,
-    /// Replies to peers that wait for the disk, and have no task yet.
-    held: Mutex<Vec<(ReplyHold, NodeNumber, Vec<UpdateReply>)>>,
-}
-
 /// Carries out the updates of which this node is the proposer, until the future is dropped.
 pub async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
-    let mut tasks = JoinSet::new();
-    tasks.spawn(replies::run(Arc::clone(&store)));
+    let (mut tasks, retries) = (JoinSet::new(), Retries::default());
+    tasks.spawn(resend_replies(Arc::clone(&store)));
     tasks.spawn(eviction::run(Arc::clone(&store), parse));
     loop {
         let (forwarded, to_refresh) = (store.replica.forwarded.drain(), store.replica.forwarded.drain_refreshes());
@@ -50,20 +33,19 @@ pub async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
         let (single, several): (Vec<_>, Vec<_>) = to_refresh.into_iter().partition(|keys| keys.len() == 1);
         let groups = store.updates.queues.next(single.into_iter().map(refresh));
         for keys in several.into_iter().filter(|keys| store.updates.settling.begin(keys)) {
-            let store = Arc::clone(&store);
-            tasks.spawn(async move { store.settle(keys).await });
+            let (store, retries) = (Arc::clone(&store), retries.clone());
+            tasks.spawn(async move { store.settle(keys, &retries).await });
         }
         let started = groups.into_iter().filter_map(|group| store.start_proposal(group)).collect();
-        let retries = std::mem::take(&mut *store.updates.retries.lock());
-        let (at_once, later) = retries.into_iter().partition(|proposal| proposal.pause().is_zero());
+        let (at_once, later) = retries.take().into_iter().partition(|proposal| proposal.pause().is_zero());
         for proposals in [started, at_once, later] {
             let mut proposals: Vec<Proposal> = proposals;
             for proposal in proposals.extract_if(.., |proposal| proposal.is_slow) {
-                tasks.spawn(slow::propose(Arc::clone(&store), proposal));
+                tasks.spawn(slow::propose(Arc::clone(&store), proposal, retries.clone()));
             }
             if !proposals.is_empty() {
-                let store = Arc::clone(&store);
-                tasks.spawn(async move { store.run_round(proposals).await });
+                let (store, retries) = (Arc::clone(&store), retries.clone());
+                tasks.spawn(async move { store.run_round(proposals, &retries).await });
             }
         }
         for (key, proposer) in store.replica.forwarded.begin_repairs() {
@@ -162,7 +144,7 @@ impl ConsistentHashingKvStore {
 
     /// Has the transactions of these keys settled, here if no other node does it. This does not wait for updates of the
     /// keys, since they wait for this.
-    async fn settle(&self, mut keys: Vec<Bytes>) {
+    async fn settle(&self, mut keys: Vec<Bytes>, retries: &Retries) {
         while self.hand_over_settling(&keys).await {
             let count = keys.len();
             keys = self.updates.settling.next_attempt(keys);
@@ -175,7 +157,7 @@ impl ConsistentHashingKvStore {
             return self.updates.settling.end(&keys);
         }
         let group = UpdateGroup { keys: keys.iter().cloned().collect(), updates: smallvec![refresh(keys)] };
-        self.requeue(Proposal::new(group, self.replica.config.request_timeout()));
+        retries.push(self, Proposal::new(group, self.replica.config.request_timeout()));
     }
 
     /// Asks the replicas of these keys to settle them, in the order of their numbers and up to this node. Returns whether
@@ -278,12 +260,6 @@ impl ConsistentHashingKvStore {
         self.enqueue_updates(possible);
     }
 
-    /// Queues a proposal that has had no effect for another round. It keeps its keys.
-    pub(super) fn requeue(&self, proposal: Proposal) {
-        self.updates.retries.lock().push(proposal);
-        self.replica.forwarded.arrived.notify_one();
-    }
-
     /// Releases keys, so that the next updates of them can start.
     pub(super) fn release_keys(&self, keys: &[Bytes], settles: bool) {
         if settles {
@@ -292,6 +268,20 @@ impl ConsistentHashingKvStore {
         }
         if self.updates.queues.release(keys) {
             self.replica.forwarded.arrived.notify_one();
+        }
+    }
+}
+
+/// Sends unconfirmed replies again whenever a link has come up, until the task ends.
+async fn resend_replies(store: Arc<ConsistentHashingKvStore>) {
+    let request_timeout = store.replica.config.request_timeout();
+    loop {
+        let mut changed = pin!(store.replica.cluster_changed.notified());
+        changed.as_mut().enable();
+        store.updates.replies.resend(&*store.peers, request_timeout * REPLY_TIMEOUTS);
+        tokio::select! {
+            () = changed => {}
+            () = sleep(request_timeout) => {}
         }
     }
 }

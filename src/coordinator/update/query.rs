@@ -15,6 +15,7 @@ use crate::peer::{PeerMessage, PeerReply, PeerRequest, ReadRecord, ReadValue};
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
+use crate::value::Kind;
 use crate::version::Version;
 
 const NAME: &[u8] = b"RREAD";
@@ -118,6 +119,20 @@ impl ConsistentHashingKvStore {
             }
         }
         Ok(records)
+    }
+
+    /// The kinds of the values of these keys; `None` for one that does not exist.
+    ///
+    /// # Errors
+    /// The first that a read has met.
+    pub async fn read_kinds(&self, quorum: Quorum, keys: &[Bytes]) -> Result<Vec<Option<Kind>>, QuorumError> {
+        /// The values of so many keys are in memory at a time.
+        const KEYS_AT_ONCE: usize = 32;
+        let mut kinds = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(KEYS_AT_ONCE) {
+            kinds.extend(self.read_all(quorum, keys).await?.into_iter().map(|record| Some(record?.value?.kind())));
+        }
+        Ok(kinds)
     }
 
     /// As [`Self::read_all`], with large collections in place of their summaries.

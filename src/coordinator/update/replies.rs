@@ -5,19 +5,16 @@
 //! next link. Duplicates are ignored there. No reply is kept for longer than its client waits.
 
 use std::collections::VecDeque;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::slice;
-use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::forward::REPLY_TIMEOUTS;
 use crate::codec::LARGE_BULK_BYTES;
-use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{Exchange, LinkState, NodeCommunicator, PeerMessage, PeerRequest, UpdateRequest};
 use crate::ring::NodeNumber;
 
@@ -64,7 +61,7 @@ struct NodeReplies {
 /// Replies that were sent together.
 struct Sent {
     exchange: Exchange,
-    replies: Vec<UpdateReply>,
+    pub(super) replies: Vec<UpdateReply>,
 }
 
 impl UnconfirmedReplies {
@@ -85,7 +82,7 @@ impl UnconfirmedReplies {
 
     /// Sends the replies that have waited for a link or were lost with one, and drops those that are older than
     /// `age_max`.
-    fn resend(&self, peers: &dyn NodeCommunicator, age_max: Duration) {
+    pub(super) fn resend(&self, peers: &dyn NodeCommunicator, age_max: Duration) {
         for (node, unconfirmed) in &mut *self.0.lock() {
             unconfirmed.poll_confirmations();
             unconfirmed.forget(|_, oldest| oldest.elapsed() > age_max);
@@ -172,20 +169,6 @@ impl NodeReplies {
 
 fn bytes_of(replies: &[UpdateReply]) -> usize {
     replies.iter().map(|reply| reply.bytes.len()).sum()
-}
-
-/// Sends unconfirmed replies again whenever a link has come up, until the task ends.
-pub(super) async fn run(store: Arc<ConsistentHashingKvStore>) {
-    let request_timeout = store.replica.config.request_timeout();
-    loop {
-        let mut changed = pin!(store.replica.cluster_changed.notified());
-        changed.as_mut().enable();
-        store.updates.replies.resend(&*store.peers, request_timeout * REPLY_TIMEOUTS);
-        tokio::select! {
-            () = changed => {}
-            () = sleep(request_timeout) => {}
-        }
-    }
 }
 
 #[cfg(test)]

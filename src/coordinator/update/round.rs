@@ -6,8 +6,10 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::{Instant, sleep};
 
@@ -18,12 +20,28 @@ use super::replies::PeerReplies;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::hint_collector::HintCollector;
-use crate::coordinator::in_flight_writes::WatermarkGuard;
 use crate::coordinator::operation_state::{Completion, OperationState};
+use crate::coordinator::watermark_guard::WatermarkGuard;
+
+/// The proposals that wait for a round although they have their keys, mostly because they have to start again.
+#[derive(Clone, Default)]
+pub(super) struct Retries(Arc<Mutex<Vec<Proposal>>>);
+
+impl Retries {
+    pub(super) fn push(&self, store: &ConsistentHashingKvStore, proposal: Proposal) {
+        self.0.lock().push(proposal);
+        store.replica.forwarded.arrived.notify_one();
+    }
+
+    pub(super) fn take(&self) -> Vec<Proposal> {
+        std::mem::take(&mut self.0.lock())
+    }
+}
 
 /// A round of updates of different keys.
 struct Round<'a> {
     store: &'a ConsistentHashingKvStore,
+    retries: &'a Retries,
     /// `None` for those that have ended.
     proposals: Vec<Option<Proposal>>,
     batches: SmallVec<[KeyBatch<'a>; 2]>,
@@ -51,7 +69,7 @@ struct KeyBatch<'a> {
 impl ConsistentHashingKvStore {
     /// Carries out proposals whose keys no other uses, and answers each when it is done. Those that have to start again
     /// are queued.
-    pub(super) async fn run_round(&self, proposals: Vec<Proposal>) {
+    pub(super) async fn run_round(&self, proposals: Vec<Proposal>, retries: &Retries) {
         let pause = proposals.iter().map(Proposal::pause).max().unwrap_or_default();
         if !pause.is_zero() {
             sleep(pause).await;
@@ -62,6 +80,7 @@ impl ConsistentHashingKvStore {
         };
         let mut round = Round {
             store: self,
+            retries,
             proposals: proposals.into_iter().map(Some).collect(),
             batches: SmallVec::new(),
             distributed: Vec::new(),
@@ -147,7 +166,7 @@ impl Round<'_> {
         let Some(mut proposal) = self.proposals[place].take() else { return };
         proposal.resolve(self.store);
         let replies = match proposal.finish_attempt(self.store) {
-            AttemptResult::Retry => return self.store.requeue(proposal),
+            AttemptResult::Retry => return self.retries.push(self.store, proposal),
             AttemptResult::Reply(replies) => replies,
         };
         let settles = proposal.settles();

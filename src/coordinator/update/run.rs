@@ -1,19 +1,17 @@
-//! One run of an update's function: what it may use of its node, and what it leaves.
+//! One run of an update's function, and what it leaves.
 //!
 //! A script finds out about its keys while it runs. Where it may, it goes on with this node's own copies of the keys
 //! that it was not given, so that one run discovers them all. Nothing rests on these copies until a quorum has confirmed
 //! them in another run, or the only replica has compared their versions under its locks.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use bytes::Bytes;
-use parking_lot::Mutex;
 use smallvec::SmallVec;
 
+use super::scope::{ClusterReader, Interruption, KeyListings, Reading, RunScope};
 use super::{Change, Changes, CurrentValue, UpdateCommand, UpdateContext, UpdateRef};
 use crate::codec::reply;
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::ScanRange;
 use crate::database::Database;
 use crate::peer::Feature;
 use crate::pubsub::OwnedMessage;
@@ -21,56 +19,32 @@ use crate::replica::Replica;
 use crate::ring::Slot;
 use crate::store::Record;
 use crate::time::UnixMs;
+use crate::value::Kind;
 use crate::value::Value;
 use crate::version::Version;
 
 /// The first word of an *open* update: one that may use keys that it does not name.
 pub const OPEN_UPDATE: &[u8] = b"ROPEN";
 
-/// The node on which an update runs, and what it may do there.
-#[derive(Clone, Copy)]
-pub struct RunScope<'a> {
-    /// The node.
-    pub replica: &'a Replica,
-    /// Its coordinator, for a run that may block.
-    pub coordinator: &'a ConsistentHashingKvStore,
-    /// Whether slots are locked, so that the store must not be used.
-    pub holds_locks: bool,
-    /// Whether the thread serves no clients, so that the run may take long.
-    pub may_block: bool,
-    /// What earlier runs of the same update have listed.
-    pub listings: &'a KeyListings,
-}
-
 impl<'a> RunScope<'a> {
     /// The scope of a run without locks.
     pub(super) fn new(coordinator: &'a ConsistentHashingKvStore, may_block: bool, listings: &'a KeyListings) -> Self {
-        Self { replica: &coordinator.replica, coordinator, holds_locks: false, may_block, listings }
+        Self { replica: &coordinator.replica, cluster: coordinator, holds_locks: false, may_block, listings }
     }
 }
 
-/// The results of an update's KEYS, SCAN and DBSIZE, by database and words. All its runs get the same ones; otherwise
-/// an update that uses each listed key would never have them all while other clients add keys.
-pub type KeyListings = Mutex<BTreeMap<(Database, Vec<Vec<u8>>), Arc<KeyListing>>>;
+impl ClusterReader for ConsistentHashingKvStore {
+    fn count_keys(&self, database: Database) -> Reading<'_, u64> {
+        Box::pin(Self::count_keys(self, database))
+    }
 
-/// Keys of consecutive slots.
-#[derive(Default)]
-pub struct KeyListing {
-    /// The keys that match, each with whether it has the wanted type.
-    pub keys: Vec<(Bytes, bool)>,
-    /// How many keys the slots have.
-    pub count: usize,
-    /// The number of the first slot that is not included.
-    pub end: u16,
-}
+    fn walk<'a>(&'a self, range: ScanRange, visit: &'a mut dyn FnMut(&[u8]) -> bool) -> Reading<'a, ()> {
+        Box::pin(Self::walk(self, range, visit))
+    }
 
-/// Why a run was dropped.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Interruption {
-    /// It needs [`RunScope::may_block`].
-    TooSlow,
-    /// It cannot go on with [`RunScope::holds_locks`].
-    NeedsStore,
+    fn kinds_of<'a>(&'a self, keys: &'a [Bytes]) -> Reading<'a, Vec<Option<Kind>>> {
+        Box::pin(self.read_kinds(self.quorum(), keys))
+    }
 }
 
 /// What a run leaves beside its reply: the fields of [`UpdateContext`] with the same names.

@@ -8,7 +8,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::proposal::Proposal;
-use super::run::{KeyListings, RunResult, RunScope};
+use super::round::Retries;
+use super::run::RunResult;
+use super::scope::{KeyListings, RunScope};
 use super::{CurrentValue, UpdateCommand, UpdateContext};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::time::UnixMs;
@@ -28,7 +30,7 @@ async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static
 }
 
 /// Carries out one attempt of a slow proposal. It keeps its keys, so only updates of these wait for it.
-pub(super) async fn propose(store: Arc<ConsistentHashingKvStore>, proposal: Proposal) {
+pub(super) async fn propose(store: Arc<ConsistentHashingKvStore>, proposal: Proposal, retries: Retries) {
     let (_running, dropped) = oneshot::channel::<()>();
     off_thread(move || {
         if store.replica.topology.is_unreplicated() {
@@ -40,7 +42,7 @@ pub(super) async fn propose(store: Arc<ConsistentHashingKvStore>, proposal: Prop
             tokio::select! {
                 biased;
                 _ = dropped => {}
-                () = store.run_round(vec![proposal]) => {}
+                () = store.run_round(vec![proposal], &retries) => {}
             }
         });
     })

@@ -11,7 +11,7 @@ use crate::command::catalog::spec::CommandId;
 use crate::command::errors::CommandError;
 use crate::command::key::cursor::CursorFormat;
 use crate::command::key::scan::{self, Pattern, ScanRequest};
-use crate::coordinator::{ConsistentHashingKvStore, Interruption, KeyListing, QuorumError, RunScope, ScanRange};
+use crate::coordinator::{ClusterReader, Interruption, KeyListing, QuorumError, RunScope, ScanRange};
 use crate::database::{Database, name_of};
 use crate::ring::{ScanPosition, Slot};
 
@@ -114,8 +114,7 @@ impl TransactionContext<'_> {
         wanted: Option<&ScanRequest>,
     ) -> Result<Option<KeyListing>, CommandError> {
         let (runtime, time_left) = (Handle::current(), self.time_left());
-        let fetch =
-            || runtime.block_on(async { timeout(time_left, list_cluster(scope.coordinator, keys, wanted)).await });
+        let fetch = || runtime.block_on(async { timeout(time_left, list_cluster(scope.cluster, keys, wanted)).await });
         // This thread may be driving the update's round, and a runtime cannot be entered twice.
         let on_other_thread = || {
             std::thread::scope(|threads| {
@@ -174,17 +173,17 @@ impl TransactionContext<'_> {
 
 /// Lists whole slots of the cluster until they have the `wanted` number of keys or too many bytes, or only counts all.
 async fn list_cluster(
-    store: &ConsistentHashingKvStore,
+    cluster: &dyn ClusterReader,
     (database, range): (Database, ScanRange),
     wanted: Option<&ScanRequest>,
 ) -> Result<KeyListing, QuorumError> {
     let mut listing = KeyListing { end: range.until, ..KeyListing::default() };
     let Some(request) = wanted else {
-        listing.count = store.count_keys(database).await?.try_into().unwrap_or(usize::MAX);
+        listing.count = cluster.count_keys(database).await?.try_into().unwrap_or(usize::MAX);
         return Ok(listing);
     };
     let (mut keys, mut bytes, mut last_slot) = (Vec::new(), 0, range.from.slot());
-    let visit = |key: &[u8]| {
+    let mut visit = |key: &[u8]| {
         let slot = Slot::of_key(key);
         if std::mem::replace(&mut last_slot, slot) != slot && listing.count >= request.count.max(CLUSTER_PAGE_KEYS) {
             listing.end = slot.number();
@@ -197,8 +196,8 @@ async fn list_cluster(
         }
         bytes <= LISTED_BYTES_MAX
     };
-    store.walk(range, visit).await?;
-    let have_type = request.check_types(store, store.quorum(), &keys).await?;
+    cluster.walk(range, &mut visit).await?;
+    let have_type = request.check_types(keys.len(), cluster.kinds_of(&keys)).await?;
     listing.keys = keys.into_iter().zip(have_type).collect();
     Ok(listing)
 }

@@ -7,7 +7,7 @@ use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::key_write::{KeyContent, delta_of, fits_in_hint};
 use crate::coordinator::prepare::LONG_BYTES;
 use crate::coordinator::update::command::CurrentValue;
-use crate::coordinator::update::run::{KeyListings, RunScope};
+use crate::coordinator::update::scope::{KeyListings, RunScope};
 use crate::peer::{ConditionalWrite, Format, Payload};
 use crate::store::Record;
 use crate::time::UnixMs;

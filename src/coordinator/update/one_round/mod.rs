@@ -29,8 +29,7 @@ use crate::ring::NodeNumber;
 use schedule::Admitted;
 use submission::{Caller, Resolution, SessionResults, Submitted};
 
-/// The updates of one node that are in a round or wait for one.
-pub(super) type OneRoundSchedule = schedule::Schedule;
+pub(super) use schedule::Schedule;
 
 impl ConsistentHashingKvStore {
     /// Carries out updates and returns their replies, in order. Updates of one key take effect in order, unless a node
@@ -99,7 +98,7 @@ impl ConsistentHashingKvStore {
     }
 
     /// Changes the schedule, and starts what follows.
-    fn reschedule(self: &Arc<Self>, change: impl FnOnce(&mut OneRoundSchedule, Instant) -> Admitted) {
+    fn reschedule(self: &Arc<Self>, change: impl FnOnce(&mut Schedule, Instant) -> Admitted) {
         let mut schedule = self.updates.one_round.lock();
         let Admitted { fallbacks, full_rounds, has_begun_round } = change(&mut schedule, Instant::now());
         // Under the lock, so that the updates of a key keep their order.

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 use super::{KeyState, Proposal, ProposalKey};
 use crate::coordinator::prepare::PrepareOptions;
-use crate::coordinator::update::run::{RunResult, RunScope};
+use crate::coordinator::update::run::RunResult;
+use crate::coordinator::update::scope::RunScope;
 use crate::coordinator::{ConsistentHashingKvStore, CurrentValue};
 use crate::peer::Feature;
 use crate::ring::Slot;

@@ -1,0 +1,112 @@
+//! Starts a client's batch in the cheapest way that fits it, and waits for its outcomes.
+
+use super::Batch;
+use super::large_values::LargeValueBatch;
+use super::single_read::SingleRead;
+use crate::coordinator::operation_state::OperationState;
+use crate::coordinator::paused::PausedBatch;
+use crate::coordinator::speculative_retry::SpeculativeRetry;
+use crate::coordinator::write_group::Waiters;
+use crate::coordinator::{ConsistentHashingKvStore, Operation, Operations, Outcome, Outcomes};
+use crate::time::UnixMs;
+use crate::topology::{Permit, Quorum};
+use smallvec::smallvec;
+
+/// A batch in progress; [`PendingBatch::wait`] returns its outcomes.
+pub struct PendingBatch<'a>(pub(super) BatchKind<'a>, Option<Permit<'a>>);
+
+pub(super) enum BatchKind<'a> {
+    SingleRead(Box<SingleRead<'a>>),
+    Any(Box<Batch<'a>>),
+    Large(Box<LargeValueBatch<'a>>),
+    Paused(Box<PausedBatch<'a>>),
+}
+
+impl<'a> PendingBatch<'a> {
+    /// Starts the operations of a client with this quorum.
+    fn new(coordinator: &'a ConsistentHashingKvStore, quorum: Quorum, operations: Operations, now: UnixMs) -> Self {
+        match coordinator.replica.topology.try_permit() {
+            Some(permit) => Self::with_permit(coordinator, permit, quorum, operations, now),
+            None => Self(BatchKind::Paused(Box::new(PausedBatch { coordinator, quorum, operations })), None),
+        }
+    }
+
+    #[inline]
+    pub(in crate::coordinator) fn with_permit(
+        coordinator: &'a ConsistentHashingKvStore,
+        permit: Permit<'a>,
+        quorum: Quorum,
+        mut operations: Operations,
+        now: UnixMs,
+    ) -> Self {
+        let quorum = permit.fit(quorum);
+        let kind = if let Some(read) = SingleRead::try_start(coordinator, quorum, &mut operations, now) {
+            BatchKind::SingleRead(read)
+        } else if operations.iter().any(Operation::is_large) {
+            BatchKind::Large(Box::new(LargeValueBatch::new(coordinator, quorum, operations)))
+        } else {
+            Self::within_permit(coordinator, quorum, operations, now).0
+        };
+        Self(kind, Some(permit))
+    }
+
+    /// As [`Self::new`], for a caller that holds a permit, and has sent the replicas any large values.
+    pub(in crate::coordinator) fn within_permit(
+        coordinator: &'a ConsistentHashingKvStore,
+        quorum: Quorum,
+        operations: Operations,
+        now: UnixMs,
+    ) -> Self {
+        let states = OperationState::of_client(coordinator, operations);
+        Self(BatchKind::Any(Batch::start(coordinator, quorum, states, now)), None)
+    }
+
+    /// Waits until every operation has its outcome, and returns them in order.
+    pub async fn wait(self) -> Outcomes {
+        self.wait_with(&mut SpeculativeRetry::default()).await
+    }
+
+    /// As [`PendingBatch::wait`], with a timer that the caller reuses.
+    pub async fn wait_with(self, timer: &mut SpeculativeRetry) -> Outcomes {
+        match self.0 {
+            BatchKind::SingleRead(read) => smallvec![read.wait(timer).await],
+            BatchKind::Any(batch) => batch.wait(timer, &mut Waiters::none()).await,
+            BatchKind::Large(batch) => batch.wait(timer).await,
+            BatchKind::Paused(batch) => Box::pin(batch.wait(timer)).await,
+        }
+    }
+
+    /// As [`PendingBatch::wait_with`], for a batch of one operation.
+    pub(crate) async fn wait_one(self, timer: &mut SpeculativeRetry) -> Outcome {
+        match self.0 {
+            BatchKind::SingleRead(read) => read.wait(timer).await,
+            other => Self(other, self.1).wait_with(timer).await.pop().expect("each operation has an outcome"),
+        }
+    }
+
+    /// Waits for the outcomes of a group, and passes each to its waiter as soon as it is known.
+    pub(in crate::coordinator) async fn wait_notifying(self, timer: &mut SpeculativeRetry, waiters: &mut Waiters) {
+        let outcomes = match self.0 {
+            BatchKind::Any(batch) => batch.wait(timer, waiters).await,
+            other => Self(other, self.1).wait_with(timer).await,
+        };
+        for (operation, outcome) in outcomes.into_iter().enumerate() {
+            waiters.notify(operation, || outcome);
+        }
+    }
+}
+
+impl ConsistentHashingKvStore {
+    /// Starts a client's batch. Before this returns, its writes are stamped and stored here where this node is a
+    /// replica, and all requests are queued on the links; with a large value, only [`PendingBatch::wait`] does that.
+    #[must_use]
+    pub fn start(&self, operations: impl Into<Operations>, now: UnixMs) -> PendingBatch<'_> {
+        self.start_with(self.quorum(), operations.into(), now)
+    }
+
+    /// As [`Self::start`], for a client with this quorum.
+    #[must_use]
+    pub fn start_with(&self, quorum: Quorum, operations: Operations, now: UnixMs) -> PendingBatch<'_> {
+        PendingBatch::new(self, quorum, operations, now)
+    }
+}

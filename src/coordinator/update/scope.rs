@@ -1,0 +1,65 @@
+//! What one run of an update's function may use of its node and of the cluster.
+
+use crate::coordinator::{QuorumError, ScanRange};
+use crate::database::Database;
+use crate::replica::Replica;
+use crate::value::Kind;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+
+/// A read of the cluster that is under way.
+pub type Reading<'a, T> = Pin<Box<dyn Future<Output = Result<T, QuorumError>> + 'a>>;
+
+/// Reads keys wherever they are kept, with the configured quorum.
+pub trait ClusterReader: Sync {
+    /// Counts the keys of a database.
+    fn count_keys(&self, database: Database) -> Reading<'_, u64>;
+
+    /// Shows `visit` the keys of a range, until it returns false.
+    fn walk<'a>(&'a self, range: ScanRange, visit: &'a mut dyn FnMut(&[u8]) -> bool) -> Reading<'a, ()>;
+
+    /// The kinds of the values of these keys; `None` for one that does not exist.
+    fn kinds_of<'a>(&'a self, keys: &'a [Bytes]) -> Reading<'a, Vec<Option<Kind>>>;
+}
+
+/// The node on which an update runs, and what it may do there.
+#[derive(Clone, Copy)]
+pub struct RunScope<'a> {
+    /// The node.
+    pub replica: &'a Replica,
+    /// The keys of all nodes, for a run that may block.
+    pub cluster: &'a dyn ClusterReader,
+    /// Whether slots are locked, so that the store must not be used.
+    pub holds_locks: bool,
+    /// Whether the thread serves no clients, so that the run may take long.
+    pub may_block: bool,
+    /// What earlier runs of the same update have listed.
+    pub listings: &'a KeyListings,
+}
+
+/// The results of an update's KEYS, SCAN and DBSIZE, by database and words. All its runs get the same ones; otherwise
+/// an update that uses each listed key would never have them all while other clients add keys.
+pub type KeyListings = Mutex<BTreeMap<(Database, Vec<Vec<u8>>), Arc<KeyListing>>>;
+
+/// Keys of consecutive slots.
+#[derive(Default)]
+pub struct KeyListing {
+    /// The keys that match, each with whether it has the wanted type.
+    pub keys: Vec<(Bytes, bool)>,
+    /// How many keys the slots have.
+    pub count: usize,
+    /// The number of the first slot that is not included.
+    pub end: u16,
+}
+
+/// Why a run was dropped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Interruption {
+    /// It needs [`RunScope::may_block`].
+    TooSlow,
+    /// It cannot go on with [`RunScope::holds_locks`].
+    NeedsStore,
+}
