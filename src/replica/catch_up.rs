@@ -4,6 +4,7 @@
 //! lists of versions slot by slot, a few slots at a time, and fetches only what is missing or older here (`fetch.rs`).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -17,7 +18,6 @@ use crate::peer::{LinkState, NodeCommunicator, PeerMessage, PeerRequest};
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::time::UnixMs;
 use crate::version::Incarnation;
-use std::sync::atomic::Ordering;
 
 /// Syncing replicas are asked again only every so many rounds while another replica was not fetched yet.
 const REPEAT_ROUNDS: u32 = 10;
@@ -137,8 +137,8 @@ impl CatchUpState {
         }
         let (mut changed, replica) = (false, Arc::clone(&self.replica));
         let topology = &*replica.topology;
-        if replica.membership.is_recovering() {
-            self.dead = replica.membership.state().dead().to_vec();
+        self.dead = replica.membership.state().dead().to_vec();
+        if !self.dead.is_empty() {
             replica.syncing.iter().for_each(|slot| self.check_in_sync(slot));
         }
         for node in topology.numbers() {

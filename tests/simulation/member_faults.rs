@@ -86,13 +86,15 @@ impl FaultInjector {
         });
     }
 
-    /// Whether all other nodes that keep slots run, are in sync, and have the same placement.
+    /// Whether all other nodes that keep slots run, are in sync, and have the same placement. Dead ones keep theirs until
+    /// the switch.
     pub(super) fn are_all_others_sound(&self, node: usize) -> bool {
         let (cluster, state) = (self.cluster(), self.cluster().state());
-        cluster.indices().filter(|&other| other != node && !cluster.has_left(other)).all(|other| {
-            cluster.find(other).is_some_and(|process| process.replica().topology.epoch == state.switched_at)
-                && !cluster.is_syncing(other)
-        })
+        state.dead().is_empty()
+            && cluster.indices().filter(|&other| other != node && !cluster.has_left(other)).all(|other| {
+                cluster.find(other).is_some_and(|process| process.replica().topology.epoch == state.switched_at)
+                    && !cluster.is_syncing(other)
+            })
     }
 
     fn add_member(&mut self, replaces: Option<usize>) {

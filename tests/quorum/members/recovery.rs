@@ -58,6 +58,18 @@ async fn a_survivor_that_has_restarted_goes_on_with_its_disk() {
     assert_eq!(cluster.count(0).await, Ok(40));
 }
 
+/// The quorums can do without one member, but the catch-up of another one could not.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_restarts_during_a_recovery_does_not_wait_for_the_dead() {
+    let cluster = filled(5, (3, 2, 2)).await;
+    crash(&cluster, &[2]).await;
+    cluster.request(0, &recover(&[2])).await.unwrap();
+    cluster.start(1);
+    cluster.until_stable().await;
+    cluster.sleep_ms(300).await;
+    assert_placed(&cluster, Some("v"));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_transaction_that_the_deaths_have_interrupted_is_settled() {
     for (nodes, millis) in [3, 5].into_iter().flat_map(|nodes| [5, 15, 25, 35].map(|millis| (nodes, millis))) {
