@@ -12,7 +12,7 @@ use ringkv::clock::HybridClock;
 use ringkv::codec::{DecodeLimits, Protocol, RequestDecoder, reply};
 use ringkv::ring::{HashRing, NodeId, NodeNumber, Slot};
 use ringkv::script::{self, CommandHost, Script, Stop, TimeLimit};
-use ringkv::store::{LocalKvStore, Lookup, Record, StoreOptions};
+use ringkv::store::{LocalKvStore, Lookup, StoreOptions, StoredRecord};
 use ringkv::time::UnixMs;
 use ringkv::version::{Hlc, Incarnation, Version};
 use tikv_jemallocator::Jemalloc;
@@ -147,7 +147,7 @@ fn stamp(clock: &HybridClock, shown: Version) -> Version {
 fn local_get(bencher: Bencher<'_, '_>) {
     let (mut keys, clock) = (Keys::new(), HybridClock::default());
     let store = filled(false, &mut keys, &clock);
-    let bytes = |found: Lookup<'_>| found.live().and_then(Record::string).map(<[u8]>::len);
+    let bytes = |found: Lookup<'_>| found.live().and_then(StoredRecord::string).map(<[u8]>::len);
     bencher.bench_local(|| {
         let (slot, key) = keys.next();
         store.read(slot, key, NOW, bytes)

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::coordinator::{CurrentValue, UpdateContext, UpdateRef};
 use crate::peer::Feature;
 use crate::ring::Slot;
-use crate::store::{KeyEditor, Record, ascending_slots};
+use crate::store::{KeyEditor, StoredRecord, ascending_slots};
 
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::context::{Context, Flow};
@@ -55,7 +55,7 @@ impl Context<'_> {
     }
 
     /// This node's own copies of the keys; `None` if it may not read one of them alone.
-    fn own_records(&self, keys: &[&[u8]], slots: &[Slot]) -> Option<SmallVec<[Option<Record>; 4]>> {
+    fn own_records(&self, keys: &[&[u8]], slots: &[Slot]) -> Option<SmallVec<[Option<StoredRecord>; 4]>> {
         let (store, quorum) = (&self.server.store, self.state.quorum);
         if keys.len() > 1 && store.replica.topology.is_single_node() {
             // A single node shows all keys as they are at one moment.
@@ -72,7 +72,7 @@ impl Context<'_> {
     }
 
     /// Answers a query from these records, unless that takes long.
-    fn answer_quickly(&mut self, args: &[&[u8]], keys: &[&[u8]], records: &[Option<Record>]) -> bool {
+    fn answer_quickly(&mut self, args: &[&[u8]], keys: &[&[u8]], records: &[Option<StoredRecord>]) -> bool {
         let mut current = SmallVec::<[Option<CurrentValue<'_>>; 2]>::new();
         for record in records {
             self.batch.timer.add_lookup(record.is_some());

@@ -17,7 +17,7 @@ use super::{ConsistentHashingKvStore, Outcome};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::peer::{ReadValue, Summary};
 use crate::ring::Slot;
-use crate::store::Record;
+use crate::store::StoredRecord;
 use crate::time::UnixMs;
 
 /// Keys that are compared at a time if their values are small.
@@ -71,7 +71,7 @@ impl ConsistentHashingKvStore {
         self.replica.store.read(slot, key, self.replica.wall.now(), |lookup| {
             lookup
                 .live()
-                .and_then(Record::value)
+                .and_then(StoredRecord::value)
                 .is_some_and(|value| value.byte_len() >= LARGE_BULK_BYTES || Summary::of(value).is_some())
         })
     }

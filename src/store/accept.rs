@@ -10,7 +10,7 @@ use super::edit::{LockedSlot, find_slot};
 use super::external::{NewValue, build_record};
 use super::journal::Journal;
 use super::outcome::{AcceptResult, Prior, RevertResult, WriteResult};
-use super::record::Record;
+use super::record::StoredRecord;
 use super::slot_table::{HashedKey, SlotTable};
 use super::{LocalKvStore, ascending_slots};
 use crate::mutation::{Mutation, is_on};
@@ -70,7 +70,8 @@ impl LocalKvStore {
 
     /// As [`Self::accept`], for the writes of a transaction: all of them, or none.
     pub fn accept_all(&self, writes: &[UpdateWrite<'_>], ballot: Version, now: UnixMs) -> AcceptResult {
-        let records: SmallVec<[Record; 4]> = writes.iter().map(|write| self.record_of(write, ballot, now)).collect();
+        let records: SmallVec<[StoredRecord; 4]> =
+            writes.iter().map(|write| self.record_of(write, ballot, now)).collect();
         let mut locked = self.lock_all(&ascending_slots(writes.iter().map(|write| write.slot)), now);
         let check = |write: &UpdateWrite<'_>| {
             let LockedSlot { table, context, .. } = &locked[find_slot(&locked, write.slot)];
@@ -138,11 +139,11 @@ impl LocalKvStore {
         result
     }
 
-    pub(super) fn record_of(&self, write: &UpdateWrite<'_>, ballot: Version, now: UnixMs) -> Record {
+    pub(super) fn record_of(&self, write: &UpdateWrite<'_>, ballot: Version, now: UnixMs) -> StoredRecord {
         let is_uncommitted = self.context(write.slot, now).arrives_uncommitted(ballot);
         build_record(write.key, write.value, write.expires_at, now, |content| match is_uncommitted {
-            true => Record::uncommitted(content, ballot),
-            false => Record::committed(content, ballot),
+            true => StoredRecord::uncommitted(content, ballot),
+            false => StoredRecord::committed(content, ballot),
         })
     }
 
@@ -198,7 +199,7 @@ impl LocalKvStore {
     fn apply(
         &self,
         table: &mut SlotTable,
-        (key, record): (HashedKey<'_>, Record),
+        (key, record): (HashedKey<'_>, StoredRecord),
         write: &UpdateWrite<'_>,
         (ballot, acceptance): (Version, Acceptance),
         context: &SlotContext<'_>,
@@ -208,7 +209,7 @@ impl LocalKvStore {
             Acceptance::Repeated => applied(),
             Acceptance::Below => {
                 let committed = build_record(write.key, write.value, write.expires_at, context.now, |content| {
-                    Record::committed(content, ballot)
+                    StoredRecord::committed(content, ballot)
                 });
                 table.insert_below(key, committed, context);
                 applied()

@@ -13,7 +13,7 @@ use foldhash::fast::RandomState;
 use super::journal::Journal;
 use super::max_hlc::MaxHlc;
 use super::observers::Observers;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::watermark::Watermarks;
 use super::{LocalKvStore, StoreOptions};
 use crate::time::{LastClockStep, UnixMs};
@@ -92,7 +92,7 @@ impl LocalKvStore {
 impl SlotContext<'_> {
     /// Tells the observers, if any, that `record` becomes the newest of its key in place of `before`.
     #[inline]
-    pub(super) fn note_change(&self, before: Option<&Record>, record: &Record) {
+    pub(super) fn note_change(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
         if self.commit_rules.observers.any() {
             let now = self.now;
             self.commit_rules.report(before, record, move || {
@@ -107,7 +107,7 @@ impl SlotContext<'_> {
     }
 
     /// Whether the table keeps such a record: without replicas, no tombstones.
-    pub(super) fn keeps(&self, record: &Record) -> bool {
+    pub(super) fn keeps(&self, record: &StoredRecord) -> bool {
         self.commit_rules.is_replicated() || !record.is_tombstone()
     }
 

@@ -11,7 +11,7 @@
 use super::commit::SlotContext;
 use super::copy::CopyOrigin;
 use super::external::build_record;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::slot_table::{HashedKey, SlotTable};
 use super::{LocalKvStore, UpdateWrite};
 use crate::mutation::{Mutation, is_on};
@@ -22,7 +22,7 @@ use crate::version::{Base, Version};
 impl SlotTable {
     /// Whether a key whose newest record is this one holds `base`. A value that has expired only by the proposer's
     /// clock is another one.
-    fn shows(&self, key: &[u8], newest: Option<&Record>, base: Base, now: UnixMs) -> bool {
+    fn shows(&self, key: &[u8], newest: Option<&StoredRecord>, base: Base, now: UnixMs) -> bool {
         match newest {
             Some(record) => record.version() == base.version && (base.is_live || !record.is_live(now)),
             None => self.flush_marker(key) == base.version && !base.is_live,
@@ -32,13 +32,16 @@ impl SlotTable {
 
 impl LocalKvStore {
     /// What a key holds, and its record if that is live. This does not count as a read.
-    pub(crate) fn base(&self, slot: Slot, key: &[u8], now: UnixMs) -> (Base, Option<Record>) {
+    pub(crate) fn base(&self, slot: Slot, key: &[u8], now: UnixMs) -> (Base, Option<StoredRecord>) {
         self.promises.prefetch(slot);
         let table = self.slots[slot.as_usize()].lock();
         let newest = table.newest(self.hashed(key));
         let live = newest.filter(|record| record.is_live(now)).cloned();
         (
-            Base { version: newest.map_or_else(|| table.flush_marker(key), Record::version), is_live: live.is_some() },
+            Base {
+                version: newest.map_or_else(|| table.flush_marker(key), StoredRecord::version),
+                is_live: live.is_some(),
+            },
             live,
         )
     }
@@ -71,8 +74,9 @@ impl LocalKvStore {
     /// nothing has changed, if the base was evicted meanwhile.
     pub(crate) fn commit_reserved(&self, write: &UpdateWrite<'_>, base: Base, ballot: Version, now: UnixMs) -> bool {
         let key = self.hashed(write.key);
-        let record =
-            build_record(write.key, write.value, write.expires_at, now, |content| Record::committed(content, ballot));
+        let record = build_record(write.key, write.value, write.expires_at, now, |content| {
+            StoredRecord::committed(content, ballot)
+        });
         let is_stored = self.change(write.slot, now, |table, context| {
             if base.is_live && (base.version..ballot).contains(&table.flush_marker(key.bytes)) {
                 return false;
@@ -109,7 +113,7 @@ impl LocalKvStore {
             let is_acceptable = (table.shows(key.bytes, newest, base, now) || is_on(Mutation::AnyBaseIsAccepted))
                 && (self.is_free_for(ballot, slot, key, now) || is_on(Mutation::OneRoundIgnoresPromises))
                 && !table.pending.is_aborted(key.hash, ballot, context);
-            let replace = |below: Version, newest: Option<&Record>| {
+            let replace = |below: Version, newest: Option<&StoredRecord>| {
                 newest.inspect(|base| base.mark_observed());
                 (ballot > below).then_some(record)
             };

@@ -6,7 +6,7 @@
 
 use super::commit::SlotContext;
 use super::outcome::CopyResult;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::slot_table::{HashedKey, SlotTable};
 use super::undo::UndoPosition;
 use crate::mutation::{Mutation, is_on};
@@ -28,7 +28,7 @@ impl SlotTable {
     pub(super) fn copy(
         &mut self,
         key: HashedKey<'_>,
-        record: Record,
+        record: StoredRecord,
         origin: CopyOrigin,
         context: &SlotContext<'_>,
     ) -> CopyResult {
@@ -60,12 +60,12 @@ impl SlotTable {
     }
 
     /// The tombstone that the value of `version` left when it expired, if it is the key's newest record.
-    pub(super) fn expiry_tombstone(&self, key: HashedKey<'_>, version: Version) -> Option<&Record> {
+    pub(super) fn expiry_tombstone(&self, key: HashedKey<'_>, version: Version) -> Option<&StoredRecord> {
         self.newest(key).filter(|newest| newest.is_tombstone() && newest.version() == version)
     }
 
     /// Restores a value that has expired here, but not by the present clock.
-    fn restore_expired(&mut self, key: HashedKey<'_>, record: Record) {
+    fn restore_expired(&mut self, key: HashedKey<'_>, record: StoredRecord) {
         let Some(current) = self.records.find_mut(key.hash, |record| record.key() == key.bytes) else { return };
         record.inherit_history(current);
         self.stats.add(&record, record.version(), &mut self.extras);
@@ -74,7 +74,7 @@ impl SlotTable {
 
     /// Stores a copy that is not newer than the key's newest record.
     #[cold]
-    fn copy_older(&mut self, key: HashedKey<'_>, record: Record, context: &SlotContext<'_>) -> CopyResult {
+    fn copy_older(&mut self, key: HashedKey<'_>, record: StoredRecord, context: &SlotContext<'_>) -> CopyResult {
         let version = record.version();
         let newest = self.newest(key);
         if version == self.flush_marker(key.bytes) && newest.is_none() {
@@ -105,7 +105,7 @@ impl SlotTable {
     }
 
     /// Commits a version that is, or was, here; false if it is unknown.
-    fn commit_existing(&mut self, key: HashedKey<'_>, record: &Record) -> bool {
+    fn commit_existing(&mut self, key: HashedKey<'_>, record: &StoredRecord) -> bool {
         let version = record.version();
         if let Some(entry) = self.pending.entry_mut(key.hash, version) {
             entry.committed = true;
@@ -115,8 +115,8 @@ impl SlotTable {
     }
 
     /// Stores a committed record below the key's newest one, as long as all newer ones may still be reverted.
-    pub(super) fn insert_below(&mut self, key: HashedKey<'_>, record: Record, context: &SlotContext<'_>) {
-        let Some(top) = self.newest(key).map(Record::version) else { return };
+    pub(super) fn insert_below(&mut self, key: HashedKey<'_>, record: StoredRecord, context: &SlotContext<'_>) {
+        let Some(top) = self.newest(key).map(StoredRecord::version) else { return };
         match self.pending.undo_position(key.hash, top, record.version(), context) {
             UndoPosition::Superseded => {}
             UndoPosition::Below(_) if is_on(Mutation::NoUndoRecord) => {}

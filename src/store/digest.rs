@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::LocalKvStore;
 use super::commit::SlotContext;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::slot_table::SlotTable;
 use super::table::POSITIONS;
 use crate::prefetch::prefetch;
@@ -97,7 +97,7 @@ impl LocalKvStore {
             keys.extend_from_slice(record.key());
         }
         let mut keys = Bytes::from(keys);
-        let listed = |record: &Record| {
+        let listed = |record: &StoredRecord| {
             let value = record.value().filter(|_| record.is_live(now));
             let (is_gone, value_bytes) = (value.is_none(), value.map_or(0, ValueRef::byte_len));
             RecordMeta { key: keys.split_to(record.key().len()), version: record.version(), is_gone, value_bytes }
@@ -117,7 +117,7 @@ pub(super) fn select_page<'a>(
     table: &'a SlotTable,
     from: u32,
     context: &SlotContext<'_>,
-) -> (Vec<&'a Record>, Option<u32>) {
+) -> (Vec<&'a StoredRecord>, Option<u32>) {
     let records = table.records.len() as u64;
     let width = POSITIONS * PAGE_RECORDS / records.max(PAGE_RECORDS);
     let end = u64::from(from) + width;
@@ -132,7 +132,7 @@ pub(super) fn local_page<'a>(
     table: &'a SlotTable,
     from: u32,
     context: &SlotContext<'_>,
-) -> (Vec<&'a Record>, Option<u32>) {
+) -> (Vec<&'a StoredRecord>, Option<u32>) {
     if from > 0 || table.records.len() as u64 > PAGE_RECORDS {
         return select_page(table, from, context);
     }
@@ -145,7 +145,7 @@ pub(super) fn local_page<'a>(
 }
 
 /// Ends a page early if its keys are too large, and returns the new end. Records at one position stay together.
-fn cut(chosen: &mut Vec<(u32, &Record)>) -> Option<u64> {
+fn cut(chosen: &mut Vec<(u32, &StoredRecord)>) -> Option<u64> {
     chosen.sort_unstable_by_key(|(position, _)| *position);
     let mut bytes = 0;
     let full = chosen.iter().position(|(_, record)| {
@@ -163,7 +163,12 @@ fn cut(chosen: &mut Vec<(u32, &Record)>) -> Option<u64> {
 
 impl SlotTable {
     /// The records whose positions lie in a range, each with its position.
-    fn records_in_range(&self, from: u64, end: u64, context: &SlotContext<'_>) -> impl Iterator<Item = (u32, &Record)> {
+    fn records_in_range(
+        &self,
+        from: u64,
+        end: u64,
+        context: &SlotContext<'_>,
+    ) -> impl Iterator<Item = (u32, &StoredRecord)> {
         self.records
             .approx_range(from, end)
             .map(move |record| (position(context.hash(record.key())), record))
@@ -177,8 +182,8 @@ pub(super) fn position(hash: u64) -> u32 {
 }
 
 /// A sum that tells sets of records apart. The keys count, because all records of a transaction have one version.
-fn sum<'a>(records: impl Iterator<Item = &'a Record>) -> u64 {
+fn sum<'a>(records: impl Iterator<Item = &'a StoredRecord>) -> u64 {
     let hash =
-        |record: &Record| record.version().hash64().wrapping_mul(2 * u64::from(crc32c::crc32c(record.key())) + 1);
+        |record: &StoredRecord| record.version().hash64().wrapping_mul(2 * u64::from(crc32c::crc32c(record.key())) + 1);
     records.map(hash).fold(0, u64::wrapping_add)
 }

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::commit::SlotContext;
 use super::external::{NewValue, build_record};
 use super::journal::Journal;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::slot_table::SlotTable;
 use super::{LocalKvStore, Lookup};
 use crate::ring::Slot;
@@ -133,7 +133,7 @@ impl KeyEditor for SlotEditor<'_> {
         clock: impl FnOnce(Version) -> Version,
     ) {
         let record =
-            build_record(key, value, expires_at, self.context.now, |content| Record::unstamped(content, false));
+            build_record(key, value, expires_at, self.context.now, |content| StoredRecord::unstamped(content, false));
         self.store.awaited_keys.note_change(key);
         self.table.stamp_and_write(self.store.hashed(key), record, self.context, clock);
     }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::LocalKvStore;
 use super::digest::local_page;
 use super::frequency::FrequencySketch;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::slot_table::SlotTable;
 use super::table::ITEM_BYTES;
 use crate::database::Database;
@@ -26,14 +26,14 @@ pub(super) struct SlotUsage {
 
 impl SlotUsage {
     #[inline(never)]
-    pub(super) fn add(&mut self, record: &Record) {
+    pub(super) fn add(&mut self, record: &StoredRecord) {
         let bytes = used_bytes(record);
         self.bytes += bytes;
         self.total.fetch_add(bytes, Ordering::Relaxed);
     }
 
     #[inline(never)]
-    pub(super) fn remove(&mut self, record: &Record) {
+    pub(super) fn remove(&mut self, record: &StoredRecord) {
         let bytes = used_bytes(record);
         self.bytes -= bytes;
         self.total.fetch_sub(bytes, Ordering::Relaxed);
@@ -45,9 +45,9 @@ impl SlotUsage {
 }
 
 /// The memory of a record with a value, rounded as the allocator does: to one of four sizes between two powers of two.
-fn used_bytes(record: &Record) -> usize {
+fn used_bytes(record: &StoredRecord) -> usize {
     let Some(value) = record.value() else { return 0 };
-    let bytes = Record::footprint(record.key().len(), value.memory_len(), record.expires_at().is_some());
+    let bytes = StoredRecord::footprint(record.key().len(), value.memory_len(), record.expires_at().is_some());
     if matches!(value, ValueRef::Tree(_)) {
         return bytes;
     }
@@ -59,7 +59,7 @@ fn used_bytes(record: &Record) -> usize {
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     pub(crate) slot: Slot,
-    pub(crate) record: Record,
+    pub(crate) record: StoredRecord,
     pub(crate) version: Version,
     pub(crate) bytes: usize,
     /// How much it is read here. For LFU that is its counter. Otherwise it is 1 if the key was read since it was
@@ -108,7 +108,7 @@ impl LocalKvStore {
         for (cell, seed) in self.slots.iter().zip(0..) {
             let mut table = cell.lock();
             if table.extras.frequencies().is_some() != counts {
-                table.records.iter().for_each(Record::forget_read);
+                table.records.iter().for_each(StoredRecord::forget_read);
                 table.extras.set_frequencies(counts.then(|| FrequencySketch::new(seed)));
             }
         }
@@ -122,7 +122,7 @@ impl LocalKvStore {
         Some(Self::reads(&table, record, now))
     }
 
-    fn reads(table: &SlotTable, record: &Record, now: UnixMs) -> u8 {
+    fn reads(table: &SlotTable, record: &StoredRecord, now: UnixMs) -> u8 {
         match table.extras.frequencies() {
             Some(sketch) => sketch.borrow().estimate(record.key(), record.version().hlc().wall(), now),
             None => record.was_read().into(),
@@ -158,7 +158,7 @@ impl LocalKvStore {
         if table.stats.live == 0 || matches!(selection, Selection::Volatile) && !table.stats.has_expiries() {
             return 0;
         }
-        let visit = |record: &Record| {
+        let visit = |record: &StoredRecord| {
             let is_selected = match selection {
                 Selection::All => true,
                 Selection::Volatile => record.expires_at().is_some(),

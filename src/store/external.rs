@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::LocalKvStore;
 use super::outcome::{Prior, WriteResult};
-use super::record::{Record, RecordContent};
+use super::record::{RecordContent, StoredRecord};
 use super::slot_table::SlotTable;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::ring::Slot;
@@ -48,8 +48,8 @@ pub(super) fn build_record(
     value: Option<NewValue<'_>>,
     expires_at: Option<UnixMs>,
     now: UnixMs,
-    make: impl FnOnce(RecordContent<'_>) -> Record,
-) -> Record {
+    make: impl FnOnce(RecordContent<'_>) -> StoredRecord,
+) -> StoredRecord {
     match value {
         None => make(RecordContent::new(key, None, expires_at, now)),
         Some(NewValue::Copied(value)) => make(RecordContent::new(key, Some(value), expires_at, now)),
@@ -76,8 +76,11 @@ impl LocalKvStore {
     ) -> WriteResult {
         let (content, is_uncommitted) =
             (RecordContent { key, value: None, expires_at }, self.context(slot, now).arrives_uncommitted(version));
-        let record =
-            if is_uncommitted { Record::uncommitted(content, version) } else { Record::committed(content, version) };
+        let record = if is_uncommitted {
+            StoredRecord::uncommitted(content, version)
+        } else {
+            StoredRecord::committed(content, version)
+        };
         let record = record.with_external_value(Value::String(value));
         self.write_record(slot, self.hashed(key), (record, is_uncommitted, version), now, SlotTable::write)
     }
@@ -93,8 +96,8 @@ impl LocalKvStore {
         clock: impl Fn(Version) -> Version,
     ) -> (Version, Prior) {
         let content = RecordContent { key, value: None, expires_at };
-        let record =
-            Record::unstamped(content, self.commit_rules.is_replicated()).with_external_value(Value::String(value));
+        let record = StoredRecord::unstamped(content, self.commit_rules.is_replicated())
+            .with_external_value(Value::String(value));
         self.stamp_and_insert(slot, self.hashed(key), record, now, clock)
     }
 }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use super::eviction::SlotUsage;
 use super::frequency::FrequencySketch;
-use super::record::Record;
+use super::record::StoredRecord;
 use crate::database::Database;
 use crate::flush::MarkerSet;
 use crate::prefetch::prefetch;
@@ -104,7 +104,7 @@ impl Extras {
 
     /// Counts a record that comes (1) or goes (-1), if it has a value. Returns whether it has.
     #[inline(never)]
-    pub(super) fn count(&mut self, record: &Record, change: i32) -> bool {
+    pub(super) fn count(&mut self, record: &StoredRecord, change: i32) -> bool {
         let database = Database::of(record.key());
         if database != Database::DEFAULT {
             self.0.get_or_insert_default().counts.databases |= 1 << database.number();

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::digest::select_page;
 use super::slot_table::SlotTable;
-use super::{LocalKvStore, Record, RecordMeta};
+use super::{LocalKvStore, RecordMeta, StoredRecord};
 use crate::mutation::{Mutation, is_on};
 use crate::prefetch::prefetch;
 use crate::ring::Slot;
@@ -114,7 +114,7 @@ impl LocalKvStore {
     ) -> FeedBatch {
         let (mut batch, Feed { changed, unlisted }) =
             (FeedBatch { value_room: value_bytes.max(1), ..FeedBatch::default() }, feed);
-        let add = |batch: &mut FeedBatch, (slot, table): (Slot, &SlotTable), record: &Record| {
+        let add = |batch: &mut FeedBatch, (slot, table): (Slot, &SlotTable), record: &StoredRecord| {
             (batch.visited, batch.key_bytes) = (batch.visited + 1, batch.key_bytes + record.key().len());
             let entry = table.pending.position(self.hashed(record.key()).hash, record.version());
             let is_uncommitted = entry.is_some_and(|at| table.pending.is_uncommitted(at, &self.context(slot, now)));
@@ -163,7 +163,7 @@ impl LocalKvStore {
     }
 }
 
-fn meta(record: &Record, now: UnixMs) -> RecordMeta {
+fn meta(record: &StoredRecord, now: UnixMs) -> RecordMeta {
     let value = record.value().filter(|_| record.is_live(now));
     let (is_gone, value_bytes) = (value.is_none(), value.map_or(0, ValueRef::byte_len));
     RecordMeta { key: Bytes::copy_from_slice(record.key()), version: record.version(), is_gone, value_bytes }

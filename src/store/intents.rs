@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::entry::Entry;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::{LocalKvStore, Lookup};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
@@ -258,7 +258,11 @@ impl LocalKvStore {
     ) -> Result<T, Version> {
         let key = self.hashed(key);
         let table = self.slots[slot.as_usize()].lock();
-        match table.newest(key).map(Record::version).filter(|&version| self.intents.have_written(key.hash, version)) {
+        match table
+            .newest(key)
+            .map(StoredRecord::version)
+            .filter(|&version| self.intents.have_written(key.hash, version))
+        {
             Some(undecided) => Err(undecided),
             None => Ok(f(table.look_up(key, now))),
         }

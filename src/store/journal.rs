@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::entry::{Body, Entry, encode_record};
-use super::record::Record;
+use super::record::StoredRecord;
 use crate::prefetch::prefetch;
 use crate::value::{ValueRef, delta};
 
@@ -56,14 +56,14 @@ pub(crate) struct Changes {
 struct LargeChange {
     /// Its place among the encoded changes.
     at: usize,
-    before: Option<Record>,
-    record: Record,
+    before: Option<StoredRecord>,
+    record: StoredRecord,
 }
 
 impl Journal {
     /// Notes that `record` has become the newest of its key, in place of `before`.
     #[inline(never)]
-    pub(super) fn record(&self, before: Option<&Record>, record: &Record) {
+    pub(super) fn record(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
         let bytes = match record.value() {
             Some(ValueRef::Tree(_)) if before.is_some() => TREE_CHANGE_BYTES,
             value => value.map_or(0, ValueRef::byte_len),
@@ -160,7 +160,8 @@ impl Changes {
         for LargeChange { at, before, record } in std::mem::take(&mut self.large) {
             out.extend_from_slice(&self.encoded[from..at]);
             from = at;
-            let difference = |before: Record| Some((before.version(), delta::diff(before.value()?, record.value()?)?));
+            let difference =
+                |before: StoredRecord| Some((before.version(), delta::diff(before.value()?, record.value()?)?));
             let Some((base, delta)) = before.and_then(difference) else {
                 record.encode_entry(out);
                 continue;
@@ -185,7 +186,7 @@ impl Changes {
     }
 }
 
-impl Record {
+impl StoredRecord {
     /// Appends the entry that holds the whole record.
     pub(super) fn encode_entry(&self, out: &mut Vec<u8>) {
         let mut encoded = Vec::new();

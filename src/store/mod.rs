@@ -87,7 +87,7 @@ pub(crate) use journal::{Changes, Journal};
 pub use observers::Observers;
 pub use outcome::{AcceptResult, CopyResult, Lookup, PrepareResult, Prior, RevertResult, WriteResult};
 pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchedKey};
-pub use record::{LARGE_BYTES, Record};
+pub use record::{LARGE_BYTES, StoredRecord};
 pub(crate) use replay::{Replay, SnapshotCursor};
 pub use scan::{RECORDS_PER_CALL, ScanEntry, ScanPage, TableCursor};
 pub use slot_table::DroppedRecords;
@@ -253,7 +253,7 @@ impl LocalKvStore {
                 return done;
             }
         }
-        let record = Record::unstamped(content, self.commit_rules.is_replicated());
+        let record = StoredRecord::unstamped(content, self.commit_rules.is_replicated());
         self.stamp_and_insert(slot, self.hashed(key), record, now, clock)
     }
 
@@ -263,7 +263,7 @@ impl LocalKvStore {
         &self,
         slot: Slot,
         key: HashedKey<'_>,
-        record: Record,
+        record: StoredRecord,
         now: UnixMs,
         clock: impl Fn(Version) -> Version,
     ) -> (Version, Prior) {
@@ -287,7 +287,7 @@ impl LocalKvStore {
         version: Version,
         now: UnixMs,
     ) -> CopyResult {
-        let record = build_record(key, value, expires_at, now, |content| Record::committed(content, version));
+        let record = build_record(key, value, expires_at, now, |content| StoredRecord::committed(content, version));
         self.copy_record(CopyOrigin::Sent, slot, (self.hashed(key), record), now)
     }
 
@@ -302,7 +302,7 @@ impl LocalKvStore {
         version: Version,
         now: UnixMs,
     ) -> CopyResult {
-        let record = build_record(key, value, expires_at, now, |content| Record::committed(content, version));
+        let record = build_record(key, value, expires_at, now, |content| StoredRecord::committed(content, version));
         self.copy_record(CopyOrigin::Fetched, slot, (self.hashed(key), record), now)
     }
 
@@ -317,7 +317,7 @@ impl LocalKvStore {
         version: Version,
         now: UnixMs,
     ) -> CopyResult {
-        let record = build_record(key, value, expires_at, now, |content| Record::committed(content, version));
+        let record = build_record(key, value, expires_at, now, |content| StoredRecord::committed(content, version));
         self.change(slot, now, |table, context| table.copy(self.hashed(key), record, CopyOrigin::Fetched, context))
     }
 
@@ -332,7 +332,7 @@ impl LocalKvStore {
         (version, ballot): (Version, Version),
         now: UnixMs,
     ) -> CopyResult {
-        let record = build_record(key, value, expires_at, now, |content| Record::committed(content, version));
+        let record = build_record(key, value, expires_at, now, |content| StoredRecord::committed(content, version));
         self.copy_record(CopyOrigin::Base(ballot), slot, (self.hashed(key), record), now)
     }
 
@@ -340,7 +340,7 @@ impl LocalKvStore {
         &self,
         origin: CopyOrigin,
         slot: Slot,
-        (key, record): (HashedKey<'_>, Record),
+        (key, record): (HashedKey<'_>, StoredRecord),
         now: UnixMs,
     ) -> CopyResult {
         let version = record.version();
@@ -401,7 +401,7 @@ impl LocalKvStore {
     #[must_use]
     pub fn version_of(&self, slot: Slot, key: &[u8]) -> Option<Version> {
         let key = self.hashed(key);
-        self.slots[slot.as_usize()].lock().newest(key).map(Record::version)
+        self.slots[slot.as_usize()].lock().newest(key).map(StoredRecord::version)
     }
 
     /// The value that a key has in exactly this version, as its newest record or below an uncommitted one. This does not
@@ -425,7 +425,7 @@ impl LocalKvStore {
     #[must_use]
     pub fn expired_at(&self, slot: Slot, key: &[u8], version: Version) -> Option<UnixMs> {
         let key = self.hashed(key);
-        self.slots[slot.as_usize()].lock().expiry_tombstone(key, version).map(Record::received_at)
+        self.slots[slot.as_usize()].lock().expiry_tombstone(key, version).map(StoredRecord::received_at)
     }
 
     /// Purges all slots and returns unused memory. To be called now and then, because slots without writes purge

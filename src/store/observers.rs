@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::commit::CommitRules;
 use super::feed::ChangedKeys;
-use super::{DroppedRecords, LocalKvStore, Record};
+use super::{DroppedRecords, LocalKvStore, StoredRecord};
 use crate::pubsub::{KeyEvent, Tracker, Tracking};
 use crate::ring::Slot;
 
@@ -126,7 +126,12 @@ impl Observers {
 impl CommitRules {
     /// Tells all observers that `record` becomes the newest of its key, in place of `before` if that is still there.
     #[inline(never)]
-    pub(super) fn report(&self, before: Option<&Record>, record: &Record, replaces_expired: impl FnOnce() -> bool) {
+    pub(super) fn report(
+        &self,
+        before: Option<&StoredRecord>,
+        record: &StoredRecord,
+        replaces_expired: impl FnOnce() -> bool,
+    ) {
         if let Some(journal) = &self.journal {
             journal.record(before, record);
         }

@@ -1,6 +1,6 @@
 //! Results of the store's operations.
 
-use super::record::Record;
+use super::record::StoredRecord;
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -15,13 +15,13 @@ pub enum Lookup<'a> {
         version: Version,
     },
     /// The key exists.
-    Live(&'a Record),
+    Live(&'a StoredRecord),
 }
 
 impl<'a> Lookup<'a> {
     /// The record if the key exists.
     #[must_use]
-    pub fn live(self) -> Option<&'a Record> {
+    pub fn live(self) -> Option<&'a StoredRecord> {
         match self {
             Self::Live(record) => Some(record),
             Self::Missing | Self::Tombstone { .. } => None,
@@ -51,7 +51,7 @@ pub struct Prior {
 }
 
 impl Prior {
-    pub(super) fn of(record: &Record, now: UnixMs) -> Self {
+    pub(super) fn of(record: &StoredRecord, now: UnixMs) -> Self {
         Self { version: record.version(), live: record.is_live(now) }
     }
 }

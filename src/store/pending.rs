@@ -7,7 +7,7 @@ use std::cell::RefCell;
 
 use super::abort_markers::AbortMarkers;
 use super::commit::SlotContext;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::undo::{UndoEntry, UndoLog, UndoPosition};
 use crate::flush::FlushMarker;
 use crate::mutation::{Mutation, is_on};
@@ -100,7 +100,7 @@ impl PendingWrites {
     }
 
     /// Logs a new record and the one that it replaced, if a revert may concern either.
-    pub(super) fn log(&mut self, hash: u64, new: NewEntry, undo: Option<Record>, context: &SlotContext<'_>) {
+    pub(super) fn log(&mut self, hash: u64, new: NewEntry, undo: Option<StoredRecord>, context: &SlotContext<'_>) {
         let undo = undo.filter(|_| !is_on(Mutation::NoUndoRecord));
         let undo = if new.is_uncommitted { undo } else { self.if_possibly_uncommitted(undo) };
         if new.is_uncommitted || undo.is_some() || context.arrives_uncommitted(new.version) {
@@ -118,12 +118,12 @@ impl PendingWrites {
     }
 
     /// Keeps the record that a committed one replaced only if a revert may still ask whether it was read.
-    fn if_possibly_uncommitted(&self, undo: Option<Record>) -> Option<Record> {
+    fn if_possibly_uncommitted(&self, undo: Option<StoredRecord>) -> Option<StoredRecord> {
         undo.filter(|record| record.arrived_uncommitted() && self.0.is_some())
     }
 
     /// Inserts a committed record below the entry at `at`, above the record that was there.
-    pub(super) fn insert_below(&mut self, hash: u64, at: usize, record: Record, context: &SlotContext<'_>) {
+    pub(super) fn insert_below(&mut self, hash: u64, at: usize, record: StoredRecord, context: &SlotContext<'_>) {
         let Some(lists) = &mut self.0 else { return };
         record.mark_never_newest();
         let entry = NewEntry { version: record.version(), is_uncommitted: false, is_newest: false };
@@ -156,7 +156,7 @@ impl PendingWrites {
     }
 
     /// The record of `version`, if it lies below another one.
-    pub(super) fn undo_of(&self, key: &[u8], version: Version) -> Option<&Record> {
+    pub(super) fn undo_of(&self, key: &[u8], version: Version) -> Option<&StoredRecord> {
         let undo_log = &self.0.as_ref()?.undo_log;
         undo_log.entry_above(key, version).and_then(|at| undo_log.entry(at).undo.as_ref())
     }
@@ -222,7 +222,7 @@ impl PendingWrites {
     }
 
     /// Removes everything up to the flush marker, and moves the records to `freed`.
-    pub(super) fn flush(&mut self, marker: FlushMarker, freed: &mut Vec<Record>) {
+    pub(super) fn flush(&mut self, marker: FlushMarker, freed: &mut Vec<StoredRecord>) {
         if let Some(lists) = &mut self.0 {
             lists.undo_log.flush(marker, freed);
             if marker.database.is_none() {
@@ -265,7 +265,7 @@ impl PendingWrites {
     }
 
     /// The record that is freed when the oldest entry is removed, if any.
-    pub(super) fn oldest_undo(&self) -> Option<&Record> {
+    pub(super) fn oldest_undo(&self) -> Option<&StoredRecord> {
         self.0.as_ref()?.undo_log.oldest_undo()
     }
 
@@ -301,5 +301,5 @@ pub(super) enum RevertEffect {
     /// A newer record stays the newest.
     Unchanged,
     /// This record is the newest again, or there is none.
-    Restored(Option<Record>),
+    Restored(Option<StoredRecord>),
 }

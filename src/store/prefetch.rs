@@ -6,7 +6,7 @@
 //! way.
 
 use super::LocalKvStore;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::table::TableItem;
 use crate::prefetch::prefetch;
 use crate::ring::Slot;
@@ -99,7 +99,7 @@ impl LocalKvStore {
     }
 }
 
-impl TableItem for Record {
+impl TableItem for StoredRecord {
     #[inline]
     fn prefetch(&self) {
         let block = self.address();
@@ -110,7 +110,7 @@ impl TableItem for Record {
 
 /// Prefetches a whole record of common size.
 #[inline]
-fn prefetch_block(record: &Record) {
+fn prefetch_block(record: &StoredRecord) {
     let block = record.address();
     prefetch(block);
     prefetch(block.wrapping_add(64));

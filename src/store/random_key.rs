@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::LocalKvStore;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::table::POSITIONS;
 use crate::ring::Slot;
 use crate::time::UnixMs;
@@ -28,7 +28,7 @@ impl LocalKvStore {
         let live = || neighbours().filter(|record| record.is_live(now));
         let count = live().count() as u64;
         let chosen = u64::from(u32::try_from(draw % POSITIONS).unwrap_or_default()) % count.max(1);
-        let record: &Record = live().nth(usize::try_from(chosen).unwrap_or_default())?;
+        let record: &StoredRecord = live().nth(usize::try_from(chosen).unwrap_or_default())?;
         record.mark_observed();
         Some(Bytes::copy_from_slice(record.key()))
     }

@@ -64,13 +64,13 @@ const UNSHARED_TREE_BYTES: usize = 4 << 10;
 ///
 /// A clone shares the same memory.
 #[derive(Clone)]
-pub struct Record(ThinArc<BlockHeader, u8>);
+pub struct StoredRecord(ThinArc<BlockHeader, u8>);
 
 /// The block without its reference count.
 type Block = HeaderSliceWithLengthProtected<BlockHeader, u8>;
 
 /// A record that is kept alive for its value.
-struct SharedValue(Record);
+struct SharedValue(StoredRecord);
 
 impl AsRef<[u8]> for SharedValue {
     fn as_ref(&self) -> &[u8] {
@@ -95,7 +95,7 @@ impl<'a> RecordContent<'a> {
     }
 }
 
-impl Record {
+impl StoredRecord {
     /// A committed record.
     pub(super) fn committed(content: RecordContent<'_>, version: Version) -> Self {
         Self::with_flags(content, version, OBSERVED)
@@ -457,10 +457,10 @@ impl Record {
     }
 }
 
-impl fmt::Debug for Record {
+impl fmt::Debug for StoredRecord {
     /// Sizes only: a value may be a secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Record")
+        f.debug_struct("StoredRecord")
             .field("version", &self.version())
             .field("expires_at", &self.expires_at())
             .field("key_bytes", &self.key().len())
@@ -485,14 +485,14 @@ const SPARES_MAX: usize = 1024;
 const SPARE_BYTES_MAX: usize = 1 << 10;
 
 thread_local! {
-    static SPARES: RefCell<Vec<Record>> = const { RefCell::new(Vec::new()) };
+    static SPARES: RefCell<Vec<StoredRecord>> = const { RefCell::new(Vec::new()) };
 }
 
 /// A block for this many bytes, with one owner: the one recycled last, if its size is right.
 ///
 /// Filling it with zeros first and then copying is 2 to 20 times faster than an iterator over both slices.
 fn allocate_block(bytes: usize) -> ThinArc<BlockHeader, u8> {
-    let pop = |spares: &mut Vec<Record>| {
+    let pop = |spares: &mut Vec<StoredRecord>| {
         // Other processes may have run since these were freed.
         if let [.., soon, _, _, _] = &spares[..] {
             prefetch(soon.address());

@@ -13,7 +13,7 @@ use super::digest::local_page;
 use super::entry::{Body, Entry};
 use super::external::{NewValue, build_record};
 use super::journal::Journal;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::slot_table::DroppedRecords;
 use super::{LocalKvStore, Lookup};
 use crate::flush::FlushMarkers;
@@ -87,12 +87,13 @@ impl<'a> Replay<'a> {
                 Some(NewValue::from(&decoded))
             }
         };
-        let record = build_record(key, value, expires_at, self.now, |content| Record::committed(content, version));
+        let record =
+            build_record(key, value, expires_at, self.now, |content| StoredRecord::committed(content, version));
         self.replace(key, Some(record));
         Ok(())
     }
 
-    fn replace(&self, key: &[u8], record: Option<Record>) {
+    fn replace(&self, key: &[u8], record: Option<StoredRecord>) {
         let hash = self.store.hashed(key).hash;
         self.store.change(Slot::of_key(key), self.now, |table, context| {
             if let Some(before) = table.records.remove(hash, |record| record.key() == key) {
@@ -120,7 +121,7 @@ pub(crate) struct SnapshotCursor {
     /// The next page; `None` after the last.
     next: Option<(Slot, u32)>,
     /// What is left of the page before.
-    records: Vec<Record>,
+    records: Vec<StoredRecord>,
 }
 
 impl SnapshotCursor {

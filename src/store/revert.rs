@@ -7,7 +7,7 @@ use super::commit::SlotContext;
 use super::entry::Entry;
 use super::max_hlc::MaxHlc;
 use super::pending::RevertEffect;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::slot_table::{HashedKey, SlotTable};
 use super::undo::UndoPosition;
 use crate::mutation::{Mutation, is_on};
@@ -51,13 +51,13 @@ impl SlotTable {
     fn is_unread(&self, key: HashedKey<'_>, version: Version, at: usize, context: &SlotContext<'_>) -> bool {
         let newest = self.newest(key).filter(|shown| shown.version() == version);
         let record = newest.or_else(|| self.pending.undo_of(key.bytes, version));
-        let is_read = |record: &Record| record.is_observed() && !is_on(Mutation::RevertAfterRead);
+        let is_read = |record: &StoredRecord| record.is_observed() && !is_on(Mutation::RevertAfterRead);
         self.pending.is_uncommitted(at, context) && !record.is_none_or(is_read)
     }
 
     /// Makes the record below the reverted version the newest again.
-    fn restore(&mut self, key: HashedKey<'_>, below: Option<Record>, max_hlc: &MaxHlc) {
-        let is_key = |record: &Record| record.key() == key.bytes;
+    fn restore(&mut self, key: HashedKey<'_>, below: Option<StoredRecord>, max_hlc: &MaxHlc) {
+        let is_key = |record: &StoredRecord| record.key() == key.bytes;
         let Some(current) = self.records.find_mut(key.hash, is_key) else { return };
         self.stats.remove(current, current.version(), &mut self.extras);
         let Some(below) = below else {
@@ -81,7 +81,7 @@ impl SlotTable {
         if !context.commit_rules.is_replicated() || self.pending.undo_of(key.bytes, version).is_some() {
             return false;
         }
-        let Some(newest) = self.newest(key).map(Record::version) else { return !context.is_committed(version) };
+        let Some(newest) = self.newest(key).map(StoredRecord::version) else { return !context.is_committed(version) };
         if newest == version {
             return false;
         }

@@ -10,7 +10,7 @@
 use bytes::Bytes;
 
 use super::LocalKvStore;
-use super::record::Record;
+use super::record::StoredRecord;
 use super::slot_table::SlotTable;
 use super::table::POSITIONS;
 use crate::prefetch::prefetch;
@@ -96,7 +96,7 @@ impl LocalKvStore {
 impl SlotTable {
     /// Offers the records of a part of the table to the page. Returns how many there were.
     fn filter_range(&self, from: u64, end: u64, page: &mut PageFilter, now: UnixMs) -> usize {
-        let mut ahead = self.records.approx_range(from, end).map(Record::address);
+        let mut ahead = self.records.approx_range(from, end).map(StoredRecord::address);
         ahead.by_ref().take(PREFETCH_DISTANCE).for_each(prefetch);
         let mut scanned = 0;
         for record in self.records.approx_range(from, end) {
@@ -141,7 +141,7 @@ impl PageFilter {
     }
 
     /// Adds a record if its key may be one of the first; true if so.
-    fn offer(&mut self, record: &Record, now: UnixMs) -> bool {
+    fn offer(&mut self, record: &StoredRecord, now: UnixMs) -> bool {
         let hash = ScanPosition::hash_of(record.key());
         if !(self.from..self.end).contains(&hash) {
             return false;

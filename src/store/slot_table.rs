@@ -10,7 +10,7 @@ use super::extras::Extras;
 use super::max_hlc::MaxHlc;
 use super::outcome::{Lookup, Prior};
 use super::pending::{NewEntry, PendingWrites};
-use super::record::Record;
+use super::record::StoredRecord;
 use super::stats::SlotStats;
 use super::table::HashTable;
 use crate::database::Database;
@@ -23,7 +23,7 @@ use crate::version::Version;
 #[derive(Default)]
 pub(super) struct SlotTable {
     /// The newest record of each key. Invariant: each is newer than the flush marker of its key.
-    pub(super) records: HashTable<Record>,
+    pub(super) records: HashTable<StoredRecord>,
     pub(super) pending: PendingWrites,
     pub(super) stats: SlotStats,
     pub(super) extras: Extras,
@@ -64,7 +64,7 @@ impl SlotTable {
     /// nothing that other lookups would have to keep in registers for it.
     #[cold]
     #[inline(never)]
-    fn count_read<'a>(&self, record: &'a Record, now: UnixMs) -> Lookup<'a> {
+    fn count_read<'a>(&self, record: &'a StoredRecord, now: UnixMs) -> Lookup<'a> {
         record.mark_observed();
         if let Some(sketch) = self.extras.frequencies() {
             sketch.borrow_mut().count(record.key(), record.version().hlc().wall(), now, self.records.len());
@@ -83,13 +83,13 @@ impl SlotTable {
 
     /// The newest record of a key.
     #[inline]
-    pub(super) fn newest(&self, key: HashedKey<'_>) -> Option<&Record> {
+    pub(super) fn newest(&self, key: HashedKey<'_>) -> Option<&StoredRecord> {
         self.records.find(key.hash, |record| record.key() == key.bytes)
     }
 
     /// The version of a key's newest record, or the flush marker. This does not count as a read.
     pub(super) fn version_of(&self, key: HashedKey<'_>) -> Version {
-        self.newest(key).map_or_else(|| self.flush_marker(key.bytes), Record::version)
+        self.newest(key).map_or_else(|| self.flush_marker(key.bytes), StoredRecord::version)
     }
 
     /// Whether a key's newest record is `version` or newer.
@@ -136,9 +136,9 @@ impl SlotTable {
         &mut self,
         key: HashedKey<'_>,
         context: &SlotContext<'_>,
-        make: impl FnOnce(Version, Option<&Record>) -> Option<Record>,
+        make: impl FnOnce(Version, Option<&StoredRecord>) -> Option<StoredRecord>,
     ) -> Option<Prior> {
-        let is_key = |record: &Record| record.key() == key.bytes;
+        let is_key = |record: &StoredRecord| record.key() == key.bytes;
         match self.records.find_mut(key.hash, is_key) {
             Some(newest) => {
                 let version = newest.version();
@@ -269,25 +269,25 @@ impl SlotTable {
             }
             context.commit_rules.is_replicated()
         });
-        stats.set_earliest_expiry(self.records.iter().filter_map(Record::expires_at));
+        stats.set_earliest_expiry(self.records.iter().filter_map(StoredRecord::expires_at));
         (self.stats, self.extras) = (stats, extras);
     }
 
     /// Removes the records for which `keep` is false, and returns unused memory.
-    pub(super) fn retain(&mut self, context: &SlotContext<'_>, keep: impl FnMut(&mut Record) -> bool) {
-        let hash_of = |record: &Record| context.hash(record.key());
+    pub(super) fn retain(&mut self, context: &SlotContext<'_>, keep: impl FnMut(&mut StoredRecord) -> bool) {
+        let hash_of = |record: &StoredRecord| context.hash(record.key());
         self.records.retain(hash_of, keep);
         self.records.shrink(hash_of);
     }
 }
 
 #[inline]
-fn found(record: &Record, now: UnixMs) -> Lookup<'_> {
+fn found(record: &StoredRecord, now: UnixMs) -> Lookup<'_> {
     if record.is_live(now) { Lookup::Live(record) } else { Lookup::Tombstone { version: record.version() } }
 }
 
 impl NewEntry {
-    fn of_newest(record: &Record) -> Self {
+    fn of_newest(record: &StoredRecord) -> Self {
         Self { version: record.version(), is_uncommitted: record.arrived_uncommitted(), is_newest: true }
     }
 }
@@ -296,12 +296,12 @@ impl NewEntry {
 #[derive(Default)]
 #[must_use = "dropping it here and now frees all the memory on this thread"]
 pub struct DroppedRecords {
-    tables: Vec<HashTable<Record>>,
-    records: Vec<Record>,
+    tables: Vec<HashTable<StoredRecord>>,
+    records: Vec<StoredRecord>,
 }
 
 impl DroppedRecords {
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Record> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &StoredRecord> {
         self.tables.iter().flat_map(HashTable::iter).chain(&self.records)
     }
 

@@ -4,7 +4,7 @@
 //! follows each change: the new record is added, the replaced one subtracted.
 
 use super::extras::Extras;
-use super::record::Record;
+use super::record::StoredRecord;
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -33,7 +33,7 @@ impl Default for SlotStats {
 impl SlotStats {
     /// Adds a record. `version` is its version, which the caller already has.
     #[inline]
-    pub(super) fn add(&mut self, record: &Record, version: Version, extras: &mut Extras) {
+    pub(super) fn add(&mut self, record: &StoredRecord, version: Version, extras: &mut Extras) {
         if !record.is_plain() && !extras.count(record, 1) {
             return;
         }
@@ -47,7 +47,7 @@ impl SlotStats {
 
     /// Subtracts a record. `version` is its version.
     #[inline]
-    pub(super) fn remove(&mut self, record: &Record, version: Version, extras: &mut Extras) {
+    pub(super) fn remove(&mut self, record: &StoredRecord, version: Version, extras: &mut Extras) {
         if record.is_plain() || extras.count(record, -1) {
             if let Some(usage) = extras.usage() {
                 usage.remove(record);
@@ -107,9 +107,9 @@ mod tests {
     use crate::ring::NodeNumber;
     use crate::version::{Hlc, Incarnation};
 
-    fn record(hlc: u64, value: Option<&[u8]>, expires_at: Option<u64>) -> Record {
+    fn record(hlc: u64, value: Option<&[u8]>, expires_at: Option<u64>) -> StoredRecord {
         let version = Version::new(Hlc(hlc), NodeNumber(0), Incarnation::FIRST);
-        Record::committed(RecordContent { key: b"k", value, expires_at: expires_at.map(UnixMs) }, version)
+        StoredRecord::committed(RecordContent { key: b"k", value, expires_at: expires_at.map(UnixMs) }, version)
     }
 
     #[test]
@@ -142,7 +142,8 @@ mod tests {
     fn a_slot_is_swept_from_the_second_of_its_first_expiry_on() {
         let mut stats = SlotStats::default();
         assert!(!stats.may_have_expired(UnixMs(u64::MAX)));
-        let add = |stats: &mut SlotStats, record: Record| stats.add(&record, record.version(), &mut Extras::default());
+        let add =
+            |stats: &mut SlotStats, record: StoredRecord| stats.add(&record, record.version(), &mut Extras::default());
         add(&mut stats, record(1, Some(b"a"), Some(9_500)));
         add(&mut stats, record(2, Some(b"b"), Some(7_900)));
         assert!(!stats.may_have_expired(UnixMs(6_999)) && stats.may_have_expired(UnixMs(7_000)));

@@ -52,7 +52,7 @@ fn position_count(table: &HashTable<u32>, item: u32) -> usize {
 
 #[test]
 fn a_group_is_one_cache_line() {
-    assert_eq!(size_of::<Group<super::super::record::Record>>(), 64);
+    assert_eq!(size_of::<Group<super::super::record::StoredRecord>>(), 64);
 }
 
 #[test]

@@ -6,7 +6,7 @@
 
 use super::LocalKvStore;
 use super::commit::SlotContext;
-use super::record::Record;
+use super::record::StoredRecord;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 
@@ -22,7 +22,7 @@ pub struct GcPolicy {
 
 impl GcPolicy {
     /// When the tombstone's grace period ends.
-    fn grace_end(&self, tombstone: &Record, context: &SlotContext<'_>) -> UnixMs {
+    fn grace_end(&self, tombstone: &StoredRecord, context: &SlotContext<'_>) -> UnixMs {
         let last_step = &context.commit_rules.monotonic_since;
         let received_at = last_step.started_at(tombstone.received_at(), context.now);
         UnixMs(received_at.0.saturating_add(last_step.with_margin(self.grace_ms)))

@@ -18,7 +18,7 @@
 use std::collections::VecDeque;
 
 use super::commit::SlotContext;
-use super::record::Record;
+use super::record::StoredRecord;
 use crate::flush::FlushMarker;
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -33,7 +33,7 @@ pub(super) struct UndoEntry {
     pub(super) version: Version,
     pub(super) arrived_at: UnixMs,
     /// The record below this version: the newest one before it, or a copy that was inserted later.
-    pub(super) undo: Option<Record>,
+    pub(super) undo: Option<StoredRecord>,
     /// The version cannot be reverted any more; the entry only remembers that it is here.
     pub(super) committed: bool,
     /// It is, or was, the newest of its key here.
@@ -109,7 +109,7 @@ impl UndoLog {
     }
 
     /// The record that is freed when the oldest entry is removed.
-    pub(super) fn oldest_undo(&self) -> Option<&Record> {
+    pub(super) fn oldest_undo(&self) -> Option<&StoredRecord> {
         self.entries.front()?.undo.as_ref()
     }
 
@@ -128,7 +128,7 @@ impl UndoLog {
 
     /// The index of the entry that owns the record of `version`, if one does.
     pub(super) fn entry_above(&self, key: &[u8], version: Version) -> Option<usize> {
-        let is_it = |record: &Record| record.version() == version && record.key() == key;
+        let is_it = |record: &StoredRecord| record.version() == version && record.key() == key;
         self.entries.iter().rposition(|entry| entry.undo.as_ref().is_some_and(is_it))
     }
 
@@ -159,7 +159,7 @@ impl UndoLog {
     }
 
     /// Replaces the record below an entry and returns the old one.
-    pub(super) fn replace_undo(&mut self, at: usize, below: Option<Record>) -> Option<Record> {
+    pub(super) fn replace_undo(&mut self, at: usize, below: Option<StoredRecord>) -> Option<StoredRecord> {
         self.bytes += entry_bytes(below.as_ref());
         let before = std::mem::replace(&mut self.entries[at].undo, below);
         self.bytes -= entry_bytes(before.as_ref());
@@ -176,7 +176,7 @@ impl UndoLog {
     /// Moves all records up to the flush marker to `freed`. The entries stay until they are due: a copy may have come
     /// before the write itself, and a `STALE` reply to a write that was already read would make its coordinator write
     /// it a second time, after the flush.
-    pub(super) fn flush(&mut self, marker: FlushMarker, freed: &mut Vec<Record>) {
+    pub(super) fn flush(&mut self, marker: FlushMarker, freed: &mut Vec<StoredRecord>) {
         for entry in &mut self.entries {
             freed.extend(entry.undo.take_if(|below| marker.covers(below.key(), below.version())));
             // An entry does not know its database. That of a flushed record cannot be reverted, and is removed when it is due.
@@ -223,6 +223,6 @@ fn position_before(entries: &VecDeque<UndoEntry>, end: usize, hash: u64, version
     entries.range(..end).rposition(|entry| entry.hash == hash && entry.version == version)
 }
 
-fn entry_bytes(below: Option<&Record>) -> usize {
-    size_of::<UndoEntry>() + below.map_or(0, Record::heap_bytes)
+fn entry_bytes(below: Option<&StoredRecord>) -> usize {
+    size_of::<UndoEntry>() + below.map_or(0, StoredRecord::heap_bytes)
 }

@@ -11,7 +11,7 @@ use super::commit::{CommitRules, SlotContext};
 use super::copy::CopyOrigin;
 use super::max_hlc::MaxHlc;
 use super::outcome::{Prior, WriteResult};
-use super::record::{Record, RecordContent};
+use super::record::{RecordContent, StoredRecord};
 use super::slot_table::{HashedKey, SlotTable};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
@@ -40,7 +40,7 @@ impl LocalKvStore {
                 return table.refuse(key, version);
             }
             // The result does not matter: the record is stored now, or a committed one supersedes it.
-            table.copy(key, Record::committed(content, version), CopyOrigin::Sent, context);
+            table.copy(key, StoredRecord::committed(content, version), CopyOrigin::Sent, context);
             WriteResult::Applied { prior: Prior::default() }
         })
     }
@@ -53,11 +53,14 @@ impl LocalKvStore {
         content: RecordContent<'_>,
         version: Version,
         now: UnixMs,
-        write: impl FnOnce(&mut SlotTable, HashedKey<'_>, Record, &SlotContext<'_>) -> WriteResult,
+        write: impl FnOnce(&mut SlotTable, HashedKey<'_>, StoredRecord, &SlotContext<'_>) -> WriteResult,
     ) -> WriteResult {
         let is_uncommitted = self.context(slot, now).arrives_uncommitted(version);
-        let record =
-            if is_uncommitted { Record::uncommitted(content, version) } else { Record::committed(content, version) };
+        let record = if is_uncommitted {
+            StoredRecord::uncommitted(content, version)
+        } else {
+            StoredRecord::committed(content, version)
+        };
         self.write_record(slot, self.hashed(content.key), (record, is_uncommitted, version), now, write)
     }
 
@@ -67,9 +70,9 @@ impl LocalKvStore {
         &self,
         slot: Slot,
         key: HashedKey<'_>,
-        (record, is_uncommitted, version): (Record, bool, Version),
+        (record, is_uncommitted, version): (StoredRecord, bool, Version),
         now: UnixMs,
-        write: impl FnOnce(&mut SlotTable, HashedKey<'_>, Record, &SlotContext<'_>) -> WriteResult,
+        write: impl FnOnce(&mut SlotTable, HashedKey<'_>, StoredRecord, &SlotContext<'_>) -> WriteResult,
     ) -> WriteResult {
         let written =
             self.change(slot, now, |table, context| match self.write_conflict(slot, key.hash, version, context) {
@@ -86,7 +89,7 @@ impl LocalKvStore {
 impl SlotTable {
     /// Stores `record` if it is newer than the key's newest one, and otherwise refuses it for good.
     #[inline]
-    pub(super) fn write(&mut self, key: HashedKey<'_>, record: Record, context: &SlotContext<'_>) -> WriteResult {
+    pub(super) fn write(&mut self, key: HashedKey<'_>, record: StoredRecord, context: &SlotContext<'_>) -> WriteResult {
         let version = record.version();
         match self.write_if_newer(key, record, context) {
             Some(written) => written,
@@ -99,7 +102,7 @@ impl SlotTable {
     pub(super) fn write_if_newer(
         &mut self,
         key: HashedKey<'_>,
-        record: Record,
+        record: StoredRecord,
         context: &SlotContext<'_>,
     ) -> Option<WriteResult> {
         let (version, is_delete) = (record.version(), record.is_tombstone());
@@ -150,7 +153,7 @@ impl SlotTable {
     pub(super) fn stamp_and_write(
         &mut self,
         key: HashedKey<'_>,
-        record: Record,
+        record: StoredRecord,
         context: &SlotContext<'_>,
         clock: impl FnOnce(Version) -> Version,
     ) -> (Version, Prior) {
@@ -196,7 +199,7 @@ impl SlotTable {
     /// flush.
     pub(super) fn superseding_version(&self, key: HashedKey<'_>) -> Version {
         let min_version = self.flush_marker(key.bytes).max(self.gc_version());
-        self.newest(key).map_or(min_version, Record::version)
+        self.newest(key).map_or(min_version, StoredRecord::version)
     }
 
     fn duplicate_prior(&self, hash: u64, version: Version, is_delete: bool, context: &SlotContext<'_>) -> Prior {
@@ -207,7 +210,7 @@ impl SlotTable {
 }
 
 /// The reply to a delete tells whether the key existed, so the record before it counts as read.
-fn observe_deleted(prior: Option<&Record>, is_delete: bool) {
+fn observe_deleted(prior: Option<&StoredRecord>, is_delete: bool) {
     if let Some(prior) = prior.filter(|_| is_delete) {
         prior.mark_observed();
     }

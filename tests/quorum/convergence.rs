@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use ringkv::coordinator::{Operation, OperationKind};
 use ringkv::peer::NodeCommunicator;
 use ringkv::replica::anti_entropy;
-use ringkv::store::Record;
+use ringkv::store::StoredRecord;
 
 use super::counting_peers::CountingPeers;
 use super::*;
@@ -23,7 +23,7 @@ pub(crate) fn unhinted() -> Setup {
 fn live_version(cluster: &TestCluster, node: usize, key: &str) -> Option<Version> {
     let node = cluster.node(node);
     let replica = node.replica();
-    replica.store.read(slot(key), key.as_bytes(), replica.wall.now(), |lookup| lookup.live().map(Record::version))
+    replica.store.read(slot(key), key.as_bytes(), replica.wall.now(), |lookup| lookup.live().map(StoredRecord::version))
 }
 
 /// Whether all nodes, which are replicas of every key here, hold the same live records of these.

@@ -15,7 +15,7 @@ use crate::command::string::read::read_strings;
 use crate::command::string::value_query::ValueQuery;
 use crate::command::updates;
 use crate::ring::Slot;
-use crate::store::{Lookup, Record};
+use crate::store::{Lookup, StoredRecord};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 
@@ -77,7 +77,7 @@ impl Context<'_> {
             self.server.store.read_local_with(self.state.quorum, slot, request.arg(1), self.now, |lookup| {
                 lookup
                     .live()
-                    .map_or(Some(&[][..]), Record::string)
+                    .map_or(Some(&[][..]), StoredRecord::string)
                     .map(|value| bitfield::write_reply(&fields, value, out))
             });
         Ok(match local_reply {
@@ -107,7 +107,7 @@ impl Context<'_> {
         let (store, quorum) = (&self.server.store, self.state.quorum);
         let local_reply = store.read_local_with(quorum, slot, request.arg(argument), self.now, |lookup| {
             batch.timer.add_lookup(lookup.live().is_some());
-            match lookup.live().filter(|_| query.wants_string()).and_then(Record::large_value) {
+            match lookup.live().filter(|_| query.wants_string()).and_then(StoredRecord::large_value) {
                 None => read_query::reply_from_store(query, lookup, protocol, &mut batch.out),
                 Some(value) => batch.push_large_value(value),
             }

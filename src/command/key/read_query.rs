@@ -10,7 +10,7 @@ use crate::command::string::value_query::{self, ValueQuery};
 use crate::coordinator::UpdateContext;
 use crate::peer::{ReadRecord, ReadValue, Summary};
 use crate::rdb;
-use crate::store::{Lookup, Record};
+use crate::store::{Lookup, StoredRecord};
 use crate::time::UnixMs;
 use crate::value::{Kind, ValueRef};
 
@@ -97,7 +97,7 @@ impl ReadQuery {
 /// Replies from this node's own store, without an intermediate copy of the value.
 #[inline]
 pub(crate) fn reply_from_store(query: ReadQuery, lookup: Lookup<'_>, protocol: Protocol, out: &mut Vec<u8>) {
-    if let (true, Some(value)) = (query.wants_string(), lookup.live().and_then(Record::string)) {
+    if let (true, Some(value)) = (query.wants_string(), lookup.live().and_then(StoredRecord::string)) {
         return reply::bulk(out, value);
     }
     match lookup {
@@ -180,7 +180,10 @@ fn write_metadata(query: ReadQuery, value: Summary, expires_at: Option<UnixMs>, 
         ReadQuery::Length if value.kind == Kind::String => reply::integer(out, saturating_i64(value.bytes as u64)),
         ReadQuery::References => reply::integer(out, 1),
         ReadQuery::Footprint { key_bytes } => {
-            reply::integer(out, saturating_i64(Record::footprint(key_bytes, value.bytes, expires_at.is_some()) as u64));
+            reply::integer(
+                out,
+                saturating_i64(StoredRecord::footprint(key_bytes, value.bytes, expires_at.is_some()) as u64),
+            );
         }
         ReadQuery::ValueOrNil => reply::null(out, protocol),
         ReadQuery::Value | ReadQuery::Length | ReadQuery::Part(_) | ReadQuery::Payload | ReadQuery::Encoding => {

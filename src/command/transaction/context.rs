@@ -31,7 +31,7 @@ use crate::command::updates;
 use crate::coordinator::{Change, CurrentValue, Interruption, RunScope, UpdateContext};
 use crate::pubsub::{Message, OwnedMessage};
 use crate::ring::Slot;
-use crate::store::Record;
+use crate::store::StoredRecord;
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -71,7 +71,7 @@ struct WorkingCopy<'a> {
     /// The value that the update was given.
     given: Option<CurrentValue<'a>>,
     /// This node's own copy of a key that it was not given.
-    peeked: Option<Record>,
+    peeked: Option<StoredRecord>,
     change: Option<Change>,
 }
 
@@ -205,7 +205,7 @@ impl<'a> TransactionContext<'a> {
         let is_stopped = self.is_stopped();
         let Self { keys, missing, now, messages, interruption, .. } = self;
         let further = &keys[update.keys.len()..];
-        update.peeked = further.iter().map(|key| key.peeked.as_ref().map(Record::version)).collect();
+        update.peeked = further.iter().map(|key| key.peeked.as_ref().map(StoredRecord::version)).collect();
         update.more_keys = further.iter().map(|key| Bytes::copy_from_slice(&key.name)).chain(missing).collect();
         update.interruption = interruption;
         if !is_stopped {

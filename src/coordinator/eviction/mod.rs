@@ -24,7 +24,7 @@ use crate::config::MaxmemoryPolicy;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Feature, PeerMessage, PeerReply, PeerRequest};
 use crate::ring::{SLOT_COUNT, Slot};
-use crate::store::{Candidate, EvictionCursor, KeyEditor, Record, Selection};
+use crate::store::{Candidate, EvictionCursor, KeyEditor, Selection, StoredRecord};
 
 use choice::{choose_horizon, choose_victims, reads_to_keep};
 
@@ -158,7 +158,7 @@ impl Evictor {
         let delete = |&Candidate { slot, ref record, version, .. }| {
             replica.store.edit(slot, now, |editor| {
                 let is_due = store.is_only_replica(slot)
-                    && editor.look_up(record.key()).live().map(Record::version) == Some(version);
+                    && editor.look_up(record.key()).live().map(StoredRecord::version) == Some(version);
                 if is_due {
                     editor.stamp_and_write(record.key(), None, None, |newest| store.stamp_above(newest, now));
                 }

@@ -9,7 +9,7 @@ use super::{Interruption, RunScope};
 use crate::codec::Protocol;
 use crate::pubsub::OwnedMessage;
 use crate::ring::Slot;
-use crate::store::{Record, ascending_slots};
+use crate::store::{StoredRecord, ascending_slots};
 use crate::time::UnixMs;
 use crate::value::{TreeValue, Value, ValueRef};
 use crate::version::Version;
@@ -28,7 +28,7 @@ pub struct CurrentValue<'a> {
 impl<'a> CurrentValue<'a> {
     /// The value of a live record.
     #[must_use]
-    pub fn of(record: &'a Record) -> Option<Self> {
+    pub fn of(record: &'a StoredRecord) -> Option<Self> {
         Some(Self { value: record.value()?, expires_at: record.expires_at(), version: record.version() })
     }
 }

@@ -15,7 +15,7 @@ use crate::codec::reply;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::replica::DISK_UNWELL;
 use crate::ring::Slot;
-use crate::store::{KeyEditor, NewValue, Record, ascending_slots};
+use crate::store::{KeyEditor, NewValue, StoredRecord, ascending_slots};
 use crate::time::UnixMs;
 use crate::value::ValueRef;
 use crate::version::Version;
@@ -159,7 +159,7 @@ impl ConsistentHashingKvStore {
         let keys = with_more_keys(update.keys, &more_keys);
         let slots = ascending_slots(keys.iter().map(|key| Slot::of_key(key)));
         self.replica.store.edit_all(&slots, now, |editor| {
-            if !keys.iter().map(|key| editor.look_up(key).live().map(Record::version)).eq(versions)
+            if !keys.iter().map(|key| editor.look_up(key).live().map(StoredRecord::version)).eq(versions)
                 || !self.replica.topology.is_unreplicated()
             {
                 return Some(result);
@@ -197,7 +197,7 @@ impl ConsistentHashingKvStore {
         let (value, expires_at) = match change {
             Change::Put { value, expires_at } => (Some(value), *expires_at),
             Change::Expire(expires_at) => {
-                kept = editor.look_up(key).live().and_then(Record::to_value);
+                kept = editor.look_up(key).live().and_then(StoredRecord::to_value);
                 (kept.as_ref(), *expires_at)
             }
             Change::Delete => (None, None),

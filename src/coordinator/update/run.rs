@@ -17,7 +17,7 @@ use crate::peer::Feature;
 use crate::pubsub::OwnedMessage;
 use crate::replica::Replica;
 use crate::ring::Slot;
-use crate::store::Record;
+use crate::store::StoredRecord;
 use crate::time::UnixMs;
 use crate::value::Kind;
 use crate::value::Value;
@@ -101,7 +101,7 @@ impl UpdateRef<'_> {
         let records: Vec<_> =
             self.keys.iter().map(|key| scope.replica.store.peek(Slot::of_key(key), key, now)).collect();
         let current: Vec<_> = records.iter().map(|record| CurrentValue::of(record.as_ref()?)).collect();
-        let versions = records.iter().map(|record| record.as_ref().map(Record::version)).collect();
+        let versions = records.iter().map(|record| record.as_ref().map(StoredRecord::version)).collect();
         (self.run(&current, scope, now, out), versions)
     }
 }

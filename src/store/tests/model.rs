@@ -293,7 +293,7 @@ impl StoreModel {
         let sum = with_value().fold(0_u64, |sum, record| sum.wrapping_add(record.version().hash64()));
         assert_eq!((table.stats.live as usize, table.stats.digest), (with_value().count(), sum), "after {step:?}");
         assert!(
-            with_value().filter_map(Record::expires_at).all(|at| table.stats.may_have_expired(at)),
+            with_value().filter_map(StoredRecord::expires_at).all(|at| table.stats.may_have_expired(at)),
             "after {step:?}"
         );
     }
@@ -315,7 +315,7 @@ impl StoreModel {
         let table = self.bench.store.slots[self.bench.slot.as_usize()].lock();
         for (&other, past) in self.past.range_mut(..version).filter(|(_, past)| past.key == key) {
             let undo = table.pending.undo_of(KEYS[key].as_bytes(), other);
-            past.observed |= is_delete(version) && undo.is_some_and(Record::is_observed);
+            past.observed |= is_delete(version) && undo.is_some_and(StoredRecord::is_observed);
         }
     }
 

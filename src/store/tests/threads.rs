@@ -49,7 +49,7 @@ fn read_all(bench: &Bench) -> std::collections::HashSet<Version> {
     let mut read = std::collections::HashSet::new();
     for round in 0..ROUNDS {
         let key = [b'a' + u8::try_from(round % KEYS).unwrap()];
-        read.extend(bench.store.read(bench.slot, &key, NOW, |found| found.live().map(Record::version)));
+        read.extend(bench.store.read(bench.slot, &key, NOW, |found| found.live().map(StoredRecord::version)));
     }
     read
 }
