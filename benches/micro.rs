@@ -10,6 +10,7 @@ use divan::counter::ItemsCount;
 use divan::{Bencher, black_box};
 use ringkv::clock::HybridClock;
 use ringkv::codec::{DecodeLimits, Protocol, RequestDecoder, reply};
+use ringkv::record::Record;
 use ringkv::ring::{HashRing, NodeId, NodeNumber, Slot};
 use ringkv::script::{self, CommandHost, Script, Stop, TimeLimit};
 use ringkv::store::{LocalKvStore, Lookup, StoreOptions, StoredRecord};
@@ -135,7 +136,7 @@ fn filled(replicated: bool, keys: &mut Keys, clock: &HybridClock) -> LocalKvStor
 /// Writes a key as its coordinator does.
 fn write(store: &LocalKvStore, keys: &mut Keys, clock: &HybridClock) -> Version {
     let (slot, key) = keys.next();
-    store.stamp_and_write(slot, key, Some(black_box(&VALUE)), None, NOW, |shown| stamp(clock, shown)).0
+    store.stamp_and_write(slot, Record::new(key, Some(black_box(&VALUE)), None), NOW, |shown| stamp(clock, shown)).0
 }
 
 fn stamp(clock: &HybridClock, shown: Version) -> Version {

@@ -23,6 +23,7 @@ pub mod peer;
 mod prefetch;
 pub mod pubsub;
 pub mod rdb;
+pub mod record;
 pub mod replica;
 pub mod ring;
 pub mod script;

@@ -26,7 +26,7 @@ const LAYERS: &[&[&str]] = &[
     &["pubsub", "tls", "rdb"],
     &["topology", "health"],
     &["config", "codec", "clock", "flush"],
-    &["version", "value", "database"],
+    &["version", "value", "database", "record"],
     &["ring"],
     &["time", "prefetch", "glob"],
     &["mutation"],

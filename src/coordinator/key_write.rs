@@ -14,6 +14,7 @@ use super::ConsistentHashingKvStore;
 use super::prepare::{LONG_BYTES, PreparedKey};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::peer::{Feature, Format, Payload, PayloadRef, PeerRequest, ReadValue, Summary, UpdateRequest};
+use crate::record::Record;
 use crate::replica::{MissedWrites, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{NewValue, UpdateWrite};
@@ -126,7 +127,7 @@ impl KeyWrite {
         let BaseRecord { content: (_, expires_at), payload } = self.base_for(node)?;
         let (value, last) = split(payload.as_ref(), is_large);
         let (key, version, ballot) = (&*self.key, self.base, self.ballot);
-        let request = UpdateRequest::BaseRecord { key, value, version, expires_at: *expires_at, ballot };
+        let request = UpdateRequest::BaseRecord { record: Record::new(key, value, *expires_at), version, ballot };
         Some((PeerRequest::Update(request), last))
     }
 
@@ -134,16 +135,21 @@ impl KeyWrite {
     pub(super) fn accept_request(&self, node: NodeNumber, is_large: bool) -> (PeerRequest<'_>, &[Bytes]) {
         let (value, last) = split(self.payload_for(node), is_large);
         let &Self { ballot, base, expires_at, .. } = self;
-        (PeerRequest::Update(UpdateRequest::Accept { key: &self.key, value, ballot, base, expires_at }), last)
+        (
+            PeerRequest::Update(UpdateRequest::Accept {
+                record: Record::new(&self.key, value, expires_at),
+                ballot,
+                base,
+            }),
+            last,
+        )
     }
 
     /// Stores the base in this node's own replica, if that may lack it.
     pub(super) fn copy_base_to(&self, replica: &Replica, now: UnixMs) {
         if let Some(BaseRecord { content: (value, expires_at), .. }) = self.base_for(replica.number) {
             replica.copy_base(
-                &self.key,
-                value.as_ref().map(NewValue::from),
-                *expires_at,
+                Record::new(&self.key, value.as_ref().map(NewValue::from), *expires_at),
                 (self.base, self.ballot),
                 now,
             );
@@ -153,12 +159,12 @@ impl KeyWrite {
     /// The write for this node's own store.
     pub(super) fn local(&self) -> UpdateWrite<'_> {
         let &Self { slot, base, expires_at, .. } = self;
-        UpdateWrite { slot, key: &self.key, value: self.value.as_ref().map(NewValue::from), expires_at, base }
+        UpdateWrite { slot, record: Record::new(&self.key, self.value.as_ref().map(NewValue::from), expires_at), base }
     }
 
     /// Adds the write to those that a replica misses.
     pub(super) fn add_hint(&self, missed: &mut MissedWrites) {
-        add_hint(&self.key, self.value.as_ref(), self.ballot, self.expires_at, missed);
+        add_hint(Record::new(&self.key, self.value.as_ref(), self.expires_at), self.ballot, missed);
     }
 }
 
@@ -167,15 +173,9 @@ pub(super) fn fits_in_hint(value: &Value) -> bool {
 }
 
 /// Adds an update's write to those that a replica misses, unless its value is too large for a hint.
-pub(super) fn add_hint(
-    key: &[u8],
-    value: Option<&Value>,
-    ballot: Version,
-    expires_at: Option<UnixMs>,
-    missed: &mut MissedWrites,
-) {
-    if value.is_none_or(fits_in_hint) {
-        missed.push_payload(key, value.map(Payload::of).as_ref().map(Payload::as_ref), ballot, expires_at);
+pub(super) fn add_hint(record: Record<'_, Option<&Value>>, ballot: Version, missed: &mut MissedWrites) {
+    if record.value.is_none_or(fits_in_hint) {
+        missed.push_payload(record.with_value(record.value.map(Payload::of).as_ref().map(Payload::as_ref)), ballot);
     }
 }
 

@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use crate::codec::LARGE_BULK_BYTES;
 use crate::peer::{BatchedWrite, PeerMessage, PeerRequest, ReadResults};
+use crate::record::Record;
 use crate::replica::MissedWrites;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -149,7 +150,9 @@ impl MessageBuilder {
         target: ReplyTarget,
     ) {
         match *request {
-            PeerRequest::Write { key, value: Some(value), version, expires_at } if may_share(value, expires_at) => {
+            PeerRequest::Write { record: Record { key, value: Some(value), expires_at }, version }
+                if may_share(value, expires_at) =>
+            {
                 self.push_batched(to, &BatchedWrite { key, value, version }, target);
             }
             _ => self.push_single(to, request, target),
@@ -170,8 +173,8 @@ impl MessageBuilder {
             self.finish_request(position);
             let OutgoingMessage { requests, targets, .. } = &mut self.messages[position];
             match *request {
-                PeerRequest::Write { key, version, expires_at, .. } => {
-                    requests.push_write(key, value, version, expires_at);
+                PeerRequest::Write { record, version } => {
+                    requests.push_write(record.with_value(value), version);
                 }
                 _ => requests.push_with_args(request, slice::from_ref(value)),
             }

@@ -48,6 +48,7 @@ use parking_lot::Mutex;
 
 use crate::codec::LARGE_BULK_BYTES;
 use crate::peer::NodeCommunicator;
+use crate::record::Record;
 use crate::replica::{HintStatus, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
@@ -165,31 +166,17 @@ impl ConsistentHashingKvStore {
 
     /// Serves a write at once if this node is the key's only replica. `None`: the write needs [`Self::start`].
     #[inline]
-    pub fn write_local(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: Option<&[u8]>,
-        expires_at: Option<UnixMs>,
-        now: UnixMs,
-    ) -> Option<ReplacedRecord> {
+    pub fn write_local(&self, slot: Slot, record: Record<'_>, now: UnixMs) -> Option<ReplacedRecord> {
         if !self.is_only_replica(slot) {
             return None;
         }
-        Some(self.store_local(slot, key, value, expires_at, now).1)
+        Some(self.store_local(slot, record, now).1)
     }
 
     /// As [`Self::write_local`], for a large value. It is stored without a copy, so the whole buffer around it stays in
     /// memory.
-    pub fn write_large_local(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: &Bytes,
-        expires_at: Option<UnixMs>,
-        now: UnixMs,
-    ) -> Option<ReplacedRecord> {
-        self.is_only_replica(slot).then(|| self.store_large_local(slot, key, value, expires_at, now).1)
+    pub fn write_large_local(&self, slot: Slot, record: Record<'_, &Bytes>, now: UnixMs) -> Option<ReplacedRecord> {
+        self.is_only_replica(slot).then(|| self.store_large_local(slot, record, now).1)
     }
 
     /// Whether a client with this quorum may read keys of `slot` from this node alone.
@@ -209,16 +196,9 @@ impl ConsistentHashingKvStore {
     }
 
     /// Stamps a write above this node's newest record of the key and stores it here.
-    fn store_local(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: Option<&[u8]>,
-        expires_at: Option<UnixMs>,
-        now: UnixMs,
-    ) -> (Version, ReplacedRecord) {
+    fn store_local(&self, slot: Slot, record: Record<'_>, now: UnixMs) -> (Version, ReplacedRecord) {
         let stamp = |newest: Version| self.stamp_above(newest, now);
-        let (version, prior) = self.replica.store.stamp_and_write(slot, key, value, expires_at, now, stamp);
+        let (version, prior) = self.replica.store.stamp_and_write(slot, record, now, stamp);
         (version, ReplacedRecord { version: prior.version, live: prior.live })
     }
 
@@ -227,29 +207,22 @@ impl ConsistentHashingKvStore {
     fn store_bytes_local(
         &self,
         slot: Slot,
-        key: &[u8],
-        value: Option<&Bytes>,
-        expires_at: Option<UnixMs>,
+        record: Record<'_, Option<&Bytes>>,
         now: UnixMs,
     ) -> (Version, ReplacedRecord) {
-        match value {
-            Some(large) if large.len() >= LARGE_BULK_BYTES => self.store_large_local(slot, key, large, expires_at, now),
-            _ => self.store_local(slot, key, value.map(AsRef::as_ref), expires_at, now),
+        match record.value {
+            Some(large) if large.len() >= LARGE_BULK_BYTES => {
+                self.store_large_local(slot, record.with_value(large), now)
+            }
+            _ => self.store_local(slot, record.with_value(record.value.map(AsRef::as_ref)), now),
         }
     }
 
     #[cold]
-    fn store_large_local(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: &Bytes,
-        expires_at: Option<UnixMs>,
-        now: UnixMs,
-    ) -> (Version, ReplacedRecord) {
+    fn store_large_local(&self, slot: Slot, record: Record<'_, &Bytes>, now: UnixMs) -> (Version, ReplacedRecord) {
         let stamp = |newest: Version| self.stamp_above(newest, now);
         let (version, prior) =
-            self.replica.store.stamp_and_write_external(slot, key, value.clone(), expires_at, now, stamp);
+            self.replica.store.stamp_and_write_external(slot, record.with_value(record.value.clone()), now, stamp);
         (version, ReplacedRecord { version: prior.version, live: prior.live })
     }
 

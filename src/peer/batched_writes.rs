@@ -103,6 +103,7 @@ mod tests {
     use super::*;
     use crate::peer::PeerRequest;
     use crate::peer::testing::decode_requests;
+    use crate::record::Record;
     use crate::ring::NodeNumber;
     use crate::version::Incarnation;
 
@@ -137,8 +138,7 @@ mod tests {
         let (mut record, mut alone, mut expected) = (Vec::new(), Vec::new(), Vec::new());
         BatchedWrite::encode_record(b"k", b"v", &mut record);
         BatchedWrite::encode_single(&record, version(3), &mut alone);
-        PeerRequest::Write { key: b"k", value: Some(b"v"), version: version(3), expires_at: None }
-            .encode(&mut expected);
+        PeerRequest::Write { record: Record::new(b"k", Some(b"v"), None), version: version(3) }.encode(&mut expected);
         assert_eq!(alone, expected);
     }
 

@@ -10,9 +10,11 @@
 
 use bytes::{Buf, BufMut};
 
-use super::payload::{Format, Payload, PayloadRef};
+use super::payload::{Format, Payload};
 use super::wire::{ParseError, bulk_number, parse_number, wrong_argument};
 use crate::codec::reply;
+use crate::peer::WireRecord;
+use crate::record::Record;
 use crate::time::UnixMs;
 use crate::version::{Base, Hlc, Version};
 
@@ -28,16 +30,12 @@ const ENTRY_BYTES_MIN: usize = 21;
 /// One key of a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ConditionalWrite<'a> {
-    /// The key, of any bytes.
-    pub key: &'a [u8],
+    /// What is written.
+    pub record: WireRecord<'a>,
     /// What the replica has to show.
     pub base: Base,
     /// The version of the write; `None` if the update changes nothing, and only the base is checked.
     pub ballot: Option<Version>,
-    /// The value; `None` deletes.
-    pub value: Option<PayloadRef<'a>>,
-    /// When the value expires.
-    pub expires_at: Option<UnixMs>,
     /// Whether the whole value is too large for a hint, so that a replica that refuses has to ask for a repair.
     pub is_large: bool,
 }
@@ -45,24 +43,24 @@ pub struct ConditionalWrite<'a> {
 impl<'a> ConditionalWrite<'a> {
     /// Appends the entry.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        let format = (0..).zip(FORMATS).find(|(_, format)| *format == self.value.map(|value| value.format));
+        let format = (0..).zip(FORMATS).find(|(_, format)| *format == self.record.value.map(|value| value.format));
         let flag = |is_set: bool, bit| if is_set { bit } else { 0 };
         out.push(
             format.expect("no update writes a summary").0
                 | flag(self.ballot.is_some(), HAS_WRITE)
-                | flag(self.expires_at.is_some(), HAS_EXPIRY)
+                | flag(self.record.expires_at.is_some(), HAS_EXPIRY)
                 | flag(self.is_large, IS_LARGE)
                 | flag(self.base.is_live, BASE_IS_LIVE),
         );
         put_version(self.base.version, out);
-        put_bytes(self.key, out);
+        put_bytes(self.record.key, out);
         if let Some(ballot) = self.ballot {
             put_version(ballot, out);
         }
-        if let Some(at) = self.expires_at {
+        if let Some(at) = self.record.expires_at {
             out.put_u64(at.0);
         }
-        if let Some(value) = self.value {
+        if let Some(value) = self.record.value {
             put_bytes(value.bytes, out);
         }
     }
@@ -97,7 +95,7 @@ impl<'a> ConditionalWrite<'a> {
             Some(format) => Some(Payload { format, bytes: take_bytes(input)? }),
             None => None,
         };
-        Some(Self { key, base, ballot, value, expires_at, is_large: has(IS_LARGE) })
+        Some(Self { record: Record { key, value, expires_at }, base, ballot, is_large: has(IS_LARGE) })
     }
 }
 
@@ -126,20 +124,21 @@ mod tests {
 
     fn write() -> ConditionalWrite<'static> {
         ConditionalWrite {
-            key: b"k",
+            record: Record::new(b"k", Some(Payload::string(b"v")), Some(UnixMs(9))),
             base: Base { version: Version::of_writer(Hlc(5), 7), is_live: true },
             ballot: Some(Version::of_writer(Hlc(6), 8)),
-            value: Some(Payload::string(b"v")),
-            expires_at: Some(UnixMs(9)),
             is_large: false,
         }
     }
 
     #[test]
     fn entries_survive_a_round_trip_and_are_refused_if_cut_or_miscounted() {
-        let delete = ConditionalWrite { value: None, expires_at: None, ..write() };
-        let delta =
-            ConditionalWrite { value: Some(Payload { format: Format::Delta, bytes: b"" }), is_large: true, ..write() };
+        let delete = ConditionalWrite { record: Record::new(b"k", None, None), ..write() };
+        let delta = ConditionalWrite {
+            record: write().record.with_value(Some(Payload { format: Format::Delta, bytes: b"" })),
+            is_large: true,
+            ..write()
+        };
         let (writes, mut bytes) = ([write(), delete, delta, ConditionalWrite { ballot: None, ..delete }], Vec::new());
         for write in writes {
             write.encode(&mut bytes);

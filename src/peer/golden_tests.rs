@@ -14,6 +14,7 @@ use crate::database::Database;
 use crate::flush::{FlushMarker, FlushMarkers};
 use crate::peer::{ConditionalWrite, Format, Payload, ReadValue, Summary};
 use crate::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
+use crate::record::Record;
 use crate::ring::{NodeId, NodeNumber, ScanPosition, Slot};
 use crate::time::UnixMs;
 use crate::value::Kind;
@@ -86,16 +87,16 @@ fn requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         PeerRequest::WriteMany(hlcs.iter().map(write).collect())
     };
     vec![
-        ("set", PeerRequest::Write { key, value: Some(value), version, expires_at: None }),
-        ("set-expiring", PeerRequest::Write { key, value: Some(value), version, expires_at: at }),
-        ("delete", PeerRequest::Write { key, value: None, version, expires_at: None }),
+        ("set", PeerRequest::Write { record: Record::new(key, Some(value), None), version }),
+        ("set-expiring", PeerRequest::Write { record: Record::new(key, Some(value), at), version }),
+        ("delete", PeerRequest::Write { record: Record::new(key, None, None), version }),
         ("sets-in-a-row", writes(&[5, 6, 7])),
         ("sets-with-steps", writes(&[5, 7, 8])),
-        ("again", PeerRequest::RetryWrite { key, value, version, expires_at: None }),
-        ("again-expiring", PeerRequest::RetryWrite { key, value, version, expires_at: at }),
-        ("copy", PeerRequest::Copy { key, value: Some(Payload::string(value)), version, expires_at: None }),
-        ("copy-expiring", PeerRequest::Copy { key, value: Some(Payload::string(value)), version, expires_at: at }),
-        ("copy-tombstone", PeerRequest::Copy { key, value: None, version, expires_at: None }),
+        ("again", PeerRequest::RetryWrite { record: Record::new(key, value, None), version }),
+        ("again-expiring", PeerRequest::RetryWrite { record: Record::new(key, value, at), version }),
+        ("copy", PeerRequest::Copy { record: Record::new(key, Some(Payload::string(value)), None), version }),
+        ("copy-expiring", PeerRequest::Copy { record: Record::new(key, Some(Payload::string(value)), at), version }),
+        ("copy-tombstone", PeerRequest::Copy { record: Record::new(key, None, None), version }),
         ("revert", PeerRequest::Revert { key, version }),
         ("get", PeerRequest::Read { key }),
         ("gets", PeerRequest::ReadMany(vec![key, b"other"])),
@@ -133,27 +134,29 @@ fn updates() -> Vec<(&'static str, PeerRequest<'static>)> {
     let requests = vec![
         ("prepare", UpdateRequest::Prepare { key, ballot, force: false, omitted: OmittedValues::Trees }),
         ("prepare-insist", UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees }),
-        ("accept", UpdateRequest::Accept { key, value: value.map(Payload::string), ballot, base, expires_at: None }),
+        ("accept", UpdateRequest::Accept { record: Record::new(key, value.map(Payload::string), None), ballot, base }),
         (
             "accept-expiring",
-            UpdateRequest::Accept { key, value: value.map(Payload::string), ballot, base, expires_at: at },
+            UpdateRequest::Accept { record: Record::new(key, value.map(Payload::string), at), ballot, base },
         ),
-        ("accept-delete", UpdateRequest::Accept { key, value: None, ballot, base, expires_at: None }),
+        ("accept-delete", UpdateRequest::Accept { record: Record::new(key, None, None), ballot, base }),
         (
             "base",
             UpdateRequest::BaseRecord {
-                key,
-                value: value.map(Payload::string),
+                record: Record::new(key, value.map(Payload::string), None),
                 version: base,
-                expires_at: None,
                 ballot,
             },
         ),
         (
             "base-expiring",
-            UpdateRequest::BaseRecord { key, value: value.map(Payload::string), version: base, expires_at: at, ballot },
+            UpdateRequest::BaseRecord {
+                record: Record::new(key, value.map(Payload::string), at),
+                version: base,
+                ballot,
+            },
         ),
-        ("base-tombstone", UpdateRequest::BaseRecord { key, value: None, version: base, expires_at: None, ballot }),
+        ("base-tombstone", UpdateRequest::BaseRecord { record: Record::new(key, None, None), version: base, ballot }),
         ("call", forward(Protocol::Resp2)),
         ("call-resp3", forward(Protocol::Resp3)),
         ("done", UpdateRequest::ForwardReply { id: 3, reply: b":1\r\n" }),
@@ -283,7 +286,7 @@ fn updates_omitting_values() -> Vec<(&'static str, PeerRequest<'static>)> {
 fn transactions() -> Vec<(&'static str, PeerRequest<'static>)> {
     let (ballot, base) = (version(9), version(5));
     let keys: Vec<&[u8]> = vec![b"a", b"k\r\n\x00"];
-    let write = |key, value, expires_at| TransactionWrite { key, base, expires_at, value };
+    let write = |key, value, expires_at| TransactionWrite { record: Record { key, value, expires_at }, base };
     let writes = vec![
         write(keys[0], Some(Payload::string(b"v\xff".as_slice())), None),
         write(keys[1], None, None),
@@ -314,7 +317,7 @@ fn collection_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
     let (key, ballot, base) = (b"k".as_slice(), version(9), version(5));
     let accept = |format, expires_at| {
         let value = Some(Payload { format, bytes: b"v".as_slice() });
-        PeerRequest::Update(UpdateRequest::Accept { key, value, ballot, base, expires_at })
+        PeerRequest::Update(UpdateRequest::Accept { record: Record { key, value, expires_at }, ballot, base })
     };
     let prepare = UpdateRequest::Prepare { key, ballot, force: false, omitted: OmittedValues::Nothing };
     vec![
@@ -472,11 +475,9 @@ fn database_marker() -> FlushMarker {
 
 fn conditional_write() -> PeerRequest<'static> {
     PeerRequest::Update(UpdateRequest::Conditional(vec![ConditionalWrite {
-        key: b"k",
+        record: Record::new(b"k", Some(Payload::string(b"v")), Some(UnixMs(17))),
         base: Base { version: version(5), is_live: true },
         ballot: Some(version(9)),
-        value: Some(Payload::string(b"v")),
-        expires_at: Some(UnixMs(17)),
         is_large: false,
     }]))
 }

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::values::{ValueRequest, encode_use};
 use super::{PeerRequest, request};
 use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::time::UnixMs;
+use crate::record::Record;
 use crate::version::Version;
 
 /// Encoded requests to one peer.
@@ -64,9 +64,10 @@ impl PeerMessage {
     }
 
     /// Appends a new write ([`PeerRequest::Write`]). A large value is not copied: the message shares its memory.
-    pub fn push_write(&mut self, key: &[u8], value: &Bytes, version: Version, expires_at: Option<UnixMs>) {
+    pub fn push_write(&mut self, record: Record<'_, &Bytes>, version: Version) {
+        let Record { key, value, expires_at } = record;
         if value.len() < LARGE_BULK_BYTES {
-            return self.push(&PeerRequest::Write { key, value: Some(value), version, expires_at });
+            return self.push(&PeerRequest::Write { record: Record::new(key, Some(value), expires_at), version });
         }
         let (request_start, argument) = (self.bytes.len(), WRITE_VALUE_INDEX);
         let at = request::encode_set_without_value(value.len(), (key, version, expires_at), &mut self.bytes);
@@ -247,12 +248,13 @@ mod tests {
     use crate::peer::UpdateRequest;
     use crate::peer::testing::decode_requests;
     use crate::ring::NodeNumber;
+    use crate::time::UnixMs;
     use crate::version::{Hlc, Incarnation};
 
     #[test]
     fn encoded_requests_can_be_shared_between_messages() {
         let version = Version::new(Hlc(1), NodeNumber(1), Incarnation::new(1));
-        let request = PeerRequest::Write { key: b"k", value: Some(b"v"), version, expires_at: None };
+        let request = PeerRequest::Write { record: Record::new(b"k", Some(b"v"), None), version };
         let (mut one, mut other) = (PeerMessage::new(), PeerMessage::new());
         assert!(one.is_empty());
 
@@ -269,8 +271,8 @@ mod tests {
         let (large, small) = (Bytes::from(vec![b'l'; LARGE_BULK_BYTES]), Bytes::from_static(b"s"));
         let (mut message, mut expected) = (PeerMessage::new(), PeerMessage::new());
         for (value, expires_at) in [(&large, None), (&small, None), (&large, Some(UnixMs(9)))] {
-            message.push_write(b"k", value, version, expires_at);
-            expected.push(&PeerRequest::Write { key: b"k", value: Some(value), version, expires_at });
+            message.push_write(Record::new(b"k", value, expires_at), version);
+            expected.push(&PeerRequest::Write { record: Record::new(b"k", Some(value), expires_at), version });
         }
         assert_eq!((message.len(), message.clone().into_bytes()), (3, expected.into_bytes()));
         let segments = message.take_segments().unwrap();
@@ -281,12 +283,12 @@ mod tests {
     fn large_values_that_the_peer_has_are_referred_to() {
         let version = Version::new(Hlc(1), NodeNumber(1), Incarnation::new(1));
         let values = [b'a', b'b'].map(|byte| Bytes::from(vec![byte; LARGE_BULK_BYTES]));
-        let small = || PeerRequest::Write { key: b"s", value: Some(b"small"), version, expires_at: None };
+        let small = || PeerRequest::Write { record: Record::new(b"s", Some(b"small"), None), version };
         let mut message = PeerMessage::new();
         message.push(&small());
-        message.push_write(b"a", &values[0], version, None);
+        message.push_write(Record::new(b"a", &values[0], None), version);
         message.push(&small());
-        message.push_write(b"b", &values[1], version, Some(UnixMs(9)));
+        message.push_write(Record::new(b"b", &values[1], Some(UnixMs(9))), version);
         let before = message.clone();
 
         assert_eq!(message.refer_to_values(|value| (*value == values[0]).then_some(7)), None);
@@ -327,7 +329,7 @@ mod tests {
     fn what_is_unacked_has_no_large_values_and_as_many_requests() {
         let (version, large) = (Version::default(), Bytes::from(vec![b'l'; LARGE_BULK_BYTES]));
         let mut message = PeerMessage::new();
-        message.push_write(b"k", &large, version, None);
+        message.push_write(Record::new(b"k", &large, None), version);
         message.push(&PeerRequest::Clock);
         let unacked = message.into_unacked();
         assert!(unacked.len() < 200 && decode_requests(&unacked).iter().count() == 2);

@@ -97,7 +97,7 @@ pub use hello_reply::HelloReply;
 pub use in_memory::{FaultRates, InMemoryCommunicator, InMemoryNetwork};
 pub use link::LinkOptions;
 pub use message::PeerMessage;
-pub use payload::{Format, Payload, PayloadRef, ReadValue, Summary};
+pub use payload::{Format, Payload, PayloadRef, ReadValue, Summary, WireRecord};
 pub use reads::{ReadResult, ReadResults, ReadResultsWriter};
 pub use records::{ListedRecord, ReadRecord};
 pub use reply::{PeerReply, ReplyError};

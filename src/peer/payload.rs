@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::wire::{NO_EXPIRY, ParseError, bulk_expiry, parse_expiry_or_none, parse_number};
 use crate::codec::reply;
+use crate::record::Record;
 use crate::time::UnixMs;
 use crate::value::{Kind, Value, ValueRef};
 
@@ -65,6 +66,9 @@ pub struct Payload<B = Bytes> {
 
 /// A [`Payload`] that borrows its bytes.
 pub type PayloadRef<'a> = Payload<&'a [u8]>;
+
+/// A record as it is sent, with a value of any kind.
+pub type WireRecord<'a> = Record<'a, Option<PayloadRef<'a>>>;
 
 impl Payload {
     /// A whole value. This takes time in proportion to its size if it is a tree.

@@ -10,6 +10,7 @@ use crate::codec::{Request, reply};
 use crate::database::Database;
 use crate::flush::FlushMarker;
 use crate::pubsub::{Message, SubscriptionQuery};
+use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::{Hlc, Version};
@@ -19,8 +20,8 @@ use super::wire::{
     parse_incarnation, parse_number, parse_position, parse_slot, parse_version, wrong_argument, wrong_arguments,
 };
 use super::{
-    BatchedWrite, DigestScope, DiskRequest, Payload, PayloadRef, PeerScanRequest, ReadResults, SyncState,
-    TransactionRequest, UpdateRequest, Watermark, batched_writes, publish, scan,
+    BatchedWrite, DigestScope, DiskRequest, Payload, PeerScanRequest, ReadResults, SyncState, TransactionRequest,
+    UpdateRequest, Watermark, WireRecord, batched_writes, publish, scan,
 };
 
 /// One request of a node to a peer. Each is answered by exactly one [`PeerReply`](super::PeerReply).
@@ -29,14 +30,10 @@ pub enum PeerRequest<'a> {
     /// A new write, which its coordinator sends to every replica of the key: `RSET key value version [PXAT ms]`, or
     /// `RDEL key version`. Uncommitted until a [`Watermark`](Self::Watermark) of its coordinator passes it.
     Write {
-        /// The key, of any bytes.
-        key: &'a [u8],
-        /// The value; `None` deletes.
-        value: Option<&'a [u8]>,
+        /// What is written. A delete is sent without an expiry.
+        record: Record<'a>,
         /// The version of this write.
         version: Version,
-        /// When the record expires. A delete has no expiry: it is not sent with one.
-        expires_at: Option<UnixMs>,
     },
     /// New writes of values without expiry, with ascending versions: `RSETS`, see [`BatchedWrite`].
     WriteMany(Vec<BatchedWrite<'a>>),
@@ -44,26 +41,18 @@ pub enum PeerRequest<'a> {
     /// `RAGAIN key version expiry|- value`. The new version is above all that they reported. Newer writes may have
     /// arrived since, so a replica also accepts this one below writes that are uncommitted.
     RetryWrite {
-        /// The key, of any bytes.
-        key: &'a [u8],
-        /// The value.
-        value: &'a [u8],
+        /// What is written.
+        record: Record<'a, &'a [u8]>,
         /// The new version.
         version: Version,
-        /// When the record expires.
-        expires_at: Option<UnixMs>,
     },
     /// A record that another replica already holds (from a hint, a read repair, catch-up or anti-entropy):
     /// `RCOPY key version expiry|- [value]`. The receiver treats it as committed.
     Copy {
-        /// The key, of any bytes.
-        key: &'a [u8],
-        /// The value; `None` is a tombstone. A summary only asks whether the receiver has this version.
-        value: Option<PayloadRef<'a>>,
+        /// The record. A summary for its value only asks whether the receiver has this version.
+        record: WireRecord<'a>,
         /// The record's version.
         version: Version,
-        /// When the record expires.
-        expires_at: Option<UnixMs>,
     },
     /// A coordinator reverts its write, which missed its quorum: `RREVERT key version`.
     Revert {
@@ -223,21 +212,21 @@ impl<'a> PeerRequest<'a> {
     /// Appends the request as an array of bulk strings to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Write { key, value: Some(value), version, expires_at } => {
-                encode_set(key, value, *version, *expires_at, out);
+            Self::Write { record: Record { key, value: Some(value), expires_at }, version } => {
+                encode_set(Record::new(key, value, *expires_at), *version, out);
             }
-            Self::Write { key, value: None, version, .. } => {
+            Self::Write { record: Record { key, value: None, .. }, version } => {
                 encode_versioned(b"*3\r\n$4\r\nRDEL\r\n", key, *version, out);
             }
             Self::WriteMany(writes) => batched_writes::encode(writes, out),
-            Self::RetryWrite { key, value, version, expires_at } => {
+            Self::RetryWrite { record: Record { key, value, expires_at }, version } => {
                 out.extend_from_slice(b"*5\r\n$6\r\nRAGAIN\r\n");
                 reply::bulk(out, key);
                 bulk_version(*version, out);
                 bulk_expiry(*expires_at, out);
                 reply::bulk(out, value);
             }
-            Self::Copy { key, value, version, expires_at } => encode_copy(key, *value, *version, *expires_at, out),
+            Self::Copy { record, version } => encode_copy(*record, *version, out),
             Self::Revert { key, version } => encode_versioned(b"*3\r\n$7\r\nRREVERT\r\n", key, *version, out),
             Self::Read { key } => {
                 out.extend_from_slice(b"*2\r\n$4\r\nRGET\r\n");
@@ -321,16 +310,16 @@ impl<'a> PeerRequest<'a> {
         let mut buffer = [0; NAME_BYTES_MAX];
         let name = upper_case(word, &mut buffer).ok_or_else(|| ParseError::UnknownCommand(excerpt(word)))?;
         match (name, rest) {
-            (b"RSET", [key, value, version]) => parse_write(key, Some(value), version, None),
+            (b"RSET", [key, value, version]) => parse_write(Record::new(key, Some(value), None), version),
             (b"RSET", [key, value, version, word, at]) if word.eq_ignore_ascii_case(b"PXAT") => {
-                parse_write(key, Some(value), version, Some(parse_expiry(at)?))
+                parse_write(Record::new(key, Some(value), Some(parse_expiry(at)?)), version)
             }
             (b"RSETS", args) => batched_writes::parse(args).map(Self::WriteMany),
             (b"RAGAIN", [key, version, expiry, value]) => {
                 let (version, expires_at) = (parse_version(version)?, parse_expiry_or_none(expiry)?);
-                Ok(Self::RetryWrite { key, value, version, expires_at })
+                Ok(Self::RetryWrite { record: Record { key, value, expires_at }, version })
             }
-            (b"RDEL", [key, version]) => parse_write(key, None, version, None),
+            (b"RDEL", [key, version]) => parse_write(Record::new(key, None, None), version),
             (b"RCOPY", [key, version, expiry]) => parse_copy(key, None, version, expiry),
             (b"RCOPY", [key, version, expiry, value]) => parse_copy(key, Some(value), version, expiry),
             (b"RREVERT", [key, version]) => Ok(Self::Revert { key, version: parse_version(version)? }),
@@ -415,10 +404,10 @@ fn encode_reads(marks: &[u8], keys: &[&[u8]], out: &mut Vec<u8>) {
     ReadResults::encode_request(keys.len(), marks, &encoded, out);
 }
 
-fn encode_set(key: &[u8], value: &[u8], version: Version, expires_at: Option<UnixMs>, out: &mut Vec<u8>) {
-    encode_set_head(key, expires_at, out);
-    reply::bulk(out, value);
-    encode_set_tail(version, expires_at, out);
+fn encode_set(record: Record<'_, &[u8]>, version: Version, out: &mut Vec<u8>) {
+    encode_set_head(record.key, record.expires_at, out);
+    reply::bulk(out, record.value);
+    encode_set_tail(version, record.expires_at, out);
 }
 
 /// Appends a new write with room for its value, which has `value_bytes` bytes. Returns where in `out` the value
@@ -458,20 +447,14 @@ fn encode_versioned(head: &[u8], key: &[u8], version: Version, out: &mut Vec<u8>
     bulk_version(version, out);
 }
 
-fn encode_copy(
-    key: &[u8],
-    value: Option<PayloadRef<'_>>,
-    version: Version,
-    expires_at: Option<UnixMs>,
-    out: &mut Vec<u8>,
-) {
-    out.extend_from_slice(match value {
+fn encode_copy(record: WireRecord<'_>, version: Version, out: &mut Vec<u8>) {
+    out.extend_from_slice(match record.value {
         Some(_) => b"*5\r\n$5\r\nRCOPY\r\n",
         None => b"*4\r\n$5\r\nRCOPY\r\n",
     });
-    reply::bulk(out, key);
+    reply::bulk(out, record.key);
     bulk_version(version, out);
-    Payload::encode(value, expires_at, out);
+    Payload::encode(record.value, record.expires_at, out);
 }
 
 /// `word` in upper case; `None` if it is longer than all [`NAMES`].
@@ -482,13 +465,8 @@ fn upper_case<'b>(word: &[u8], buffer: &'b mut [u8; NAME_BYTES_MAX]) -> Option<&
     Some(name)
 }
 
-fn parse_write<'a>(
-    key: &'a [u8],
-    value: Option<&'a [u8]>,
-    version: &[u8],
-    expires_at: Option<UnixMs>,
-) -> Result<PeerRequest<'a>, ParseError> {
-    Ok(PeerRequest::Write { key, value, version: parse_version(version)?, expires_at })
+fn parse_write<'a>(record: Record<'a>, version: &[u8]) -> Result<PeerRequest<'a>, ParseError> {
+    Ok(PeerRequest::Write { record, version: parse_version(version)? })
 }
 
 fn parse_copy<'a>(
@@ -499,7 +477,7 @@ fn parse_copy<'a>(
 ) -> Result<PeerRequest<'a>, ParseError> {
     let version = parse_version(version)?;
     let (value, expires_at) = Payload::parse(expiry, value)?;
-    Ok(PeerRequest::Copy { key, value, version, expires_at })
+    Ok(PeerRequest::Copy { record: Record { key, value, expires_at }, version })
 }
 
 fn parse_watermark<'a>(

@@ -7,6 +7,7 @@ use crate::codec::Protocol;
 use crate::peer::OmittedValues;
 use crate::peer::Payload;
 use crate::peer::testing::{decode_requests, versions};
+use crate::record::Record;
 
 /// A request that owns its bytes, for proptest.
 #[derive(Clone, Debug)]
@@ -36,8 +37,8 @@ fn request(parts: &Parts) -> PeerRequest<'_> {
     let Parts { key, value, version, expires_at, .. } = parts;
     let (key, version, expires_at, value) = (key.as_slice(), *version, *expires_at, value.as_deref());
     match parts.kind {
-        0 => PeerRequest::Write { key, value, version, expires_at: value.and(expires_at) },
-        1 => PeerRequest::Copy { key, value: value.map(Payload::string), version, expires_at },
+        0 => PeerRequest::Write { record: Record::new(key, value, value.and(expires_at)), version },
+        1 => PeerRequest::Copy { record: Record::new(key, value.map(Payload::string), expires_at), version },
         2 => PeerRequest::Revert { key, version },
         3 => PeerRequest::Read { key },
         4 => PeerRequest::Watermark(Watermark {
@@ -60,10 +61,8 @@ fn request(parts: &Parts) -> PeerRequest<'_> {
         7 => PeerRequest::Clock,
         9 => PeerRequest::Heartbeat,
         10 if version.node().0.is_multiple_of(2) => PeerRequest::RetryWrite {
-            key: &parts.key,
-            value: parts.value.as_deref().unwrap_or_default(),
+            record: Record::new(&parts.key, parts.value.as_deref().unwrap_or_default(), parts.expires_at),
             version,
-            expires_at: parts.expires_at,
         },
         10 => PeerRequest::Flush { version, is_committed: version.hlc().0.is_multiple_of(2) },
         16 => PeerRequest::ReadMany(vec![key, key, value.unwrap_or_default()]),
@@ -84,8 +83,12 @@ fn update(parts: &Parts) -> UpdateRequest<'_> {
             };
             UpdateRequest::Prepare { key, ballot, force: ballot.hlc().0.is_multiple_of(2), omitted }
         }
-        12 => UpdateRequest::Accept { key, value: value.map(Payload::string), ballot, base, expires_at },
-        13 => UpdateRequest::BaseRecord { key, value: value.map(Payload::string), version, expires_at, ballot },
+        12 => UpdateRequest::Accept { record: Record::new(key, value.map(Payload::string), expires_at), ballot, base },
+        13 => UpdateRequest::BaseRecord {
+            record: Record::new(key, value.map(Payload::string), expires_at),
+            version,
+            ballot,
+        },
         14 => UpdateRequest::Forward {
             id,
             protocol: Protocol::Resp3,

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use super::wire::{
     ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
 };
-use super::{Payload, PayloadRef};
+use super::{Payload, WireRecord};
 use crate::codec::reply;
-use crate::time::UnixMs;
+use crate::record::Record;
 use crate::version::Version;
 
 /// One request of a transaction.
@@ -75,14 +75,10 @@ pub struct Intent {
 /// The write of one key by a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransactionWrite<'a> {
-    /// The key, of any bytes.
-    pub key: &'a [u8],
+    /// What is written.
+    pub record: WireRecord<'a>,
     /// The newest version of the key that the transaction has read.
     pub base: Version,
-    /// When the record expires.
-    pub expires_at: Option<UnixMs>,
-    /// The value; `None` deletes.
-    pub value: Option<PayloadRef<'a>>,
 }
 
 /// The name of the command.
@@ -122,10 +118,10 @@ impl<'a> TransactionRequest<'a> {
                 }
             }
             Self::Accept { ballot, writes } => {
-                let values = || writes.iter().filter_map(|write| write.value);
+                let values = || writes.iter().filter_map(|write| write.record.value);
                 begin(ACCEPT, *ballot, 1 + WRITE_ARGS * writes.len() + values().count(), out);
                 bulk_number(writes.len() as u64, out);
-                for TransactionWrite { key, base, expires_at, value } in writes {
+                for TransactionWrite { record: Record { key, value, expires_at }, base } in writes {
                     reply::bulk(out, key);
                     bulk_version(*base, out);
                     match value {
@@ -188,10 +184,10 @@ impl<'a> TransactionRequest<'a> {
                 let write = |head: &[&'a [u8]]| {
                     let (key, base) = (head[0], parse_version(head[1])?);
                     if head[2] == DELETES {
-                        return Ok(TransactionWrite { key, base, expires_at: None, value: None });
+                        return Ok(TransactionWrite { record: Record::new(key, None, None), base });
                     }
                     let (value, expires_at) = Payload::parse(head[2], values.next().copied())?;
-                    Ok(TransactionWrite { key, base, expires_at, value: Some(value.ok_or_else(wrong)?) })
+                    Ok(TransactionWrite { record: Record::new(key, Some(value.ok_or_else(wrong)?), expires_at), base })
                 };
                 let writes = heads.chunks_exact(WRITE_ARGS).map(write).collect::<Result<Vec<_>, ParseError>>()?;
                 if writes.is_empty() || values.next().is_some() {

@@ -7,13 +7,13 @@
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
-use crate::time::UnixMs;
+use crate::record::Record;
 use crate::version::Version;
 
 use super::wire::{
     ParseError, WHOLE, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
 };
-use super::{ConditionalWrite, Payload, PayloadRef};
+use super::{ConditionalWrite, Payload, WireRecord};
 
 /// Follows a ballot. The replica is to return even a record that may still be reverted.
 const FORCE: &[u8] = b"INSIST";
@@ -56,28 +56,20 @@ pub enum UpdateRequest<'a> {
     /// arrived in between: `RACCEPT key ballot base expiry|- [value]`. Uncommitted until a watermark passes it, like
     /// any new write.
     Accept {
-        /// The key, of any bytes.
-        key: &'a [u8],
-        /// The value; `None` deletes.
-        value: Option<PayloadRef<'a>>,
+        /// What is written.
+        record: WireRecord<'a>,
         /// The ballot of the promise, which becomes the record's version.
         ballot: Version,
         /// The newest version that the update has seen.
         base: Version,
-        /// When the record expires.
-        expires_at: Option<UnixMs>,
     },
     /// The record that the update has seen, for a replica that may lack it:
     /// `RBASE key ballot version expiry|- [value]`.
     BaseRecord {
-        /// The key, of any bytes.
-        key: &'a [u8],
-        /// The value; `None` is a tombstone.
-        value: Option<PayloadRef<'a>>,
+        /// The record.
+        record: WireRecord<'a>,
         /// The record's version.
         version: Version,
-        /// When the record expires.
-        expires_at: Option<UnixMs>,
         /// The ballot that was promised to the update.
         ballot: Version,
     },
@@ -127,15 +119,15 @@ impl<'a> UpdateRequest<'a> {
                     OmittedValues::Nothing => reply::bulk(out, WHOLE),
                 }
             }
-            Self::Accept { key, value, ballot, base, expires_at } => {
-                out.extend_from_slice(if value.is_some() { b"*6" } else { b"*5" });
+            Self::Accept { record, ballot, base } => {
+                out.extend_from_slice(if record.value.is_some() { b"*6" } else { b"*5" });
                 out.extend_from_slice(b"\r\n$7\r\nRACCEPT\r\n");
-                encode_record(key, *value, (*ballot, *base), *expires_at, out);
+                encode_record(*record, (*ballot, *base), out);
             }
-            Self::BaseRecord { key, value, version, expires_at, ballot } => {
-                out.extend_from_slice(if value.is_some() { b"*6" } else { b"*5" });
+            Self::BaseRecord { record, version, ballot } => {
+                out.extend_from_slice(if record.value.is_some() { b"*6" } else { b"*5" });
                 out.extend_from_slice(b"\r\n$5\r\nRBASE\r\n");
-                encode_record(key, *value, (*ballot, *version), *expires_at, out);
+                encode_record(*record, (*ballot, *version), out);
             }
             Self::Conditional(writes) => {
                 let mut entries = Vec::new();
@@ -187,17 +179,11 @@ impl<'a> UpdateRequest<'a> {
     }
 }
 
-fn encode_record(
-    key: &[u8],
-    value: Option<PayloadRef<'_>>,
-    (first, second): (Version, Version),
-    expires_at: Option<UnixMs>,
-    out: &mut Vec<u8>,
-) {
-    reply::bulk(out, key);
+fn encode_record(record: WireRecord<'_>, (first, second): (Version, Version), out: &mut Vec<u8>) {
+    reply::bulk(out, record.key);
     bulk_version(first, out);
     bulk_version(second, out);
-    Payload::encode(value, expires_at, out);
+    Payload::encode(record.value, record.expires_at, out);
 }
 
 fn parse_prepare<'a>(
@@ -218,7 +204,7 @@ fn parse_accept<'a>(
 ) -> Result<UpdateRequest<'a>, ParseError> {
     let (ballot, base) = (parse_version(ballot)?, parse_version(base)?);
     let (value, expires_at) = Payload::parse(expiry, value)?;
-    Ok(UpdateRequest::Accept { key, value, ballot, base, expires_at })
+    Ok(UpdateRequest::Accept { record: Record { key, value, expires_at }, ballot, base })
 }
 
 fn parse_base<'a>(
@@ -230,7 +216,7 @@ fn parse_base<'a>(
 ) -> Result<UpdateRequest<'a>, ParseError> {
     let (ballot, version) = (parse_version(ballot)?, parse_version(version)?);
     let (value, expires_at) = Payload::parse(expiry, value)?;
-    Ok(UpdateRequest::BaseRecord { key, value, version, expires_at, ballot })
+    Ok(UpdateRequest::BaseRecord { record: Record { key, value, expires_at }, version, ballot })
 }
 
 fn parse_id(text: &[u8]) -> Result<u64, ParseError> {

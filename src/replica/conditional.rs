@@ -4,6 +4,7 @@ use super::Replica;
 use super::payloads::{ReceivedValue, UnknownValue};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ConditionalWrite, PeerReply};
+use crate::record::Record;
 use crate::ring::Slot;
 use crate::store::UpdateWrite;
 use crate::time::UnixMs;
@@ -17,20 +18,21 @@ impl Replica {
 
     /// Serves one key of a peer's round. After any reply but `Ok` and `Syncing`, its write is not here.
     pub(super) fn write_if(&self, slot: Slot, write: &ConditionalWrite<'_>, now: UnixMs) -> PeerReply {
-        let &ConditionalWrite { key, base, expires_at, .. } = write;
+        let &ConditionalWrite { record, base, .. } = write;
+        let Record { key, expires_at, .. } = record;
         let Some(ballot) = write.ballot else {
             let is_confirmed = self.may_serve_reads(slot) && self.store.confirm_base(slot, key, base, now);
             return if is_confirmed || is_on(Mutation::UnchangedIsNotChecked) { PeerReply::Ok } else { self.refusal() };
         };
         // The clock moves first, so that versions stamped here from now on are above the ballot.
         let checked = self.observe_version(ballot, expires_at, now).and_then(|()| self.check_incarnation(ballot));
-        let value = write.value.map(|value| self.written_value((key, base.version), value, &[])).transpose();
+        let value = record.value.map(|value| self.written_value((key, base.version), value, &[])).transpose();
         let is_here = match value {
             Err(UnknownValue::Malformed(refusal)) => return refusal,
             Ok(value) if checked.is_ok() && self.may_vote(slot, now) => {
                 let value = value.as_ref().map(ReceivedValue::as_new);
                 self.store.write_if(
-                    &UpdateWrite { slot, key, value, expires_at, base: base.version },
+                    &UpdateWrite { slot, record: record.with_value(value), base: base.version },
                     base,
                     ballot,
                     now,

@@ -19,6 +19,7 @@ use crate::peer::{
     DiskRequest, Feature, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse,
     ReadRecord, ReadValue, TransactionRequest,
 };
+use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{CopyResult, NewValue};
 use crate::time::UnixMs;
@@ -378,8 +379,8 @@ impl Replica {
         let ignores_promises =
             || !self.topology.replicas(slot).contains(self.number) || self.membership.is_recovering();
         let copied = match purpose == Purpose::Move && ignores_promises() {
-            true => self.store.copy_moved(slot, key, value, *expires_at, *version, now),
-            false => self.store.copy_fetched(slot, key, value, *expires_at, *version, now),
+            true => self.store.copy_moved(slot, Record::new(key, value, *expires_at), *version, now),
+            false => self.store.copy_fetched(slot, Record::new(key, value, *expires_at), *version, now),
         };
         match copied {
             CopyResult::Conflict(ballot) if purpose == Purpose::Move => PeerReply::Promised(ballot),

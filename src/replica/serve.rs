@@ -4,7 +4,8 @@ use super::payloads::ReceivedValue;
 use super::{Replica, Trees, membership};
 use crate::flush::FlushMarker;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{BatchedWrite, Format, ListedRecord, PayloadRef, PeerReply, PeerRequest, Watermark};
+use crate::peer::{BatchedWrite, Format, ListedRecord, PeerReply, PeerRequest, Watermark, WireRecord};
+use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{
     CopyResult, LocalKvStore, PREFETCH_KEYS_MAX, Prior, RecordMeta, RecordPage, RevertResult, WriteResult,
@@ -27,15 +28,15 @@ impl Replica {
     ) {
         let slot_of = |key| slot.unwrap_or_else(|| Slot::of_key(key));
         match request {
-            PeerRequest::Write { key, value, version, expires_at } => {
-                self.write(slot_of(key), key, value, version, expires_at, now).encode(out);
+            PeerRequest::Write { record, version } => {
+                self.write(slot_of(record.key), record, version, now).encode(out);
             }
-            PeerRequest::RetryWrite { key, value, version, expires_at } => {
-                self.retry_write(key, value, version, expires_at, now).encode(out);
+            PeerRequest::RetryWrite { record, version } => {
+                self.retry_write(record, version, now).encode(out);
             }
             PeerRequest::WriteMany(writes) => self.write_many(&writes, now).encode(out),
-            PeerRequest::Copy { key, value, version, expires_at } => {
-                self.copy(key, value, version, expires_at, now).encode(out);
+            PeerRequest::Copy { record, version } => {
+                self.copy(record, version, now).encode(out);
             }
             PeerRequest::Revert { key, version } => self.revert(key, version, now).encode(out),
             PeerRequest::Read { key } | PeerRequest::ReadWhole { key } => {
@@ -121,7 +122,7 @@ impl Replica {
         self.write_each(
             writes,
             |write| write.key,
-            |slot, write| self.write(slot, write.key, Some(write.value), write.version, None, now),
+            |slot, write| self.write(slot, Record::new(write.key, Some(write.value), None), write.version, now),
         )
     }
 
@@ -161,18 +162,10 @@ impl Replica {
         let _ = self.clock.observe(min_ballot, now);
     }
 
-    pub(super) fn write(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: Option<&[u8]>,
-        version: Version,
-        expires_at: Option<UnixMs>,
-        now: UnixMs,
-    ) -> PeerReply {
-        let is_delete = value.is_none();
-        let write = |store: &LocalKvStore| store.write(slot, key, value, expires_at, version, now);
-        self.apply_write(slot, (version, expires_at, now), is_delete, write)
+    pub(super) fn write(&self, slot: Slot, record: Record<'_>, version: Version, now: UnixMs) -> PeerReply {
+        let is_delete = record.value.is_none();
+        let write = |store: &LocalKvStore| store.write(slot, record, version, now);
+        self.apply_write(slot, (version, record.expires_at, now), is_delete, write)
     }
 
     /// Runs `write` and makes the reply, unless the version or the expiry is refused.
@@ -194,55 +187,35 @@ impl Replica {
 
     /// Serves a [`PeerRequest::Write`] of a large value. It is stored without a copy, so the whole buffer around it
     /// stays in memory.
-    pub fn write_large(
-        &self,
-        slot: Slot,
-        (key, value): (&[u8], Bytes),
-        version: Version,
-        expires_at: Option<UnixMs>,
-        now: UnixMs,
-    ) -> PeerReply {
-        let write = |store: &LocalKvStore| store.write_external(slot, key, value, expires_at, version, now);
+    pub fn write_large(&self, slot: Slot, record: Record<'_, Bytes>, version: Version, now: UnixMs) -> PeerReply {
+        let expires_at = record.expires_at;
+        let write = |store: &LocalKvStore| store.write_external(slot, record, version, now);
         self.apply_write(slot, (version, expires_at, now), false, write)
     }
 
-    fn retry_write(
-        &self,
-        key: &[u8],
-        value: &[u8],
-        version: Version,
-        expires_at: Option<UnixMs>,
-        now: UnixMs,
-    ) -> PeerReply {
-        let slot = Slot::of_key(key);
-        let write = |store: &LocalKvStore| store.write_again(slot, key, value, expires_at, version, now);
-        self.apply_write(slot, (version, expires_at, now), false, write)
+    fn retry_write(&self, record: Record<'_, &[u8]>, version: Version, now: UnixMs) -> PeerReply {
+        let slot = Slot::of_key(record.key);
+        let write = |store: &LocalKvStore| store.write_again(slot, record, version, now);
+        self.apply_write(slot, (version, record.expires_at, now), false, write)
     }
 
-    pub(crate) fn copy(
-        &self,
-        key: &[u8],
-        value: Option<PayloadRef<'_>>,
-        version: Version,
-        expires_at: Option<UnixMs>,
-        now: UnixMs,
-    ) -> PeerReply {
-        if let Err(refusal) = self.observe_version(version, expires_at, now) {
+    pub(crate) fn copy(&self, record: WireRecord<'_>, version: Version, now: UnixMs) -> PeerReply {
+        if let Err(refusal) = self.observe_version(version, record.expires_at, now) {
             return refusal;
         }
-        let slot = Slot::of_key(key);
-        let received = value.map(|value| match value.format {
-            Format::Summary => self.summarized_value(slot, key, version),
+        let slot = Slot::of_key(record.key);
+        let received = record.value.map(|value| match value.format {
+            Format::Summary => self.summarized_value(slot, record.key, version),
             _ => ReceivedValue::of(value, &[]),
         });
         let value = match received.transpose() {
             Ok(value) => value,
             Err(refusal) => return refusal,
         };
-        match self.store.copy(slot, key, value.as_ref().map(ReceivedValue::as_new), expires_at, version, now) {
+        match self.store.copy(slot, record.with_value(value.as_ref().map(ReceivedValue::as_new)), version, now) {
             CopyResult::Conflict(ballot) => PeerReply::Promised(ballot),
             CopyResult::NeedsRefresh(limit) => {
-                self.forwarded.refresh(vec![Bytes::copy_from_slice(key)]);
+                self.forwarded.refresh(vec![Bytes::copy_from_slice(record.key)]);
                 PeerReply::Promised(limit)
             }
             _ if !self.may_ack(slot) => PeerReply::Syncing,

@@ -12,6 +12,7 @@ use super::updates::accept_reply;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ArrivedValue, Intent, PeerReply, TransactionRequest, TransactionWrite};
+use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{RevertResult, UpdateWrite};
 use crate::time::UnixMs;
@@ -79,7 +80,7 @@ impl Replica {
         now: UnixMs,
     ) -> PeerReply {
         let (mut received, mut refusal) = (SmallVec::<[Option<ReceivedValue<'_>>; 4]>::new(), None);
-        for &TransactionWrite { key, base, value, .. } in writes {
+        for &TransactionWrite { record: Record { key, value, .. }, base } in writes {
             match value.map(|value| self.written_value((key, base), value, values)).transpose() {
                 Ok(value) => received.push(value),
                 Err(UnknownValue::NoBase) => refusal = Some(self.refuse_delta(key, (ballot, base), now)),
@@ -90,16 +91,16 @@ impl Replica {
             return refusal;
         }
         let mut resolved = SmallVec::<[UpdateWrite<'_>; 4]>::with_capacity(writes.len());
-        for (&TransactionWrite { key, base, expires_at, .. }, value) in writes.iter().zip(&received) {
+        for (&TransactionWrite { record, base }, value) in writes.iter().zip(&received) {
             let value = value.as_ref().map(ReceivedValue::as_new);
-            resolved.push(UpdateWrite { slot: Slot::of_key(key), key, value, expires_at, base });
+            resolved.push(UpdateWrite { slot: Slot::of_key(record.key), record: record.with_value(value), base });
         }
         self.accept_all(&resolved, ballot, now)
     }
 
     /// Accepts all writes of a transaction, or none.
     pub(crate) fn accept_all(&self, writes: &[UpdateWrite<'_>], ballot: Version, now: UnixMs) -> PeerReply {
-        let mut checks = writes.iter().map(|write| self.observe_version(ballot, write.expires_at, now));
+        let mut checks = writes.iter().map(|write| self.observe_version(ballot, write.record.expires_at, now));
         if let Err(refusal) = checks.try_for_each(|check| check).and_then(|()| self.check_incarnation(ballot)) {
             return refusal;
         }

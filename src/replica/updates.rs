@@ -6,8 +6,9 @@ use super::Replica;
 use super::payloads::{LargeRecord, ReceivedValue, Trees, UnknownValue, encode_lookup, share};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ArrivedValue, OmittedValues, Payload, PeerReply, UpdateRequest};
+use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{AcceptResult, CopyResult, Lookup, NewValue, PrepareResult, UpdateWrite, WriteResult};
+use crate::store::{AcceptResult, CopyResult, Lookup, NewRecord, PrepareResult, UpdateWrite, WriteResult};
 use crate::time::UnixMs;
 use crate::version::{Incarnation, Version};
 
@@ -32,22 +33,23 @@ impl Replica {
                     large.encode(out);
                 }
             }
-            UpdateRequest::Accept { key, value, ballot, base, expires_at } => {
-                let reply = match value.map(|value| self.written_value((key, base), value, values)).transpose() {
-                    Ok(value) => {
-                        self.accept(key, value.as_ref().map(ReceivedValue::as_new), expires_at, (ballot, base), now)
-                    }
-                    Err(UnknownValue::NoBase) => self.refuse_delta(key, (ballot, base), now),
-                    Err(UnknownValue::Malformed(refusal)) => refusal,
-                };
+            UpdateRequest::Accept { record, ballot, base } => {
+                let reply =
+                    match record.value.map(|value| self.written_value((record.key, base), value, values)).transpose() {
+                        Ok(value) => self.accept(
+                            record.with_value(value.as_ref().map(ReceivedValue::as_new)),
+                            (ballot, base),
+                            now,
+                        ),
+                        Err(UnknownValue::NoBase) => self.refuse_delta(record.key, (ballot, base), now),
+                        Err(UnknownValue::Malformed(refusal)) => refusal,
+                    };
                 reply.encode(out);
             }
-            UpdateRequest::BaseRecord { key, value, version, expires_at, ballot } => {
-                let reply = match value.map(|value| ReceivedValue::of(value, values)).transpose() {
+            UpdateRequest::BaseRecord { record, version, ballot } => {
+                let reply = match record.value.map(|value| ReceivedValue::of(value, values)).transpose() {
                     Ok(value) => self.copy_base(
-                        key,
-                        value.as_ref().map(ReceivedValue::as_new),
-                        expires_at,
+                        record.with_value(value.as_ref().map(ReceivedValue::as_new)),
                         (version, ballot),
                         now,
                     ),
@@ -56,7 +58,8 @@ impl Replica {
                 reply.encode(out);
             }
             UpdateRequest::Conditional(writes) => {
-                self.write_each(&writes, |write| write.key, |slot, write| self.write_if(slot, write, now)).encode(out);
+                self.write_each(&writes, |write| write.record.key, |slot, write| self.write_if(slot, write, now))
+                    .encode(out);
             }
             UpdateRequest::Forward { id, protocol, command } => {
                 let command = command.iter().map(|word| share(word, values));
@@ -154,21 +157,14 @@ impl Replica {
     }
 
     /// Accepts an update's write under its ballot, if nothing newer than its base came in between.
-    pub(crate) fn accept(
-        &self,
-        key: &[u8],
-        value: Option<NewValue<'_>>,
-        expires_at: Option<UnixMs>,
-        (ballot, base): (Version, Version),
-        now: UnixMs,
-    ) -> PeerReply {
+    pub(crate) fn accept(&self, record: NewRecord<'_>, (ballot, base): (Version, Version), now: UnixMs) -> PeerReply {
         if let Err(refusal) =
-            self.observe_version(ballot, expires_at, now).and_then(|()| self.check_incarnation(ballot))
+            self.observe_version(ballot, record.expires_at, now).and_then(|()| self.check_incarnation(ballot))
         {
             return refusal;
         }
-        let slot = Slot::of_key(key);
-        let write = UpdateWrite { slot, key, value, expires_at, base };
+        let slot = Slot::of_key(record.key);
+        let write = UpdateWrite { slot, record, base };
         accept_reply(self.store.accept(&write, ballot, now), self.may_ack(slot))
     }
 
@@ -179,7 +175,7 @@ impl Replica {
         }
         let slot = Slot::of_key(key);
         self.request_repair(key, base, ballot.node());
-        let write = UpdateWrite { slot, key, value: None, expires_at: None, base };
+        let write = UpdateWrite { slot, record: Record::new(key, None, None), base };
         accept_reply(self.store.refuse(&write, ballot, now), self.may_ack(slot))
     }
 
@@ -195,19 +191,17 @@ impl Replica {
     /// Stores the record that an update has seen, which this replica may lack.
     pub(crate) fn copy_base(
         &self,
-        key: &[u8],
-        value: Option<NewValue<'_>>,
-        expires_at: Option<UnixMs>,
+        record: NewRecord<'_>,
         (version, ballot): (Version, Version),
         now: UnixMs,
     ) -> PeerReply {
         if let Err(refusal) =
-            self.observe_version(version, expires_at, now).and_then(|()| self.check_incarnation(ballot))
+            self.observe_version(version, record.expires_at, now).and_then(|()| self.check_incarnation(ballot))
         {
             return refusal;
         }
-        let slot = Slot::of_key(key);
-        match self.store.copy_base(slot, key, value, expires_at, (version, ballot), now) {
+        let slot = Slot::of_key(record.key);
+        match self.store.copy_base(slot, record, (version, ballot), now) {
             CopyResult::Conflict(other) | CopyResult::NeedsRefresh(other) => PeerReply::Promised(other),
             _ if !self.may_ack(slot) => PeerReply::Syncing,
             CopyResult::Newest => PeerReply::Ok,
@@ -258,7 +252,7 @@ mod tests {
         let (now, limit_ms) = (replica.wall.now(), replica.config.max_clock_drift_ms);
         let version =
             |after_ms| Version::new(Hlc::first_of(UnixMs(now.0 + after_ms)), NodeNumber(1), Incarnation::FIRST);
-        let write = |version, now| replica.write(Slot::of_key(b"k"), b"k", Some(b"v"), version, None, now);
+        let write = |version, now| replica.write(Slot::of_key(b"k"), Record::new(b"k", Some(b"v"), None), version, now);
 
         replica.clock.set_max_drift(Some(limit_ms));
         replica.restore_promises(Hlc::first_of(UnixMs(now.0 + 3_600_000)), now);

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::commit::SlotContext;
 use super::edit::{LockedSlot, find_slot};
-use super::external::{NewValue, build_record};
+use super::external::{NewRecord, build_record};
 use super::journal::Journal;
 use super::outcome::{AcceptResult, Prior, RevertResult, WriteResult};
 use super::record::StoredRecord;
@@ -23,12 +23,8 @@ use crate::version::Version;
 pub struct UpdateWrite<'a> {
     /// The key's slot.
     pub slot: Slot,
-    /// The key.
-    pub key: &'a [u8],
-    /// The value; `None` deletes.
-    pub value: Option<NewValue<'a>>,
-    /// When the record expires.
-    pub expires_at: Option<UnixMs>,
+    /// What it writes.
+    pub record: NewRecord<'a>,
     /// The newest version that the update has read.
     pub base: Version,
 }
@@ -58,7 +54,7 @@ impl LocalKvStore {
     /// Stores the write of the update under `ballot`, as a write that may be reverted, if `ballot` was promised here
     /// and nothing came between its base and `ballot`. In any case the promise ends.
     pub fn accept(&self, write: &UpdateWrite<'_>, ballot: Version, now: UnixMs) -> AcceptResult {
-        let key = self.hashed(write.key);
+        let key = self.hashed(write.record.key);
         let record = self.record_of(write, ballot, now);
         let accepted = self.change(write.slot, now, |table, context| {
             let acceptance = self.check_acceptance(table, key, (ballot, write.base), context);
@@ -75,7 +71,7 @@ impl LocalKvStore {
         let mut locked = self.lock_all(&ascending_slots(writes.iter().map(|write| write.slot)), now);
         let check = |write: &UpdateWrite<'_>| {
             let LockedSlot { table, context, .. } = &locked[find_slot(&locked, write.slot)];
-            self.check_acceptance(table, self.hashed(write.key), (ballot, write.base), context)
+            self.check_acceptance(table, self.hashed(write.record.key), (ballot, write.base), context)
         };
         let mut acceptances: SmallVec<[Acceptance; 4]> = writes.iter().map(check).collect();
         let is_refused = |acceptance: &&Acceptance| matches!(acceptance, Acceptance::Refused(_));
@@ -89,7 +85,8 @@ impl LocalKvStore {
         for ((write, record), acceptance) in writes.iter().zip(records).zip(acceptances) {
             let at = find_slot(&locked, write.slot);
             let LockedSlot { table, context, .. } = &mut locked[at];
-            let accepted = self.apply(table, (self.hashed(write.key), record), write, (ballot, acceptance), context);
+            let accepted =
+                self.apply(table, (self.hashed(write.record.key), record), write, (ballot, acceptance), context);
             if !is_applied(accepted) {
                 result = accepted;
             }
@@ -104,7 +101,7 @@ impl LocalKvStore {
     /// Refuses the write of an update whose value is not known here, because it came as a delta of a base that this
     /// replica lacks. The result is that of [`Self::accept`] if that would not need the value.
     pub fn refuse(&self, write: &UpdateWrite<'_>, ballot: Version, now: UnixMs) -> AcceptResult {
-        let key = self.hashed(write.key);
+        let key = self.hashed(write.record.key);
         self.change(write.slot, now, |table, context| {
             let refusal = match self.check_acceptance(table, key, (ballot, write.base), context) {
                 Acceptance::Repeated => return applied(),
@@ -141,7 +138,7 @@ impl LocalKvStore {
 
     pub(super) fn record_of(&self, write: &UpdateWrite<'_>, ballot: Version, now: UnixMs) -> StoredRecord {
         let is_uncommitted = self.context(write.slot, now).arrives_uncommitted(ballot);
-        build_record(write.key, write.value, write.expires_at, now, |content| match is_uncommitted {
+        build_record(write.record, now, |content| match is_uncommitted {
             true => StoredRecord::uncommitted(content, ballot),
             false => StoredRecord::committed(content, ballot),
         })
@@ -208,9 +205,8 @@ impl LocalKvStore {
             Acceptance::Refused(refusal) => refusal,
             Acceptance::Repeated => applied(),
             Acceptance::Below => {
-                let committed = build_record(write.key, write.value, write.expires_at, context.now, |content| {
-                    StoredRecord::committed(content, ballot)
-                });
+                let committed =
+                    build_record(write.record, context.now, |content| StoredRecord::committed(content, ballot));
                 table.insert_below(key, committed, context);
                 applied()
             }

@@ -73,10 +73,8 @@ impl LocalKvStore {
     /// Stores the write of a reserved key, which another replica has accepted, and ends the reservation. False, and
     /// nothing has changed, if the base was evicted meanwhile.
     pub(crate) fn commit_reserved(&self, write: &UpdateWrite<'_>, base: Base, ballot: Version, now: UnixMs) -> bool {
-        let key = self.hashed(write.key);
-        let record = build_record(write.key, write.value, write.expires_at, now, |content| {
-            StoredRecord::committed(content, ballot)
-        });
+        let key = self.hashed(write.record.key);
+        let record = build_record(write.record, now, |content| StoredRecord::committed(content, ballot));
         let is_stored = self.change(write.slot, now, |table, context| {
             if base.is_live && (base.version..ballot).contains(&table.flush_marker(key.bytes)) {
                 return false;
@@ -104,7 +102,7 @@ impl LocalKvStore {
     /// update is under way. Returns whether it is here; if not, it never will be but as a copy.
     pub(crate) fn write_if(&self, write: &UpdateWrite<'_>, base: Base, ballot: Version, now: UnixMs) -> bool {
         self.promises.prefetch(write.slot);
-        let (slot, key, record) = (write.slot, self.hashed(write.key), self.record_of(write, ballot, now));
+        let (slot, key, record) = (write.slot, self.hashed(write.record.key), self.record_of(write, ballot, now));
         let is_uncommitted = record.arrived_uncommitted();
         let is_here = self.change(slot, now, |table, context| {
             table.count_update(key, now);

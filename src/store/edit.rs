@@ -6,7 +6,7 @@ use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
 use super::commit::SlotContext;
-use super::external::{NewValue, build_record};
+use super::external::{NewRecord, build_record};
 use super::journal::Journal;
 use super::record::StoredRecord;
 use super::slot_table::SlotTable;
@@ -26,13 +26,7 @@ pub trait KeyEditor {
     fn look_up(&self, key: &[u8]) -> Lookup<'_>;
 
     /// Writes, or deletes if there is no `value`, under a version that `clock` returns for the key's newest one.
-    fn stamp_and_write(
-        &mut self,
-        key: &[u8],
-        value: Option<NewValue<'_>>,
-        expires_at: Option<UnixMs>,
-        clock: impl FnOnce(Version) -> Version,
-    );
+    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl FnOnce(Version) -> Version);
 }
 
 /// A slot that is locked for reading and writing.
@@ -125,17 +119,10 @@ impl KeyEditor for SlotEditor<'_> {
         self.table.look_up(self.store.hashed(key), self.context.now)
     }
 
-    fn stamp_and_write(
-        &mut self,
-        key: &[u8],
-        value: Option<NewValue<'_>>,
-        expires_at: Option<UnixMs>,
-        clock: impl FnOnce(Version) -> Version,
-    ) {
-        let record =
-            build_record(key, value, expires_at, self.context.now, |content| StoredRecord::unstamped(content, false));
-        self.store.awaited_keys.note_change(key);
-        self.table.stamp_and_write(self.store.hashed(key), record, self.context, clock);
+    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl FnOnce(Version) -> Version) {
+        let stored = build_record(record, self.context.now, |content| StoredRecord::unstamped(content, false));
+        self.store.awaited_keys.note_change(record.key);
+        self.table.stamp_and_write(self.store.hashed(record.key), stored, self.context, clock);
     }
 }
 
@@ -164,15 +151,9 @@ impl KeyEditor for SlotsEditor<'_, '_> {
         table.look_up(self.store.hashed(key), context.now)
     }
 
-    fn stamp_and_write(
-        &mut self,
-        key: &[u8],
-        value: Option<NewValue<'_>>,
-        expires_at: Option<UnixMs>,
-        clock: impl FnOnce(Version) -> Version,
-    ) {
-        let position = find_slot(self.slots, Slot::of_key(key));
+    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl FnOnce(Version) -> Version) {
+        let position = find_slot(self.slots, Slot::of_key(record.key));
         let LockedSlot { table, context, .. } = &mut self.slots[position];
-        SlotEditor { store: self.store, table, context }.stamp_and_write(key, value, expires_at, clock);
+        SlotEditor { store: self.store, table, context }.stamp_and_write(record, clock);
     }
 }

@@ -88,6 +88,7 @@ impl Sample {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::Record;
     use crate::ring::NodeNumber;
     use crate::store::tests::single_node_store;
     use crate::version::{Hlc, Incarnation, Version};
@@ -97,7 +98,7 @@ mod tests {
     fn write(store: &LocalKvStore, key: &str, ttl_ms: Option<u64>) {
         let version = Version::new(Hlc(1), NodeNumber(0), Incarnation::new(1));
         let (key, expires_at) = (key.as_bytes(), ttl_ms.map(|ttl_ms| UnixMs(NOW.0 + ttl_ms)));
-        let _ = store.write(Slot::of_key(key), key, Some(b"v"), expires_at, version, NOW);
+        let _ = store.write(Slot::of_key(key), Record::new(key, Some(b"v"), expires_at), version, NOW);
     }
 
     #[test]

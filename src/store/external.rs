@@ -9,13 +9,17 @@ use bytes::Bytes;
 
 use super::LocalKvStore;
 use super::outcome::{Prior, WriteResult};
-use super::record::{RecordContent, StoredRecord};
+use super::record::{StoredRecord, arriving};
 use super::slot_table::SlotTable;
 use crate::codec::LARGE_BULK_BYTES;
+use crate::record::Record;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::{TreeValue, Value};
 use crate::version::Version;
+
+/// A record to be stored.
+pub type NewRecord<'a> = Record<'a, Option<NewValue<'a>>>;
 
 /// A value to be stored.
 #[derive(Clone, Copy, Debug)]
@@ -44,60 +48,45 @@ impl<'a> From<&'a Value> for NewValue<'a> {
 
 /// Builds a record with `make`; without a value, a tombstone that arrives at `now`.
 pub(super) fn build_record(
-    key: &[u8],
-    value: Option<NewValue<'_>>,
-    expires_at: Option<UnixMs>,
+    record: NewRecord<'_>,
     now: UnixMs,
-    make: impl FnOnce(RecordContent<'_>) -> StoredRecord,
+    make: impl FnOnce(Record<'_>) -> StoredRecord,
 ) -> StoredRecord {
-    match value {
-        None => make(RecordContent::new(key, None, expires_at, now)),
-        Some(NewValue::Copied(value)) => make(RecordContent::new(key, Some(value), expires_at, now)),
+    match record.value {
+        None => make(arriving(record.with_value(None), now)),
+        Some(NewValue::Copied(value)) => make(arriving(record.with_value(Some(value)), now)),
         Some(NewValue::Shared(value)) => {
-            make(RecordContent { key, value: None, expires_at }).with_external_value(Value::String(value.clone()))
+            make(record.with_value(None)).with_external_value(Value::String(value.clone()))
         }
-        Some(NewValue::Flat(flat)) => make(RecordContent::new(key, Some(flat), expires_at, now)).into_flat(),
-        Some(NewValue::Tree(tree)) => {
-            make(RecordContent { key, value: None, expires_at }).with_external_value(Value::Tree(Arc::clone(tree)))
-        }
+        Some(NewValue::Flat(flat)) => make(arriving(record.with_value(Some(flat)), now)).into_flat(),
+        Some(NewValue::Tree(tree)) => make(record.with_value(None)).with_external_value(Value::Tree(Arc::clone(tree))),
     }
 }
 
 impl LocalKvStore {
     /// As [`Self::write`], for a value that is kept as it is, with whatever else lies in its memory.
-    pub fn write_external(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: Bytes,
-        expires_at: Option<UnixMs>,
-        version: Version,
-        now: UnixMs,
-    ) -> WriteResult {
-        let (content, is_uncommitted) =
-            (RecordContent { key, value: None, expires_at }, self.context(slot, now).arrives_uncommitted(version));
-        let record = if is_uncommitted {
+    pub fn write_external(&self, slot: Slot, record: Record<'_, Bytes>, version: Version, now: UnixMs) -> WriteResult {
+        let (content, is_uncommitted) = (record.with_value(None), self.context(slot, now).arrives_uncommitted(version));
+        let stored = if is_uncommitted {
             StoredRecord::uncommitted(content, version)
         } else {
             StoredRecord::committed(content, version)
         };
-        let record = record.with_external_value(Value::String(value));
-        self.write_record(slot, self.hashed(key), (record, is_uncommitted, version), now, SlotTable::write)
+        let stored = stored.with_external_value(Value::String(record.value));
+        self.write_record(slot, self.hashed(record.key), (stored, is_uncommitted, version), now, SlotTable::write)
     }
 
     /// As [`Self::stamp_and_write`], for a value that is kept as it is, with whatever else lies in its memory.
     pub fn stamp_and_write_external(
         &self,
         slot: Slot,
-        key: &[u8],
-        value: Bytes,
-        expires_at: Option<UnixMs>,
+        record: Record<'_, Bytes>,
         now: UnixMs,
         clock: impl Fn(Version) -> Version,
     ) -> (Version, Prior) {
-        let content = RecordContent { key, value: None, expires_at };
-        let record = StoredRecord::unstamped(content, self.commit_rules.is_replicated())
-            .with_external_value(Value::String(value));
-        self.stamp_and_insert(slot, self.hashed(key), record, now, clock)
+        let content = record.with_value(None);
+        let stored = StoredRecord::unstamped(content, self.commit_rules.is_replicated())
+            .with_external_value(Value::String(record.value));
+        self.stamp_and_insert(slot, self.hashed(record.key), stored, now, clock)
     }
 }

@@ -67,6 +67,7 @@ use foldhash::fast::RandomState;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::mutation::{Mutation, is_on};
+use crate::record::Record;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::time::{LastClockStep, UnixMs};
 use crate::value::Value;
@@ -80,7 +81,7 @@ pub use edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
 pub(crate) use entry::{Body, Entry};
 pub(crate) use eviction::{Candidate, EvictionCursor, Selection};
 pub use expiry_stats::ExpiryStats;
-pub use external::NewValue;
+pub use external::{NewRecord, NewValue};
 pub(crate) use feed::Feed;
 pub use flush::FlushResult;
 pub(crate) use journal::{Changes, Journal};
@@ -102,7 +103,7 @@ use flush::FlushTracker;
 use intents::Intents;
 use max_hlc::MaxHlcs;
 use promise::Promises;
-use record::RecordContent;
+use record::arriving;
 use slot_table::{HashedKey, SlotTable};
 use transaction_slots::TransactionSlots;
 use uncommitted::{DRAIN_BATCH_MIN, UncommittedIndex};
@@ -214,16 +215,8 @@ impl LocalKvStore {
 
     /// Stores a coordinator's new write; without a `value` it deletes. A write newer than the key's newest record is
     /// visible at once, and [`Self::revert`] can undo it until it is committed or read.
-    pub fn write(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: Option<&[u8]>,
-        expires_at: Option<UnixMs>,
-        version: Version,
-        now: UnixMs,
-    ) -> WriteResult {
-        self.write_content(slot, RecordContent::new(key, value, expires_at, now), version, now, SlotTable::write)
+    pub fn write(&self, slot: Slot, record: Record<'_>, version: Version, now: UnixMs) -> WriteResult {
+        self.write_content(slot, arriving(record, now), version, now, SlotTable::write)
     }
 
     /// Stores a new write of a coordinator that is a replica itself. `clock` gets the version of the key's newest
@@ -237,24 +230,26 @@ impl LocalKvStore {
     pub fn stamp_and_write(
         &self,
         slot: Slot,
-        key: &[u8],
-        value: Option<&[u8]>,
-        expires_at: Option<UnixMs>,
+        record: Record<'_>,
         now: UnixMs,
         clock: impl Fn(Version) -> Version,
     ) -> (Version, Prior) {
-        let content = RecordContent::new(key, value, expires_at, now);
+        let content = arriving(record, now);
         if !self.commit_rules.is_replicated() {
             let mut table = self.slots[slot.as_usize()].lock();
-            if let Some(done) =
-                table.overwrite(self.hashed(key), content, &clock, (now, self.max_hlcs.of(slot)), &self.commit_rules)
-            {
+            if let Some(done) = table.overwrite(
+                self.hashed(record.key),
+                content,
+                &clock,
+                (now, self.max_hlcs.of(slot)),
+                &self.commit_rules,
+            ) {
                 self.expiry_index.update(slot, &table.stats);
                 return done;
             }
         }
-        let record = StoredRecord::unstamped(content, self.commit_rules.is_replicated());
-        self.stamp_and_insert(slot, self.hashed(key), record, now, clock)
+        let stored = StoredRecord::unstamped(content, self.commit_rules.is_replicated());
+        self.stamp_and_insert(slot, self.hashed(record.key), stored, now, clock)
     }
 
     /// Stamps a record with a version from `clock` and makes it the newest of its key.
@@ -278,47 +273,25 @@ impl LocalKvStore {
     /// Stores a record that was read or committed at another replica. It is committed here as well, even if it has an
     /// abort marker, and kept below newer records that may still be reverted. For records that a peer sends unasked,
     /// perhaps late: where a tombstone was deleted, older ones are refused.
-    pub fn copy(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: Option<NewValue<'_>>,
-        expires_at: Option<UnixMs>,
-        version: Version,
-        now: UnixMs,
-    ) -> CopyResult {
-        let record = build_record(key, value, expires_at, now, |content| StoredRecord::committed(content, version));
-        self.copy_record(CopyOrigin::Sent, slot, (self.hashed(key), record), now)
+    pub fn copy(&self, slot: Slot, record: NewRecord<'_>, version: Version, now: UnixMs) -> CopyResult {
+        let stored = build_record(record, now, |content| StoredRecord::committed(content, version));
+        self.copy_record(CopyOrigin::Sent, slot, (self.hashed(record.key), stored), now)
     }
 
     /// As [`Self::copy`], for a record that this node has requested: another replica has it now, so it is kept, however
     /// old.
-    pub fn copy_fetched(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: Option<NewValue<'_>>,
-        expires_at: Option<UnixMs>,
-        version: Version,
-        now: UnixMs,
-    ) -> CopyResult {
-        let record = build_record(key, value, expires_at, now, |content| StoredRecord::committed(content, version));
-        self.copy_record(CopyOrigin::Fetched, slot, (self.hashed(key), record), now)
+    pub fn copy_fetched(&self, slot: Slot, record: NewRecord<'_>, version: Version, now: UnixMs) -> CopyResult {
+        let stored = build_record(record, now, |content| StoredRecord::committed(content, version));
+        self.copy_record(CopyOrigin::Fetched, slot, (self.hashed(record.key), stored), now)
     }
 
     /// As [`Self::copy_fetched`], for a slot that this node is about to keep. What it has promised when it kept the slot
     /// at some earlier time does not count.
-    pub(crate) fn copy_moved(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: Option<NewValue<'_>>,
-        expires_at: Option<UnixMs>,
-        version: Version,
-        now: UnixMs,
-    ) -> CopyResult {
-        let record = build_record(key, value, expires_at, now, |content| StoredRecord::committed(content, version));
-        self.change(slot, now, |table, context| table.copy(self.hashed(key), record, CopyOrigin::Fetched, context))
+    pub(crate) fn copy_moved(&self, slot: Slot, record: NewRecord<'_>, version: Version, now: UnixMs) -> CopyResult {
+        let stored = build_record(record, now, |content| StoredRecord::committed(content, version));
+        self.change(slot, now, |table, context| {
+            table.copy(self.hashed(record.key), stored, CopyOrigin::Fetched, context)
+        })
     }
 
     /// As [`Self::copy`], for the record that the update under `ballot` has read, so that replicas without it get it
@@ -326,14 +299,12 @@ impl LocalKvStore {
     pub fn copy_base(
         &self,
         slot: Slot,
-        key: &[u8],
-        value: Option<NewValue<'_>>,
-        expires_at: Option<UnixMs>,
+        record: NewRecord<'_>,
         (version, ballot): (Version, Version),
         now: UnixMs,
     ) -> CopyResult {
-        let record = build_record(key, value, expires_at, now, |content| StoredRecord::committed(content, version));
-        self.copy_record(CopyOrigin::Base(ballot), slot, (self.hashed(key), record), now)
+        let stored = build_record(record, now, |content| StoredRecord::committed(content, version));
+        self.copy_record(CopyOrigin::Base(ballot), slot, (self.hashed(record.key), stored), now)
     }
 
     fn copy_record(

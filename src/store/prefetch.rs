@@ -120,6 +120,7 @@ fn prefetch_block(record: &StoredRecord) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::Record;
     use crate::ring::NodeNumber;
     use crate::store::{RevertResult, StoreOptions};
     use crate::time::UnixMs;
@@ -133,7 +134,7 @@ mod tests {
         let version = Version::new(Hlc(1), NodeNumber(0), Incarnation::new(1));
         let keys: Vec<Vec<u8>> = (0..3 * PREFETCH_KEYS_MAX).map(|number| number.to_string().into_bytes()).collect();
         for key in keys.iter().step_by(2) {
-            let _ = store.write(Slot::of_key(key), key, Some(b"value"), None, version, now);
+            let _ = store.write(Slot::of_key(key), Record::new(key, Some(b"value"), None), version, now);
         }
 
         let mut slots = [Slot::FIRST; PREFETCH_KEYS_MAX];

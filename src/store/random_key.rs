@@ -39,6 +39,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::record::Record;
     use crate::ring::NodeNumber;
     use crate::store::tests::single_node_store;
     use crate::version::{Hlc, Incarnation, Version};
@@ -59,7 +60,7 @@ mod tests {
             for number in 0..2 * count {
                 let (key, value) = (format!("{{tag}}{number}"), Some(b"v".as_slice()).filter(|_| number < count));
                 let version = Version::new(Hlc(1), NodeNumber(0), Incarnation::new(1));
-                let _ = store.write(Slot::of_key(b"tag"), key.as_bytes(), value, None, version, now);
+                let _ = store.write(Slot::of_key(b"tag"), Record::new(key.as_bytes(), value, None), version, now);
             }
             let mut times = BTreeMap::<Bytes, u64>::new();
             for draw in 0..50 * count {

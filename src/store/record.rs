@@ -26,6 +26,7 @@ use super::table::ITEM_BYTES;
 use super::writer_ids::WRITER_IDS;
 use crate::database::has_prefix;
 use crate::prefetch::prefetch;
+use crate::record::Record;
 use crate::time::UnixMs;
 use crate::value::{TreeValue, Value, ValueRef};
 use crate::version::Version;
@@ -78,36 +79,25 @@ impl AsRef<[u8]> for SharedValue {
     }
 }
 
-/// The content of a record to be created.
-#[derive(Clone, Copy)]
-pub(super) struct RecordContent<'a> {
-    pub(super) key: &'a [u8],
-    /// `None` deletes.
-    pub(super) value: Option<&'a [u8]>,
-    /// For a tombstone, when it arrived here.
-    pub(super) expires_at: Option<UnixMs>,
-}
-
-impl<'a> RecordContent<'a> {
-    /// The content of a write that arrives at `now`.
-    pub(super) fn new(key: &'a [u8], value: Option<&'a [u8]>, expires_at: Option<UnixMs>, now: UnixMs) -> Self {
-        Self { key, value, expires_at: if value.is_some() { expires_at } else { Some(now) } }
-    }
+/// What is stored of a write that arrives at `now`. A tombstone has that time in place of an expiry.
+#[inline]
+pub(super) fn arriving(record: Record<'_>, now: UnixMs) -> Record<'_> {
+    Record { expires_at: if record.value.is_some() { record.expires_at } else { Some(now) }, ..record }
 }
 
 impl StoredRecord {
     /// A committed record.
-    pub(super) fn committed(content: RecordContent<'_>, version: Version) -> Self {
+    pub(super) fn committed(content: Record<'_>, version: Version) -> Self {
         Self::with_flags(content, version, OBSERVED)
     }
 
     /// A record that its coordinator may still revert.
-    pub(super) fn uncommitted(content: RecordContent<'_>, version: Version) -> Self {
+    pub(super) fn uncommitted(content: Record<'_>, version: Version) -> Self {
         Self::with_flags(content, version, ARRIVED_UNCOMMITTED)
     }
 
     /// A record without a version, to be [`stamped`](Self::stamped) before it is stored.
-    pub(super) fn unstamped(content: RecordContent<'_>, is_uncommitted: bool) -> Self {
+    pub(super) fn unstamped(content: Record<'_>, is_uncommitted: bool) -> Self {
         Self::build(
             content,
             Version::default(),
@@ -116,7 +106,7 @@ impl StoredRecord {
         )
     }
 
-    fn with_flags(content: RecordContent<'_>, version: Version, history: u8) -> Self {
+    fn with_flags(content: Record<'_>, version: Version, history: u8) -> Self {
         Self::build(content, version, WRITER_IDS.intern(version.writer_id()), history)
     }
 
@@ -142,8 +132,8 @@ impl StoredRecord {
     }
 
     /// `writer` is the index of the version's writer ID, if it has one.
-    fn build(content: RecordContent<'_>, version: Version, writer: Option<u16>, history: u8) -> Self {
-        let RecordContent { key, value, expires_at } = content;
+    fn build(content: Record<'_>, version: Version, writer: Option<u16>, history: u8) -> Self {
+        let Record { key, value, expires_at } = content;
         let prefix = PrefixWords::of(writer.is_none(), expires_at.is_some());
         let (prefix_bytes, value_bytes) = (prefix.bytes(), value.map_or(0, <[u8]>::len));
         let mut block = allocate_block(prefix_bytes + key.len() + value_bytes);
@@ -196,11 +186,11 @@ impl StoredRecord {
     #[cold]
     fn rebuilt(self, version: Version) -> Self {
         let inline = (!self.is_tombstone()).then(|| &self.0.slice[self.header().key_end()..]);
-        let content = RecordContent { key: self.key(), value: inline, expires_at: self.time() };
+        let content = Record { key: self.key(), value: inline, expires_at: self.time() };
         match self.external_value() {
             None if self.has_flag(COLLECTION) => Self::with_flags(content, version, self.flags()).into_flat(),
             None => Self::with_flags(content, version, self.flags()),
-            Some(value) => Self::with_flags(RecordContent { value: None, ..content }, version, self.flags())
+            Some(value) => Self::with_flags(Record { value: None, ..content }, version, self.flags())
                 .with_external_value(value.clone()),
         }
     }
@@ -208,7 +198,7 @@ impl StoredRecord {
     /// Overwrites the record in place with another write of the same key, `version` instead of `before`. The new value
     /// must be as long as the present one, and expire if and only if that does. False, and nothing has changed, if that
     /// is not so, the record has other owners, or the block has no room for the writer ID.
-    pub(super) fn overwrite(&mut self, content: RecordContent<'_>, before: Version, version: Version) -> bool {
+    pub(super) fn overwrite(&mut self, content: Record<'_>, before: Version, version: Version) -> bool {
         let Some(value) = content.value else { return false };
         let BlockHeader::Inline(header) = &self.0.header.header else { return false };
         let (key_start, value_start, flags) =
@@ -243,7 +233,7 @@ impl StoredRecord {
 
     /// The tombstone that an expired record turns into at `now`: same version, same history, no value.
     pub(super) fn to_tombstone(&self, now: UnixMs) -> Self {
-        let content = RecordContent { key: self.key(), value: None, expires_at: Some(now) };
+        let content = Record { key: self.key(), value: None, expires_at: Some(now) };
         Self::with_flags(content, self.version(), self.flags())
     }
 

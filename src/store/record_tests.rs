@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::record::Record;
 use crate::ring::NodeNumber;
 use crate::version::{Hlc, Incarnation};
 
@@ -18,7 +19,7 @@ fn uninterned(hlc: u64) -> Version {
 #[test]
 fn a_record_gives_back_what_it_was_made_of() {
     for (key, value) in [(&b""[..], Some(&b""[..])), (b"k", Some(b"")), (b"", Some(b"v")), (b"key", None)] {
-        let record = StoredRecord::committed(RecordContent { key, value, expires_at: Some(UnixMs(5)) }, version(7));
+        let record = StoredRecord::committed(Record { key, value, expires_at: Some(UnixMs(5)) }, version(7));
         assert_eq!((record.key(), record.string()), (key, value));
         assert_eq!((record.version(), record.expires_at()), (version(7), value.map(|_| UnixMs(5))));
     }
@@ -26,7 +27,7 @@ fn a_record_gives_back_what_it_was_made_of() {
 
 #[test]
 fn a_record_made_without_a_version_has_the_one_it_is_stamped_with() {
-    let content = RecordContent { key: b"k", value: Some(b"v"), expires_at: Some(UnixMs(5)) };
+    let content = Record { key: b"k", value: Some(b"v".as_slice()), expires_at: Some(UnixMs(5)) };
     for (stamp, is_uncommitted) in
         [(version(7), true), (uninterned(7), true), (version(8), false), (uninterned(8), false)]
     {
@@ -41,7 +42,7 @@ fn a_record_made_without_a_version_has_the_one_it_is_stamped_with() {
 
 #[test]
 fn a_recycled_block_becomes_the_next_record_of_its_size() {
-    let content = |value| RecordContent { key: b"k", value: Some(value), expires_at: None };
+    let content = |value| Record { key: b"k", value: Some(value), expires_at: None };
     let make = |value, hlc| StoredRecord::uncommitted(content(value), version(hlc));
     let first = make(b"one".as_slice(), 1);
     first.mark_observed();
@@ -59,7 +60,7 @@ fn a_recycled_block_becomes_the_next_record_of_its_size() {
 
 #[test]
 fn a_tombstone_and_an_expired_record_are_not_live() {
-    let content = RecordContent { key: b"k", value: Some(b"v"), expires_at: Some(UnixMs(5)) };
+    let content = Record { key: b"k", value: Some(b"v".as_slice()), expires_at: Some(UnixMs(5)) };
     let record = StoredRecord::committed(content, version(1));
     assert!(record.is_live(UnixMs(4)));
     assert!(!record.is_live(UnixMs(5)));
@@ -71,32 +72,28 @@ fn a_tombstone_and_an_expired_record_are_not_live() {
 
 #[test]
 fn an_expiry_at_the_epoch_is_long_past_and_not_never() {
-    let record = StoredRecord::committed(
-        RecordContent { key: b"k", value: Some(b"v"), expires_at: Some(UnixMs(0)) },
-        version(1),
-    );
+    let record =
+        StoredRecord::committed(Record { key: b"k", value: Some(b"v"), expires_at: Some(UnixMs(0)) }, version(1));
     assert!(!record.is_live(UnixMs(1)));
 }
 
 #[test]
 fn a_large_value_is_shared_and_a_small_one_is_not() {
     let value = vec![7; LARGE_BYTES];
-    let record =
-        StoredRecord::committed(RecordContent { key: b"k", value: Some(&value), expires_at: None }, version(1));
+    let record = StoredRecord::committed(Record { key: b"k", value: Some(&value), expires_at: None }, version(1));
     let shared = record.large_value().unwrap();
     assert_eq!(shared.as_ptr(), record.string().unwrap().as_ptr());
     drop(record);
     assert_eq!(shared, value, "it outlives the record's place in the store");
     for value in [Some(&value[1..]), None] {
-        let record = StoredRecord::committed(RecordContent { key: b"k", value, expires_at: None }, version(1));
+        let record = StoredRecord::committed(Record { key: b"k", value, expires_at: None }, version(1));
         assert!(record.large_value().is_none());
     }
 }
 
 #[test]
 fn an_external_value_is_never_copied() {
-    let (content, value) =
-        (RecordContent { key: b"k", value: None, expires_at: None }, Bytes::from(vec![7; LARGE_BYTES]));
+    let (content, value) = (Record { key: b"k", value: None, expires_at: None }, Bytes::from(vec![7; LARGE_BYTES]));
     let record = StoredRecord::unstamped(content, true).with_external_value(value.clone().into()).stamped(version(3));
     assert_eq!(record.string().unwrap().as_ptr(), value.as_ptr());
     assert_eq!(record.large_value().unwrap().as_ptr(), value.as_ptr());
@@ -110,7 +107,7 @@ fn an_external_value_is_never_copied() {
 #[test]
 fn debug_output_holds_no_value() {
     let record =
-        StoredRecord::uncommitted(RecordContent { key: b"key", value: Some(b"secret"), expires_at: None }, version(1));
+        StoredRecord::uncommitted(Record { key: b"key", value: Some(b"secret"), expires_at: None }, version(1));
     assert!(!format!("{record:?}").contains("secret"));
 }
 
@@ -118,8 +115,7 @@ fn debug_output_holds_no_value() {
 fn a_small_record_has_a_small_block() {
     assert_eq!((size_of::<BlockHeader>(), size_of::<Option<StoredRecord>>()), (16, 8));
     let block_bytes = |expires_at, version| {
-        let record =
-            StoredRecord::committed(RecordContent { key: &[7; 16], value: Some(&[8; 64]), expires_at }, version);
+        let record = StoredRecord::committed(Record { key: &[7; 16], value: Some(&[8; 64]), expires_at }, version);
         HEAD_BYTES + record.0.slice.len()
     };
     assert_eq!(block_bytes(None, version(1)), 112, "a size that allocators have");
@@ -130,14 +126,13 @@ fn a_small_record_has_a_small_block() {
 
 #[test]
 fn heap_bytes_do_not_depend_on_the_writers_that_came_before() {
-    let counted =
-        |version| StoredRecord::committed(RecordContent { key: b"k", value: Some(b"v"), expires_at: None }, version);
+    let counted = |version| StoredRecord::committed(Record { key: b"k", value: Some(b"v"), expires_at: None }, version);
     assert_eq!(counted(version(1)).heap_bytes(), counted(uninterned(1)).heap_bytes());
 }
 
 #[test]
 fn an_uninterned_writer_sorts_as_any_other() {
-    let content = RecordContent { key: b"k", value: Some(b"v"), expires_at: Some(UnixMs(9)) };
+    let content = Record { key: b"k", value: Some(b"v".as_slice()), expires_at: Some(UnixMs(9)) };
     let record = StoredRecord::uncommitted(content, Version::default()).stamped(uninterned(3));
     assert_eq!((record.version(), record.expires_at()), (uninterned(3), Some(UnixMs(9))));
     assert!(record.arrived_uncommitted() && version(3) < record.version() && record.version() < version(4));
@@ -147,17 +142,16 @@ fn an_uninterned_writer_sorts_as_any_other() {
 
 #[test]
 fn a_record_is_overwritten_in_place_where_the_block_has_room_for_all() {
-    let content = |value, expires_at| RecordContent { key: b"k", value, expires_at };
+    let content = |value, expires_at| Record { key: b"k", value, expires_at };
     let (one, other, at) = (Some(&b"one"[..]), Some(&b"two"[..]), Some(UnixMs(5)));
-    let is_overwritten =
-        |before: RecordContent<'_>, make_version: fn(u64) -> Version, after: RecordContent<'_>, version| {
-            let mut record = StoredRecord::committed(before, make_version(1));
-            let done = record.overwrite(after, make_version(1), version);
-            let expected = if done { (after, version) } else { (before, make_version(1)) };
-            assert_eq!((record.string(), record.expires_at()), (expected.0.value, expected.0.expires_at));
-            assert_eq!((record.key(), record.version()), (&b"k"[..], expected.1));
-            done
-        };
+    let is_overwritten = |before: Record<'_>, make_version: fn(u64) -> Version, after: Record<'_>, version| {
+        let mut record = StoredRecord::committed(before, make_version(1));
+        let done = record.overwrite(after, make_version(1), version);
+        let expected = if done { (after, version) } else { (before, make_version(1)) };
+        assert_eq!((record.string(), record.expires_at()), (expected.0.value, expected.0.expires_at));
+        assert_eq!((record.key(), record.version()), (&b"k"[..], expected.1));
+        done
+    };
     assert!(is_overwritten(content(one, None), version, content(other, None), version(2)));
     assert!(is_overwritten(content(one, at), version, content(other, Some(UnixMs(6))), version(2)));
     assert!(is_overwritten(content(one, at), uninterned, content(other, at), version(2)));
@@ -196,15 +190,15 @@ struct Parts {
 }
 
 impl Parts {
-    fn content(&self) -> RecordContent<'_> {
-        RecordContent { key: &self.key, value: self.value.as_deref(), expires_at: self.expires_at }
+    fn content(&self) -> Record<'_> {
+        Record { key: &self.key, value: self.value.as_deref(), expires_at: self.expires_at }
     }
 
     fn to_record(&self) -> StoredRecord {
         let make = if self.is_uncommitted { StoredRecord::uncommitted } else { StoredRecord::committed };
         match &self.value {
             Some(value) if self.is_external => {
-                let record = make(RecordContent { value: None, ..self.content() }, self.version);
+                let record = make(Record { value: None, ..self.content() }, self.version);
                 record.with_external_value(Bytes::copy_from_slice(value).into())
             }
             _ => make(self.content(), self.version),

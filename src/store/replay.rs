@@ -17,6 +17,7 @@ use super::record::StoredRecord;
 use super::slot_table::DroppedRecords;
 use super::{LocalKvStore, Lookup};
 use crate::flush::FlushMarkers;
+use crate::record::Record;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::{DecodeError, Value, delta};
@@ -87,8 +88,9 @@ impl<'a> Replay<'a> {
                 Some(NewValue::from(&decoded))
             }
         };
-        let record =
-            build_record(key, value, expires_at, self.now, |content| StoredRecord::committed(content, version));
+        let record = build_record(Record { key, value, expires_at }, self.now, |content| {
+            StoredRecord::committed(content, version)
+        });
         self.replace(key, Some(record));
         Ok(())
     }

@@ -191,6 +191,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::record::Record;
     use crate::ring::NodeNumber;
     use crate::store::tests::single_node_store;
     use crate::version::{Hlc, Incarnation};
@@ -199,7 +200,7 @@ mod tests {
 
     fn write(store: &LocalKvStore, number: u32, hlc: u64, value: Option<&[u8]>) {
         let (key, version) = (key(number), Version::new(Hlc(hlc), NodeNumber(0), Incarnation::new(1)));
-        let _ = store.write(Slot::of_key(&key), &key, value, None, version, NOW);
+        let _ = store.write(Slot::of_key(&key), Record::new(&key, value, None), version, NOW);
     }
 
     fn key(number: u32) -> Vec<u8> {
@@ -283,7 +284,7 @@ mod tests {
         for number in 0..9 {
             let key = [key(number), vec![b'x'; 300_000]].concat();
             let version = Version::new(Hlc(1), NodeNumber(0), Incarnation::new(1));
-            let _ = store.write(slot(), &key, Some(b"v"), None, version, NOW);
+            let _ = store.write(slot(), Record::new(&key, Some(b"v"), None), version, NOW);
         }
         assert_eq!(pages(&store, 100, || ()).iter().map(Vec::len).collect::<Vec<_>>(), [3, 3, 3]);
     }

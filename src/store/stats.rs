@@ -102,14 +102,14 @@ pub(super) fn unix_second(at: UnixMs) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::record::RecordContent;
     use super::*;
+    use crate::record::Record;
     use crate::ring::NodeNumber;
     use crate::version::{Hlc, Incarnation};
 
     fn record(hlc: u64, value: Option<&[u8]>, expires_at: Option<u64>) -> StoredRecord {
         let version = Version::new(Hlc(hlc), NodeNumber(0), Incarnation::FIRST);
-        StoredRecord::committed(RecordContent { key: b"k", value, expires_at: expires_at.map(UnixMs) }, version)
+        StoredRecord::committed(Record { key: b"k", value, expires_at: expires_at.map(UnixMs) }, version)
     }
 
     #[test]

@@ -11,9 +11,10 @@ use super::commit::{CommitRules, SlotContext};
 use super::copy::CopyOrigin;
 use super::max_hlc::MaxHlc;
 use super::outcome::{Prior, WriteResult};
-use super::record::{RecordContent, StoredRecord};
+use super::record::{StoredRecord, arriving};
 use super::slot_table::{HashedKey, SlotTable};
 use crate::mutation::{Mutation, is_on};
+use crate::record::Record;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -22,16 +23,8 @@ impl LocalKvStore {
     /// Stores a write that was stamped again, above all that was here when it first came. It is stored like a new
     /// write. If newer ones have come since that may still be reverted, it is committed below them; but it is refused
     /// below the write of an update, which has not seen it, and if only a flush is newer.
-    pub fn write_again(
-        &self,
-        slot: Slot,
-        key: &[u8],
-        value: &[u8],
-        expires_at: Option<UnixMs>,
-        version: Version,
-        now: UnixMs,
-    ) -> WriteResult {
-        let content = RecordContent::new(key, Some(value), expires_at, now);
+    pub fn write_again(&self, slot: Slot, record: Record<'_, &[u8]>, version: Version, now: UnixMs) -> WriteResult {
+        let content = arriving(record.with_value(Some(record.value)), now);
         self.write_content(slot, content, version, now, |table, key, record, context| {
             if let Some(written) = table.write_if_newer(key, record, context) {
                 return written;
@@ -50,7 +43,7 @@ impl LocalKvStore {
     pub(super) fn write_content(
         &self,
         slot: Slot,
-        content: RecordContent<'_>,
+        content: Record<'_>,
         version: Version,
         now: UnixMs,
         write: impl FnOnce(&mut SlotTable, HashedKey<'_>, StoredRecord, &SlotContext<'_>) -> WriteResult,
@@ -128,7 +121,7 @@ impl SlotTable {
     pub(super) fn overwrite(
         &mut self,
         key: HashedKey<'_>,
-        content: RecordContent<'_>,
+        content: Record<'_>,
         clock: impl Fn(Version) -> Version,
         (now, max_hlc): (UnixMs, &MaxHlc),
         rules: &CommitRules,

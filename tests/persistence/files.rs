@@ -6,6 +6,7 @@ use std::path::Path;
 
 use ringkv::config::{AppendFsync, ClusterConfig, DiskConfig};
 use ringkv::disk::{Disk, OpenError, SimulatedDirectory, Writer};
+use ringkv::record::Record;
 use ringkv::replica::Replica;
 use ringkv::ring::NodeNumber;
 use ringkv::store::{KeyEditor, NewValue, ascending_slots};
@@ -83,7 +84,7 @@ fn set_keys(replica: &Replica, keys: &[&str], value: &Value) {
     replica.store.edit_all(&ascending_slots(keys.iter().copied().map(slot)), now, |editor| {
         editor.atomically(|editor| {
             for key in keys {
-                editor.stamp_and_write(key.as_bytes(), Some(NewValue::from(value)), None, stamp);
+                editor.stamp_and_write(Record::new(key.as_bytes(), Some(NewValue::from(value)), None), stamp);
             }
         });
     });

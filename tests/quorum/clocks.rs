@@ -1,6 +1,7 @@
 //! Wrong clocks, and processes that start with an older clock than the one before.
 
 use ringkv::coordinator::{Operation, OperationKind};
+use ringkv::record::Record;
 use ringkv::replica::ClockState;
 
 use super::*;
@@ -296,7 +297,7 @@ async fn a_coordinator_follows_the_version_for_which_its_write_was_refused() {
     let ahead =
         cluster.node(2).replica().clock.tick(cluster.node(2).replica().wall.now().after(Duration::from_secs(30)));
     let version = Version::new(ahead, index(2), cluster.node(2).replica().incarnation());
-    let request = PeerRequest::Write { key: b"k", value: Some(b"ahead"), version, expires_at: None };
+    let request = PeerRequest::Write { record: Record::new(b"k", Some(b"ahead"), None), version };
     ask(&cluster, 2, 0, request);
     cluster.crash(2);
     cluster.wait_until("node 1 misses node 2", |cluster| !cluster.is_linked(1, 2)).await;
@@ -322,13 +323,13 @@ async fn a_coordinator_refuses_to_follow_a_clock_too_far_ahead_and_names_both() 
     let ahead = cluster.node(0).replica().clock.tick(right.after(Duration::from_mins(45)));
     let version = Version::new(ahead, index(0), cluster.node(0).replica().incarnation());
     for node in [0, 2] {
-        let write = PeerRequest::Write { key: b"k", value: Some(b"ahead"), version, expires_at: None };
+        let write = PeerRequest::Write { record: Record::new(b"k", Some(b"ahead"), None), version };
         assert_eq!(ask(&cluster, 0, node, write), encoded(&PeerReply::Ok));
     }
     let slow = cluster.node(1).replica().wall.now();
 
     // As a replica.
-    let write = PeerRequest::Write { key: b"k", value: Some(b"ahead"), version, expires_at: None };
+    let write = PeerRequest::Write { record: Record::new(b"k", Some(b"ahead"), None), version };
     let refusal = String::from_utf8(ask(&cluster, 0, 1, write)).unwrap();
     assert!(refusal.starts_with("-DRIFT ") && refusal.contains(&slow.to_string()), "{refusal}");
     assert!(refusal.contains(&ahead.wall().to_string()), "{refusal}");

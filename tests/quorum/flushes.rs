@@ -2,6 +2,7 @@
 
 use ringkv::peer::Payload;
 use ringkv::peer::{OmittedValues, UpdateRequest};
+use ringkv::record::Record;
 use ringkv::version::Hlc;
 
 use super::*;
@@ -121,11 +122,11 @@ async fn a_flush_among_writes_takes_what_was_before_and_leaves_what_comes_after(
 async fn a_write_that_was_read_before_a_flush_does_not_come_again_after_it() {
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     let (key, value, version) = (b"k".as_slice(), Some(b"v".as_slice()), next_version(&cluster, 0));
-    cluster.deliver(2, 1, PeerRequest::Copy { key, value: value.map(Payload::string), version, expires_at: None });
+    cluster.deliver(2, 1, PeerRequest::Copy { record: Record::new(key, value.map(Payload::string), None), version });
     assert_eq!(cluster.value_at(1, "k").as_deref(), Some("v"));
     assert!(cluster.flush(2).await.is_done());
 
-    let late = PeerRequest::Write { key, value, version, expires_at: None };
+    let late = PeerRequest::Write { record: Record::new(key, value, None), version };
 
     assert_eq!(ask(&cluster, 0, 1, late.clone()), encoded(&PeerReply::Ok), "it took effect before the flush");
     assert!(ask(&cluster, 0, 2, late).starts_with(b"-STALE "), "it never was there");
@@ -164,11 +165,9 @@ async fn a_flush_is_stamped_above_what_was_promised_to_updates() {
     for node in [1, 2] {
         assert!(cluster.node(node).replica().store.flush_marker() > ballot);
         let accept = UpdateRequest::Accept {
-            key: b"k",
-            value: Some(Payload::string(b"v and more")),
+            record: Record::new(b"k", Some(Payload::string(b"v and more")), None),
             ballot,
             base,
-            expires_at: None,
         };
         cluster.deliver(0, node, PeerRequest::Update(accept));
     }

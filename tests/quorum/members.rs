@@ -5,6 +5,7 @@ mod recovery;
 #[path = "members/settings.rs"]
 mod settings;
 
+use ringkv::record::Record;
 use ringkv::topology::ChangeRequest;
 use tokio_util::sync::CancellationToken;
 
@@ -142,7 +143,7 @@ async fn equal_digests_hide_no_tombstone_from_a_new_replica() {
     // The sources are asked in order. The first has never had the key, the second its tombstone, the third its value.
     for (node, value) in [(2, Some(&b"old"[..])), (1, None)] {
         let version = next_version(&cluster, 0);
-        cluster.deliver(0, node, PeerRequest::Write { key: deleted.as_bytes(), value, version, expires_at: None });
+        cluster.deliver(0, node, PeerRequest::Write { record: Record::new(deleted.as_bytes(), value, None), version });
     }
     cluster.sleep_ms(2000).await;
     cluster.change(join(3, Some(1))).await;

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::support::cluster::read;
+use ringkv::record::Record;
 
 #[tokio::test(start_paused = true)]
 async fn a_node_without_a_copy_serves_a_key_like_any_other() {
@@ -142,7 +143,7 @@ async fn without_a_reachable_replica_a_read_fails_and_never_returns_nil() {
 async fn a_value_read_with_a_quorum_is_there_for_every_later_read() {
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     let (key, value, version) = (b"k".as_slice(), Some(b"v".as_slice()), next_version(&cluster, 0));
-    cluster.deliver(0, 1, PeerRequest::Write { key, value, version, expires_at: None });
+    cluster.deliver(0, 1, PeerRequest::Write { record: Record::new(key, value, None), version });
     assert_eq!(cluster.get(1, "k").await, ClientReply::value("v"));
 
     cluster.crash(1);
@@ -162,7 +163,7 @@ async fn a_read_finds_a_newer_value_than_those_of_its_first_quorum() {
         let version = next_version(&cluster, 0);
         for &node in holders {
             let (key, value) = (b"k".as_slice(), Some(value.as_bytes()));
-            cluster.deliver(0, node, PeerRequest::Write { key, value, version, expires_at: None });
+            cluster.deliver(0, node, PeerRequest::Write { record: Record::new(key, value, None), version });
         }
     }
 
@@ -213,7 +214,7 @@ async fn each_key_of_a_batch_is_answered_as_if_it_were_alone() {
                     let version = next_version(&cluster, 0);
                     for &node in &cluster.replicas_of(key)[1..] {
                         let (key, value) = (key.as_bytes(), Some(b"missed".as_slice()));
-                        cluster.deliver(0, node, PeerRequest::Write { key, value, version, expires_at: None });
+                        cluster.deliver(0, node, PeerRequest::Write { record: Record::new(key, value, None), version });
                     }
                     ClientReply::value("missed")
                 }

@@ -1,6 +1,7 @@
 //! Restarted nodes, which start empty.
 
 use super::*;
+use ringkv::record::Record;
 
 #[tokio::test(start_paused = true)]
 async fn the_first_start_of_a_cluster_takes_no_time() {
@@ -72,9 +73,9 @@ async fn catch_up_does_not_miss_the_record_below_a_reverted_write() {
         cluster.start(0);
         cluster.until_linked().await;
         let (key, value, version) = (b"k".as_slice(), Some(b"new".as_slice()), next_version(&cluster, 2));
-        cluster.deliver(2, 0, PeerRequest::Write { key, value, version, expires_at: None });
+        cluster.deliver(2, 0, PeerRequest::Write { record: Record::new(key, value, None), version });
         if has_the_other {
-            cluster.deliver(2, 1, PeerRequest::Write { key, value, version, expires_at: None });
+            cluster.deliver(2, 1, PeerRequest::Write { record: Record::new(key, value, None), version });
         }
         assert!(cluster.is_syncing(0));
         cluster.wait_until("0 has caught up", |cluster| !cluster.is_syncing(0)).await;
@@ -106,7 +107,7 @@ async fn a_syncing_node_counts_for_the_slots_that_are_in_sync() {
     // Node 2 misses the write.
     let (bytes, value, version) = (key.as_bytes(), Some(b"v".as_slice()), next_version(&cluster, 4));
     for node in [0, 1] {
-        let write = PeerRequest::Write { key: bytes, value, version, expires_at: None };
+        let write = PeerRequest::Write { record: Record::new(bytes, value, None), version };
         assert_eq!(ask(&cluster, 4, node, write), encoded(&PeerReply::Ok), "node {node} counts toward W");
     }
     cluster.start(0);

@@ -4,6 +4,7 @@ use super::convergence::{CONVERGENCE_MAX, delete_all, keys, set_all, set_until, 
 use super::support::rng::SeededRng;
 use super::*;
 use ringkv::peer::Payload;
+use ringkv::record::Record;
 
 /// A tombstone of [`short_lived`] is deleted after this time at the earliest, and after twice that at the latest.
 const TOMBSTONE_LIFE_MS: u64 = 1_000 + 2 * 12 * 200 + 1_000;
@@ -101,11 +102,11 @@ async fn a_message_that_is_far_too_late_brings_nothing_back() {
 
     let (key, value, expires_at) = (b"k".as_slice(), Some(b"late".as_slice()), None);
     for node in cluster.indices() {
-        cluster.deliver(1, node, PeerRequest::Write { key, value, version: late, expires_at });
+        cluster.deliver(1, node, PeerRequest::Write { record: Record { key, value, expires_at }, version: late });
         cluster.deliver(
             1,
             node,
-            PeerRequest::Copy { key, value: value.map(Payload::string), version: late, expires_at },
+            PeerRequest::Copy { record: Record::new(key, value.map(Payload::string), expires_at), version: late },
         );
         assert_eq!(cluster.get(node, "k").await, ClientReply::nil());
     }

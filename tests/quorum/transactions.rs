@@ -2,6 +2,7 @@
 
 use ringkv::peer::Payload;
 use ringkv::peer::{OmittedValues, TransactionRequest, TransactionWrite, UpdateRequest};
+use ringkv::record::Record;
 use ringkv::version::Version;
 
 use super::support::cluster::{TOTAL, TRANSFER};
@@ -54,10 +55,8 @@ async fn what_a_dead_proposer_has_left_is_settled_as_a_whole() {
         }
         for &node in &written_at {
             let write = |(account, value): (usize, &'static [u8])| TransactionWrite {
-                key: ACCOUNTS[account].as_bytes(),
+                record: Record::new(ACCOUNTS[account].as_bytes(), Some(Payload::string(value)), None),
                 base: base[account],
-                expires_at: None,
-                value: Some(Payload::string(value)),
             };
             let writes = [(0, b"-90".as_slice()), (1, b"90")].map(write).to_vec();
             cluster.deliver(0, node, PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes }));

@@ -2,6 +2,7 @@
 
 use ringkv::peer::Payload;
 use ringkv::peer::{OmittedValues, UpdateRequest};
+use ringkv::record::Record;
 
 use super::*;
 use crate::support::rng::SeededRng;
@@ -156,19 +157,15 @@ async fn an_update_of_an_earlier_incarnation_is_refused() {
     };
     let accept = || {
         PeerRequest::Update(UpdateRequest::Accept {
-            key: key_bytes,
-            value: value.map(Payload::string),
+            record: Record::new(key_bytes, value.map(Payload::string), expires_at),
             ballot,
             base,
-            expires_at,
         })
     };
     let seen = || {
         PeerRequest::Update(UpdateRequest::BaseRecord {
-            key: key_bytes,
-            value: value.map(Payload::string),
+            record: Record::new(key_bytes, value.map(Payload::string), expires_at),
             version: ballot,
-            expires_at,
             ballot,
         })
     };

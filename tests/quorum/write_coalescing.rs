@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ringkv::coordinator::{ConsistentHashingKvStore, Operation, Outcome};
 use ringkv::peer::NodeCommunicator;
+use ringkv::record::Record;
 
 use super::counting_peers::CountingPeers;
 use super::*;
@@ -84,7 +85,7 @@ async fn without_a_quorum_all_are_told_at_once_that_nothing_was_written() {
 async fn no_client_waits_for_the_write_of_another() {
     let cluster = three().skews_ms(&[0, 0, 100]).start().await;
     let version = next_version(&cluster, 2);
-    cluster.deliver(2, 1, PeerRequest::Write { key: b"k1", value: Some(b"newer"), version, expires_at: None });
+    cluster.deliver(2, 1, PeerRequest::Write { record: Record::new(b"k1", Some(b"newer"), None), version });
     cluster.network.freeze(index(2));
     let began = Instant::now();
     let ask = |operation| {
@@ -114,7 +115,7 @@ async fn a_superseded_write_is_answered_with_the_one_that_supersedes_it() {
     let cluster = three().skews_ms(&[0, 0, 100]).start().await;
     let version = next_version(&cluster, 2);
     for node in [1, 2] {
-        cluster.deliver(2, node, PeerRequest::Write { key: b"k", value: Some(b"newer"), version, expires_at: None });
+        cluster.deliver(2, node, PeerRequest::Write { record: Record::new(b"k", Some(b"newer"), None), version });
     }
     let began = Instant::now();
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ringkv::record::Record;
 use ringkv::ring::NodeNumber;
 
 use super::*;
@@ -103,7 +104,7 @@ async fn a_write_that_arrives_after_its_revert_is_refused() {
     let key = b"k";
     assert_eq!(ask(&cluster, 0, 1, PeerRequest::Revert { key, version }), encoded(&PeerReply::Ok));
 
-    let late = PeerRequest::Write { key, value: Some(b"v"), version, expires_at: None };
+    let late = PeerRequest::Write { record: Record::new(key, Some(b"v"), None), version };
 
     assert_eq!(ask(&cluster, 0, 1, late), encoded(&PeerReply::Aborted));
     assert_eq!(cluster.get(1, "k").await, ClientReply::nil());
@@ -213,7 +214,7 @@ async fn a_record_that_cannot_be_of_this_cluster_is_refused() {
     let right = next_version(&cluster, 2);
     let foreign = Version::new(right.hlc(), NodeNumber(3), right.incarnation());
     for (version, expires_at) in [(foreign, None), (right, Some(UnixMs(u64::MAX)))] {
-        let request = PeerRequest::Write { key: b"k", value: Some(b"v"), version, expires_at };
+        let request = PeerRequest::Write { record: Record::new(b"k", Some(b"v"), expires_at), version };
         assert!(ask(&cluster, 2, 0, request).starts_with(b"-ERR "), "{version} {expires_at:?}");
     }
     assert_eq!(cluster.get(0, "k").await, ClientReply::nil());
@@ -266,7 +267,7 @@ async fn a_write_from_before_a_flush_does_not_go_below_what_was_acknowledged_aft
     cluster.sleep_ms(100).await;
     let first = next_version(&cluster, 1);
     for node in [0, 1] {
-        let write = PeerRequest::Write { key: b"k", value: Some(b"first"), version: first, expires_at: None };
+        let write = PeerRequest::Write { record: Record::new(b"k", Some(b"first"), None), version: first };
         assert_eq!(ask(&cluster, 1, node, write), encoded(&PeerReply::Ok));
     }
 
@@ -286,7 +287,7 @@ async fn a_restamped_write_was_not_read_before() {
     let mut failing = Vec::new();
     for node in [1, 2] {
         let (version, value) = (next_version(&cluster, 3), Some(b"fails".as_slice()));
-        let write = PeerRequest::Write { key: key.as_bytes(), value, version, expires_at: None };
+        let write = PeerRequest::Write { record: Record::new(key.as_bytes(), value, None), version };
         assert_eq!(ask(&cluster, 3, node, write), encoded(&PeerReply::Ok));
         failing.push(version);
         cluster.sleep_ms(100).await;

@@ -4,6 +4,7 @@ use ringkv::mutation::Mutation;
 use ringkv::peer::{
     ConditionalWrite, OmittedValues, Payload, PeerRequest, TransactionRequest, TransactionWrite, UpdateRequest,
 };
+use ringkv::record::Record;
 use ringkv::version::{Base, Hlc, Version};
 
 use crate::support::cluster::{ClientReply, Setup, TOTAL};
@@ -40,10 +41,8 @@ async fn read_meets_an_undecided_transaction() -> Result<(), String> {
         }
     }
     let writes = accounts.map(|(key, value)| TransactionWrite {
-        key,
+        record: Record::new(key, Some(Payload::string(value)), None),
         base: Version::default(),
-        expires_at: None,
-        value: Some(Payload::string(value)),
     });
     cluster.deliver(0, 0, PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes: writes.to_vec() }));
     tokio::join!(cluster.get(0, "a"), async {
@@ -74,11 +73,9 @@ async fn update_outlives_its_proposer() -> Result<(), String> {
 
     let value = Some(Payload::string(b"1"));
     let increment = ConditionalWrite {
-        key: b"k",
+        record: Record::new(b"k", value, None),
         base: Base::default(),
         ballot: Some(ballot),
-        value,
-        expires_at: None,
         is_large: false,
     };
     cluster.deliver(0, 2, PeerRequest::Update(UpdateRequest::Conditional(vec![increment])));

@@ -2,6 +2,7 @@
 
 use ringkv::mutation::Mutation;
 use ringkv::peer::{LocalNode, PeerRequest};
+use ringkv::record::Record;
 use ringkv::version::Version;
 
 use crate::support::cluster::members::{assert_placed, filled, join, leave, set_all, set_quorum};
@@ -51,7 +52,7 @@ async fn a_node_that_was_replaced_while_it_was_cut_off_is_refused_and_told() {
     cluster.wait_until("it is removed", |cluster| cluster.state().is_stable()).await;
     let (clock, incarnation) = (cluster.node(0).replica().clock.last(), cluster.node(2).replica().incarnation());
     let (version, mut reply) = (Version::new(clock.next(), index(2), incarnation), Vec::new());
-    let late = PeerRequest::Write { key: b"k0", value: Some(b"late"), version, expires_at: None };
+    let late = PeerRequest::Write { record: Record::new(b"k0", Some(b"late"), None), version };
     cluster.node(0).replica().handle(index(2), late, &mut reply);
     assert!(reply.starts_with(b"-ERR the nodes are in different epochs"));
     assert_eq!(cluster.value_at(0, "k0").as_deref(), Some("v"));

@@ -13,6 +13,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::{acl, blocking, notifications, scripting};
 use crate::peer::{DialbackQuestion, PeerRequest, UpdateRequest};
+use crate::record::Record;
 use crate::replica::Trees;
 use crate::ring::NodeNumber;
 
@@ -58,9 +59,11 @@ fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) {
     }
     let replica = &context.server.store.replica;
     match PeerRequest::parse(context.request) {
-        Ok(PeerRequest::Write { key, value: Some(value), version, expires_at }) if value.len() >= LARGE_BULK_BYTES => {
+        Ok(PeerRequest::Write { record: Record { key, value: Some(value), expires_at }, version })
+            if value.len() >= LARGE_BULK_BYTES =>
+        {
             let value = context.request.unshared_bytes(VALUE).unwrap_or_else(|| Bytes::copy_from_slice(value));
-            let reply = replica.write_large(context.slot, (key, value), version, expires_at, context.now);
+            let reply = replica.write_large(context.slot, Record { key, value, expires_at }, version, context.now);
             reply.encode(&mut context.batch.out);
         }
         Ok(request @ (PeerRequest::Read { key } | PeerRequest::ReadWhole { key })) => {

@@ -9,6 +9,7 @@ use crate::command::context::Context;
 use crate::peer::{
     ArrivedValue, Feature, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ValueRequest, encode_offer,
 };
+use crate::record::Record;
 use crate::replica::{LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
@@ -58,8 +59,10 @@ fn serve_with_values(context: &mut Context<'_>, peer: NodeNumber, positions: &[(
         args[position] = &value.bytes;
     }
     match (PeerRequest::parse_args(&args), values.as_slice()) {
-        (Ok(PeerRequest::Write { key, value: Some(_), version, expires_at }), [value]) => {
-            replica.write_large(Slot::of_key(key), (key, value.bytes.clone()), version, expires_at, now).encode(out);
+        (Ok(PeerRequest::Write { record: record @ Record { value: Some(_), .. }, version }), [value]) => {
+            replica
+                .write_large(Slot::of_key(record.key), record.with_value(value.bytes.clone()), version, now)
+                .encode(out);
         }
         (Ok(PeerRequest::Update(request)), values) => replica.serve_update(peer, request, values, now, out),
         (Ok(PeerRequest::Transaction(request)), values) => {

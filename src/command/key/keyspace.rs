@@ -14,6 +14,7 @@ use crate::command::string::bitfield;
 use crate::command::string::read::read_strings;
 use crate::command::string::value_query::ValueQuery;
 use crate::command::updates;
+use crate::record::Record;
 use crate::ring::Slot;
 use crate::store::{Lookup, StoredRecord};
 use crate::time::UnixMs;
@@ -198,7 +199,7 @@ impl Context<'_> {
         let (mut queued, mut counted) = (0, 0);
         for argument in from..end {
             let slot = Slot::of_key(request.arg(argument));
-            match store.write_local(slot, request.arg(argument), None, None, self.now) {
+            match store.write_local(slot, Record::new(request.arg(argument), None, None), self.now) {
                 Some(before) => counted += i64::from(before.live),
                 None if use_updates => batch.push_update(updates::deletion(slot, request.bytes(argument), protocol)),
                 None => {
@@ -301,7 +302,7 @@ impl Context<'_> {
         if value.len() >= LARGE_BULK_BYTES {
             return self.write_large(request, pair, slot, expires_at);
         }
-        if self.server.store.write_local(slot, key, Some(value), expires_at, self.now).is_some() {
+        if self.server.store.write_local(slot, Record::new(key, Some(value), expires_at), self.now).is_some() {
             return false;
         }
         let value: Bytes = request.bytes(pair.1);
@@ -321,7 +322,7 @@ impl Context<'_> {
     ) -> bool {
         let key = request.arg(pair.0);
         let value = request.unshared_bytes(pair.1).unwrap_or_else(|| Bytes::copy_from_slice(request.arg(pair.1)));
-        if self.server.store.write_large_local(slot, key, &value, expires_at, self.now).is_some() {
+        if self.server.store.write_large_local(slot, Record::new(key, &value, expires_at), self.now).is_some() {
             return false;
         }
         self.batch.push_write(slot, Bytes::copy_from_slice(key), Some(value), expires_at);

@@ -18,6 +18,7 @@ use crate::coordinator::replica_plan::PlannedPeer;
 use crate::coordinator::write::{ReplacedRecord, WriteProgress, WriteReply};
 use crate::coordinator::{Outcome, QuorumError};
 use crate::peer::{BatchedWrite, PeerMessage, PeerReply, PeerRequest, PeerResponse};
+use crate::record::Record;
 use crate::replica::MissedWrites;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -62,7 +63,7 @@ impl Batch<'_> {
             write.is_acked_here = replica.may_ack(*slot);
             let replaced;
             (write.version, replaced) =
-                coordinator.store_bytes_local(*slot, key, write.value.as_ref(), write.expires_at, now);
+                coordinator.store_bytes_local(*slot, Record::new(key, write.value.as_ref(), write.expires_at), now);
             if write.is_acked_here {
                 (write.replaced, write.acks) = (replaced, 1);
             }
@@ -82,7 +83,7 @@ impl Batch<'_> {
         let plan = &mut self.plan;
         let others = plan.replicas(*slot).iter().copied().filter(|&node| node != here);
         let reachable = others.filter(|&node| plan.peer(node).incarnation.is_some());
-        let request = PeerRequest::Write { key, value: value.as_deref(), version: *version, expires_at: *expires_at };
+        let request = PeerRequest::Write { record: Record::new(key, value.as_deref(), *expires_at), version: *version };
         match value {
             Some(large) if large.len() >= LARGE_BULK_BYTES => {
                 builder.push_large_to_all(reachable, &request, large, target);
@@ -210,7 +211,7 @@ impl Batch<'_> {
 /// Adds a write that an unreachable replica misses. Large values are left to anti-entropy.
 fn push_missed(missed: &mut MissedWrites, key: &[u8], write: &CountedWrite) {
     if write.value.as_ref().is_none_or(|value| value.len() < LARGE_BULK_BYTES) {
-        missed.push(key, write.value.as_deref(), write.version, write.expires_at);
+        missed.push(Record::new(key, write.value.as_deref(), write.expires_at), write.version);
     }
 }
 
@@ -231,9 +232,10 @@ fn encode(operations: &[OperationState]) -> (PeerMessage, SharedRequests) {
         } else if let [OperationState { key, progress: Progress::CountedWrite(write), .. }] = request {
             let CountedWrite { value, expires_at, version, .. } = write;
             match value {
-                Some(value) => message.push_write(key, value, *version, *expires_at),
+                Some(value) => message.push_write(Record::new(key, value, *expires_at), *version),
                 None => {
-                    message.push(&PeerRequest::Write { key, value: None, version: *version, expires_at: *expires_at });
+                    message
+                        .push(&PeerRequest::Write { record: Record::new(key, None, *expires_at), version: *version });
                 }
             }
         }

@@ -13,6 +13,7 @@ use crate::coordinator::operation_state::{OperationState, Progress};
 use crate::coordinator::read::{ReadAction, ReadReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome};
 use crate::peer::{Health, Payload, PeerRequest, ReadRecord, ReadValue};
+use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
 use crate::time::UnixMs;
@@ -82,13 +83,13 @@ impl Batch<'_> {
                     let value = payload.as_ref().map(Payload::as_ref);
                     for replica in replicas {
                         if order[replica] == coordinator.replica.number {
-                            let reply = coordinator.replica.copy(key, value, version, expires_at, now);
+                            let reply = coordinator.replica.copy(Record { key, value, expires_at }, version, now);
                             progress.written_back(replica, round, write_back_reply(Ok(reply)));
                             continue;
                         }
                         let target = ReplyTarget { operation, kind: RequestKind::WriteBack { round } };
                         let value = large.map(Payload::placeholder).or(value);
-                        let copy = PeerRequest::Copy { key, value, version, expires_at };
+                        let copy = PeerRequest::Copy { record: Record { key, value, expires_at }, version };
                         match large {
                             Some(large) => {
                                 builder

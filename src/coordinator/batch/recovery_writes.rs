@@ -12,6 +12,7 @@ use crate::coordinator::replica_plan::ReplicaPlan;
 use crate::coordinator::write::{ReplacedRecord, WriteAction, WriteProgress, WriteReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::peer::PeerRequest;
+use crate::record::Record;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::version::{Hlc, Version};
@@ -36,14 +37,14 @@ impl Batch<'_> {
             return None;
         }
         let (bytes, value, expires_at) = (value.as_ref(), value.as_deref(), *expires_at);
-        let version = coordinator.stamp_and_store(*slot, key, bytes, expires_at, progress, now);
+        let version = coordinator.stamp_and_store(*slot, Record::new(key, bytes, expires_at), progress, now);
         let large = bytes.filter(|bytes| bytes.len() >= LARGE_BULK_BYTES);
         let request = match value {
             Some(value) if progress.may_insert_below() => {
                 let value = if large.is_some() { b"" } else { value };
-                PeerRequest::RetryWrite { key, value, version, expires_at }
+                PeerRequest::RetryWrite { record: Record { key, value, expires_at }, version }
             }
-            _ => PeerRequest::Write { key, value, version, expires_at },
+            _ => PeerRequest::Write { record: Record { key, value, expires_at }, version },
         };
         let target = ReplyTarget { operation, kind: RequestKind::Write { attempt: progress.attempt() } };
         let replicas = plan.replicas(*slot).iter().enumerate();
@@ -58,7 +59,7 @@ impl Batch<'_> {
         }
         if large.is_none() && plan.has_unreachable() && coordinator.replica.hints.is_enabled() {
             for node in plan.unreachable(*slot) {
-                builder.unsent(node).push(key, value, version, expires_at);
+                builder.unsent(node).push(Record { key, value, expires_at }, version);
             }
         }
         Some(version.hlc())
@@ -184,9 +185,7 @@ impl ConsistentHashingKvStore {
     pub(super) fn stamp_and_store(
         &self,
         slot: Slot,
-        key: &[u8],
-        value: Option<&Bytes>,
-        expires_at: Option<UnixMs>,
+        record: Record<'_, Option<&Bytes>>,
         progress: &mut WriteProgress,
         now: UnixMs,
     ) -> Version {
@@ -198,7 +197,7 @@ impl ConsistentHashingKvStore {
         };
         // Checked before the write: a slot knows the promises of an earlier incarnation only once it is in sync.
         let may_ack = replica.may_ack(slot);
-        let (version, replaced) = self.store_bytes_local(slot, key, value, expires_at, now);
+        let (version, replaced) = self.store_bytes_local(slot, record, now);
         progress.stamp(version);
         progress.sent(here, replica.incarnation());
         let reply = match may_ack {

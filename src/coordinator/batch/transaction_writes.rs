@@ -18,6 +18,7 @@ use crate::coordinator::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::write_group::Waiters;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, Outcomes, QuorumError};
 use crate::peer::{PeerReply, PeerRequest, TransactionRequest, TransactionWrite};
+use crate::record::Record;
 use crate::ring::NodeNumber;
 use crate::store::UpdateWrite;
 use crate::time::UnixMs;
@@ -138,7 +139,8 @@ impl TransactionWrites {
         for write in &self.writes {
             let (value, last) = split(write.payload_for(node), is_large);
             values.extend_from_slice(last);
-            writes.push(TransactionWrite { key: &write.key, base: write.base, expires_at: write.expires_at, value });
+            writes
+                .push(TransactionWrite { record: Record::new(&write.key, value, write.expires_at), base: write.base });
         }
         PeerRequest::Transaction(TransactionRequest::Accept { ballot: self.ballot, writes })
     }

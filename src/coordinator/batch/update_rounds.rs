@@ -114,8 +114,7 @@ impl Batch<'_> {
             if node == replica.number {
                 progress.sent(position, replica.incarnation());
                 write.copy_base_to(replica, now);
-                let reply =
-                    replica.accept(&write.key, write.local().value, write.expires_at, (write.ballot, write.base), now);
+                let reply = replica.accept(write.local().record, (write.ballot, write.base), now);
                 progress.answered(position, attempt, write_reply(Ok(reply)));
             } else if let Some(incarnation) = plan.peer(node).incarnation {
                 progress.sent(position, incarnation);

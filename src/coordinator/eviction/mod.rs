@@ -23,6 +23,7 @@ use crate::codec::Protocol;
 use crate::config::MaxmemoryPolicy;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Feature, PeerMessage, PeerReply, PeerRequest};
+use crate::record::Record;
 use crate::ring::{SLOT_COUNT, Slot};
 use crate::store::{Candidate, EvictionCursor, KeyEditor, Selection, StoredRecord};
 
@@ -160,7 +161,9 @@ impl Evictor {
                 let is_due = store.is_only_replica(slot)
                     && editor.look_up(record.key()).live().map(StoredRecord::version) == Some(version);
                 if is_due {
-                    editor.stamp_and_write(record.key(), None, None, |newest| store.stamp_above(newest, now));
+                    editor.stamp_and_write(Record::new(record.key(), None, None), |newest| {
+                        store.stamp_above(newest, now)
+                    });
                 }
                 usize::from(is_due)
             })

@@ -56,7 +56,7 @@ impl DistributedWrites {
             key: Bytes::clone(&record.key),
             kind: OperationKind::Write { value: None, expires_at: None },
         };
-        let deletions = records.iter().filter(|record| record.local().value.is_some()).map(delete).collect();
+        let deletions = records.iter().filter(|record| record.local().record.value.is_some()).map(delete).collect();
         let accept = |write| OperationState::accept(store, write, requesters);
         let accept_all = |writes| OperationState::accept_all(store, TransactionWrites { ballot, writes }, requesters);
         // What is settled may have no commit record, and relies on replicas that accept all its writes or none.

@@ -13,6 +13,7 @@ use super::scope::{KeyListings, RunScope};
 use super::{Change, Changes, CurrentValue, UpdateContext, UpdateRef};
 use crate::codec::reply;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
+use crate::record::Record;
 use crate::replica::DISK_UNWELL;
 use crate::ring::Slot;
 use crate::store::{KeyEditor, NewValue, StoredRecord, ascending_slots};
@@ -202,7 +203,7 @@ impl ConsistentHashingKvStore {
             }
             Change::Delete => (None, None),
         };
-        editor.stamp_and_write(key, value.map(NewValue::from), expires_at, |newest: Version| {
+        editor.stamp_and_write(Record::new(key, value.map(NewValue::from), expires_at), |newest: Version| {
             self.stamp_above(newest, now)
         });
     }

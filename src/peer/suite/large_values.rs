@@ -11,6 +11,7 @@ use crate::peer::link::TcpLink;
 use crate::peer::links::PeerLink;
 use crate::peer::pipeline::Pipeline;
 use crate::peer::{Exchange, LinkFault, LinkOptions, PeerMessage, PeerReply, PeerRequest};
+use crate::record::Record;
 use crate::version::{Incarnation, Version};
 
 /// A link with a connection that transports nothing.
@@ -25,7 +26,7 @@ fn stalled_link(queue_bytes_max: usize) -> TcpLink {
 fn copy(link: &TcpLink, key: &[u8]) -> Exchange {
     let value = Bytes::from(vec![b'v'; LARGE_BULK_BYTES]);
     let copy =
-        PeerRequest::Copy { key, value: Some(Payload::string(b"")), version: Version::default(), expires_at: None };
+        PeerRequest::Copy { record: Record::new(key, Some(Payload::string(b"")), None), version: Version::default() };
     let mut message = PeerMessage::new();
     message.push_with_args(&copy, &[value]);
     message.allow_reordering();

@@ -11,6 +11,7 @@ use crate::peer::{
     HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerReply, PeerRequest, PeerResponse, ReadRecord,
     SyncState, Watermark, check_compatible, encode_offer,
 };
+use crate::record::Record;
 use crate::ring::{NodeId, NodeNumber};
 use crate::time::UnixMs;
 use crate::version::{Hlc, Incarnation, Version};
@@ -121,7 +122,7 @@ impl LocalNode for TestNode {
                 encode_offer(9, 2 << 20, (Version::default(), None), crate::peer::Format::String, out);
             }
             PeerRequest::Read { key } => PeerReply::Record(record(key)).encode(out),
-            PeerRequest::Write { key, .. } => {
+            PeerRequest::Write { record: Record { key, .. }, .. } => {
                 self.push_log(format!("write {}", String::from_utf8_lossy(key)));
                 PeerReply::Ok.encode(out);
             }
@@ -179,5 +180,5 @@ fn record(key: &[u8]) -> ReadRecord {
 
 /// A write, which the node logs.
 pub(super) fn write<'a>(key: &'a [u8], value: &'a [u8]) -> PeerRequest<'a> {
-    PeerRequest::Write { key, value: Some(value), version: Version::default(), expires_at: None }
+    PeerRequest::Write { record: Record::new(key, Some(value), None), version: Version::default() }
 }

@@ -4,8 +4,8 @@ use bytes::{Bytes, BytesMut};
 use tokio_util::codec::Decoder;
 
 use crate::codec::{DecodeLimits, Request, RequestDecoder};
-use crate::peer::{Format, Payload, PayloadRef, PeerRequest, TransactionRequest, UpdateRequest};
-use crate::time::UnixMs;
+use crate::peer::{Format, Payload, PeerRequest, TransactionRequest, UpdateRequest, WireRecord};
+use crate::record::Record;
 use crate::version::Version;
 
 /// `RCOPY` requests, back to back.
@@ -18,22 +18,16 @@ pub(crate) struct MissedWrites {
 
 impl MissedWrites {
     /// Adds the copy of a write.
-    pub(crate) fn push(&mut self, key: &[u8], value: Option<&[u8]>, version: Version, expires_at: Option<UnixMs>) {
-        self.push_payload(key, value.map(Payload::string), version, expires_at);
+    pub(crate) fn push(&mut self, record: Record<'_>, version: Version) {
+        self.push_payload(record.with_value(record.value.map(Payload::string)), version);
     }
 
     /// Adds the copy of an update's write. A delta is of no use without its base, and is left to repairs.
-    pub(crate) fn push_payload(
-        &mut self,
-        key: &[u8],
-        value: Option<PayloadRef<'_>>,
-        version: Version,
-        expires_at: Option<UnixMs>,
-    ) {
-        if value.is_some_and(|value| value.format == Format::Delta) {
+    pub(crate) fn push_payload(&mut self, record: WireRecord<'_>, version: Version) {
+        if record.value.is_some_and(|value| value.format == Format::Delta) {
             return;
         }
-        PeerRequest::Copy { key, value, version, expires_at }.encode(&mut self.bytes);
+        PeerRequest::Copy { record, version }.encode(&mut self.bytes);
         self.ends.push((version, self.bytes.len()));
     }
 
@@ -56,21 +50,21 @@ impl MissedWrites {
     /// Adds what a request writes, if it is a fresh write.
     fn push_written(&mut self, request: &Request<'_>) {
         match PeerRequest::parse(request) {
-            Ok(PeerRequest::Write { key, value, version, expires_at }) => self.push(key, value, version, expires_at),
-            Ok(PeerRequest::RetryWrite { key, value, version, expires_at }) => {
-                self.push(key, Some(value), version, expires_at);
+            Ok(PeerRequest::Write { record, version }) => self.push(record, version),
+            Ok(PeerRequest::RetryWrite { record, version }) => {
+                self.push(record.with_value(Some(record.value)), version);
             }
             Ok(PeerRequest::WriteMany(writes)) => {
                 for write in writes {
-                    self.push(write.key, Some(write.value), write.version, None);
+                    self.push(Record::new(write.key, Some(write.value), None), write.version);
                 }
             }
-            Ok(PeerRequest::Update(UpdateRequest::Accept { key, value, ballot, expires_at, .. })) => {
-                self.push_payload(key, value, ballot, expires_at);
+            Ok(PeerRequest::Update(UpdateRequest::Accept { record, ballot, .. })) => {
+                self.push_payload(record, ballot);
             }
             Ok(PeerRequest::Transaction(TransactionRequest::Accept { ballot, writes })) => {
                 for write in writes {
-                    self.push_payload(write.key, write.value, ballot, write.expires_at);
+                    self.push_payload(write.record, ballot);
                 }
             }
             _ => {}
@@ -89,6 +83,7 @@ mod tests {
     use super::*;
     use crate::peer::{BatchedWrite, PeerMessage};
     use crate::ring::NodeNumber;
+    use crate::time::UnixMs;
     use crate::version::{Hlc, Incarnation};
 
     fn version(at_ms: u64) -> Version {
@@ -101,10 +96,11 @@ mod tests {
         let (mut batch, mut expected) = (PeerMessage::new(), Vec::new());
         for (at_ms, (value, expires_at)) in (0..).zip(written) {
             let (key, version) = (b"k".as_slice(), version(at_ms));
-            batch.push(&PeerRequest::Write { key, value, version, expires_at });
+            batch.push(&PeerRequest::Write { record: Record { key, value, expires_at }, version });
             batch.push(&PeerRequest::Read { key });
             let mut copy = Vec::new();
-            PeerRequest::Copy { key, value: value.map(Payload::string), version, expires_at }.encode(&mut copy);
+            PeerRequest::Copy { record: Record::new(key, value.map(Payload::string), expires_at), version }
+                .encode(&mut copy);
             expected.push((version, copy));
         }
         for answered in 0..=batch.len() {

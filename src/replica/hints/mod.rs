@@ -162,6 +162,7 @@ impl Hints {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::Record;
     use crate::version::{Hlc, Incarnation};
 
     const PEER: NodeNumber = NodeNumber(1);
@@ -178,7 +179,7 @@ mod tests {
     fn copies(stamps_ms: &[u64]) -> MissedWrites {
         let mut copies = MissedWrites::default();
         for &at_ms in stamps_ms {
-            copies.push(b"k", None, version(at_ms), None);
+            copies.push(Record::new(b"k", None, None), version(at_ms));
         }
         copies
     }

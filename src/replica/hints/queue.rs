@@ -194,6 +194,7 @@ impl HintQueue {
 mod tests {
     use super::*;
     use crate::peer::PeerRequest;
+    use crate::record::Record;
     use crate::ring::NodeNumber;
     use crate::version::{Hlc, Incarnation};
 
@@ -208,8 +209,7 @@ mod tests {
     fn request(at_ms: u64) -> Vec<u8> {
         let mut out = Vec::new();
         let key = at_ms.to_string();
-        PeerRequest::Copy { key: key.as_bytes(), value: None, version: version(at_ms), expires_at: None }
-            .encode(&mut out);
+        PeerRequest::Copy { record: Record::new(key.as_bytes(), None, None), version: version(at_ms) }.encode(&mut out);
         out
     }
 

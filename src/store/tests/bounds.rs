@@ -1,6 +1,7 @@
 //! Memory: undo logs and abort markers are bounded and give their memory back.
 
 use super::*;
+use crate::record::Record;
 use crate::store::abort_markers::ABORT_MARKERS_MAX;
 
 #[test]
@@ -34,7 +35,7 @@ fn left_after_watermark(slots: u64, uncommitted_bytes_max: usize) -> (usize, usi
     let store = LocalKvStore::new(StoreOptions { uncommitted_bytes_max, ..OPTIONS });
     for (slot, hlc) in Slot::all().zip((1..=2 * slots).step_by(2)) {
         for version in [v(hlc), v(hlc + 1)] {
-            let _ = store.write(slot, b"key", Some(b"value"), None, version, NOW);
+            let _ = store.write(slot, Record::new(b"key", Some(b"value"), None), version, NOW);
         }
     }
     store.advance_watermark(NodeNumber(0), Incarnation::new(INCARNATION), Hlc(2 * slots + 1), NOW);

@@ -1,6 +1,7 @@
 //! What replicas compare.
 
 use super::*;
+use crate::record::Record;
 use crate::store::NewValue;
 
 fn digest(bench: &Bench, now: UnixMs) -> SlotDigest {
@@ -37,7 +38,7 @@ fn a_slot_is_busy_while_anything_may_be_reverted_or_come_late() {
 #[test]
 fn an_expired_record_does_not_count() {
     let bench = Bench::new();
-    bench.store.copy(bench.slot, b"k", Some(NewValue::Copied(b"v")), Some(UnixMs(NOW.0 + 700)), v(1), NOW);
+    bench.store.copy(bench.slot, Record::new(b"k", Some(NewValue::Copied(b"v")), Some(UnixMs(NOW.0 + 700))), v(1), NOW);
     assert_ne!(digest(&bench, UnixMs(NOW.0 + 699)).sum, 0);
     assert_eq!(digest(&bench, UnixMs(NOW.0 + 700)).sum, 0);
     assert_eq!(bench.store.counts().tombstones, 1);

@@ -3,11 +3,12 @@
 use super::*;
 use crate::database::Database;
 use crate::flush::FlushMarker;
+use crate::record::Record;
 use crate::store::NewValue;
 
 impl Bench {
     fn set_until(&self, key: &str, expires_at: UnixMs, version: Version) {
-        self.store.write(self.slot, key.as_bytes(), Some(b"v"), Some(expires_at), version, NOW);
+        self.store.write(self.slot, Record::new(key.as_bytes(), Some(b"v"), Some(expires_at)), version, NOW);
     }
 
     fn look_up(&self, key: &str, now: UnixMs) -> String {
@@ -45,7 +46,7 @@ fn a_flush_drops_what_is_older_and_refuses_it_later() {
 fn a_flush_marker_counts_as_a_tombstone_of_its_version() {
     let bench = Bench::new();
     drop(bench.store.flush(v(20)));
-    let write_back = |version| bench.store.copy(bench.slot, b"k", None, None, version, NOW);
+    let write_back = |version| bench.store.copy(bench.slot, Record::new(b"k", None, None), version, NOW);
     assert_eq!(write_back(v(20)), CopyResult::Newest);
     assert_eq!(write_back(v(19)), CopyResult::Older(v(20)));
     bench.set("k", "v", v(30));
@@ -104,7 +105,7 @@ fn an_expired_record_reads_as_a_tombstone_of_its_version() {
     assert_eq!(bench.look_up("k", UnixMs(NOW.0 + 4)), format!("live {}", v(1)));
     assert_eq!(bench.look_up("k", UnixMs(NOW.0 + 5)), format!("tombstone {}", v(1)));
     let late = UnixMs(NOW.0 + 5);
-    let deleted = bench.store.write(bench.slot, b"k", None, None, v(2), late);
+    let deleted = bench.store.write(bench.slot, Record::new(b"k", None, None), v(2), late);
     assert_eq!(deleted, applied(v(1), false), "DEL counts no expired key");
 }
 
@@ -138,7 +139,7 @@ fn the_sweep_looks_only_where_something_may_have_expired() {
     let bench = Bench::new();
     let put = |number: u16, expires_at| {
         let slot = Slot::new(number).unwrap();
-        let _ = bench.store.write(slot, b"k", Some(b"v"), expires_at, v(1), NOW);
+        let _ = bench.store.write(slot, Record::new(b"k", Some(b"v"), expires_at), v(1), NOW);
     };
     put(3, Some(UnixMs(NOW.0 + 1)));
     put(500, Some(UnixMs(NOW.0 + 60_000)));
@@ -161,7 +162,10 @@ fn the_sweep_finds_records_whose_expiry_was_moved_forward() {
     let written = [(60_000, v(1)), (1_000, v(2))];
     for (ms, version) in written {
         let expires_at = Some(UnixMs(NOW.0 + ms));
-        assert_eq!(bench.store.stamp_and_write(bench.slot, b"k", Some(b"v"), expires_at, NOW, |_| version).0, version);
+        assert_eq!(
+            bench.store.stamp_and_write(bench.slot, Record::new(b"k", Some(b"v"), expires_at), NOW, |_| version).0,
+            version
+        );
     }
     let _ = bench.store.sweep_expired(Slot::FIRST, 100, UnixMs(NOW.0 + 2_000));
     assert_eq!(bench.store.counts().keys, 0);
@@ -172,7 +176,7 @@ fn the_sweep_stops_at_its_budget_and_goes_on_there() {
     let bench = Bench::new();
     for slot in [3, 5] {
         let slot = Slot::new(slot).unwrap();
-        bench.store.write(slot, b"k", Some(b"v"), Some(UnixMs(NOW.0 + 1)), v(1), NOW);
+        bench.store.write(slot, Record::new(b"k", Some(b"v"), Some(UnixMs(NOW.0 + 1))), v(1), NOW);
     }
     let next = bench.store.sweep_expired(Slot::new(0).unwrap(), 4, LATER);
     assert_eq!(next.number(), 4, "slots without anything count as well if something near is due: each is looked at");
@@ -188,7 +192,7 @@ fn what_has_expired_by_a_clock_that_was_ahead_comes_back_with_a_copy() {
     const STEPS: usize = 5;
     let (end, ahead) = (UnixMs(NOW.0 + 60_000), UnixMs(NOW.0 + 3_600_000));
     let copy = |bench: &Bench, value: Option<&[u8]>, now| {
-        bench.store.copy(bench.slot, b"k", value.map(NewValue::Copied), Some(end), v(1), now)
+        bench.store.copy(bench.slot, Record::new(b"k", value.map(NewValue::Copied), Some(end)), v(1), now)
     };
     let untouched = Bench::new();
     copy(&untouched, Some(b"v"), NOW);
@@ -217,7 +221,7 @@ fn what_has_expired_by_a_clock_that_was_ahead_comes_back_with_a_copy() {
 #[test]
 fn what_was_deleted_or_overwritten_does_not_come_back_with_a_copy() {
     let (bench, end) = (Bench::new(), UnixMs(NOW.0 + 60_000));
-    let copy = || bench.store.copy(bench.slot, b"k", Some(NewValue::Copied(b"v")), Some(end), v(1), NOW);
+    let copy = || bench.store.copy(bench.slot, Record::new(b"k", Some(NewValue::Copied(b"v")), Some(end)), v(1), NOW);
     copy();
     bench.delete("k", v(2));
     copy();
@@ -233,7 +237,7 @@ fn a_flush_of_one_database_leaves_the_records_and_reverts_of_the_others() {
     for (flushed, other) in [(0, 1), (1, 0), (1, 2)] {
         let (bench, [flushed, other]) = (Bench::new(), [flushed, other].map(|number| Database::new(number).unwrap()));
         let write = |database: Database, name: &[u8], value, version| {
-            bench.store.write(bench.slot, &database.qualify(name), value, None, version, NOW)
+            bench.store.write(bench.slot, Record::new(&database.qualify(name), value, None), version, NOW)
         };
         let revert = |database: Database, name: &[u8], version| {
             bench.store.revert(bench.slot, &database.qualify(name), version, NOW)

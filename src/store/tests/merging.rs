@@ -2,6 +2,7 @@
 //! twice, and whatever is written and reverted in between, the replicas end up with the same newest record.
 
 use super::*;
+use crate::record::Record;
 use crate::store::NewValue;
 
 /// A copy to be merged: its version, and whether it is a value.
@@ -35,7 +36,12 @@ impl Scenarios {
         let (hlc, has_value) = COPIES[index];
         let value = has_value.then(|| hlc.to_string());
         let value = value.as_ref().map(String::as_bytes);
-        self.bench.store.copy(self.bench.slot, self.key.as_bytes(), value.map(NewValue::Copied), None, v(hlc), NOW);
+        self.bench.store.copy(
+            self.bench.slot,
+            Record::new(self.key.as_bytes(), value.map(NewValue::Copied), None),
+            v(hlc),
+            NOW,
+        );
     }
 
     fn assert_newest_is_largest_of(&self, sequence: &[usize], scenario: &str) {

@@ -13,6 +13,7 @@ mod transactions;
 mod writes;
 
 use super::*;
+use crate::record::Record;
 use crate::store::NewValue;
 
 const COMMIT_TIMEOUT_MS: u64 = 1000;
@@ -48,15 +49,20 @@ impl Bench {
     }
 
     fn set(&self, key: &str, value: &str, version: Version) -> WriteResult {
-        self.store.write(self.slot, key.as_bytes(), Some(value.as_bytes()), None, version, NOW)
+        self.store.write(self.slot, Record::new(key.as_bytes(), Some(value.as_bytes()), None), version, NOW)
     }
 
     fn delete(&self, key: &str, version: Version) -> WriteResult {
-        self.store.write(self.slot, key.as_bytes(), None, None, version, NOW)
+        self.store.write(self.slot, Record::new(key.as_bytes(), None, None), version, NOW)
     }
 
     fn copy(&self, key: &str, value: &str, version: Version) -> CopyResult {
-        self.store.copy(self.slot, key.as_bytes(), Some(NewValue::Copied(value.as_bytes())), None, version, NOW)
+        self.store.copy(
+            self.slot,
+            Record::new(key.as_bytes(), Some(NewValue::Copied(value.as_bytes())), None),
+            version,
+            NOW,
+        )
     }
 
     fn revert(&self, key: &str, version: Version) -> RevertResult {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
+use crate::record::Record;
 use crate::store::NewValue;
 
 const KEYS: [&str; 2] = ["a", "b"];
@@ -135,9 +136,7 @@ impl StoreModel {
         let value = (!is_delete(version)).then_some(&b"v"[..]);
         let written = self.bench.store.write(
             self.bench.slot,
-            KEYS[key].as_bytes(),
-            value,
-            expires_at(version),
+            Record::new(KEYS[key].as_bytes(), value, expires_at(version)),
             version,
             self.now,
         );
@@ -172,7 +171,8 @@ impl StoreModel {
             version
         };
         let (slot, bytes) = (self.bench.slot, KEYS[key].as_bytes());
-        let (version, prior) = self.bench.store.stamp_and_write(slot, bytes, Some(b"v"), None, self.now, draw);
+        let (version, prior) =
+            self.bench.store.stamp_and_write(slot, Record::new(bytes, Some(b"v"), None), self.now, draw);
         assert_eq!(prior, Prior { version: newest, live: self.is_live(newest) });
         self.past.insert(version, VersionHistory { key, ..VersionHistory::default() });
         self.accept(version, newest);
@@ -215,9 +215,7 @@ impl StoreModel {
         let value = (!is_delete(version)).then_some(&b"v"[..]);
         let copied = self.bench.store.copy(
             self.bench.slot,
-            KEYS[key].as_bytes(),
-            value.map(NewValue::Copied),
-            expires_at(version),
+            Record::new(KEYS[key].as_bytes(), value.map(NewValue::Copied), expires_at(version)),
             version,
             self.now,
         );

@@ -1,6 +1,7 @@
 //! Promises: what a replica accepts while an update is under way, and what it does not.
 
 use super::*;
+use crate::record::Record;
 
 #[expect(clippy::redundant_closure_for_method_calls, reason = "the method is not general enough in its lifetime")]
 fn prepare(bench: &Bench, ballot: Version, now: UnixMs) -> PrepareResult<Option<Version>> {
@@ -9,7 +10,7 @@ fn prepare(bench: &Bench, ballot: Version, now: UnixMs) -> PrepareResult<Option<
 
 fn accept(bench: &Bench, value: &str, ballot: Version, base: Version, now: UnixMs) -> AcceptResult {
     let value = Some(NewValue::Copied(value.as_bytes()));
-    bench.store.accept(&UpdateWrite { slot: bench.slot, key: b"k", value, expires_at: None, base }, ballot, now)
+    bench.store.accept(&UpdateWrite { slot: bench.slot, record: Record::new(b"k", value, None), base }, ballot, now)
 }
 
 /// The smallest version above the minimum ballot that `v(hlc)` has become.
@@ -186,8 +187,9 @@ fn an_update_does_not_overwrite_what_it_has_not_seen() {
 fn what_an_update_is_based_on_may_come_while_it_is_under_way() {
     let bench = Bench::new();
     assert_eq!(prepare(&bench, v(10), NOW), PrepareResult::Granted(None));
-    let base =
-        |ballot| bench.store.copy_base(bench.slot, b"k", Some(NewValue::Copied(b"seen")), None, (v(5), ballot), NOW);
+    let base = |ballot| {
+        bench.store.copy_base(bench.slot, Record::new(b"k", Some(NewValue::Copied(b"seen")), None), (v(5), ballot), NOW)
+    };
     assert_eq!(base(v(9)), CopyResult::Conflict(v(10)));
     assert_eq!(base(v(10)), CopyResult::Newest);
     assert_eq!(accept(&bench, "b", v(10), v(5), NOW), AcceptResult::Written(applied(v(5), true)));
@@ -209,7 +211,7 @@ fn a_promised_ballot_binds_new_writes_after_the_promise_has_ended() {
     let bench = Bench::new();
     bench.set("k", "a", v(5));
     prepare(&bench, v(10), NOW);
-    let write = |version| bench.store.write(bench.slot, b"k", Some(b"v"), None, version, LATER);
+    let write = |version| bench.store.write(bench.slot, Record::new(b"k", Some(b"v"), None), version, LATER);
     assert_eq!(write(v(7)), WriteResult::Conflict(v(10)));
     assert_eq!(write(v(5)), applied(Version::default(), false), "a repetition changes nothing");
     bench.store.sweep(LATER);
@@ -275,7 +277,12 @@ fn the_base_of_an_update_is_kept_below_a_min_ballot() {
     prepare(&bench, v(10), NOW);
     bench.store.sweep(LATER);
     assert_eq!(prepare(&bench, v(20), LATER), PrepareResult::Granted(None));
-    let base = bench.store.copy_base(bench.slot, b"k", Some(NewValue::Copied(b"seen")), None, (v(5), v(20)), LATER);
+    let base = bench.store.copy_base(
+        bench.slot,
+        Record::new(b"k", Some(NewValue::Copied(b"seen")), None),
+        (v(5), v(20)),
+        LATER,
+    );
     assert_eq!(base, CopyResult::Newest);
 }
 

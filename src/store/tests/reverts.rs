@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::*;
+use crate::record::Record;
 use crate::time::{AgreedClock, SimulatedClock, WallClock};
 
 #[test]
@@ -140,7 +141,7 @@ fn a_version_that_was_here_and_is_superseded_is_not_confirmed() {
     bench.store.sweep(LATER);
     assert_eq!(bench.store.counts().uncommitted_records, 0);
     assert_eq!(
-        bench.store.write(bench.slot, b"k", Some(b"read"), None, v(3), LATER),
+        bench.store.write(bench.slot, Record::new(b"k", Some(b"read"), None), v(3), LATER),
         WriteResult::Stale(of_node(5, 1))
     );
     assert_eq!(bench.store.revert(bench.slot, b"k", v(3), LATER), RevertResult::Refused);
@@ -189,7 +190,7 @@ fn what_was_reverted_stays_aborted_though_the_clock_is_set() {
         assert_eq!(bench.revert("k", v(1)), RevertResult::Confirmed);
         machine.set(UnixMs(set_to));
         let now = clock.now();
-        let late = |now| bench.store.write(bench.slot, b"k", Some(b"late"), None, v(1), now);
+        let late = |now| bench.store.write(bench.slot, Record::new(b"k", Some(b"late"), None), v(1), now);
         assert_eq!(late(now), WriteResult::Aborted);
         assert_eq!(late(UnixMs(now.0 + COMMIT_TIMEOUT_MS - 1)), WriteResult::Aborted, "{set_to}");
         let end = UnixMs(now.0 + COMMIT_TIMEOUT_MS + 2 * UNNOTICED_MS);

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::thread;
 
 use super::*;
+use crate::record::Record;
 
 const KEYS: u64 = 8;
 const ROUNDS: u64 = 3000;
@@ -34,7 +35,7 @@ fn write_and_revert(bench: &Bench, node: u16) -> Vec<Version> {
             last.set(newest.hlc().0.max(last.get()) + 1);
             of_node(last.get(), node)
         };
-        let (version, _) = bench.store.stamp_and_write(bench.slot, &key, Some(b"v"), None, NOW, clock);
+        let (version, _) = bench.store.stamp_and_write(bench.slot, Record::new(&key, Some(b"v"), None), NOW, clock);
         if round % 3 == 0 && bench.store.revert(bench.slot, &key, version, NOW) == RevertResult::Confirmed {
             reverted.push(version);
         }

@@ -1,6 +1,7 @@
 //! Tombstone GC, and what a slot remembers of it.
 
 use super::*;
+use crate::record::Record;
 use crate::store::NewValue;
 
 const GRACE_MS: u64 = 5_000;
@@ -45,7 +46,7 @@ fn a_tombstone_is_deleted_after_its_grace_period_and_not_before() {
 #[test]
 fn the_grace_period_of_a_late_tombstone_begins_when_it_arrives() {
     let bench = Bench::new();
-    bench.store.copy(bench.slot, b"k", None, None, now_v(1), after(3_000));
+    bench.store.copy(bench.slot, Record::new(b"k", None, None), now_v(1), after(3_000));
     assert_eq!(bench.gc_until(after(3_000 + COMMIT_TIMEOUT_MS)).next, Some(after(3_000 + GRACE_MS)));
 }
 
@@ -60,7 +61,7 @@ fn a_tombstone_stamped_years_ahead_is_kept_no_longer() {
 #[test]
 fn the_grace_period_of_an_expired_record_begins_when_it_is_found_expired() {
     let bench = Bench::new();
-    bench.store.copy(bench.slot, b"k", Some(NewValue::Copied(b"v")), Some(after(2_000)), now_v(1), NOW);
+    bench.store.copy(bench.slot, Record::new(b"k", Some(NewValue::Copied(b"v")), Some(after(2_000))), now_v(1), NOW);
     let _ = bench.store.digest(bench.slot, after(2_500));
     assert_eq!(bench.gc_until(after(GRACE_MS)).next, Some(after(2_500 + GRACE_MS)));
     assert_eq!(bench.gc_until(after(2_500 + GRACE_MS)).tombstones, 1);
@@ -71,7 +72,7 @@ fn no_tombstone_is_deleted_while_a_write_in_the_slot_may_be_reverted() {
     let bench = Bench::new();
     bench.delete("k", now_v(1));
     let end = after(GRACE_MS);
-    bench.store.write(bench.slot, b"other", Some(b"v"), None, of_node(Hlc::first_of(end).0, 1), end);
+    bench.store.write(bench.slot, Record::new(b"other", Some(b"v"), None), of_node(Hlc::first_of(end).0, 1), end);
     assert!(bench.gc_until(end).is_busy);
     assert_eq!(bench.store.counts().tombstones, 1);
     assert_eq!(bench.gc_until(UnixMs(end.0 + COMMIT_TIMEOUT_MS)).tombstones, 1);
@@ -90,14 +91,15 @@ fn what_is_older_than_a_dropped_tombstone_is_refused_when_it_is_sent_late() {
 #[test]
 fn what_another_replica_has_is_kept_however_old() {
     let bench = Bench::with_dropped(now_v(5));
-    let copied = bench.store.copy_fetched(bench.slot, b"other", Some(NewValue::Copied(b"v")), None, now_v(4), NOW);
+    let copied =
+        bench.store.copy_fetched(bench.slot, Record::new(b"other", Some(NewValue::Copied(b"v")), None), now_v(4), NOW);
     assert_eq!((copied, bench.get("other").as_deref()), (CopyResult::Newest, Some("v")));
 }
 
 #[test]
 fn a_dropped_tombstone_that_is_written_back_is_acknowledged_and_not_kept() {
     let bench = Bench::with_dropped(now_v(5));
-    assert_eq!(bench.store.copy(bench.slot, b"k", None, None, now_v(5), NOW), CopyResult::Newest);
+    assert_eq!(bench.store.copy(bench.slot, Record::new(b"k", None, None), now_v(5), NOW), CopyResult::Newest);
     assert_eq!(bench.store.counts().keys, 0);
 }
 
@@ -105,7 +107,7 @@ fn a_dropped_tombstone_that_is_written_back_is_acknowledged_and_not_kept() {
 fn this_nodes_own_writes_are_stamped_above_what_it_has_dropped() {
     let bench = Bench::with_dropped(now_v(5));
     let next = |shown: Version| Version::new(shown.hlc().next(), NodeNumber(0), Incarnation::new(INCARNATION));
-    let (version, prior) = bench.store.stamp_and_write(bench.slot, b"k", Some(b"v"), None, NOW, next);
+    let (version, prior) = bench.store.stamp_and_write(bench.slot, Record::new(b"k", Some(b"v"), None), NOW, next);
     assert_eq!((version, prior), (now_v(6), Prior::default()));
 }
 

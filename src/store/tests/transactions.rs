@@ -1,6 +1,7 @@
 //! Transactions: a replica accepts and reverts the writes of all keys or none, and nobody passes an undecided one.
 
 use super::*;
+use crate::record::Record;
 
 /// Keys of two slots.
 const KEYS: [&[u8]; 2] = [b"a", b"b"];
@@ -25,7 +26,7 @@ fn is_promised(store: &LocalKvStore, key: &[u8], ballot: Version) -> bool {
 fn accept(store: &LocalKvStore, ballot: Version) -> AcceptResult {
     let write = |key: &'static [u8]| {
         let value = Some(NewValue::Copied(b"new"));
-        UpdateWrite { slot: slot(key), key, value, expires_at: None, base: Version::default() }
+        UpdateWrite { slot: slot(key), record: Record::new(key, value, None), base: Version::default() }
     };
     store.accept_all(&KEYS.map(write), ballot, NOW)
 }

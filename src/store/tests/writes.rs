@@ -1,6 +1,7 @@
 //! New writes and copies.
 
 use super::*;
+use crate::record::Record;
 
 #[test]
 fn the_larger_version_wins_and_returns_what_it_replaced() {
@@ -98,7 +99,7 @@ fn copies_between_several_uncommitted_records_find_their_places() {
 fn a_local_write_is_stamped_above_the_newest_record() {
     let bench = Bench::new();
     let write = |clock: &dyn Fn(Version) -> Version| {
-        bench.store.stamp_and_write(bench.slot, b"k", Some(b"mine"), None, NOW, clock)
+        bench.store.stamp_and_write(bench.slot, Record::new(b"k", Some(b"mine"), None), NOW, clock)
     };
     let first = write(&|shown| {
         assert_eq!(shown, Version::default());
@@ -138,7 +139,7 @@ fn without_replicas_writes_are_committed_and_deletes_leave_nothing() {
     assert_eq!(bench.delete("k", v(3)), applied(v(2), true));
     assert_eq!(bench.delete("k", v(4)), applied(Version::default(), false));
     bench.copy("k", "c", v(5));
-    bench.store.copy(bench.slot, b"k", None, None, v(6), NOW);
+    bench.store.copy(bench.slot, Record::new(b"k", None, None), v(6), NOW);
     assert_eq!(bench.store.counts(), StoreCounts::default());
 }
 
@@ -173,7 +174,7 @@ fn a_write_of_the_same_length_happens_in_place_unless_the_record_has_other_owner
         bench.store.read(bench.slot, b"k", NOW, |found| found.live().map(|record| record.string().unwrap().as_ptr()))
     };
     let set = |value: &str, expires_at, hlc| {
-        bench.store.stamp_and_write(bench.slot, b"k", Some(value.as_bytes()), expires_at, NOW, |_| v(hlc))
+        bench.store.stamp_and_write(bench.slot, Record::new(b"k", Some(value.as_bytes()), expires_at), NOW, |_| v(hlc))
     };
     set("first", None, 1);
     let first = address(&bench);
@@ -189,7 +190,7 @@ fn a_write_of_the_same_length_happens_in_place_unless_the_record_has_other_owner
 }
 
 fn set_again(bench: &Bench, value: &str, version: Version) -> WriteResult {
-    bench.store.write_again(bench.slot, b"k", value.as_bytes(), None, version, NOW)
+    bench.store.write_again(bench.slot, Record::new(b"k", value.as_bytes(), None), version, NOW)
 }
 
 #[test]
@@ -226,7 +227,7 @@ fn a_write_that_comes_again_is_refused_where_it_was_reverted_or_a_flush_or_an_up
     let prepared = bench.store.prepare(bench.slot, b"k", (v(20), true), NOW, |_| ());
     assert_eq!(prepared, PrepareResult::Granted(()));
     let value = Some(NewValue::Copied(b"updated"));
-    let write = UpdateWrite { slot: bench.slot, key: b"k", value, expires_at: None, base: v(10) };
+    let write = UpdateWrite { slot: bench.slot, record: Record::new(b"k", value, None), base: v(10) };
     let accepted = bench.store.accept(&write, v(20), NOW);
     assert_eq!(accepted, AcceptResult::Written(applied(v(10), true)));
     assert_eq!(set_again(&bench, "v", v(15)), WriteResult::Stale(v(20)), "the update has not seen it");
@@ -262,7 +263,8 @@ fn an_expiry_holds_and_goes_whether_the_block_has_room_for_it_or_not() {
     let bench = Bench::unreplicated();
     let (slot, soon) = (bench.slot, UnixMs(NOW.0 + 1));
     let set = |value: &str, expires_at, hlc| {
-        let written = bench.store.stamp_and_write(slot, b"k", Some(value.as_bytes()), expires_at, NOW, |_| v(hlc));
+        let written =
+            bench.store.stamp_and_write(slot, Record::new(b"k", Some(value.as_bytes()), expires_at), NOW, |_| v(hlc));
         assert_eq!(bench.get("k").as_deref(), Some(value));
         written
     };
@@ -285,7 +287,8 @@ fn a_version_of_an_uninterned_writer_is_kept_as_any_other() {
     for (hlc, draw) in [(1, v as fn(u64) -> Version), (2, uninterned), (3, uninterned), (4, v)] {
         let value = hlc.to_string();
         let write = |_| draw(hlc);
-        let (version, _) = alone.store.stamp_and_write(alone.slot, b"k", Some(value.as_bytes()), None, NOW, write);
+        let (version, _) =
+            alone.store.stamp_and_write(alone.slot, Record::new(b"k", Some(value.as_bytes()), None), NOW, write);
         assert_eq!((alone.newest("k"), alone.get("k")), (Some(version), Some(value)));
         assert_eq!(alone.store.digest(alone.slot, NOW).sum, draw(hlc).hash64());
     }

@@ -9,6 +9,7 @@ use crate::coordinator::prepare::LONG_BYTES;
 use crate::coordinator::update::command::CurrentValue;
 use crate::coordinator::update::scope::{KeyListings, RunScope};
 use crate::peer::{ConditionalWrite, Format, Payload};
+use crate::record::Record;
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
 use crate::value::Value;
@@ -102,12 +103,10 @@ impl Computed {
             (None, _) => None,
         };
         ConditionalWrite {
-            key,
+            record: Record::new(key, value, self.content.as_ref().and_then(|(_, at)| *at)),
             base: self.base,
             ballot,
             is_large: self.is_large,
-            value,
-            expires_at: self.content.as_ref().and_then(|(_, at)| *at),
         }
     }
 }

@@ -25,6 +25,7 @@ use crate::coordinator::watermark_guard::WatermarkGuard;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ConditionalWrite, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse};
+use crate::record::Record;
 use crate::replica::MissedWrites;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{NewValue, PREFETCH_KEYS_MAX, UpdateWrite};
@@ -306,7 +307,7 @@ impl<'a> Round<'a> {
                     && votes[vote] != Vote::Accepted
                     && let Some((value, expires_at)) = &computed.content
                 {
-                    add_hint(name, value.as_ref(), *ballot, *expires_at, missed.get_or_insert_default());
+                    add_hint(Record::new(name, value.as_ref(), *expires_at), *ballot, missed.get_or_insert_default());
                 }
             }
             if let Some(missed) = missed {
@@ -368,7 +369,7 @@ impl RoundKey {
             return true;
         };
         let (slot, value) = (self.slot, value.as_ref().map(NewValue::from));
-        let write = UpdateWrite { slot, key: &self.name, value, expires_at: *expires_at, base: base.version };
+        let write = UpdateWrite { slot, record: Record::new(&self.name, value, *expires_at), base: base.version };
         store.replica.may_ack(slot) && store.replica.store.commit_reserved(&write, *base, ballot, now)
     }
 }
