@@ -90,8 +90,15 @@ fn replay(seed: u64) {
 #[test]
 fn seeds_that_have_found_bugs_pass() {
     let members = &["members that come and go", "members with"];
-    let seeds: [(&[&str], u64); 6] =
-        [(&["transactions"], 185), (members, 91), (members, 266), (&[], 1187), (&[], 1354), (&[], 2224)];
+    let seeds: [(&[&str], u64); 7] = [
+        (&["transactions"], 185),
+        (members, 91),
+        (members, 266),
+        (&[], 1187),
+        (&[], 1354),
+        (&[], 2224),
+        (&["disks and transfers"], 160),
+    ];
     for (themes, seed) in seeds {
         theme::select_themes(themes);
         assert_eq!(runner::run(seed).verdict, Ok(()), "seed {seed} of {themes:?}");

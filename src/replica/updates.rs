@@ -88,6 +88,9 @@ impl Replica {
         if !self.may_serve_reads(slot) {
             return Err(PeerReply::Syncing);
         }
+        if !self.is_disk_well() && self.needs_acks_of_all_promises() && self.store.is_transaction(ballot) {
+            return Err(PeerReply::Syncing);
+        }
         // The clock moves first, so that versions stamped here from now on are above what is promised.
         self.observe_version(ballot, None, now)?;
         self.check_incarnation(ballot)?;
@@ -100,6 +103,13 @@ impl Replica {
                 Err(PeerReply::Promised(other))
             }
         }
+    }
+
+    /// Whether an update needs as many acks as promises. Then a transaction that rests on the promise of a replica which
+    /// cannot ack only ends undecided, and so does each attempt to settle it.
+    fn needs_acks_of_all_promises(&self) -> bool {
+        let quorum = self.topology.quorum;
+        quorum.replicas > 1 && quorum.write == quorum.update_quorum()
     }
 
     /// The latest incarnation of `peer` that this node knows.

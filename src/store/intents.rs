@@ -21,7 +21,8 @@
 //! has all of its keys.
 //!
 //! There are no more intents than transactions that their proposers have in flight, and those that are about to be
-//! settled.
+//! settled. An attempt to settle that gets its promises and then misses its acks leaves one more; the next one waits for it
+//! to be abandoned.
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -173,6 +174,12 @@ impl LocalKvStore {
                 Intent { keys, settles, begun_at: now, covered: RefCell::default(), reported: RefCell::default() },
             );
         });
+    }
+
+    /// Whether a transaction has begun under this ballot.
+    #[must_use]
+    pub fn is_transaction(&self, ballot: Version) -> bool {
+        self.intents.lists.lock().by_ballot.contains_key(&ballot)
     }
 
     /// Forgets a transaction of which all or no writes are certain to stay. If `has_settled`, they stay and are newer

@@ -112,3 +112,30 @@ async fn flushall_at_any_step_of_a_transaction_takes_all_of_it_or_nothing() {
         }
     }
 }
+
+/// Node 1 could promise but not acknowledge, and node 2 is away.
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_a_hung_disk_leaves_undecided_is_not_settled_over_and_over() {
+    let cluster = Setup { disks: Some(ringkv::config::AppendFsync::Always), ..three() }.start().await;
+    let transfer = format!("{TRANSFER} a b 1");
+    cluster.isolate(2);
+    cluster.until_unlinked(2).await;
+    cluster.set_disk_hangs(1, true);
+    cluster.sleep_ms(3_000).await;
+    assert!(matches!(cluster.update(0, &transfer).await, ClientReply::NotWritten(_)));
+
+    let abandoned = next_version(&cluster, 0);
+    let keys = ACCOUNTS.map(str::as_bytes).into();
+    cluster.deliver(
+        0,
+        0,
+        PeerRequest::Transaction(TransactionRequest::Begin { ballot: abandoned, settles: false, keys }),
+    );
+    cluster.sleep_ms(10_000).await;
+    let intents = |node| cluster.node(node).replica().store.undecided_transactions().len();
+    assert!(intents(0) <= 2 && intents(1) <= 1, "{} and {} intents", intents(0), intents(1));
+
+    cluster.repair_disks().await;
+    cluster.wait_until("it is settled", |_| intents(0) + intents(1) == 0).await;
+    assert_eq!(cluster.update(0, &transfer).await, ClientReply::value(":0"));
+}

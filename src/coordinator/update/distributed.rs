@@ -15,10 +15,9 @@
 use std::future::poll_fn;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::commit_record;
-use super::proposal::jittered;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::hint_collector::HintCollector;
 use crate::coordinator::key_write::KeyWrite;
@@ -27,15 +26,9 @@ use crate::coordinator::transaction::TransactionWrites;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, PendingBatch, QuorumError};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
-use crate::version::Version;
-
-/// A node that has failed to settle leaves this fraction of `request_timeout` to the others, one of which was probably
-/// in its way.
-const PAUSE_DIVISOR: u32 = 2;
 
 /// The writes of a distributed transaction, by their steps.
 pub(super) struct DistributedWrites {
-    ballot: Version,
     settles: bool,
     records: Vec<OperationState>,
     keys: Vec<OperationState>,
@@ -64,7 +57,7 @@ impl DistributedWrites {
             true => store.group_by_replicas(writes, |write| write.slot).into_iter().map(accept_all).collect(),
             false => writes.into_iter().map(accept).collect(),
         };
-        Self { ballot, settles, records: records.into_iter().map(accept).collect(), keys, deletions }
+        Self { settles, records: records.into_iter().map(accept).collect(), keys, deletions }
     }
 
     /// Takes the steps. Unless the error is INDETERMINATE, nothing was written.
@@ -77,10 +70,6 @@ impl DistributedWrites {
             Err(_) if self.settles => false,
             Err(failure) => return Err(failure),
         };
-        if !is_done && self.settles {
-            sleep(jittered(store.replica.config.request_timeout() / PAUSE_DIVISOR, self.ballot, store.replica.number))
-                .await;
-        }
         if is_done { Ok(()) } else { Err(unfinished(store)) }
     }
 }

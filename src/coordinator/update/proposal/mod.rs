@@ -337,7 +337,7 @@ impl Proposal {
 }
 
 /// Between a half and the whole of `pause`, chosen by a hash. It differs between nodes that have met the same version.
-pub(super) fn jittered(pause: Duration, version: Version, node: NodeNumber) -> Duration {
+fn jittered(pause: Duration, version: Version, node: NodeNumber) -> Duration {
     let share = fastrand::Rng::with_seed(version.hash64() ^ u64::from(node.0)).u8(..64);
     pause / 2 + pause.mul_f64(f64::from(share) / 128.0)
 }

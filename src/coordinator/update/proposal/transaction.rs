@@ -172,6 +172,8 @@ impl Proposal {
         };
         let is_undecided = |key: &ProposalKey| matches!(key.state, KeyState::Failed(QuorumError::Indeterminate { .. }));
         match self.keys.iter().any(is_undecided) && !is_on(Mutation::IntentIsForgotten) {
+            // The replicas ask again after a while. At once, it would most likely fail in the same way.
+            true if self.settles => {}
             true => store.replica.forwarded.refresh(keys.keys.to_vec()),
             false => {
                 let is_written = self.keys.iter().all(|key| matches!(key.state, KeyState::Done));
