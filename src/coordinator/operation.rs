@@ -48,8 +48,8 @@ pub enum OperationKind {
     ReadBrief,
     /// Replace the record: `value: None` deletes.
     Write {
-        /// The new value, or none. One of [`LARGE_BULK_BYTES`](crate::codec::LARGE_BULK_BYTES) or more is stored without a copy, so its buffer must not
-        /// hold much else.
+        /// The new value, or none. One of [`LARGE_BULK_BYTES`](crate::codec::LARGE_BULK_BYTES) or more is stored without a copy,
+        /// so its buffer must not hold much else.
         value: Option<Bytes>,
         /// When it expires, if ever.
         expires_at: Option<UnixMs>,

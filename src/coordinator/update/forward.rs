@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use super::UpdateCommand;
 use super::queue::{QueuedUpdate, ReplyTo};
 use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::coordinator::{ConsistentHashingKvStore, QuorumError, TransactionError};
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::peer::{Exchange, LinkFault, LinkState, PeerMessage, PeerReply, PeerRequest, UpdateRequest};
 use crate::replica::PendingForward;
 use crate::ring::{NodeNumber, Slot};
@@ -95,7 +95,7 @@ impl ConsistentHashingKvStore {
     pub(super) async fn forward_updates(&self, commands: Vec<UpdateCommand>) -> Vec<Bytes> {
         let mut replies: Vec<Option<Bytes>> = vec![None; commands.len()];
         for (command, reply) in commands.iter().zip(&mut replies) {
-            *reply = self.check_transaction(&command.slots()).err().map(|error| transaction_error_reply(&error));
+            *reply = self.check_transaction(&command.slots()).err().map(|error| error_reply(&error));
         }
         let mut left: Vec<usize> = (0..commands.len()).filter(|&position| replies[position].is_none()).collect();
         let mut refused_by = SmallVec::<[NodeNumber; 4]>::new();
@@ -370,16 +370,7 @@ fn all_propose_locally(slot: Slot, commands: &[UpdateCommand]) -> bool {
     commands.iter().filter(|command| command.slot == slot).all(|command| command.propose_locally)
 }
 
-/// As [`error_reply`], for keys that cannot be updated at once.
-pub(super) fn transaction_error_reply(error: &TransactionError) -> Bytes {
-    let mut out = Vec::new();
-    reply::error(&mut out, &error.to_string());
-    out.into()
-}
-
 /// An error as a reply.
-pub(super) fn error_reply(error: &QuorumError) -> Bytes {
-    let mut out = Vec::new();
-    reply::error(&mut out, &error.to_string());
-    out.into()
+pub(super) fn error_reply(error: &impl std::error::Error) -> Bytes {
+    reply::encoded_error(error)
 }

@@ -9,7 +9,7 @@ use smallvec::{SmallVec, smallvec};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::forward::{REPLY_TIMEOUTS, error_reply, transaction_error_reply};
+use super::forward::{REPLY_TIMEOUTS, error_reply};
 use super::proposal::Proposal;
 use super::queue::{QueuedUpdate, ReplyTo, UpdateGroup};
 use super::replies::{PeerReplies, UpdateReply};
@@ -130,7 +130,7 @@ impl ConsistentHashingKvStore {
             && !group.updates.iter().all(|update| update.command.may_be_divided())
         {
             for update in group.updates.drain(..) {
-                self.send_reply(update.reply_to, transaction_error_reply(&error));
+                self.send_reply(update.reply_to, error_reply(&error));
             }
         }
         if group.updates.is_empty() {
@@ -254,7 +254,7 @@ impl ConsistentHashingKvStore {
         for update in updates {
             match self.check_transaction(&update.command.slots()) {
                 Ok(()) => possible.push(update),
-                Err(error) => self.send_reply(update.reply_to, transaction_error_reply(&error)),
+                Err(error) => self.send_reply(update.reply_to, error_reply(&error)),
             }
         }
         self.enqueue_updates(possible);

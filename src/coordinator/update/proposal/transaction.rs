@@ -10,7 +10,7 @@ use super::{KeyState, Proposal, ProposalKey};
 use crate::coordinator::operation_state::Completion;
 use crate::coordinator::transaction::{DISTRIBUTED_BYTES_MAX, TransactionKeys, TransactionWrites};
 use crate::coordinator::update::commit_record::{self, RecordedWrite};
-use crate::coordinator::update::forward::transaction_error_reply;
+use crate::coordinator::update::forward::error_reply;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, TransactionError};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Feature, ReadValue};
@@ -73,7 +73,7 @@ impl Proposal {
         if !self.is_distributed || self.settles || self.keys.iter().map(bytes).sum::<usize>() <= DISTRIBUTED_BYTES_MAX {
             return false;
         }
-        self.replies = vec![transaction_error_reply(&TransactionError::TooLarge); self.updates.len()];
+        self.replies = vec![error_reply(&TransactionError::TooLarge); self.updates.len()];
         self.messages.clear();
         self.complete_together(&KeyState::Done);
         true
