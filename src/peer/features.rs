@@ -22,7 +22,9 @@
 
 use std::fmt;
 
-use super::hello::BASE_PROTOCOL;
+/// The protocol version in [`Hello`](super::Hello). It never changes, because nodes refuse every other one.
+/// [`Capabilities`] say what a node supports beyond it.
+pub const BASE_PROTOCOL: u32 = 5;
 
 /// The newest protocol that this release knows.
 pub const NEWEST_PROTOCOL: u32 = 6;

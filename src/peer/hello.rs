@@ -13,10 +13,6 @@ use crate::flush::{FlushMarkers, MarkerSet};
 use crate::ring::NodeId;
 use crate::version::Incarnation;
 
-/// The protocol version in [`Hello`]. It never changes, because nodes refuse every other one. [`Capabilities`] say what
-/// a node supports beyond it.
-pub const BASE_PROTOCOL: u32 = 5;
-
 /// The command name of [`Hello`].
 pub const HELLO_COMMAND: &str = "RHELLO";
 
@@ -36,7 +32,7 @@ pub struct Hello {
     pub cluster: String,
     /// The sender.
     pub node: NodeId,
-    /// [`BASE_PROTOCOL`] of the sender.
+    /// [`BASE_PROTOCOL`](super::BASE_PROTOCOL) of the sender.
     pub protocol_version: u32,
     /// What the sender supports beyond that protocol.
     pub capabilities: Capabilities,
@@ -206,6 +202,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::peer::BASE_PROTOCOL;
     use crate::peer::testing::{decode_requests, hello};
     use crate::ring::NodeNumber;
     use crate::version::Version;

@@ -55,6 +55,7 @@ mod in_memory;
 mod link;
 mod link_status;
 mod links;
+mod local_node;
 mod message;
 mod payload;
 mod pipeline;
@@ -67,6 +68,7 @@ mod request;
 mod resp;
 mod scan;
 mod secret_proof;
+mod state;
 #[cfg(test)]
 mod suite;
 #[cfg(test)]
@@ -78,7 +80,6 @@ mod values;
 mod wire;
 mod write_buffer;
 
-use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -89,13 +90,14 @@ pub use dialback::{Dialback, DialbackAnswer, DialbackKey, DialbackQuestion};
 pub use digest::{Digest, DigestScope, DigestState};
 pub use disk_request::{DiskReport, DiskRequest, LogState};
 pub use exchange::{Exchange, LinkFault, PeerResponse};
-pub use features::{Capabilities, Feature, Features, NEWEST_PROTOCOL};
+pub use features::{BASE_PROTOCOL, Capabilities, Feature, Features, NEWEST_PROTOCOL};
 pub use handshake::{HandshakeError, check_compatible, reply_to_hello};
 pub use health::Health;
-pub use hello::{BASE_PROTOCOL, HELLO_COMMAND, Hello};
+pub use hello::{HELLO_COMMAND, Hello};
 pub use hello_reply::HelloReply;
 pub use in_memory::{FaultRates, InMemoryCommunicator, InMemoryNetwork};
 pub use link::LinkOptions;
+pub use local_node::{LocalNode, ReplyHold, UserDirectory};
 pub use message::PeerMessage;
 pub use payload::{Format, Payload, PayloadRef, ReadValue, Summary, WireRecord};
 pub use reads::{ReadResult, ReadResults, ReadResultsWriter};
@@ -105,123 +107,15 @@ pub use request::PeerRequest;
 pub use resp::RespCommunicator;
 pub use scan::{PeerScanReply, PeerScanRequest, PeerTableCursor, ScanStop, ScannedKey};
 pub use secret_proof::{AcceptedPeer, HandshakeResponder};
+pub use state::{LinkState, SyncState, Watermark};
 pub use transaction_request::{Intent, TransactionRequest, TransactionWrite};
 pub use update_request::{OmittedValues, UpdateRequest};
 pub use values::*;
 pub use wire::ParseError;
 
-use crate::ring::{NodeId, NodeNumber};
+use crate::ring::NodeNumber;
 use crate::topology::Member;
-use crate::version::{Hlc, Incarnation};
-
-/// A node's watermark: all its versions of this incarnation below `lowest_uncommitted` are committed. Also its sync
-/// state.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Watermark {
-    /// The node's current incarnation.
-    pub incarnation: Incarnation,
-    /// The time of its lowest uncommitted version, or its clock if it has none. Never moves back within an incarnation.
-    pub lowest_uncommitted: Hlc,
-    /// How far the node has caught up.
-    pub sync_state: SyncState,
-}
-
-/// How far a node has caught up on its slots since it started with an empty memory. While it is syncing a slot, its
-/// replies for that slot do not count toward a quorum.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SyncState {
-    /// It has caught up on no slot yet: in this incarnation it has acknowledged no write, answered no read and
-    /// confirmed no revert.
-    Empty,
-    /// It has caught up on some slots, but not on all.
-    Syncing,
-    /// It has caught up on all slots.
-    InSync,
-}
-
-impl SyncState {
-    /// The word for it on the wire.
-    fn word(self) -> &'static str {
-        match self {
-            Self::Empty => "blank",
-            Self::Syncing => "syncing",
-            Self::InSync => "caught-up",
-        }
-    }
-
-    fn parse(word: &[u8]) -> Option<Self> {
-        [Self::Empty, Self::Syncing, Self::InSync].into_iter().find(|state| state.word().as_bytes() == word)
-    }
-}
-
-/// The node that a communicator belongs to. The links' tasks call these methods, so none of them may block.
-pub trait LocalNode: Send + Sync + 'static {
-    /// The first message that this node sends on a connection.
-    fn hello(&self) -> Hello;
-
-    /// Handles the [`Hello`] of a node that has connected to this one. Returns that node's index and the reply.
-    ///
-    /// # Errors
-    ///
-    /// If the nodes must not communicate. Nothing has changed then.
-    fn handshake(&self, theirs: &Hello) -> Result<(NodeNumber, HelloReply), HandshakeError>;
-
-    /// Handles the reply to this node's [`Hello`] from the address of `peer`. Called before the link is up, so that
-    /// this node knows the flush markers, the incarnations and the clock before any data passes.
-    ///
-    /// # Errors
-    ///
-    /// If this node must not communicate with the node that replied, for example because that node is not `peer`.
-    fn finish_handshake(&self, peer: NodeNumber, hello_reply: &HelloReply) -> Result<(), HandshakeError>;
-
-    /// The timeout that outranks [`LinkOptions::request_timeout`], if the node has one that can be set.
-    fn request_timeout(&self) -> Option<Duration> {
-        None
-    }
-
-    /// While the secret is being changed, the next one. Peers that have switched already prove that they know it.
-    fn next_secret(&self) -> Option<Vec<u8>> {
-        None
-    }
-
-    /// This node's watermark. A link sends it before the requests.
-    fn watermark(&self) -> Watermark;
-
-    /// What the replies to requests that were carried out just now have to wait for, if anything.
-    fn reply_hold(&self) -> Option<ReplyHold> {
-        None
-    }
-
-    /// Carries out one request of `from` and appends exactly one reply to `out`.
-    fn handle(&self, from: NodeNumber, request: PeerRequest<'_>, out: &mut Vec<u8>);
-
-    /// Takes back a message of which `peer` may have missed requests, if the sender asked for that with
-    /// [`PeerMessage::return_unacked`] and no longer waits for the response. Called once per message.
-    fn message_unacked(&self, peer: NodeNumber, response: PeerResponse);
-
-    /// The link to `peer` came up or went down. Called once per change, in order.
-    fn link_changed(&self, peer: NodeNumber, state: LinkState);
-
-    /// Reports how far the wall clock of `peer` is ahead of this node's. Called when the link comes up and about once a
-    /// second after that.
-    fn clock_measured(&self, peer: NodeNumber, offset_ms: i64);
-
-    /// The name of `peer`, for the log.
-    fn name_of(&self, peer: NodeNumber) -> NodeId;
-}
-
-/// A node's users, as far as handshakes deal with them: the reply carries their changes to the node that has dialled.
-pub trait UserDirectory: std::fmt::Debug + Send + Sync + 'static {
-    /// All changes that this node knows; empty if there are none.
-    fn changes(&self) -> Vec<u8>;
-
-    /// Takes over those of another node's changes that are newer than its own.
-    ///
-    /// # Errors
-    ///
-    /// Why they cannot be read. Nothing has changed then.
-    fn merge(&self, changes: &[u8]) -> Result<(), String>;
-}
+use crate::version::Incarnation;
 
 /// How this node talks to its peers.
 pub trait NodeCommunicator: Send + Sync + 'static {
@@ -299,15 +193,6 @@ pub trait NodeCommunicator: Send + Sync + 'static {
     fn status(&self, to: NodeNumber) -> Option<LinkStatus>;
 }
 
-/// Whether a peer can be talked to.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LinkState {
-    /// Not connected, before the handshake, or not replying.
-    Down,
-    /// The handshake is done, and the peer replies in time.
-    Up,
-}
-
 /// What is known of a link.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LinkStatus {
@@ -330,6 +215,3 @@ pub struct LinkStatus {
     /// How far the peer's wall clock is ahead of this node's by the latest measurements, in milliseconds.
     pub clock_offset_ms: i64,
 }
-
-/// Waits until replies may be sent, because what they rest on is on disk. If it returns false, they never may.
-pub type ReplyHold = Pin<Box<dyn Future<Output = bool> + Send>>;

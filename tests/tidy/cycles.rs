@@ -6,8 +6,8 @@ use super::{assert_none, root, sources};
 
 const CYCLE_FILES_MAX: usize = 4;
 
-/// The layers with longer cycles: many of their files add methods to the one type that holds their state.
-const EXEMPT: [&str; 3] = ["store", "replica", "coordinator"];
+/// The one layer with a longer cycle: its files are the parts of one data structure, under the same locks.
+const EXEMPT: &str = "store";
 
 /// A module or an item, by its segments below the crate's root.
 type ItemPath = Vec<String>;
@@ -26,9 +26,9 @@ struct Imports {
 impl Imports {
     /// Notes the `use` declarations of a file, and the paths that its code spells out.
     fn add(&mut self, module: &ItemPath, text: &str) {
-        let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        let text = text.split("mod tests {").next().unwrap();
         let code = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n");
-        let (mut imports, mut rest) = (Vec::new(), String::new());
+        let (mut imports, mut exports, mut rest) = (Vec::new(), Vec::new(), String::new());
         // The names with which a path may begin.
         let mut imported = BTreeSet::from(["crate", "super"].map(String::from));
         for statement in code.split(';') {
@@ -41,13 +41,22 @@ impl Imports {
             let Some((_, tree, is_export)) = declaration else { continue };
             for target in expand(tree).iter().map(|path| absolute(module, path)) {
                 self.aliases.insert(module.iter().chain(target.last()).cloned().collect(), target.clone());
-                if !is_export {
+                if is_export {
+                    exports.push(target);
+                } else {
                     imported.extend(target.last().cloned());
                     imports.push(target);
                 }
             }
         }
         let words = rest.split(|sign: char| !sign.is_alphanumeric() && !"_:".contains(sign));
+        // A type that is re-exported counts if the code uses it, too.
+        let types: BTreeSet<_> = words
+            .clone()
+            .filter_map(|word| word.split(':').next())
+            .filter(|name| name.starts_with(char::is_uppercase))
+            .collect();
+        imports.extend(exports.into_iter().filter(|target| target.last().is_some_and(|name| types.contains(&**name))));
         let paths = words.filter(|word| word.split_once("::").is_some_and(|(first, _)| imported.contains(first)));
         imports.extend(paths.map(|path| absolute(module, path)));
         self.by_module.insert(module.clone(), imports);
@@ -124,7 +133,7 @@ fn import_cycles_are_short() {
         let path = source.path.strip_prefix(root().join("src")).unwrap().with_extension("");
         let module: ItemPath =
             path.iter().filter(|name| *name != "mod").map(|name| name.display().to_string()).collect();
-        if !module.iter().any(|name| name.contains("test") || name == "suite") && !EXEMPT.contains(&&*source.layer()) {
+        if !module.iter().any(|name| name.contains("test") || name == "suite") && source.layer() != EXEMPT {
             imports.add(&module, &source.text);
         }
     }
