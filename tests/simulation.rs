@@ -90,13 +90,14 @@ fn replay(seed: u64) {
 #[test]
 fn seeds_that_have_found_bugs_pass() {
     let members = &["members that come and go", "members with"];
-    let seeds: [(&[&str], u64); 7] = [
+    let seeds: [(&[&str], u64); 8] = [
         (&["transactions"], 185),
         (members, 91),
         (members, 266),
         (&[], 1187),
         (&[], 1354),
         (&[], 2224),
+        (&["members"], 107),
         (&["disks and transfers"], 160),
     ];
     for (themes, seed) in seeds {

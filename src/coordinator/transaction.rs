@@ -28,8 +28,8 @@ const KEYS_PER_TIMEOUT_MS: usize = 25;
 #[derive(Debug)]
 pub(super) struct TransactionKeys {
     pub(super) keys: SmallVec<[Bytes; 4]>,
-    /// The nodes that keep any of them.
-    pub(super) replicas: SmallVec<[NodeNumber; 5]>,
+    /// The nodes that note them: those that keep any, or all if it settles others.
+    pub(super) participants: SmallVec<[NodeNumber; 5]>,
     /// Whether it settles other transactions of these keys, which their proposers have left.
     pub(super) settles: bool,
     /// The ballot of all keys, drawn when the first of them is prepared.
@@ -135,11 +135,11 @@ impl ConsistentHashingKvStore {
         groups.into_values().collect()
     }
 
-    /// Tells a transaction's replicas that all or none of its writes are certain to stay, and whether it has settled
+    /// Tells a transaction's participants that all or none of its writes are certain to stay, and whether it has settled
     /// others.
-    pub(super) fn resolve_transaction(&self, replicas: &[NodeNumber], ballot: Version, has_settled: bool) {
+    pub(super) fn resolve_transaction(&self, participants: &[NodeNumber], ballot: Version, has_settled: bool) {
         self.replica.store.resolve_transaction(ballot, has_settled);
-        for &node in replicas.iter().filter(|&&node| node != self.replica.number) {
+        for &node in participants.iter().filter(|&&node| node != self.replica.number) {
             let mut message = PeerMessage::new();
             message.push(&PeerRequest::Transaction(TransactionRequest::Resolve { ballot, has_settled }));
             // If it does not arrive, the replica has the transaction settled.

@@ -41,7 +41,7 @@ pub(super) fn begin_transaction(
     let request = PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles, keys });
     // Also if this node keeps none of the keys: it may have the intent that is to be settled from a catch-up.
     replica.store.begin_transaction(ballot, transaction.keys.iter().cloned(), settles, now);
-    for &node in &transaction.replicas {
+    for &node in &transaction.participants {
         if node != replica.number && plan.peer(node).incarnation.is_some() {
             builder.push(node, &request, ReplyTarget { operation, kind: RequestKind::Preliminary });
         }

@@ -307,13 +307,6 @@ impl Proposal {
         if let Some(above) = above {
             // If that version is too far ahead, the next ballot is below it, and time runs out.
             let _ = store.replica.clock.observe(above.hlc(), store.replica.wall.now());
-            if self.settles {
-                // All its replicas settle a transaction, and the one that has won needs up to three more rounds.
-                self.next_pause = self.next_pause.max(6 * self.began.elapsed());
-                if self.next_pause > request_timeout {
-                    return self.refuse(&QuorumError::Reverted { acks: 0, needed, reason: Some(CONTENDED.to_owned()) });
-                }
-            }
             self.pause = jittered(self.next_pause, above, store.replica.number);
             self.next_pause = (self.next_pause * 2).min(request_timeout / PAUSE_DIVISOR_MIN);
         }

@@ -46,9 +46,14 @@ impl Proposal {
             let id = Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation());
             self.add_key(commit_record::key(id, neighbour.slot));
         }
+        // A node that keeps none of the keys may have an intent all the same: as its proposer, or from a catch-up.
+        let participants = match self.settles {
+            true => replica.topology.numbers().collect(),
+            false => store.replicas_of(self.keys.iter().map(|key| key.slot)),
+        };
         self.transaction = Some(Arc::new(TransactionKeys {
             keys: self.keys.iter().map(|key| key.name.clone()).collect(),
-            replicas: store.replicas_of(self.keys.iter().map(|key| key.slot)),
+            participants,
             settles: self.settles,
             ballot: OnceLock::new(),
         }));
@@ -177,7 +182,7 @@ impl Proposal {
             true => store.replica.forwarded.refresh(keys.keys.to_vec()),
             false => {
                 let is_written = self.keys.iter().all(|key| matches!(key.state, KeyState::Done));
-                store.resolve_transaction(&keys.replicas, ballot, self.settles && is_written);
+                store.resolve_transaction(&keys.participants, ballot, self.settles && is_written);
             }
         }
     }
