@@ -90,7 +90,7 @@ fn replay(seed: u64) {
 #[test]
 fn seeds_that_have_found_bugs_pass() {
     let members = &["members that come and go", "members with"];
-    let seeds: [(&[&str], u64); 8] = [
+    let seeds: [(&[&str], u64); 10] = [
         (&["transactions"], 185),
         (members, 91),
         (members, 266),
@@ -98,6 +98,8 @@ fn seeds_that_have_found_bugs_pass() {
         (&[], 1354),
         (&[], 2224),
         (&["members"], 107),
+        (&["disks and transfers"], 172),
+        (&["disks and transfers"], 199),
         (&["disks and transfers"], 160),
     ];
     for (themes, seed) in seeds {

@@ -178,7 +178,7 @@ impl Fetcher {
         let Some(PeerReply::Intents(intents)) = replies.pop() else { return false };
         let now = self.replica.wall.now();
         for Intent { ballot, settles, keys } in intents {
-            self.replica.store.begin_transaction(ballot, keys.into_iter(), settles, now);
+            self.replica.store.restore_transaction(ballot, keys.into_iter(), settles, now);
         }
         true
     }

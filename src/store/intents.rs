@@ -12,6 +12,9 @@
 //!   the intent.
 //! * it gives no other node a record that the transaction has written, since a copy would spread one key alone.
 //!
+//! A transaction that meets another one's intent gets no promise from that replica for any key. So its own intent need not be
+//! in anybody's way there, and clients that try again and again do not keep the other one from being settled.
+//!
 //! A node that catches up gets such records all the same, and the intents with them: it counts only when it has both.
 //!
 //! The proposer resolves the intent once all or none of the writes are certain to stay. If it does not, because it is
@@ -61,6 +64,8 @@ struct Intent {
     /// Whether the transaction settles others.
     settles: bool,
     begun_at: UnixMs,
+    /// The transaction that was in its way when it began. Then it gets no promise here, and is in nobody's way.
+    refused_for: Option<Version>,
     /// Whether it covers the intents that it has met. Each of its keys asks, and an answer takes a look at all of theirs.
     covered: RefCell<FnvHashMap<Version, bool>>,
     /// The sets of intents in its way whose keys were returned to be settled, which for the same reason happens once.
@@ -88,9 +93,9 @@ impl IntentLists {
     fn blocking(&self, hash: u64, ballot: Version) -> impl Iterator<Item = (Version, &Intent)> {
         let own = self.by_ballot.get(&ballot);
         let others = self.by_key.get(&hash).into_iter().flatten().filter(move |&&other| other != ballot);
-        others
-            .filter_map(|other| Some((*other, self.by_ballot.get(other)?)))
-            .filter(move |(other, intent)| !own.is_some_and(|own| own.covers_cached(*other, intent)))
+        others.filter_map(|other| Some((*other, self.by_ballot.get(other)?))).filter(move |(other, intent)| {
+            intent.refused_for.is_none() && !own.is_some_and(|own| own.covers_cached(*other, intent))
+        })
     }
 
     /// Whether a transaction is abandoned, and so are all that have begun to settle it. A further one would only
@@ -137,7 +142,9 @@ impl Intents {
         if !self.may_exist() || is_on(Mutation::IntentIsIgnored) {
             return None;
         }
-        self.lists.lock().blocking(hash, ballot).map(|(other, _)| other).max()
+        let lists = self.lists.lock();
+        let refused_for = lists.by_ballot.get(&ballot).and_then(|own| own.refused_for);
+        lists.blocking(hash, ballot).map(|(other, _)| other).max().or(refused_for)
     }
 
     /// Whether a transaction that may not be decided has written this version of a key.
@@ -152,10 +159,30 @@ impl Intents {
 impl LocalKvStore {
     /// Notes the keys of a transaction, before anything is promised to it.
     pub fn begin_transaction(&self, ballot: Version, keys: impl Iterator<Item = Bytes>, settles: bool, now: UnixMs) {
+        self.add_intent((ballot, settles), keys, !settles, now);
+    }
+
+    /// Notes a transaction from the disk or from another replica, which may have promises already.
+    pub fn restore_transaction(&self, ballot: Version, keys: impl Iterator<Item = Bytes>, settles: bool, now: UnixMs) {
+        self.add_intent((ballot, settles), keys, false, now);
+    }
+
+    fn add_intent(
+        &self,
+        (ballot, settles): (Version, bool),
+        keys: impl Iterator<Item = Bytes>,
+        may_refuse: bool,
+        now: UnixMs,
+    ) {
         let mut keys: Vec<(u64, Bytes)> = keys.map(|key| (self.hashed(&key).hash, key)).collect();
         keys.sort_unstable();
         self.transaction_slots.note(keys.iter().map(|(_, key)| Slot::of_key(key)), now);
         self.intents.change(|lists| {
+            let refused_for = match lists.by_ballot.get(&ballot) {
+                _ if !may_refuse => None,
+                Some(known) => known.refused_for,
+                None => keys.iter().find_map(|(hash, _)| Some(lists.blocking(*hash, ballot).next()?.0)),
+            };
             for (hash, _) in &keys {
                 let ballots = lists.by_key.entry(*hash).or_default();
                 if !ballots.contains(&ballot) {
@@ -171,7 +198,14 @@ impl LocalKvStore {
             }
             lists.by_ballot.insert(
                 ballot,
-                Intent { keys, settles, begun_at: now, covered: RefCell::default(), reported: RefCell::default() },
+                Intent {
+                    keys,
+                    settles,
+                    begun_at: now,
+                    refused_for,
+                    covered: RefCell::default(),
+                    reported: RefCell::default(),
+                },
             );
         });
     }

@@ -49,7 +49,7 @@ impl<'a> Replay<'a> {
             }
             Entry::Intent { ballot, settles, keys } => {
                 self.newest = self.newest.max(ballot);
-                store.begin_transaction(ballot, keys.into_iter().map(Bytes::copy_from_slice), settles, now);
+                store.restore_transaction(ballot, keys.into_iter().map(Bytes::copy_from_slice), settles, now);
             }
             Entry::Resolved { ballot, has_settled } => store.resolve_transaction(ballot, has_settled),
             Entry::Discarded { slot, up_to } => drop(store.discard(slot, up_to, now)),

@@ -127,3 +127,19 @@ fn a_transaction_is_left_to_the_one_that_is_settling_it() {
     begin(&store, v(20), &KEYS, true);
     assert_eq!((to_settle(10), to_settle(20)), (0, 2));
 }
+
+#[test]
+fn a_transaction_that_meets_an_intent_gets_no_promise_and_keeps_nobody_from_settling() {
+    let store = store();
+    begin(&store, v(10), &KEYS, false);
+    begin(&store, v(20), &[b"b", b"c"], false);
+    assert!(!is_promised(&store, b"c", v(20)));
+    begin(&store, v(30), &KEYS, true);
+    assert!(are_promised(&store, v(30)));
+    store.resolve_transaction(v(30), true);
+    begin(&store, v(20), &[b"b", b"c"], false);
+    assert!(!is_promised(&store, b"c", v(20)), "others may have passed its intent meanwhile");
+
+    store.restore_transaction(v(20), ["b", "c"].map(bytes::Bytes::from).into_iter(), false, NOW);
+    assert!(!is_promised(&store, b"c", v(40)), "an earlier process may have promised it");
+}
