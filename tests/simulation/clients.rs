@@ -1,6 +1,7 @@
 //! Simulated clients, which send requests to random nodes, at random times or when a fault has just happened.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::simulation::Simulation;
@@ -91,8 +92,9 @@ impl SimClient {
         let reply = tokio::time::timeout(timeout, simulation.cluster.update(node, &command)).await;
         let reply = reply.unwrap_or(ClientReply::Died);
         simulation.history.log(format!("client {} gets of {node}: {reply:?}", self.number));
-        let is_whole = !matches!(&reply, ClientReply::Value(Some(total)) if total != ":0");
-        assert!(is_whole, "transactions took effect in part: {command}: {reply:?}");
+        if matches!(&reply, ClientReply::Value(Some(total)) if total != ":0") {
+            simulation.wrong_total.get_or_init(|| format!("{command}: {reply:?}"));
+        }
     }
 
     async fn watch_and_add(&self, node: usize, amounts: &[(&str, i64)]) {
@@ -208,6 +210,9 @@ impl SimClient {
                 true => simulation.cluster.flush_database(node, 0).await,
                 false => simulation.cluster.flush(node).await,
             };
+            if !flushed.is_done() && !matches!(flushed, ClientReply::NotWritten(_)) {
+                simulation.has_undecided_flush.store(true, Ordering::Relaxed);
+            }
             vec![flushed; count]
         };
         simulation.history.record_all((self.number, node), actions, ask).await;

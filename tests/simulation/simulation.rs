@@ -1,7 +1,7 @@
 //! The simulation of one seed: a cluster, its clients and faults, and checks of what was promised.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::collections::{self, Collections};
@@ -38,6 +38,10 @@ pub(crate) struct Simulation {
     pub(crate) has_watchers: bool,
     /// Whether another database has keys, so that clients use FLUSHDB in place of FLUSHALL.
     pub(crate) has_two_databases: bool,
+    /// The first total of the accounts that was not 0.
+    pub(crate) wrong_total: OnceLock<String>,
+    /// Whether a flush has had no result. It may drop some accounts and leave others.
+    pub(crate) has_undecided_flush: AtomicBool,
     /// In every other seed of the themes of transactions, clients work on collections, too.
     pub(crate) collections: Option<Collections>,
     /// Wakes the clients when a fault has happened or is about to.
@@ -72,6 +76,8 @@ impl Simulation {
             has_watchers: seed % 7 > 3,
             client_wakeup: Notify::new(),
             are_clocks_wrong: AtomicBool::default(),
+            wrong_total: OnceLock::new(),
+            has_undecided_flush: AtomicBool::default(),
         });
         if let Some(collections) = &simulation.collections {
             collections.fill(&simulation).await;
@@ -81,6 +87,9 @@ impl Simulation {
             assert!(simulation.cluster.batch(0, writes).await.iter().all(ClientReply::is_done));
         }
         simulation.run_under_faults(&mut rng).await;
+        if let Some(total) = simulation.wrong_total.get().filter(|_| simulation.keeps_total()) {
+            return Err(format!("transactions took effect in part:\n{total}"));
+        }
         simulation.heal().await;
         simulation.check_writes().await?;
         simulation.check_convergence().await?;
@@ -185,11 +194,15 @@ impl Simulation {
             [format!("{TRANSFER} {} {} 1", accounts[0], accounts[1]), format!("{TOTAL} {}", accounts.join(" "))];
         for command in commands {
             let reply = self.cluster.update(node, &command).await;
-            if reply != ClientReply::value(":0") {
+            if reply != ClientReply::value(":0") && (self.keeps_total() || !matches!(reply, ClientReply::Value(_))) {
                 return Err(format!("a transaction fails although all is well:\nnode {node}: {command}: {reply:?}"));
             }
         }
         Ok(())
+    }
+
+    fn keeps_total(&self) -> bool {
+        !self.has_undecided_flush.load(Ordering::Relaxed)
     }
 
     /// Waits until all replicas are equal, if anti-entropy is on.
