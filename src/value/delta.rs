@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::affix::{common_prefix, common_suffix};
 use super::flat::{self, Flat};
+use super::tree::PREFETCHED_MAX;
 use super::wire::{self, Reader, TREE, ensure};
 use super::{DecodeError, Kind, Tree, TreeValue, Value, ValueRef};
 
@@ -104,7 +105,7 @@ fn diff_tree(base: &Tree, new: &Tree, max_bytes: usize, out: &mut Vec<u8>) -> Op
     for splice in splices {
         wire::put_number(out, splice.inserted.start);
         wire::put_number(out, splice.removed.len());
-        wire::put_entries(out, new.range(splice.inserted));
+        wire::put_entries(out, splice.entries(new));
     }
     Some(())
 }
@@ -112,7 +113,11 @@ fn diff_tree(base: &Tree, new: &Tree, max_bytes: usize, out: &mut Vec<u8>) -> Op
 fn apply_tree(tree: &mut Tree, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
     ensure((reader.number()?, reader.number()?) == (tree.len(), tree.byte_len()), OTHER_BASE)?;
     let result = (reader.number()?, reader.number()?);
-    for _ in 0..reader.number()? {
+    let count = reader.number()?;
+    for done in 0..count {
+        if done.is_multiple_of(PREFETCHED_MAX) && count - done > 1 {
+            tree.prefetch_at(next_positions(*reader).take(PREFETCHED_MAX.min(count - done)));
+        }
         let (start, removed, inserted) = (reader.number()?, reader.number()?, reader.number()?);
         ensure(start.saturating_add(removed) <= tree.len(), "a splice is beyond the end of the collection")?;
         for index in 0..inserted {
@@ -125,4 +130,16 @@ fn apply_tree(tree: &mut Tree, reader: &mut Reader<'_>) -> Result<(), DecodeErro
         tree.remove_range(start + inserted..start + removed);
     }
     ensure(result == (tree.len(), tree.byte_len()), OTHER_RESULT)
+}
+
+/// Where the splices that follow begin, before any of them is applied.
+fn next_positions(mut reader: Reader<'_>) -> impl Iterator<Item = usize> {
+    let mut shift = 0_usize;
+    std::iter::from_fn(move || {
+        let (start, removed, inserted) = (reader.number().ok()?, reader.number().ok()?, reader.number().ok()?);
+        (0..inserted).try_for_each(|_| reader.bytes().and_then(|_| reader.bytes()).map(drop)).ok()?;
+        let position = start.wrapping_sub(shift);
+        shift = shift.wrapping_add(inserted).wrapping_sub(removed);
+        Some(position)
+    })
 }

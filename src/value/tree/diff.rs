@@ -6,21 +6,31 @@ use std::ptr;
 
 use smallvec::SmallVec;
 
+use super::leaf::{CommonEnds, Entries};
 use super::node::{Node, Subtree};
-use super::{Entry, Tree};
+use super::{Entry, Iter, Tree};
 
 /// How far ahead an element of a list is sought before it counts as removed.
 const LOOKAHEAD: usize = 32;
 
 /// The entries at the positions `removed` of the base give way to those at the positions `inserted` of the new tree.
-pub(in crate::value) struct Splice {
+pub(in crate::value) struct Splice<'a> {
     pub removed: Range<usize>,
     pub inserted: Range<usize>,
+    /// The entries of the new tree from the first inserted one on, if its leaf is known.
+    front: Option<Entries<'a>>,
+}
+
+impl<'a> Splice<'a> {
+    /// The inserted entries of the `new` tree.
+    pub(in crate::value) fn entries(self, new: &'a Tree) -> Iter<'a> {
+        Iter::new(new, self.inserted, self.front)
+    }
 }
 
 impl Tree {
     /// The splices from `base` to this tree in ascending order, or `None` if they insert more than about `max_bytes`.
-    pub(in crate::value) fn splices_from(&self, base: &Self, max_bytes: usize) -> Option<Vec<Splice>> {
+    pub(in crate::value) fn splices_from<'a>(&'a self, base: &'a Self, max_bytes: usize) -> Option<Vec<Splice<'a>>> {
         let mut diff = Diff { base, new: self, base_at: 0, new_at: 0, bytes_left: max_bytes, splices: Vec::new() };
         match (&base.root, &self.root) {
             (Some(old), Some(new)) if base.origin == self.origin => diff.pair(old, new)?,
@@ -37,26 +47,28 @@ struct Diff<'a> {
     base_at: usize,
     new_at: usize,
     bytes_left: usize,
-    splices: Vec<Splice>,
+    splices: Vec<Splice<'a>>,
 }
 
-impl Diff<'_> {
+impl<'a> Diff<'a> {
     /// Walks over two nodes. As long as one is a copy of the other with some children replaced, as after most writes,
     /// these are found by their places.
-    fn pair(&mut self, base: &Subtree, new: &Subtree) -> Option<()> {
+    fn pair(&mut self, base: &'a Subtree, new: &'a Subtree) -> Option<()> {
         match (&base.node, &new.node) {
             _ if base.address() == new.address() => self.keep(base.len),
             (Node::Leaf(old_leaf), Node::Leaf(new_leaf)) => {
-                let (first, last) = old_leaf.common_ends(new_leaf);
+                let CommonEnds { first, last, rests: (old_rest, new_rest) } = old_leaf.common_ends(new_leaf);
                 self.keep(first);
-                match (base.len - first - last, new.len - first - last) {
-                    (removed, 0) => self.splice(removed, 0, 0)?,
-                    (0, inserted) => self.splice(0, inserted, new.byte_len - base.byte_len)?,
-                    (removed, inserted) => self.entries(removed, inserted)?,
-                }
+                let (removed, inserted) = (base.len - first - last, new.len - first - last);
+                let old = Iter::new(self.base, self.base_at..self.base_at + removed, Some(old_rest));
+                self.merge(old, Iter::new(self.new, self.new_at..self.new_at + inserted, Some(new_rest)))?;
                 self.keep(last);
             }
             (Node::Inner(base), Node::Inner(new)) if are_aligned(base, new) => {
+                for (base, new) in base.iter().zip(new.iter()).filter(|(base, new)| base.address() != new.address()) {
+                    base.prefetch();
+                    new.prefetch();
+                }
                 base.iter().zip(new.iter()).try_for_each(|(base, new)| self.pair(base, new))?;
             }
             _ => self.unshared_nodes(&[base], &[new])?,
@@ -65,7 +77,7 @@ impl Diff<'_> {
     }
 
     /// Walks over two runs of nodes, each of one height, and skips the nodes that are in both.
-    fn nodes(&mut self, base: &[&Subtree], new: &[&Subtree]) -> Option<()> {
+    fn nodes(&mut self, base: &[&'a Subtree], new: &[&'a Subtree]) -> Option<()> {
         let mut addresses: SmallVec<[(*const u8, usize); 32]> =
             new.iter().map(|node| node.address()).zip(0..).collect();
         addresses.sort_unstable();
@@ -82,14 +94,14 @@ impl Diff<'_> {
     }
 
     /// Walks over the nodes between two shared ones.
-    fn gap(&mut self, base: &[&Subtree], new: &[&Subtree]) -> Option<()> {
+    fn gap(&mut self, base: &[&'a Subtree], new: &[&'a Subtree]) -> Option<()> {
         match (base, new) {
             ([base], [new]) => self.pair(base, new),
             _ => self.unshared_nodes(base, new),
         }
     }
 
-    fn unshared_nodes(&mut self, base: &[&Subtree], new: &[&Subtree]) -> Option<()> {
+    fn unshared_nodes(&mut self, base: &[&'a Subtree], new: &[&'a Subtree]) -> Option<()> {
         let len = |nodes: &[&Subtree]| nodes.iter().map(|node| node.len).sum();
         let (Some(first_base), Some(first_new)) = (base.first(), new.first()) else {
             return self.splice(len(base), len(new), new.iter().map(|node| node.byte_len).sum());
@@ -102,33 +114,38 @@ impl Diff<'_> {
         }
     }
 
-    /// Walks over the entries of leaves that are not shared, merging them by key.
+    /// Walks over the entries of leaves that are not shared.
     fn entries(&mut self, base_len: usize, new_len: usize) -> Option<()> {
-        let base = self.base.range(self.base_at..self.base_at + base_len);
-        let new = self.new.range(self.new_at..self.new_at + new_len);
-        let suffix = base.clone().rev().zip(new.clone().rev()).take_while(|&(old, new)| is_same(old, new)).count();
-        let (mut base, mut new) = (base.take(base_len - suffix).peekable(), new.take(new_len - suffix).peekable());
-        while let Some(&entry) = new.peek() {
-            let order = match base.peek() {
-                None => Ordering::Greater,
-                Some(&old) if is_same(old, entry) => Ordering::Equal,
-                // Lists have no keys to merge by.
-                Some(&old) if old.0.is_empty() && new.clone().take(LOOKAHEAD).any(|later| is_same(old, later)) => {
-                    Ordering::Greater
-                }
-                Some(&old) => old.0.cmp(entry.0).then(Ordering::Less),
-            };
-            match order {
-                Ordering::Less => self.splice(1, 0, 0)?,
-                Ordering::Equal => self.keep(1),
-                Ordering::Greater => self.splice(0, 1, entry.0.len() + entry.1.len())?,
-            }
-            base.next_if(|_| order.is_le());
-            new.next_if(|_| order.is_ge());
-        }
-        self.splice(base.len(), 0, 0)?;
+        let range = |tree: &'a Tree, start: usize, len: usize| tree.range(start..start + len);
+        let (base, new) = (range(self.base, self.base_at, base_len), range(self.new, self.new_at, new_len));
+        let suffix = match base.clone().next() {
+            Some(([], _)) => base.rev().zip(new.rev()).take_while(|&(old, new)| is_same(old, new)).count(),
+            _ => 0,
+        };
+        self.merge(range(self.base, self.base_at, base_len - suffix), range(self.new, self.new_at, new_len - suffix))?;
         self.keep(suffix);
         Some(())
+    }
+
+    /// Walks over the next entries of both trees, merging them by key.
+    fn merge(&mut self, mut base: Iter<'a>, mut new: Iter<'a>) -> Option<()> {
+        let mut old = base.next();
+        while let (front, Some(entry)) = (new.front(), new.next()) {
+            while old.is_some_and(|old| is_removed(old, entry, &new)) {
+                self.splice(1, 0, 0)?;
+                old = base.next();
+            }
+            if old.is_some_and(|old| is_same(old, entry)) {
+                self.keep(1);
+                old = base.next();
+                continue;
+            }
+            self.splice(0, 1, entry.0.len() + entry.1.len())?;
+            if let Some(splice) = self.splices.last_mut().filter(|splice| splice.inserted.len() == 1) {
+                splice.front = front;
+            }
+        }
+        self.splice(usize::from(old.is_some()) + base.len(), 0, 0)
     }
 
     fn keep(&mut self, count: usize) {
@@ -145,16 +162,27 @@ impl Diff<'_> {
                 (last.removed.end, last.inserted.end) = (removed.end, inserted.end);
             }
             _ if removed.is_empty() && inserted.is_empty() => {}
-            _ => self.splices.push(Splice { removed, inserted }),
+            _ => self.splices.push(Splice { removed, inserted, front: None }),
         }
         Some(())
     }
 }
 
-/// Whether of any two neighbours at least one is shared in the same place, so that no entry has moved to another child.
+/// Whether no entry has moved to another child: of any two neighbours one is shared in the same place, or the same key
+/// divides them.
 fn are_aligned(base: &[Subtree], new: &[Subtree]) -> bool {
     let is_shared = |index: usize| base[index].address() == new[index].address();
-    base.len() == new.len() && (1..base.len()).all(|index| is_shared(index - 1) || is_shared(index))
+    let begins_alike =
+        |index: usize| base[index].prefix == new[index].prefix && base[index - 1].prefix < base[index].prefix;
+    base.len() == new.len()
+        && (1..base.len()).all(|index| is_shared(index - 1) || is_shared(index) || begins_alike(index))
+}
+
+/// Whether an entry of the base is gone, if the new tree goes on with `entry` and the `later` ones.
+fn is_removed(old: Entry<'_>, entry: Entry<'_>, later: &Iter<'_>) -> bool {
+    // Lists have no keys to merge by.
+    let comes_later = || old.0.is_empty() && later.clone().take(LOOKAHEAD).any(|later| is_same(old, later));
+    !is_same(old, entry) && old.0 <= entry.0 && !comes_later()
 }
 
 fn children<'a>(nodes: &[&'a Subtree]) -> SmallVec<[&'a Subtree; 32]> {

@@ -15,8 +15,14 @@ pub struct Iter<'a> {
 }
 
 impl<'a> Iter<'a> {
-    pub(super) fn new(tree: &'a Tree, positions: Range<usize>) -> Self {
-        Self { tree, positions, front: None, back: Vec::new() }
+    /// `front` begins with the first of the entries, if its leaf is known.
+    pub(super) fn new(tree: &'a Tree, positions: Range<usize>, front: Option<leaf::Entries<'a>>) -> Self {
+        Self { tree, positions, front, back: Vec::new() }
+    }
+
+    /// The rest of the current leaf. It is empty if the next entry is the first of another one.
+    pub(super) fn front(&self) -> Option<leaf::Entries<'a>> {
+        self.front.clone()
     }
 }
 

@@ -128,6 +128,18 @@ impl Leaf {
         self.len() < MAX_ENTRIES && self.used + packed_len(entry) <= CAPACITY
     }
 
+    /// Replaces a short entry by one with the same lengths. False, and nothing has changed, if they are not such.
+    pub(super) fn overwrite(&mut self, index: usize, entry @ (key, value): Entry<'_>) -> bool {
+        let at = self.seek(index).offset;
+        let (header, body) = self.packed[at..].split_at_mut(HEADER);
+        let is_alike = short_header(entry).is_some_and(|lengths| lengths == *header);
+        if is_alike {
+            body[..key.len()].copy_from_slice(key);
+            body[key.len()..][..value.len()].copy_from_slice(value);
+        }
+        is_alike
+    }
+
     /// Inserts an entry for which there is room.
     pub(super) fn insert(&mut self, index: usize, entry @ (key, value): Entry<'_>) {
         let (at, size) = (self.seek(index), packed_len(entry));
@@ -183,11 +195,11 @@ impl Leaf {
         self.used <= CAPACITY / 2
     }
 
-    /// How many entries at the beginning, and how many of the others at the end, are certain to be the same in both.
-    pub(super) fn common_ends(&self, other: &Self) -> (usize, usize) {
+    pub(super) fn common_ends<'a>(&'a self, other: &'a Self) -> CommonEnds<'a> {
+        let rests = |at| (Entries { leaf: self, at }, Entries { leaf: other, at });
         // Equal placeholders may stand for different entries.
         if !self.long.is_empty() || !other.long.is_empty() {
-            return (0, 0);
+            return CommonEnds { first: 0, last: 0, rests: rests(Cursor::default()) };
         }
         let (ours, theirs) = (&self.packed[..self.used], &other.packed[..other.used]);
         let (equal_bytes, mut at, mut first) = (common_prefix(ours, theirs), Cursor::default(), 0);
@@ -195,10 +207,10 @@ impl Leaf {
             (at, first) = (self.step(at), first + 1);
         }
         let equal_bytes = common_suffix(&ours[at.offset..], &theirs[at.offset..]);
-        let (mut other_at, mut last) = (at, self.len() - first);
+        let (rests, mut other_at, mut last) = (rests(at), at, self.len() - first);
         loop {
             match (self.used - at.offset).cmp(&(other.used - other_at.offset)) {
-                Ordering::Equal if self.used - at.offset <= equal_bytes => return (first, last),
+                Ordering::Equal if self.used - at.offset <= equal_bytes => return CommonEnds { first, last, rests },
                 Ordering::Less => other_at = other.step(other_at),
                 Ordering::Equal | Ordering::Greater => (at, last) = (self.step(at), last - 1),
             }
@@ -239,7 +251,10 @@ impl Leaf {
     }
 
     fn prefix(&self, at: Cursor) -> u64 {
-        prefix(&self.packed[at.offset + HEADER..][..usize::from(self.packed[at.offset]).min(8)])
+        match self.packed[at.offset..].first_chunk::<{ HEADER + 8 }>() {
+            Some(&[8..=LONG, _, ref first @ ..]) => u64::from_be_bytes(*first),
+            _ => prefix(&self.packed[at.offset + HEADER..][..usize::from(self.packed[at.offset]).min(8)]),
+        }
     }
 
     fn entry(&self, at: Cursor) -> Entry<'_> {
@@ -248,6 +263,15 @@ impl Leaf {
             key_len => self.packed[at.offset + HEADER..self.step(at).offset].split_at(key_len.into()),
         }
     }
+}
+
+/// What is certain to be the same in two leaves.
+pub(super) struct CommonEnds<'a> {
+    /// So many entries at the beginning, and so many of the others at the end.
+    pub(super) first: usize,
+    pub(super) last: usize,
+    /// The entries of each leaf behind the first ones.
+    pub(super) rests: (Entries<'a>, Entries<'a>),
 }
 
 /// The entries of a leaf from some index to its end.

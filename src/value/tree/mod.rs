@@ -10,9 +10,11 @@ mod leaf;
 mod node;
 mod reclaim;
 
-use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fmt, mem};
+
+use smallvec::SmallVec;
 
 pub(super) use self::builder::TreeBuilder;
 pub use self::iter::Iter;
@@ -20,6 +22,9 @@ use self::leaf::Leaf;
 use self::node::{Node, Put, Subtree};
 use self::reclaim::Reclaimer;
 pub use super::wire::Entry;
+
+/// How many paths are loaded at a time. Their nodes fit into the first-level cache.
+pub(super) const PREFETCHED_MAX: usize = 8;
 
 static NEXT_ORIGIN: AtomicU64 = AtomicU64::new(1);
 
@@ -104,6 +109,37 @@ impl Tree {
         leaf.entries_from(index).next()
     }
 
+    /// Begins to load the nodes that hold the entries at `positions`. It goes down level by level for all of them, and
+    /// so waits for memory once for each level and not for each node.
+    pub(super) fn prefetch_at(&self, positions: impl Iterator<Item = usize>) {
+        let Some(root) = &self.root else { return };
+        let mut paths: SmallVec<[_; PREFETCHED_MAX]> =
+            positions.map(|position| (root, position.min(root.len))).collect();
+        for _ in 0..root.height() {
+            let mut last = root.address();
+            for (subtree, position) in &mut paths {
+                let (index, rest) = node::child_at(subtree.children(), subtree.len, *position);
+                (*subtree, *position) = (&subtree.children()[index], rest);
+                if mem::replace(&mut last, subtree.address()) != subtree.address() {
+                    subtree.prefetch();
+                }
+            }
+        }
+    }
+
+    /// As [`Self::prefetch_at`], for the keys that begin with these big-endian numbers.
+    pub(super) fn prefetch_keys<const COUNT: usize>(&self, prefixes: [u64; COUNT]) {
+        let Some(root) = &self.root else { return };
+        let mut paths = [root; COUNT];
+        for _ in 0..root.height() {
+            for (subtree, prefix) in paths.iter_mut().zip(prefixes) {
+                let children = subtree.children();
+                *subtree = &children[children[1..].partition_point(|child| child.prefix <= prefix)];
+                subtree.prefetch();
+            }
+        }
+    }
+
     /// All entries.
     #[must_use]
     pub fn iter(&self) -> Iter<'_> {
@@ -113,7 +149,7 @@ impl Tree {
     /// The entries at those of `positions` that exist.
     #[must_use]
     pub fn range(&self, positions: Range<usize>) -> Iter<'_> {
-        Iter::new(self, positions.start..positions.end.min(self.len()))
+        Iter::new(self, positions.start..positions.end.min(self.len()), None)
     }
 
     /// Sets the value of `key`, and returns whether the key is new.

@@ -35,7 +35,7 @@ pub(super) enum Node {
 #[derive(Clone)]
 pub(super) struct Subtree {
     /// The prefix of the first key.
-    prefix: u64,
+    pub(super) prefix: u64,
     pub(super) len: usize,
     pub(super) byte_len: usize,
     pub(super) encoded_len: usize,
@@ -128,7 +128,7 @@ impl Subtree {
     }
 
     /// Loads all of the node at once. A search would wait for one cache line after the other.
-    fn prefetch(&self) {
+    pub(super) fn prefetch(&self) {
         let bytes = if matches!(self.node, Node::Leaf(_)) { size_of::<Leaf>() } else { size_of::<Children>() };
         (0..bytes).step_by(CACHE_LINE).for_each(|offset| prefetch(self.address().wrapping_add(offset)));
     }
@@ -260,10 +260,16 @@ impl Subtree {
 /// The children of a node, which is copied if it is shared.
 fn unshare(children: &mut Arc<Children>) -> &mut Children {
     if !children.is_unique() {
-        // The copy raises their reference counts, and atomic instructions wait for memory one at a time.
-        children.iter().for_each(|child| prefetch(child.address()));
+        prefetch_counts(children);
     }
     Arc::make_mut(children)
+}
+
+/// Begins to load the reference counts of these nodes: atomic instructions wait for memory one at a time.
+pub(super) fn prefetch_counts(nodes: &[Subtree]) {
+    for node in nodes {
+        prefetch(node.address());
+    }
 }
 
 /// Adds a child, and returns the new right neighbour if the node had to be split. At an end of the tree, the part that
@@ -292,6 +298,9 @@ fn merge_around(children: &mut Children, shrunk: Range<usize>) -> bool {
 
 fn put_in_leaf(leaf: &mut Leaf, index: usize, entry: Entry<'_>, how: Put) -> Option<Subtree> {
     if how == Put::Replace {
+        if leaf.overwrite(index, entry) {
+            return None;
+        }
         leaf.remove(index..index + 1);
     }
     if leaf.has_room_for(entry) {

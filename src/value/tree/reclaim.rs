@@ -6,7 +6,7 @@ use std::{mem, thread};
 
 use triomphe::{Arc, UniqueArc};
 
-use super::node::{Children, Node, Subtree};
+use super::node::{Children, Node, Subtree, prefetch_counts};
 
 /// The inner nodes that a caller frees itself, with their leaves. The paths that a few writes have replaced stay below
 /// it.
@@ -39,6 +39,7 @@ impl Reclaimer {
         let Some(mut children) = Arc::into_unique(children) else { return };
         if self.freed < FREED_BY_CALLER {
             self.freed += 1;
+            prefetch_counts(&children);
             children.drain(..).for_each(|child| self.release(child));
         } else {
             self.deferred.push(children);
