@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::flat::{self, Flat};
+use super::flat::{self, Flat, Span};
 use super::limits::{SORTED_SET_ENTRIES, SORTED_SET_STRING};
 use super::members::{self, BY_MEMBER, Key};
 use super::storage::{Either, Storage, Trees};
@@ -132,38 +132,44 @@ impl<'a> SortedSet<'a> {
 
     /// Sets the score of `member`, which must not be NaN, and returns the score that it had.
     pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
-        debug_assert!(!score.is_nan());
-        let old = self.score(member);
-        if old.map(sortable) == Some(sortable(score)) {
-            return old;
-        }
+        self.update(member, |_| Some(score))
+    }
+
+    /// Gives `member` the score, if any, that `new_score` returns for its present one, and returns that present one. The
+    /// new score must not be NaN.
+    pub fn update(&mut self, member: &[u8], new_score: impl FnOnce(Option<f64>) -> Option<f64>) -> Option<f64> {
+        let changed_score = |old: Option<f64>| {
+            let score = new_score(old).inspect(|score| debug_assert!(!score.is_nan()));
+            score.filter(|&score| old.map(sortable) != Some(sortable(score)))
+        };
         match &mut self.0 {
             Storage::Trees(trees) => {
-                if let Some(old) = old {
-                    trees.get_mut(BY_SCORE).remove(&score_key(member, old));
+                let key = members::key_of(member);
+                let (position, old) = trees.get(BY_MEMBER).search(&key);
+                let old = old.map(unpack);
+                if let Some(score) = changed_score(old) {
+                    let (bytes, by_score) = (score.to_be_bytes(), trees.get_mut(BY_SCORE));
+                    if let Some(old) = old {
+                        by_score.prefetch_keys([old, score].map(sortable));
+                        by_score.remove(&score_key(member, old));
+                    }
+                    by_score.insert(&score_key(member, score), score_value(score));
+                    match old {
+                        Some(_) => trees.get_mut(BY_MEMBER).replace_at(position, &key, pack(&bytes)),
+                        None => trees.get_mut(BY_MEMBER).insert_at(position, &key, pack(&bytes)),
+                    }
                 }
-                put_in_trees(trees, member, score);
+                old
             }
             Storage::Flat(flat) => {
-                if old.is_some() {
-                    flat.remove(&flat.find(member).0);
-                }
-                if member.len() > SORTED_SET_STRING.get() || flat.len() >= SORTED_SET_ENTRIES.get() {
-                    flat.clear_compact();
-                }
-                // A listpack of Redis holds whole scores as integers, which turns -0 into 0.
-                let score = if flat.is_compact() { score + 0.0 } else { score };
-                let rank = flat.iter().take_while(|&(other, packed)| (unpack(packed), other) < (score, member)).count();
-                if !flat.try_put(&flat.span(rank..rank), (member, pack(&score.to_be_bytes()))) {
-                    let mut trees = Trees::new(Kind::SortedSet, 2);
-                    self.iter()
-                        .chain([(member, score)])
-                        .for_each(|(member, score)| put_in_trees(&mut trees, member, score));
+                let (span, old) = flat.find(member);
+                let old = old.map(unpack);
+                if let Some(trees) = changed_score(old).and_then(|score| put_in_flat(flat, span, member, score)) {
                     self.0 = Storage::Trees(trees);
                 }
+                old
             }
         }
-        old
     }
 
     /// Removes `member`, and returns whether it was there.
@@ -192,6 +198,30 @@ impl<'a> SortedSet<'a> {
     }
 }
 
+/// Sets the score of a member whose entry, if any, is `span`. Returns trees with all members if they no longer fit.
+fn put_in_flat(flat: &mut Flat<'_>, mut span: Span, member: &[u8], score: f64) -> Option<Trees<'static>> {
+    if member.len() > SORTED_SET_STRING.get() || flat.len() - span.positions.len() >= SORTED_SET_ENTRIES.get() {
+        flat.clear_compact();
+    }
+    // A listpack of Redis holds whole scores as integers, which turns -0 into 0.
+    let score = if flat.is_compact() { score + 0.0 } else { score };
+    let place = flat.iter().take_while(|&(other, packed)| (unpack(packed), other) < (score, member)).count();
+    if !(span.positions.start..=span.positions.end).contains(&place) {
+        let rank = if place > span.positions.end { place - span.positions.len() } else { place };
+        flat.remove(&span);
+        span = flat.span(rank..rank);
+    }
+    if flat.try_put(&span, (member, pack(&score.to_be_bytes()))) {
+        return None;
+    }
+    flat.remove(&span);
+    let mut trees = Trees::new(Kind::SortedSet, 2);
+    for (member, score) in flat.iter().map(|(member, packed)| (member, unpack(packed))).chain([(member, score)]) {
+        put_in_trees(&mut trees, member, score);
+    }
+    Some(trees)
+}
+
 fn put_in_trees(trees: &mut Trees<'_>, member: &[u8], score: f64) {
     trees.get_mut(BY_MEMBER).insert(&members::key_of(member), pack(&score.to_be_bytes()));
     trees.get_mut(BY_SCORE).insert(&score_key(member, score), score_value(score));
@@ -203,7 +233,8 @@ fn pack(score: &[u8; 8]) -> &[u8] {
 }
 
 fn unpack(packed: &[u8]) -> f64 {
-    f64::from_be_bytes(std::array::from_fn(|index| packed.get(index).copied().unwrap_or(0)))
+    let bytes = packed.iter().zip((0..u64::BITS).step_by(8).rev());
+    f64::from_bits(bytes.fold(0, |bits, (&byte, shift)| bits | u64::from(byte) << shift))
 }
 
 /// A number that is ordered as the scores are. Both zeros have the same one.

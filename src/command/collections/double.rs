@@ -15,7 +15,15 @@ pub(crate) fn with_text<T>(number: f64, use_text: impl FnOnce(&[u8]) -> T) -> T 
 
 /// Parses a score: nothing may surround the number, and it must not overflow or vanish.
 pub(crate) fn parse(text: &[u8]) -> Option<f64> {
-    read(text).filter(|&number| !is_out_of_range(text, number))
+    read_digits(text).or_else(|| read(text).filter(|&number| !is_out_of_range(text, number)))
+}
+
+/// Reads up to 15 decimal digits, which most scores are and a double holds exactly.
+fn read_digits(text: &[u8]) -> Option<f64> {
+    let add = |sum: u64, digit: &u8| digit.is_ascii_digit().then(|| sum * 10 + u64::from(digit - b'0'));
+    let number = (1..=f64::DIGITS as usize).contains(&text.len()).then(|| text.iter().try_fold(0, add))??;
+    #[expect(clippy::cast_precision_loss, reason = "it is below 2 to the power of 53")]
+    Some(number as f64)
 }
 
 /// Parses the bound of a range: the text may be empty or begin with spaces, and the number is rounded however far.

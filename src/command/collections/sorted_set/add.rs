@@ -87,7 +87,8 @@ pub(super) fn zincrby(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
 
 fn parse_and_add(context: &mut UpdateContext<'_>, mut options: AddOptions) -> Result<(), CommandError> {
     let args = &context.args[2..];
-    let keywords = args.iter().take_while(|word| options.take(word)).count();
+    let keywords =
+        args.iter().take_while(|word| word.first().is_some_and(u8::is_ascii_alphabetic) && options.take(word)).count();
     let (pairs @ [_, ..], []) = args[keywords..].as_chunks() else { return Err(CommandError::Syntax) };
     options.check(pairs.len())?;
     let mut entries = SmallVec::<[_; 4]>::with_capacity(pairs.len());
@@ -106,14 +107,13 @@ pub(crate) fn add(
     let mut set = edit(context, 0)?;
     let (len_before, mut changed, mut last_score) = (set.len(), 0, None);
     for &(member, given) in entries {
-        let old = set.score(member);
-        last_score = options.new_score(old, given)?;
-        if let Some(score) = last_score
-            && last_score != old
-        {
-            set.insert(member, score);
-            changed += 1;
-        }
+        let mut new_score = Ok(None);
+        let old = set.update(member, |old| {
+            new_score = options.new_score(old, given);
+            *new_score.as_ref().ok()?
+        });
+        last_score = new_score?;
+        changed += usize::from(last_score.is_some() && last_score != old);
     }
     if options.increments {
         reply_score(context, last_score);
