@@ -6,10 +6,10 @@ use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
 use super::commit::SlotContext;
-use super::external::{NewRecord, build_record};
+use super::external::{NewRecord, NewValue, build_record};
 use super::journal::Journal;
 use super::record::StoredRecord;
-use super::slot_table::SlotTable;
+use super::slot_table::{HashedKey, SlotTable};
 use super::{LocalKvStore, Lookup};
 use crate::ring::Slot;
 use crate::time::UnixMs;
@@ -26,7 +26,7 @@ pub trait KeyEditor {
     fn look_up(&self, key: &[u8]) -> Lookup<'_>;
 
     /// Writes, or deletes if there is no `value`, under a version that `clock` returns for the key's newest one.
-    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl FnOnce(Version) -> Version);
+    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl Fn(Version) -> Version);
 }
 
 /// A slot that is locked for reading and writing.
@@ -107,6 +107,29 @@ impl SlotEditor<'_> {
         stats.add(record, record.version(), extras);
         result
     }
+
+    /// Writes a value into the key's record, under a version from `clock`. False, and nothing has changed, if the value
+    /// or the expiry does not fit there, or if something needs the old record.
+    fn rewrite(
+        &mut self,
+        key: HashedKey<'_>,
+        value: NewValue<'_>,
+        expires_at: Option<UnixMs>,
+        clock: impl FnOnce(Version) -> Version,
+    ) -> bool {
+        let rules = self.context.commit_rules;
+        if rules.is_replicated() || rules.observers.any() {
+            return false;
+        }
+        let record = self.table.records.find_mut(key.hash, |record| record.key() == key.bytes);
+        let Some(record) = record.filter(|record| record.expires_at() == expires_at) else { return false };
+        let before = record.version();
+        let Some(version) = record.rewrite(value, || clock(before)) else { return false };
+        record.forget_read();
+        self.table.stats.overwrite(before, version, expires_at);
+        self.context.max_hlc.raise(version);
+        true
+    }
 }
 
 impl KeyEditor for SlotEditor<'_> {
@@ -119,10 +142,14 @@ impl KeyEditor for SlotEditor<'_> {
         self.table.look_up(self.store.hashed(key), self.context.now)
     }
 
-    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl FnOnce(Version) -> Version) {
-        let stored = build_record(record, self.context.now, |content| StoredRecord::unstamped(content, false));
+    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl Fn(Version) -> Version) {
+        let hashed = self.store.hashed(record.key);
         self.store.awaited_keys.note_change(record.key);
-        self.table.stamp_and_write(self.store.hashed(record.key), stored, self.context, clock);
+        if record.value.is_some_and(|value| self.rewrite(hashed, value, record.expires_at, &clock)) {
+            return;
+        }
+        let stored = build_record(record, self.context.now, |content| StoredRecord::unstamped(content, false));
+        self.table.stamp_and_write(hashed, stored, self.context, clock);
     }
 }
 
@@ -151,7 +178,7 @@ impl KeyEditor for SlotsEditor<'_, '_> {
         table.look_up(self.store.hashed(key), context.now)
     }
 
-    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl FnOnce(Version) -> Version) {
+    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl Fn(Version) -> Version) {
         let position = find_slot(self.slots, Slot::of_key(record.key));
         let LockedSlot { table, context, .. } = &mut self.slots[position];
         SlotEditor { store: self.store, table, context }.stamp_and_write(record, clock);

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use bytes::Bytes;
 use triomphe::{Arc, HeaderSliceWithLengthProtected, ThinArc};
 
+use super::external::NewValue;
 use super::header::{
     BlockHeader, ExternalValue, PrefixWords, RecordHeader, WORD_BYTES, write_expiry, write_prefix, write_writer_id,
 };
@@ -220,6 +221,28 @@ impl StoredRecord {
             }
             block.slice_mut()[value_start..].copy_from_slice(value);
             true
+        })
+    }
+
+    /// As [`Self::overwrite`], for an update that keeps the expiry: with a string or a flat collection of the same
+    /// length, or with the trees that the record has. The version is drawn only if all that holds.
+    pub(super) fn rewrite(&mut self, value: NewValue<'_>, clock: impl FnOnce() -> Version) -> Option<Version> {
+        let bytes = match (self.value()?, value) {
+            (ValueRef::Tree(old), NewValue::Tree(new)) if std::sync::Arc::ptr_eq(old, new) => &[],
+            (ValueRef::Flat(old), NewValue::Flat(new)) | (ValueRef::String(old), NewValue::Copied(new))
+                if old.len() == new.len() && self.external_value().is_none() =>
+            {
+                new
+            }
+            _ => return None,
+        };
+        self.0.with_arc_mut(|block| {
+            let (block, version) = (Arc::get_mut(block)?, clock());
+            stamp(block, version).then(|| {
+                let start = block.slice().len() - bytes.len();
+                block.slice_mut()[start..].copy_from_slice(bytes);
+                version
+            })
         })
     }
 
