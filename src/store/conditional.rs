@@ -8,13 +8,16 @@
 //! A reservation is stronger than a promise: a larger ballot does not end it. So the first ack decides an update, and of
 //! two that meet, the third replica takes one, while the other is refused by both and has nothing to revert.
 
+use smallvec::SmallVec;
+
 use super::commit::SlotContext;
 use super::copy::CopyOrigin;
 use super::external::build_record;
 use super::record::StoredRecord;
 use super::slot_table::{HashedKey, SlotTable};
-use super::{LocalKvStore, UpdateWrite};
+use super::{LocalKvStore, PREFETCH_KEYS_MAX, UpdateWrite};
 use crate::mutation::{Mutation, is_on};
+use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::version::{Base, Version};
@@ -31,6 +34,19 @@ impl SlotTable {
 }
 
 impl LocalKvStore {
+    /// Begins to load what the writes of these keys are going to use, of which there are [`PREFETCH_KEYS_MAX`] at most.
+    pub(crate) fn prefetch_writes<'a>(&self, keys: impl Iterator<Item = (Slot, &'a [u8])> + Clone) {
+        for (slot, _) in keys.clone() {
+            prefetch(self.slots[slot.as_usize()].address());
+            prefetch(std::ptr::from_ref(self.max_hlcs.of(slot)).cast());
+        }
+        let started: SmallVec<[_; PREFETCH_KEYS_MAX]> =
+            keys.map(|(slot, key)| self.start_prefetch(slot, key)).collect();
+        for &key in &started {
+            self.finish_prefetch(key);
+        }
+    }
+
     /// What a key holds, and its record if that is live. This does not count as a read.
     pub(crate) fn base(&self, slot: Slot, key: &[u8], now: UnixMs) -> (Base, Option<StoredRecord>) {
         self.promises.prefetch(slot);
@@ -102,6 +118,7 @@ impl LocalKvStore {
     /// update is under way. Returns whether it is here; if not, it never will be but as a copy.
     pub(crate) fn write_if(&self, write: &UpdateWrite<'_>, base: Base, ballot: Version, now: UnixMs) -> bool {
         self.promises.prefetch(write.slot);
+        prefetch(std::ptr::from_ref(self.max_hlcs.of(write.slot)).cast());
         let (slot, key, record) = (write.slot, self.hashed(write.record.key), self.record_of(write, ballot, now));
         let is_uncommitted = record.arrived_uncommitted();
         let is_here = self.change(slot, now, |table, context| {

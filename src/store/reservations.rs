@@ -1,6 +1,7 @@
 //! The keys of this node's own updates in one round, from their ballots to their decisions: see `conditional.rs`.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use foldhash::fast::FixedState;
 use parking_lot::Mutex;
@@ -14,22 +15,38 @@ const SHARDS: usize = 16;
 /// The ballot of each reserved key, by the key's hash. Each is used under the lock of its key's slot. There are no more
 /// of them than updates under way.
 #[derive(Default)]
-pub(super) struct Reservations([Mutex<HashMap<u64, Version, FixedState>>; SHARDS]);
+pub(super) struct Reservations([Shard; SHARDS]);
+
+#[derive(Default)]
+struct Shard {
+    ballots: Mutex<HashMap<u64, Version, FixedState>>,
+    /// Whether there are any. The lock of a slot makes that visible for the keys of this slot.
+    is_used: AtomicBool,
+}
 
 impl Reservations {
+    #[inline]
     pub(super) fn ballot(&self, hash: u64) -> Option<Version> {
-        self.shard(hash).lock().get(&hash).copied().filter(|_| !is_on(Mutation::KeyIsNotReserved))
+        let shard = self.shard(hash);
+        let is_used = shard.is_used.load(Ordering::Relaxed) && !is_on(Mutation::KeyIsNotReserved);
+        is_used.then(|| shard.ballots.lock().get(&hash).copied())?
     }
 
     pub(super) fn insert(&self, hash: u64, ballot: Version) {
-        self.shard(hash).lock().insert(hash, ballot);
+        let shard = self.shard(hash);
+        let mut ballots = shard.ballots.lock();
+        ballots.insert(hash, ballot);
+        shard.is_used.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn remove(&self, hash: u64) {
-        self.shard(hash).lock().remove(&hash);
+        let shard = self.shard(hash);
+        let mut ballots = shard.ballots.lock();
+        ballots.remove(&hash);
+        shard.is_used.store(!ballots.is_empty(), Ordering::Relaxed);
     }
 
-    fn shard(&self, hash: u64) -> &Mutex<HashMap<u64, Version, FixedState>> {
+    fn shard(&self, hash: u64) -> &Shard {
         &self.0[usize::from(hash.to_le_bytes()[7]) % SHARDS]
     }
 }

@@ -65,6 +65,21 @@ async fn an_update_does_not_wait_for_a_preferred_proposer_that_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_update_that_changes_nothing_asks_the_second_replica_if_the_first_hangs_or_is_behind() {
+    for hangs in [true, false] {
+        let cluster = with_delays(three().with(|config| config.request_timeout_ms = 1000)).await;
+        let key = cluster.key_on(&[0, 1, 2]);
+        cluster.network.set_delay(index(1), index(0), 20 * DELAY);
+        cluster.set(1, &key, "v").await;
+        if hangs {
+            cluster.network.freeze(index(0));
+        }
+        assert_eq!(timed(&cluster, 2, &format!("SETNX {key} w")).await, (ClientReply::value(":0"), 1));
+        assert_eq!(counts(&cluster), (1, 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_gets_two_updates_in_the_wrong_order_is_sent_the_last_one() {
     let cluster = with_delays(three()).await;
     cluster.network.set_delay(index(0), index(2), 6 * DELAY);

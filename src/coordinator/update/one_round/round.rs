@@ -1,7 +1,8 @@
 //! One round: computes its keys, sends each peer one message, and does what the votes decide.
 //!
 //! Each key is answered as soon as it is decided. The round stays until the last peer has replied, to keep hints for
-//! the writes that this has refused or missed.
+//! the writes that this has refused or missed. A key that does not change goes to one peer, and to the other one only
+//! if that refuses or is slow.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -11,7 +12,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::computed::{Computed, Replies};
 use super::schedule::KeyUpdates;
@@ -34,6 +35,8 @@ use crate::version::{Hlc, Incarnation, Version};
 
 /// The size of an entry with a short key and value.
 const ENTRY_BYTES: usize = 80;
+/// The second peer is asked to check a base after this fraction of `request_timeout`.
+const CHECK_DELAY_DIVISOR: u32 = 100;
 
 struct Round<'a> {
     store: &'a Arc<ConsistentHashingKvStore>,
@@ -58,7 +61,7 @@ struct RoundKey {
     ballot: Option<Version>,
     /// The number of the reply of its first update.
     first_reply: usize,
-    /// Those of the other replicas, in the order of the preference list.
+    /// Those of the other replicas.
     votes: [Vote; 2],
     is_committed: bool,
 }
@@ -74,14 +77,23 @@ struct RoundPeer {
     votes: Vec<VotePlace>,
     /// The encoded entries, until they are sent.
     entries: Vec<u8>,
+    /// The votes that are [`Vote::Unasked`].
+    unasked: Vec<VotePlace>,
 }
 
 struct InFlight {
     /// A position in [`Round::peers`].
     peer: usize,
-    /// The writes that the message reverts; `None` for the first message.
-    reverts: Option<Vec<VotePlace>>,
+    request: Request,
     exchange: Exchange,
+}
+
+/// What a message asks for.
+enum Request {
+    /// The votes in [`RoundPeer::votes`].
+    First,
+    Checks(Vec<VotePlace>),
+    Reverts(Vec<VotePlace>),
 }
 
 /// Carries out the updates of these keys, or has them fall back.
@@ -97,7 +109,14 @@ pub(super) async fn run(store: Arc<ConsistentHashingKvStore>, updates: Vec<KeyUp
     let guard = (permit.is_ok() && store.allows_one_round()).then(|| round.send(now));
     round.advance(now);
     while round.undecided > 0 {
-        round.receive().await;
+        if round.peers.iter().all(|peer| peer.unasked.is_empty()) {
+            round.receive().await;
+        } else {
+            let ask_at = round.began + store.replica.config.request_timeout() / CHECK_DELAY_DIVISOR;
+            if timeout_at(ask_at, round.receive()).await.is_err() {
+                round.ask_others();
+            }
+        }
         round.advance(store.replica.wall.now());
     }
     drop((guard, permit));
@@ -125,11 +144,15 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// At every few keys: prefetches the records of the next ones.
-    fn prefetch(&self, place: usize) {
+    /// At every few keys: prefetches the records of those among the next ones that are `wanted`.
+    fn prefetch(&self, place: usize, wanted: impl Fn(usize) -> bool) {
         if place.is_multiple_of(PREFETCH_KEYS_MAX) && self.updates.len() > place + 1 {
-            let next = self.updates[place..].iter().take(PREFETCH_KEYS_MAX).filter_map(|key| key.updates.first());
-            self.store.replica.store.prefetch(next.map(|update| &update.command.keys[0][..]), &mut [Slot::FIRST; _]);
+            let places = (place..self.updates.len()).take(PREFETCH_KEYS_MAX).filter(|&place| wanted(place));
+            let next = places.filter_map(|place| self.updates[place].updates.first());
+            self.store
+                .replica
+                .store
+                .prefetch_writes(next.map(|update| (update.command.slot, &update.command.keys[0][..])));
         }
     }
 
@@ -138,7 +161,7 @@ impl<'a> Round<'a> {
         let count = self.updates.len();
         let mut replies = Replies { bytes: Vec::with_capacity(16 * count), ends: Vec::with_capacity(count) };
         for (place, KeyUpdates { updates, .. }) in self.updates.iter().enumerate() {
-            self.prefetch(place);
+            self.prefetch(place, |_| true);
             self.keys.push(RoundKey {
                 slot: updates[0].command.slot,
                 name: updates[0].command.keys[0].clone(),
@@ -156,6 +179,8 @@ impl<'a> Round<'a> {
     fn send(&mut self, now: UnixMs) -> Option<WatermarkGuard<'a>> {
         let (store, count) = (&**self.store, self.keys.len());
         let (mut plan, mut stamps) = (ReplicaPlan::new(store), None::<(Hlc, Hlc)>);
+        // The peer that checks bases: the same one for all keys, as far as it is their replica.
+        let mut checker = None;
         let mut stamp_lock = store.stamp_lock.lock();
         for (place, key) in self.keys.iter_mut().enumerate() {
             let is_sent = store.is_replica(key.slot) && plan.eligible_count(key.slot) >= 2 && key.reserve(store, now);
@@ -164,15 +189,29 @@ impl<'a> Round<'a> {
                 stamps = Some((stamps.map_or(last, |(first, _)| first), last));
             }
             let request = computed.request(&key.name, key.ballot);
-            for (vote, &node) in
-                plan.replicas(key.slot).iter().filter(|&&node| node != store.replica.number).enumerate()
-            {
+            // Where all slots have the same replicas, looking them up would only miss the cache.
+            let slot = if store.replica.topology.is_fully_replicated() { Slot::FIRST } else { key.slot };
+            let others = plan.replicas(slot).iter().copied().filter(|&node| node != store.replica.number);
+            if key.ballot.is_none() && !others.clone().any(|node| Some(node) == checker) {
+                checker = plan
+                    .replicas(key.slot)
+                    .iter()
+                    .copied()
+                    .find(|&node| node != store.replica.number && plan.peer(node).is_eligible);
+            }
+            for (vote, node) in others.enumerate() {
                 let position = self.peers.iter().position(|peer| peer.node == node).unwrap_or_else(|| {
                     let (votes, entries) = (Vec::with_capacity(count), Vec::with_capacity(count * ENTRY_BYTES));
-                    self.peers.push(RoundPeer { node, incarnation: plan.peer(node).incarnation, votes, entries });
+                    let incarnation = plan.peer(node).incarnation;
+                    self.peers.push(RoundPeer { node, incarnation, votes, entries, unasked: Vec::new() });
                     self.peers.len() - 1
                 });
                 let peer = &mut self.peers[position];
+                if key.ballot.is_none() && Some(node) != checker && peer.incarnation.is_some() {
+                    peer.unasked.push((place, vote));
+                    key.votes[vote] = Vote::Unasked;
+                    continue;
+                }
                 peer.votes.push((place, vote));
                 if peer.incarnation.is_some() {
                     request.encode(&mut peer.entries);
@@ -180,15 +219,10 @@ impl<'a> Round<'a> {
                 }
             }
         }
-        for (position, peer) in self.peers.iter_mut().enumerate().filter(|(_, peer)| peer.incarnation.is_some()) {
-            let entries = std::mem::take(&mut peer.entries);
-            let mut message = PeerMessage::with_capacity(entries.len() + ENTRY_BYTES);
-            message.push_with(|out| ConditionalWrite::encode_request(peer.votes.len(), &entries, out));
-            self.in_flight.push(InFlight {
-                peer: position,
-                reverts: None,
-                exchange: store.peers.exchange(peer.node, message),
-            });
+        for (position, peer) in self.peers.iter_mut().enumerate().filter(|(_, peer)| !peer.entries.is_empty()) {
+            let message = conditional_writes(peer.votes.len(), &std::mem::take(&mut peer.entries));
+            let exchange = store.peers.exchange(peer.node, message);
+            self.in_flight.push(InFlight { peer: position, request: Request::First, exchange });
         }
         let batch = stamps.map(|(first, last)| stamp_lock.begin(first, last));
         drop(stamp_lock);
@@ -205,11 +239,16 @@ impl<'a> Round<'a> {
             polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
         })
         .await;
-        let InFlight { peer, reverts, .. } = self.in_flight.swap_remove(position);
+        let InFlight { peer, request, .. } = self.in_flight.swap_remove(position);
         let (peer, replica) = (&self.peers[peer], &self.store.replica);
-        for (index, &(key, vote)) in reverts.as_ref().unwrap_or(&peer.votes).iter().enumerate() {
+        let (places, is_revert) = match &request {
+            Request::First => (&peer.votes, false),
+            Request::Checks(places) => (places, false),
+            Request::Reverts(places) => (places, true),
+        };
+        for (index, &(key, vote)) in places.iter().enumerate() {
             let reply = match replies.first() {
-                _ if reverts.is_some() => replies.get(index),
+                _ if is_revert => replies.get(index),
                 Some(PeerReply::WriteReplies(each)) => each.get(index),
                 common => common,
             };
@@ -217,10 +256,10 @@ impl<'a> Round<'a> {
                 // A clock that is too far ahead is reported by the two rounds that follow.
                 let _ = replica.clock.observe(clock.hlc(), replica.wall.now());
             }
-            self.keys[key].votes[vote] = match reverts {
-                None => Vote::of(reply, fault.as_ref()),
-                Some(_) if reply == Some(&PeerReply::Ok) && peer.incarnation == Some(incarnation) => Vote::Absent,
-                Some(_) => Vote::Kept,
+            self.keys[key].votes[vote] = match is_revert {
+                false => Vote::of(reply, fault.as_ref()),
+                true if reply == Some(&PeerReply::Ok) && peer.incarnation == Some(incarnation) => Vote::Absent,
+                true => Vote::Kept,
             };
         }
     }
@@ -229,14 +268,18 @@ impl<'a> Round<'a> {
     fn advance(&mut self, now: UnixMs) {
         let (store, replica) = (self.store, &self.store.replica);
         let (mut ended, mut refused, mut to_revert) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut for_peers, mut committed) = (PeerReplies::default(), 0);
+        let (mut for_peers, mut committed, mut must_ask) = (PeerReplies::default(), 0, false);
         for place in 0..self.keys.len() {
-            if self.keys[place].ballot.is_some() && self.keys[place].votes.contains(&Vote::Accepted) {
-                self.prefetch(place);
-            }
+            self.prefetch(place, |place| {
+                self.keys[place].ballot.is_some() && self.keys[place].votes.contains(&Vote::Accepted)
+            });
             let (key, KeyUpdates { hash, updates }) = (&mut self.keys[place], &mut self.updates[place]);
             match if updates.is_empty() { Decision::Wait } else { key.decide(store, now) } {
                 Decision::Wait => continue,
+                Decision::Ask => {
+                    must_ask = true;
+                    continue;
+                }
                 Decision::Revert => {
                     to_revert.push(place);
                     continue;
@@ -260,6 +303,9 @@ impl<'a> Round<'a> {
             ended.push(*hash);
             self.undecided -= 1;
         }
+        if must_ask {
+            self.ask_others();
+        }
         if !to_revert.is_empty() {
             self.revert(&to_revert);
         }
@@ -270,6 +316,24 @@ impl<'a> Round<'a> {
             store.reschedule(|schedule, now| {
                 schedule.release(&ended, refused, now + replica.config.request_timeout(), now)
             });
+        }
+    }
+
+    /// Has the bases of all undecided keys checked by the peers that were not asked yet.
+    #[cold]
+    fn ask_others(&mut self) {
+        for (position, peer) in self.peers.iter_mut().enumerate() {
+            let (mut entries, mut checks) = (Vec::new(), std::mem::take(&mut peer.unasked));
+            checks.retain(|&(place, _)| !self.updates[place].updates.is_empty());
+            for &(place, vote) in &checks {
+                let key = &mut self.keys[place];
+                key.votes[vote] = Vote::Awaited;
+                key.computed.as_ref().expect("it was sent").request(&key.name, None).encode(&mut entries);
+            }
+            if !checks.is_empty() {
+                let exchange = self.store.peers.exchange(peer.node, conditional_writes(checks.len(), &entries));
+                self.in_flight.push(InFlight { peer: position, request: Request::Checks(checks), exchange });
+            }
         }
     }
 
@@ -288,7 +352,7 @@ impl<'a> Round<'a> {
             }
             if !reverts.is_empty() {
                 let exchange = self.store.peers.exchange(peer.node, message);
-                self.in_flight.push(InFlight { peer: position, reverts: Some(reverts), exchange });
+                self.in_flight.push(InFlight { peer: position, request: Request::Reverts(reverts), exchange });
             }
         }
     }
@@ -356,7 +420,7 @@ impl RoundKey {
             }
             Decision::FallBack => store.replica.store.release(self.slot, &self.name, None),
             Decision::Indeterminate => store.replica.store.release(self.slot, &self.name, self.ballot),
-            Decision::Wait | Decision::Revert => {}
+            Decision::Wait | Decision::Ask | Decision::Revert => {}
         }
         decision
     }
@@ -372,6 +436,12 @@ impl RoundKey {
         let write = UpdateWrite { slot, record: Record::new(&self.name, value, *expires_at), base: base.version };
         store.replica.may_ack(slot) && store.replica.store.commit_reserved(&write, *base, ballot, now)
     }
+}
+
+fn conditional_writes(count: usize, entries: &[u8]) -> PeerMessage {
+    let mut message = PeerMessage::with_capacity(entries.len() + ENTRY_BYTES);
+    message.push_with(|out| ConditionalWrite::encode_request(count, entries, out));
+    message
 }
 
 fn answer(update: &Submitted, reply: Bytes, for_peers: &mut PeerReplies) {

@@ -9,6 +9,8 @@ pub(super) enum Vote {
     /// Its reply to the write is awaited.
     Awaited,
     Accepted,
+    /// It is asked to check the base only if the other replica refuses or is slow.
+    Unasked,
     /// It does not have the write and will not accept it: it has refused or reverted it, or was not sent it.
     Absent,
     /// It may have the write, but does not count.
@@ -36,6 +38,8 @@ pub(super) enum Decision {
     Wait,
     /// It stores the write, if there is one, and replies.
     Commit,
+    /// It asks the replica whose vote is [`Vote::Unasked`].
+    Ask,
     /// It reverts the write where the vote is [`Vote::Unknown`].
     Revert,
     /// The updates have had no effect, and take two rounds.
@@ -51,6 +55,8 @@ pub(super) fn decide(votes: [Vote; 2], is_write: bool) -> Decision {
         Decision::Commit
     } else if any(Vote::Awaited) || any(Vote::Reverting) {
         Decision::Wait
+    } else if any(Vote::Unasked) {
+        Decision::Ask
     } else if !is_write || is_on(Mutation::RetryWithoutRevert) {
         Decision::FallBack
     } else if any(Vote::Unknown) {
@@ -64,7 +70,7 @@ pub(super) fn decide(votes: [Vote; 2], is_write: bool) -> Decision {
 
 #[cfg(test)]
 mod tests {
-    use super::Vote::{Absent, Accepted, Awaited, Kept, Reverting, Unknown};
+    use super::Vote::{Absent, Accepted, Awaited, Kept, Reverting, Unasked, Unknown};
     use super::*;
 
     #[test]
@@ -78,5 +84,13 @@ mod tests {
         assert_eq!(decide([Unknown, Absent], true), Decision::Revert);
         assert_eq!(decide([Kept, Absent], true), Decision::Indeterminate);
         assert_eq!(decide([Unknown, Unknown], false), Decision::FallBack);
+    }
+
+    #[test]
+    fn the_second_replica_checks_a_base_only_if_the_first_has_not_confirmed_it() {
+        assert_eq!(decide([Awaited, Unasked], false), Decision::Wait);
+        assert_eq!(decide([Accepted, Unasked], false), Decision::Commit);
+        assert_eq!(decide([Unasked, Absent], false), Decision::Ask);
+        assert_eq!(decide([Unknown, Unasked], false), Decision::Ask);
     }
 }
