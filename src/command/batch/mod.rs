@@ -318,7 +318,8 @@ impl RequestBatch {
     /// Takes the updates that have to be started, and the slots of their keys.
     pub(crate) fn take_updates(&mut self) -> (Vec<UpdateCommand>, SmallVec<[Slot; 4]>) {
         self.assigned_updates = 0;
-        (std::mem::take(&mut self.updates), std::mem::take(&mut self.updated_slots))
+        let empty = Vec::with_capacity(self.updates.len());
+        (std::mem::replace(&mut self.updates, empty), std::mem::take(&mut self.updated_slots))
     }
 
     /// Makes the connection's later reads, messages and WAIT see updates of these slots, which were answered just now. A

@@ -1,5 +1,7 @@
 //! INCR, DECR, INCRBY and DECRBY: the value is a 64-bit integer in decimal digits.
 
+use bytes::Bytes;
+
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::updates::UpdateContextExt;
@@ -34,7 +36,7 @@ fn add(context: &mut UpdateContext<'_>, increment: i64) -> Result<(), CommandErr
     let number = current.map_or(Some(0), |held| parse_i64(held.value)).ok_or(CommandError::NotAnInteger)?;
     let sum = number.checked_add(increment).ok_or(CommandError::IncrementWouldOverflow)?;
     let expires_at = current.and_then(|held| held.expires_at);
-    context.put(0, sum.to_string(), expires_at);
+    context.put(0, Bytes::copy_from_slice(itoa::Buffer::new().format(sum).as_bytes()), expires_at);
     context.integer(sum);
     Ok(())
 }
