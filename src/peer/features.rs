@@ -73,6 +73,8 @@ pub enum Feature {
     Settling,
     /// Flush markers of single databases.
     DatabaseFlushes,
+    /// Several commands on one collection that are forwarded as one update: `RSERIES`.
+    Series,
 }
 
 impl Feature {
@@ -96,6 +98,7 @@ impl Feature {
         Self::OneRoundUpdates,
         Self::Settling,
         Self::DatabaseFlushes,
+        Self::Series,
     ];
 
     /// Its name in a [`Hello`](super::Hello): lower case and without commas.
@@ -119,6 +122,7 @@ impl Feature {
             Self::OneRoundUpdates => "one-round-updates",
             Self::Settling => "settling",
             Self::DatabaseFlushes => "database-flushes",
+            Self::Series => "series",
         }
     }
 
