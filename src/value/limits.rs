@@ -4,6 +4,9 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+/// The largest collection, which leaves room for its encoding within the longest value between nodes.
+pub const COLLECTION_BYTES_MAX: usize = 500_000_000;
+
 /// One setting.
 #[derive(Debug)]
 pub struct Limit {

@@ -4,6 +4,12 @@
 //! must have one key, open it once with `edit`, and neither fail nor be interrupted after its first write.
 
 use crate::command::catalog::spec::CommandId as Id;
+use crate::value::limits::COLLECTION_BYTES_MAX;
+
+/// The size below which a command of so many bytes cannot make a collection too large, which would have to be taken back.
+pub(in crate::command) fn collection_bytes_max(command_bytes: usize) -> usize {
+    (COLLECTION_BYTES_MAX / 2).saturating_sub(2 * command_bytes)
+}
 
 /// Whether the handler of a command keeps these rules.
 #[rustfmt::skip]
