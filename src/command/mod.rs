@@ -58,6 +58,8 @@ pub use pubsub::subscriber::SubscriptionCounts;
 pub use server::Server;
 pub use updates::parse_update;
 
+pub(crate) use collections::series::update_in_series;
+
 pub(crate) use acl::{confirm_peer, replicate_users};
 pub(crate) use admin::persistence::sync::RdbStream;
 pub(crate) use admin::ready::not_ready_reason;

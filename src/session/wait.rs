@@ -29,7 +29,9 @@ impl Session {
         };
         let (outcomes, updated) = match updates.is_empty() {
             true => (operation_outcomes.await, Vec::new()),
-            false => Box::pin(async { tokio::join!(operation_outcomes, store.update(updates)) }).await,
+            false => {
+                Box::pin(async { tokio::join!(operation_outcomes, command::update_in_series(store, updates)) }).await
+            }
         };
         if !updated_slots.is_empty() {
             batch.record_updates(store, &updated_slots);

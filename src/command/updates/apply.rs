@@ -11,11 +11,9 @@ use crate::command::{scripting, transaction};
 use crate::coordinator::{Change, UpdateCommand, UpdateContext};
 use crate::ring::Slot;
 use crate::value::Value;
+use crate::value::limits::COLLECTION_BYTES_MAX;
 
 use super::lookup::{call, handler_of};
-
-/// The largest collection, which leaves room for its encoding within the longest value between nodes.
-pub(super) const COLLECTION_BYTES_MAX: usize = 500_000_000;
 
 /// The `update_fn` of all updates: runs the command's handler.
 pub(crate) fn apply_update(context: &mut UpdateContext<'_>) {

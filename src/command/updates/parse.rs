@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 use crate::codec::Protocol;
 use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
+use crate::command::collections::series;
 use crate::command::errors::CommandError;
 use crate::command::{scripting, transaction};
 use crate::coordinator::{OPEN_UPDATE, UpdateCommand};
@@ -19,9 +20,10 @@ use super::lookup::handler_of;
 /// # Errors
 /// The text of the error reply to the client.
 pub fn parse_update(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateCommand, String> {
-    let parsed = match args.first().is_some_and(|name| name == OPEN_UPDATE) {
-        true => scripting::open::parse_update(args, protocol),
-        false => parse_words(args, protocol),
+    let parsed = match args.first().map(|name| &**name) {
+        Some(OPEN_UPDATE) => scripting::open::parse_update(args, protocol),
+        Some(series::NAME) => series::parse_update(args, protocol),
+        _ => parse_words(args, protocol),
     };
     // What needs no key needs no other node.
     let checked = parsed.and_then(|update| if update.keys.is_empty() { Err(CommandError::Syntax) } else { Ok(update) });

@@ -14,7 +14,7 @@ use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
 
-use super::apply::{COLLECTION_BYTES_MAX, apply_update};
+use super::apply::apply_update;
 use super::handler::Handler;
 use super::lookup::handler_of;
 
@@ -47,9 +47,8 @@ impl Context<'_> {
         }
         let in_place_bytes = match spec.id {
             CommandId::Incr | CommandId::IncrBy | CommandId::Decr | CommandId::DecrBy => 0,
-            // No command can then make the collection too large, which would have to be taken back.
             id if in_place::is_allowed(id) && self.require_collections().is_ok() => {
-                (COLLECTION_BYTES_MAX / 2).saturating_sub(2 * self.request.frame_len())
+                in_place::collection_bytes_max(self.request.frame_len())
             }
             _ => return false,
         };
