@@ -116,6 +116,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             Argument::integer("cursor"),
             Argument::new("pattern", ArgumentKind::Pattern).token("MATCH").optional(),
             COUNT.token("COUNT").optional(),
+            Argument::word("novalues", "NOVALUES").optional(),
         ])
         .handler(read::hscan),
 ];

@@ -40,6 +40,7 @@ const PATTERN: Argument = Argument::new("pattern", ArgumentKind::Pattern).token(
 const WEIGHT: Argument = Argument::new("weight", ArgumentKind::Double).token("WEIGHTS").optional().multiple();
 const INCR: Argument = Argument::word("incr", "INCR").optional();
 const REV: Argument = Argument::word("rev", "REV").optional();
+const WITHSCORE: Argument = Argument::word("withscore", "WITHSCORE").optional();
 const WITHSCORES: Argument = Argument::word("withscores", "WITHSCORES").optional();
 const COMPARISON: Argument =
     Argument::one_of("comparison", &[Argument::word("gt", "GT"), Argument::word("lt", "LT")]).optional();
@@ -90,15 +91,15 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .flags(READ_FAST)
         .arguments(&[KEY, MEMBER.multiple()])
         .handler(members::zmscore),
-    command(CommandId::ZRank, "zrank", 3, "Returns a member's rank, counted from the lowest score.")
+    command(CommandId::ZRank, "zrank", -3, "Returns a member's rank, counted from the lowest score.")
         .documented(Group::SortedSet, "2.0.0", LOOKUP)
         .flags(READ_FAST)
-        .arguments(&[KEY, MEMBER])
+        .arguments(&[KEY, MEMBER, WITHSCORE])
         .handler(|context| members::zrank(context, Ascending)),
-    command(CommandId::ZRevRank, "zrevrank", 3, "Returns a member's rank, counted from the highest score.")
+    command(CommandId::ZRevRank, "zrevrank", -3, "Returns a member's rank, counted from the highest score.")
         .documented(Group::SortedSet, "2.0.0", LOOKUP)
         .flags(READ_FAST)
-        .arguments(&[KEY, MEMBER])
+        .arguments(&[KEY, MEMBER, WITHSCORE])
         .handler(|context| members::zrank(context, Descending)),
     command(CommandId::ZRandMember, "zrandmember", -2, "Returns members that are chosen at random.")
         .documented(Group::SortedSet, "6.2.0", PER_MEMBER)
