@@ -23,18 +23,31 @@ pub(crate) struct ScanOptions<'a> {
 impl<'a> ScanOptions<'a> {
     /// Parses `[MATCH pattern] [COUNT count]`.
     pub(crate) fn parse(args: &[&'a [u8]]) -> Result<Self, CommandError> {
+        Self::parse_with_flags(args, |_| false)
+    }
+
+    /// As [`Self::parse`], with further options of one word, which `take_flag` recognises.
+    pub(crate) fn parse_with_flags(
+        mut args: &[&'a [u8]],
+        mut take_flag: impl FnMut(&[u8]) -> bool,
+    ) -> Result<Self, CommandError> {
         let mut options = Self { count: COUNT_DEFAULT, pattern: None };
-        for option in args.chunks(2) {
-            match *option {
-                [word, count] if is(word, "COUNT") => {
+        loop {
+            args = match *args {
+                [] => return Ok(options),
+                [word, count, ref rest @ ..] if is(word, "COUNT") => {
                     let count = usize::try_from(integer(count)?).ok();
                     options.count = count.filter(|&count| count > 0).ok_or(CommandError::Syntax)?;
+                    rest
                 }
-                [word, pattern] if is(word, "MATCH") => options.pattern = (pattern != b"*").then_some(pattern),
+                [word, pattern, ref rest @ ..] if is(word, "MATCH") => {
+                    options.pattern = (pattern != b"*").then_some(pattern);
+                    rest
+                }
+                [word, ref rest @ ..] if take_flag(word) => rest,
                 _ => return Err(CommandError::Syntax),
-            }
+            };
         }
-        Ok(options)
     }
 
     /// Whether a field or member belongs in the reply.

@@ -1,6 +1,7 @@
 //! The commands that read a hash.
 
 use super::open;
+use crate::command::collections::arguments::is;
 use crate::command::collections::replies::{Replies, check_size};
 use crate::command::collections::sample::{Sample, select};
 use crate::command::collections::scan::{self, ScanOptions};
@@ -92,17 +93,20 @@ pub(super) fn hrandfield(context: &mut UpdateContext<'_>) -> Result<(), CommandE
     Ok(())
 }
 
-/// HSCAN key cursor \[MATCH pattern\] \[COUNT count\].
+/// HSCAN key cursor \[MATCH pattern\] \[COUNT count\] \[NOVALUES\]. The last option is that of Redis 7.4.
 pub(super) fn hscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let (cursor, hash) = (scan::cursor(context.args[2])?, open(context)?);
     if hash.is_empty() {
         scan::reply_header(context.out, 0, 0);
         return Ok(());
     }
-    let options = ScanOptions::parse(&context.args[3..])?;
+    let mut words_per_entry = 2;
+    let options = ScanOptions::parse_with_flags(&context.args[3..], |word| {
+        is(word, "NOVALUES").then(|| words_per_entry = 1).is_some()
+    })?;
     let (next, page) = hash.scan(cursor, options.count);
     Work::Elements(page.len()).announce(context)?;
     let entries: Vec<_> = page.filter(|(field, _)| options.matches(field)).collect();
-    scan::reply_header(context.out, next, 2 * entries.len());
-    context.bulks(entries.into_iter().flat_map(<[_; 2]>::from))
+    scan::reply_header(context.out, next, words_per_entry * entries.len());
+    context.bulks(entries.into_iter().flat_map(|entry| <[_; 2]>::from(entry).into_iter().take(words_per_entry)))
 }

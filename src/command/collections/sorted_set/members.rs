@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::bounds::Direction;
 use super::{edit, open, reply_entries, reply_score};
+use crate::command::collections::arguments::is;
 use crate::command::collections::double;
 use crate::command::collections::replies::Replies;
 use crate::command::collections::sample::{Sample, select};
@@ -38,13 +39,29 @@ pub(super) fn zmscore(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     Ok(())
 }
 
-/// `ZRANK key member` and ZREVRANK.
+/// `ZRANK key member [WITHSCORE]` and ZREVRANK. The option is that of Redis 7.2.
 pub(super) fn zrank(context: &mut UpdateContext<'_>, direction: Direction) -> Result<(), CommandError> {
-    let set = open(context, 0)?;
-    match (set.rank(context.args[2]), direction) {
-        (Some(rank), Direction::Ascending) => context.length(rank),
-        (Some(rank), Direction::Descending) => context.length(set.len() - 1 - rank),
-        (None, _) => context.null(),
+    let with_score = match (&context.args[3..], direction) {
+        ([], _) => false,
+        ([word], _) if is(word, "WITHSCORE") => true,
+        ([_], _) => return Err(CommandError::Syntax),
+        (_, Direction::Ascending) => return Err(CommandError::WrongArity("zrank")),
+        (_, Direction::Descending) => return Err(CommandError::WrongArity("zrevrank")),
+    };
+    let (set, member) = (open(context, 0)?, context.args[2]);
+    let rank = set.rank(member).map(|rank| match direction {
+        Direction::Ascending => rank,
+        Direction::Descending => set.len() - 1 - rank,
+    });
+    match (rank, with_score) {
+        (Some(rank), false) => context.length(rank),
+        (Some(rank), true) => {
+            context.array(2);
+            context.length(rank);
+            reply_score(context, set.score(member));
+        }
+        (None, false) => context.null(),
+        (None, true) => context.null_array(),
     }
     Ok(())
 }
