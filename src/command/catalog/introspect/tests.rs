@@ -78,6 +78,8 @@ fn recorded(name: &str) -> Option<Report> {
     let [head, tips, keys] = line.split('/').map(str::trim).collect::<Vec<_>>().try_into().unwrap();
     // This flag is about a replica that loads its master's data, which no node of ringkv does.
     let head = head.replace(" +no_async_loading", "");
+    // These take WITHSCORE, as in Redis 7.2.
+    let head = if matches!(name, "zrank" | "zrevrank") { head.replacen(" 3 ", " -3 ", 1) } else { head };
     Some(Report { head, keys: keys.to_owned(), tips: words(tips) })
 }
 
