@@ -82,6 +82,18 @@ def compare(source: int, copy: int, way: str) -> None:
     print(f"  {way}: equal", flush=True)
 
 
+def restore(source: int, copy: int, is_before_redis_7: bool) -> None:
+    """Replaces the keys of a server by the payloads that DUMP of a node returns."""
+    ask(copy, "FLUSHALL")
+    for database in DATABASES:
+        one, other = connect(source, database), connect(copy, database)
+        for key in one.keys():
+            # Only Redis 7 has the counters of a group that is partly through its stream.
+            if is_before_redis_7 and one.type(key) == b"stream":
+                one.xreadgroup("group", "bob", {key: ">"})
+            other.restore(key, max(0, one.pttl(key)), one.dump(key))
+
+
 def check(program: str, directory: Path) -> None:
     """Tries all ways with one server."""
     print(f"{Path(program).name} {redis_version(program)}", flush=True)
@@ -101,12 +113,13 @@ def check(program: str, directory: Path) -> None:
         if live.returncode != 0:
             sys.exit(log.read_text())
         compare(source, node, "replication")
-        if int(redis_version(program).split(".")[0]) < 7:
-            print("  back: not possible, since an export has the format of Redis 7.0")
-            return
-        file.write_bytes(subprocess.run([RINGKV, "export", *target], check=True, capture_output=True, timeout=SECONDS_MAX).stdout)
+        is_before_redis_7 = int(redis_version(program).split(".")[0]) < 7
+        export = [RINGKV, "export", *target, "--rdb-version", "9" if is_before_redis_7 else "10"]
+        file.write_bytes(subprocess.run(export, check=True, capture_output=True, timeout=SECONDS_MAX).stdout)
         with server(*command) as back:
             compare(source, back, "back")
+            restore(node, back, is_before_redis_7)
+            compare(node, back, "back by DUMP")
 
 
 if __name__ == "__main__":

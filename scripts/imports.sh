@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Moves data of all types from other releases of Redis or Valkey to a node, by file, by SCAN and by replication, and back. Each time
-# all values, expiries and consumer groups are compared. The gate does the like with the installed redis-server only.
+# Moves data of all types from other releases of Redis or Valkey to a node, by file, by SCAN and by replication, and back by file
+# and by DUMP. Each time all values, expiries and consumer groups are compared. The gate does the like with the installed
+# redis-server only.
 #
 # Usage: scripts/imports.sh [--servers PROGRAM,...]
 #

@@ -1,15 +1,23 @@
 //! Encodes values in the plainest record type of their kind. A server that loads them packs them as it likes.
 
-use super::format::value_type;
+use super::format::{RdbVersion, value_type};
 use super::{output, stream};
 use crate::value::{Hash, Kind, List, Set, SortedSet, Stream, ValueRef, WrongType};
 
-/// Appends the record type and the value.
-pub(super) fn value(out: &mut Vec<u8>, value: ValueRef<'_>) {
-    by_kind(out, value).expect("a value opens as its own kind");
+/// The older of the versions that hold all of a value.
+pub(super) fn oldest_version(value: ValueRef<'_>) -> RdbVersion {
+    match Stream::open(Some(value)) {
+        Ok(stream) if stream::needs_counters(&stream) => RdbVersion::Redis7,
+        _ => RdbVersion::Redis5,
+    }
 }
 
-fn by_kind(out: &mut Vec<u8>, value: ValueRef<'_>) -> Result<(), WrongType> {
+/// Appends the record type and as much of the value as `version` holds.
+pub(super) fn value(out: &mut Vec<u8>, value: ValueRef<'_>, version: RdbVersion) {
+    by_kind(out, value, version).expect("a value opens as its own kind");
+}
+
+fn by_kind(out: &mut Vec<u8>, value: ValueRef<'_>, version: RdbVersion) -> Result<(), WrongType> {
     match value.kind() {
         Kind::String => {
             out.push(value_type::STRING);
@@ -31,7 +39,7 @@ fn by_kind(out: &mut Vec<u8>, value: ValueRef<'_>) -> Result<(), WrongType> {
                 out.extend_from_slice(&score.to_le_bytes());
             },
         ),
-        Kind::Stream => stream::encode(out, &Stream::open(Some(value))?),
+        Kind::Stream => stream::encode(out, &Stream::open(Some(value))?, version),
     }
     Ok(())
 }

@@ -1,7 +1,15 @@
-//! The numbers of the format: its version, and the first byte of each kind of record.
+//! The numbers of the format: its versions, and the first byte of each kind of record.
 
-/// The version that is written: that of Redis 7.0, which every later Redis and every Valkey reads.
-pub(super) const VERSION: u16 = 10;
+/// A version that is written. A server reads its own version and earlier ones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u16)]
+pub enum RdbVersion {
+    /// That of Redis 5 and 6. It has no place for the counters of a stream and of its groups.
+    Redis5 = 9,
+    /// That of Redis 7.0, which holds every value.
+    Redis7 = 10,
+}
+
 /// The first version whose files end with a checksum.
 pub(super) const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
 /// Valkey numbers its own versions from here on. They give other meanings to the record types 22 to 243.

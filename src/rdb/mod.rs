@@ -25,6 +25,7 @@ mod writer;
 
 pub use decode::Decoded;
 pub use error::{RdbError, Unsupported};
+pub use format::RdbVersion;
 pub use payload::{Payload, dump};
 pub use reader::{Entry, Item, Reader};
 pub use writer::Writer;

@@ -1,7 +1,6 @@
 //! Payloads of DUMP and RESTORE: a type, a value, the format's version in two bytes, and a checksum in eight.
 
 use super::decode::{self, Decoded};
-use super::format::VERSION;
 use super::input::Input;
 use super::{RdbError, crc64, encode};
 use crate::value::ValueRef;
@@ -9,12 +8,13 @@ use crate::value::ValueRef;
 /// Room for the type, a length, the version and the checksum.
 const FRAME_BYTES: usize = 16;
 
-/// The payload of a value, which Redis 7.0 and later and Valkey restore.
+/// The payload of a value, in the older of the versions that hold all of it, so that as many servers as possible restore it.
 #[must_use]
 pub fn dump(value: ValueRef<'_>) -> Vec<u8> {
     let mut out = Vec::with_capacity(value.byte_len() + FRAME_BYTES);
-    encode::value(&mut out, value);
-    out.extend_from_slice(&VERSION.to_le_bytes());
+    let version = encode::oldest_version(value);
+    encode::value(&mut out, value, version);
+    out.extend_from_slice(&(version as u16).to_le_bytes());
     let checksum = crc64::update(0, &out);
     out.extend_from_slice(&checksum.to_le_bytes());
     out

@@ -1,15 +1,17 @@
-//! Writes an RDB file from payloads of DUMP, whose values it copies without decoding them.
+//! Writes an RDB file from payloads of DUMP, whose values it copies without decoding them if the file's version has
+//! their record type.
 
 use std::io::{self, Write};
 
-use super::format::{VERSION, opcode, value_type};
-use super::{Payload, crc64, output};
+use super::format::{RdbVersion, opcode, value_type};
+use super::{Payload, crc64, encode, output};
 use crate::time::UnixMs;
 use crate::value::Kind;
 
-/// The writer of a file that Redis 7.0 and later and Valkey load. They refuse a file that has a key twice.
+/// The writer of a file that Redis and Valkey load. They refuse a file that has a key twice.
 pub struct Writer<W> {
     sink: W,
+    version: RdbVersion,
     checksum: u64,
     database: Option<u64>,
 }
@@ -20,13 +22,21 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// Those of the sink.
     pub fn new(sink: W, now: UnixMs) -> io::Result<Self> {
-        let mut header = format!("REDIS{VERSION:04}").into_bytes();
+        Self::with_version(sink, RdbVersion::Redis7, now)
+    }
+
+    /// As [`Self::new`], for a file of this version, which leaves out what that has no place for.
+    ///
+    /// # Errors
+    /// Those of the sink.
+    pub fn with_version(sink: W, version: RdbVersion, now: UnixMs) -> io::Result<Self> {
+        let mut header = format!("REDIS{:04}", version as u16).into_bytes();
         for (name, value) in [("ringkv-ver", env!("CARGO_PKG_VERSION")), ("ctime", &(now.0 / 1000).to_string())] {
             header.push(opcode::AUXILIARY);
             output::string(&mut header, name.as_bytes());
             output::string(&mut header, value.as_bytes());
         }
-        let mut writer = Self { sink, checksum: 0, database: None };
+        let mut writer = Self { sink, version, checksum: 0, database: None };
         writer.write(&header)?;
         Ok(writer)
     }
@@ -48,7 +58,7 @@ impl<W: Write> Writer<W> {
             value_type::LIST => Kind::List,
             value_type::SET => Kind::Set,
             value_type::SORTED_SET => Kind::SortedSet,
-            value_type::STREAM_2 => Kind::Stream,
+            value_type::STREAM_1 | value_type::STREAM_2 => Kind::Stream,
             other => {
                 let reason = format!("this release does not write record type {other}");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
@@ -63,10 +73,16 @@ impl<W: Write> Writer<W> {
             head.push(opcode::EXPIRY_MS);
             head.extend_from_slice(&time.to_le_bytes());
         }
-        head.push(payload.value_type);
+        let mut converted = Vec::new();
+        if payload.value_type == value_type::STREAM_2 && self.version == RdbVersion::Redis5 {
+            let decoded = payload.decode().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+            encode::value(&mut converted, decoded.value.ok_or(io::ErrorKind::InvalidData)?.as_ref(), self.version);
+        }
+        let (&value_type, body) = converted.split_first().unwrap_or((&payload.value_type, payload.body));
+        head.push(value_type);
         output::string(&mut head, key);
         self.write(&head)?;
-        self.write(payload.body)?;
+        self.write(body)?;
         Ok(kind)
     }
 

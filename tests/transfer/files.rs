@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::harness::{Cluster, Layout, Reply, Signal};
-use crate::setup::{Redis, Transfer, ask, run};
+use crate::setup::{Redis, Transfer, ask, export, run};
 
 fn import(path: &Path, options: &str, cluster: &Cluster) -> Transfer {
     Transfer::start(&format!("import {} {options}", path.display()), cluster.ports[0])
@@ -34,6 +34,21 @@ fn all_types_go_from_redis_through_a_backup_into_another_cluster_and_back() {
         fields.chunks(2).filter(|pair| !pair[0].text().starts_with("radix-tree")).collect::<Vec<_>>().concat()
     });
     assert_eq!(copied, original);
+}
+
+#[test]
+fn an_export_for_redis_5_has_all_but_the_counters_of_streams() {
+    let (redis, cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(1)));
+    import(&redis.save(), "", &cluster).expect(0, "Imported");
+    let file = export("--rdb-version 9", cluster.ports[0]);
+    assert!(file.starts_with(b"REDIS0009"));
+    let (copy, questions) = (Redis::start(Some(&file)), ["DEBUG DIGEST", "XPENDING stream:small workers"]);
+    assert_eq!(run(copy.port, &questions), run(redis.port, &questions));
+    let added = |port| {
+        let Reply::Array(fields) = ask(port, "XINFO STREAM stream:small") else { panic!("no array") };
+        fields.chunks(2).find(|pair| pair[0].text() == "entries-added").unwrap()[1].clone()
+    };
+    assert_eq!([redis.port, copy.port].map(added), [126, 124].map(Reply::Integer));
 }
 
 #[test]

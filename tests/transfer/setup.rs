@@ -97,12 +97,17 @@ impl Redis {
 
     /// Exports the cluster of the node at `port` into a new server, which has to hold the same as this one.
     pub(crate) fn assert_equals(&self, port: u16) -> Self {
-        let mut export = Transfer::start("export", port);
-        export.expect(0, "Exported");
-        let copy = Self::start(Some(&fs::read(&export.stdout).unwrap()));
+        let copy = Self::start(Some(&export("", port)));
         assert_eq!(ask(copy.port, "DEBUG DIGEST").text(), ask(self.port, "DEBUG DIGEST").text());
         copy
     }
+}
+
+/// The file of `ringkv export` with these options.
+pub(crate) fn export(options: &str, port: u16) -> Vec<u8> {
+    let mut export = Transfer::start(&format!("export {options}"), port);
+    export.expect(0, "Exported");
+    fs::read(&export.stdout).unwrap()
 }
 
 /// Runs commands whose words are separated by spaces. None may fail.

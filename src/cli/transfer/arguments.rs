@@ -9,6 +9,7 @@ use crate::cli::Failure;
 use crate::cli::secrets::password;
 use crate::cli::tls_arguments::TlsArguments;
 use crate::config::Secret;
+use crate::rdb::RdbVersion;
 use crate::tls::{ClientOptions, Connector};
 
 use super::client::Client;
@@ -17,7 +18,7 @@ use super::endpoint::{Endpoint, Url, address};
 /// How to reach the cluster. There is no default address, since port 6379 is usually Redis' during a migration.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Cluster")]
-pub struct ClusterArguments {
+pub(super) struct ClusterArguments {
     /// Any node of the cluster; if repeated, the next one takes over when one fails
     #[arg(long = "addr", value_name = "HOST:PORT", required = true, value_parser = address)]
     addresses: Vec<String>,
@@ -110,6 +111,24 @@ impl ImportArguments {
         let tls =
             url.uses_tls.then(|| connector(&ClientOptions { ca_cert_file, cert_file, key_file, server_name: None }));
         Ok(Endpoint { address: url.address, user: url.user, password, tls: tls.transpose()? })
+    }
+}
+
+/// Arguments of `ringkv export`.
+#[derive(Args, Debug)]
+pub struct ExportArguments {
+    /// 10 is for Redis 7.0 and later and for Valkey. Redis 5 and 6 need 9, in which streams lose the counters behind a group's lag
+    #[arg(long, value_name = "9|10", default_value = "10", value_parser = rdb_version)]
+    pub(super) rdb_version: RdbVersion,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArguments,
+}
+
+fn rdb_version(text: &str) -> Result<RdbVersion, &'static str> {
+    match text {
+        "9" => Ok(RdbVersion::Redis5),
+        "10" => Ok(RdbVersion::Redis7),
+        _ => Err("write 9 or 10"),
     }
 }
 

@@ -4,11 +4,12 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 
+use super::arguments::ClusterArguments;
 use super::client::Client;
 use super::summary::Summary;
-use super::{BackupArguments, ClusterArguments, failure, progress, scan};
+use super::{BackupArguments, ExportArguments, failure, progress, scan};
 use crate::cli::{Failure, print};
-use crate::rdb::{Payload, Writer};
+use crate::rdb::{Payload, RdbVersion, Writer};
 use crate::time::WallClock;
 
 const BACKUP_FILE: &str = "dump.rdb";
@@ -17,11 +18,11 @@ const PARTIAL_FILE: &str = "dump.rdb.partial";
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Writes the file to standard output.
-pub(in crate::cli) fn export(arguments: &ClusterArguments) -> Result<(), Failure> {
+pub(in crate::cli) fn export(arguments: &ExportArguments) -> Result<(), Failure> {
     if io::stdout().is_terminal() {
         return Err(Failure::usage_error("ringkv: export writes a binary file; add `> dump.rdb`".to_owned()));
     }
-    let summary = write_file(&mut connect(arguments)?, io::stdout().lock())?;
+    let summary = write_file(&mut connect(&arguments.cluster)?, arguments.rdb_version, io::stdout().lock())?;
     progress::note(format!("Exported {summary}").trim_end());
     Ok(())
 }
@@ -43,7 +44,7 @@ pub(in crate::cli) fn backup(arguments: &BackupArguments) -> Result<(), Failure>
     }
     let file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial).map_err(unwritable)?;
-    let summary = write_file(&mut cluster, &file).inspect_err(|_| {
+    let summary = write_file(&mut cluster, RdbVersion::Redis7, &file).inspect_err(|_| {
         if let Err(error) = fs::remove_file(&partial) {
             progress::note(format!("cannot remove {}: {error}", partial.display()));
         }
@@ -63,10 +64,10 @@ fn connect(arguments: &ClusterArguments) -> Result<Client, Failure> {
     Ok(cluster)
 }
 
-fn write_file(cluster: &mut Client, sink: impl Write) -> Result<Summary, Failure> {
+fn write_file(cluster: &mut Client, version: RdbVersion, sink: impl Write) -> Result<Summary, Failure> {
     let unwritable = |error: io::Error| failure(format!("cannot write the file: {error}"));
-    let mut writer =
-        Writer::new(BufWriter::with_capacity(BUFFER_BYTES, sink), WallClock::System.now()).map_err(unwritable)?;
+    let sink = BufWriter::with_capacity(BUFFER_BYTES, sink);
+    let mut writer = Writer::with_version(sink, version, WallClock::System.now()).map_err(unwritable)?;
     let mut summary = Summary::default();
     scan::for_each_key(cluster, |&scan::Dumped { database, key, expires_at, payload }| {
         let payload = Payload::parse(payload).map_err(|error| scan::unreadable(database, key, error))?;

@@ -18,7 +18,7 @@ mod summary;
 
 use super::{FAILURE, Failure};
 
-pub use arguments::{BackupArguments, ClusterArguments, ImportArguments};
+pub use arguments::{BackupArguments, ExportArguments, ImportArguments};
 pub(super) use export::{backup, export};
 pub(super) use import::import;
 

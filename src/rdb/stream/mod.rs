@@ -1,4 +1,4 @@
-//! Streams, in the five record types of Redis 5.0 to 8.8. Each adds fields to the one before; the second is written.
+//! Streams, in the five record types of Redis 5.0 to 8.8. Each adds fields to the one before; the first two are written.
 //!
 //! A record has the entries in nodes, then the stream's counters, then its groups. A group lists its pending entries,
 //! and then its consumers, each with the IDs of those that it owns.
@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 use bytes::BufMut;
 
-use super::format::value_type::{STREAM_2, STREAM_3, STREAM_4, STREAM_5};
+use super::format::RdbVersion;
+use super::format::value_type::{STREAM_1, STREAM_2, STREAM_3, STREAM_4, STREAM_5};
 use super::input::Input;
 use super::{Decoded, RdbError, Unsupported, output, skip};
 use crate::time::UnixMs;
@@ -91,20 +92,33 @@ fn decode_consumers(
     if unowned.is_empty() { Ok((released > 0).then_some(Unsupported::ReleasedEntries)) } else { Err(INVALID_GROUP) }
 }
 
-/// Appends the record type and the stream.
-pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream<'_>) {
-    out.push(STREAM_2);
+/// Whether a counter of the stream or of a group differs from what a reader of the first record type assumes.
+pub(super) fn needs_counters(stream: &Stream<'_>) -> bool {
+    let metadata = stream.metadata();
+    metadata.max_deleted_id != StreamId::MIN
+        || metadata.entries_added != stream.len() as u64
+        || stream.groups().any(|(_, _, group)| group.entries_read != stream.entries_up_to(group.last_delivered))
+}
+
+/// Appends the record type and the stream, with its counters if `version` has them.
+pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream<'_>, version: RdbVersion) {
+    let has_counters = version == RdbVersion::Redis7;
+    out.push(if has_counters { STREAM_2 } else { STREAM_1 });
     node::encode_all(out, stream);
     let metadata = stream.metadata();
     output::length(out, stream.len() as u64);
     write_id(out, metadata.last_id);
-    write_id(out, stream.first().map_or(StreamId::MIN, |entry| entry.id));
-    write_id(out, metadata.max_deleted_id);
-    output::length(out, metadata.entries_added);
+    if has_counters {
+        write_id(out, stream.first().map_or(StreamId::MIN, |entry| entry.id));
+        write_id(out, metadata.max_deleted_id);
+        output::length(out, metadata.entries_added);
+    }
     output::sequence(out, stream.groups(), |out, (name, group, progress)| {
         output::string(out, name);
         write_id(out, progress.last_delivered);
-        output::length(out, progress.entries_read.unwrap_or(UNKNOWN));
+        if has_counters {
+            output::length(out, progress.entries_read.unwrap_or(UNKNOWN));
+        }
         output::sequence(out, stream.pending(group, StreamId::ALL), |out, pending| {
             out.put_slice(&pending.id.to_bytes());
             out.put_u64_le(pending.delivered_at.0);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::value::Value;
+use crate::value::stream::{Metadata, Progress};
 
 /// What DUMP of Redis 8.8.0 returned, without its last ten bytes, for a stream with a group and an entry that XNACK
 /// has released.
@@ -40,6 +41,33 @@ fn each_encoding_is_read_and_survives_our_own_dump() {
         let decoded = restore(&versioned(object, *version)).unwrap();
         assert_eq!((text(&decoded).as_str(), &decoded.unsupported[..]), (*elements, unsupported.as_slice()));
         assert_eq!(restore(&dump(decoded.value.as_ref().unwrap().as_ref())).unwrap().value, decoded.value);
+    }
+}
+
+#[test]
+fn only_a_stream_whose_counters_cannot_be_derived_needs_redis_7() {
+    let record = |value: &Value| {
+        let dumped = dump(value.as_ref());
+        let payload = Payload::parse(&dumped).unwrap();
+        assert_eq!(payload.decode().unwrap().value.as_ref(), Some(value));
+        (payload.value_type, payload.version)
+    };
+    for (object, version, ..) in OBJECTS {
+        let (value_type, version) = record(&restore(&versioned(object, *version)).unwrap().value.unwrap());
+        assert!(value_type <= 15 && version == 9, "{}", object.escape_ascii());
+    }
+    let (first, last) = (StreamId::new(1, 1), StreamId::new(2, 0));
+    for (max_deleted_id, entries_added, entries_read, expected) in [
+        (StreamId::MIN, 2, Some(1), (15, 9)),
+        (StreamId::MIN, 2, None, (19, 10)),
+        (StreamId::MIN, 3, Some(2), (19, 10)),
+        (StreamId::new(1, 0), 2, Some(1), (19, 10)),
+    ] {
+        let mut stream = Stream::default();
+        assert!([first, last].into_iter().all(|id| stream.append(id, [(b"a", b"1")])));
+        stream.set_metadata(Metadata { last_id: last, max_deleted_id, entries_added });
+        stream.put_group(b"g", Progress { last_delivered: first, entries_read });
+        assert_eq!(record(&stream.into_value().unwrap()), expected);
     }
 }
 

@@ -74,6 +74,13 @@ fn unsupported_records_are_named_and_the_next_key_is_found() {
     assert!(matches!(read(b"*2\r\n$6\r\nSELECT"), Err(RdbError::NotRdb)));
 }
 
+/// An active replica of `KeyDB` writes a field between a key's expiry and the key.
+#[test]
+fn an_expiry_of_keydb_belongs_to_the_next_key() {
+    let file = b"REDIS0009\xfc\x4d\0\0\0\0\0\0\0\xfa\x0bmvcc-tstamp\xc0\0\0\x01k\x01v\xff\0\0\0\0\0\0\0\0";
+    assert!(matches!(read(file).unwrap()[..], [Item::Entry(Entry { expires_at: Some(UnixMs(77)), .. })]));
+}
+
 fn sample(name: &str) -> Vec<u8> {
     let directory =
         std::env::var_os("RINGKV_RDB_SAMPLES").expect("RINGKV_RDB_SAMPLES names the directory of the samples");

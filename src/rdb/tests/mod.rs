@@ -10,7 +10,7 @@ use crate::value::{Hash, Kind, List, Set, SortedSet, Stream, ValueRef};
 
 /// `object` with a valid version and checksum.
 fn payload(object: &[u8]) -> Vec<u8> {
-    versioned(object, format::VERSION)
+    versioned(object, RdbVersion::Redis7 as u16)
 }
 
 fn versioned(object: &[u8], version: u16) -> Vec<u8> {

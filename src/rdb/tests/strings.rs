@@ -40,9 +40,9 @@ fn decode(payload: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn payloads_are_those_of_redis_where_it_does_not_compress() {
+fn payloads_are_those_of_redis_where_it_does_not_compress_but_with_the_version_of_redis_5() {
     for (value, payload) in PLAIN {
-        assert_eq!(encode(value), *payload, "{}", value.escape_ascii());
+        assert_eq!(encode(value), versioned(&payload[..payload.len() - 10], 9), "{}", value.escape_ascii());
     }
 }
 
@@ -94,6 +94,12 @@ fn strings_of_any_version_are_read() {
     for version in [0, 10, 11, 12, 13, 80, u16::MAX] {
         assert_eq!(decode(&versioned(b"\x00\x01a", version)).as_deref(), Some(&b"a"[..]), "{version}");
     }
+}
+
+/// `KeyDB` puts a field of its own behind the value.
+#[test]
+fn a_payload_of_keydb_is_read() {
+    assert_eq!(decode(&versioned(b"\x00\x01a\xfa\x0bmvcc-tstamp\xc0\0", 9)).as_deref(), Some(&b"a"[..]));
 }
 
 #[test]
