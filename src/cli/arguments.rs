@@ -17,7 +17,7 @@ use super::membership::{ChangeArguments, LeaveArguments, RecoverArguments, SetAr
 use super::secrets::{password, secret_file};
 use super::simulate::SimulateArguments;
 use super::status::StatusArguments;
-use super::transfer::{BackupArguments, ClusterArguments, ImportArguments};
+use super::transfer::{BackupArguments, ExportArguments, ImportArguments};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -117,7 +117,7 @@ pub enum Command {
     /// Copy keys into a cluster from an RDB file, a backup or a running Redis
     Import(ImportArguments),
     /// Write all keys of a cluster to standard output, as an RDB file that Redis loads
-    Export(ClusterArguments),
+    Export(ExportArguments),
     /// Save all keys of a running cluster in a directory, from which `import` restores them
     Backup(BackupArguments),
     /// Print the script that completes these arguments in a shell

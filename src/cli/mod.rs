@@ -34,7 +34,7 @@ pub use membership::{ChangeArguments, LeaveArguments, RecoverArguments, SetArgum
 pub use serve::ServeOptions;
 pub use simulate::{SimulateArguments, Sizes};
 pub use status::StatusArguments;
-pub use transfer::{BackupArguments, ClusterArguments, ImportArguments};
+pub use transfer::{BackupArguments, ExportArguments, ImportArguments};
 
 /// The file that `check` and `ring` read where none is named.
 const DEFAULT_FILE: &str = "cluster.toml";

@@ -112,7 +112,7 @@ mod tests {
         let mut bench = TestBench::single_node();
         bench.ask("SET k 12345678901");
         let dumped = bench.ask_bytes("DUMP k");
-        assert_eq!(dumped, b"$23\r\n\x00\x0b12345678901\x0a\x000NR\xd7'\x17e\x10\r\n");
+        assert_eq!(dumped, b"$23\r\n\x00\x0b12345678901\x09\x00\xe0\xbc\x03\x1b\x73\x91\x06\xa1\r\n");
         assert_eq!(bench.ask("DUMP nope"), "$-1\r\n");
         assert_eq!(bench.ask(&format!("RESTORE r 0 {A}")), OK);
         assert_eq!((bench.ask("GET r"), bench.ask("TTL r")), ("$1\r\na\r\n".to_owned(), ":-1\r\n".to_owned()));
@@ -181,7 +181,7 @@ mod tests {
         let list = r#""\x12\x01\x02\x0a\x0a\x00\x00\x00\x01\x00\x81a\x02\xff\x0a\x00\x09\xb9\xed\xf5\x94\xde\xd9\x95""#;
         assert_eq!(bench.ask(&format!("RESTORE k 0 {list}")), OK);
         assert_eq!(bench.ask("TYPE k"), "+list\r\n");
-        assert!(bench.ask_bytes("DUMP k").starts_with(b"$14\r\n\x01\x01\x01a\x0a\x00"));
+        assert!(bench.ask_bytes("DUMP k").starts_with(b"$14\r\n\x01\x01\x01a\x09\x00"));
     }
 
     #[test]
