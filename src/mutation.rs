@@ -45,6 +45,8 @@ pub enum Mutation {
     TombstonesByAge,
     /// Hints are sent however old they are.
     HintsOutliveTombstones,
+    /// Tombstones are dropped when each other replica has agreed once.
+    ProofOfOneRound,
     /// A replica accepts writes older than a ballot that it has promised.
     PromiseIsIgnored,
     /// A replica accepts older writes once a promise is no longer in force, although the update may still take effect.
@@ -71,6 +73,8 @@ pub enum Mutation {
     SettlingOnlyReads,
     /// A replica applies a delta to whatever version it has.
     DeltaOnAnyBase,
+    /// A replica takes the tombstone of an expired value for that value, since it has the same version.
+    ExpiredBaseCounts,
     /// A distributed transaction is settled without its commit record.
     CommitRecordIsIgnored,
     /// It is settled by a commit record, or the lack of one, that a later quorum may not show.
@@ -79,6 +83,8 @@ pub enum Mutation {
     UndecidedIsCopied,
     /// A replica accepts those writes of a transaction that it may accept, without the others.
     PartOfTransactionIsAccepted,
+    /// What was popped for a client that has left meanwhile is not put back.
+    CancelledPopIsKept,
     /// A node that has loaded its directory counts without catching up.
     DiskCountsAtOnce,
     /// A node that is syncing does not show what it has loaded.
@@ -87,6 +93,16 @@ pub enum Mutation {
     ReplyBeforeSync,
     /// A revert is confirmed before it is on disk.
     RevertNotSynced,
+    /// FLUSHALL is answered before its marker is on disk.
+    FlushMarkerNotSynced,
+    /// A node stamps writes before its incarnation is on disk.
+    IncarnationNotSynced,
+    /// A write that is refused as stale goes to the log.
+    RefusedWritesAreLogged,
+    /// Tombstones are dropped when the other replicas agree in memory.
+    ProofIgnoresDisk,
+    /// A node logs its position although it is syncing.
+    SyncingLogsPosition,
     /// A directory is used although a peer remembers a later one.
     OldDirectoryIsBelieved,
     /// Older files are removed when a snapshot begins.
@@ -107,6 +123,8 @@ pub enum Mutation {
     LeftoversStay,
     /// A node evicts keys from its own copy alone.
     EvictionOfOneNode,
+    /// A key is evicted by a plain delete, whatever version it has by then.
+    EvictionAsTombstone,
 }
 
 impl Mutation {
@@ -130,6 +148,7 @@ impl Mutation {
         Self::FlushIgnoresPromises,
         Self::TombstonesByAge,
         Self::HintsOutliveTombstones,
+        Self::ProofOfOneRound,
         Self::PromiseIsIgnored,
         Self::PromiseIsForgotten,
         Self::KeyIsNotReserved,
@@ -143,14 +162,21 @@ impl Mutation {
         Self::IntentIsForgotten,
         Self::SettlingOnlyReads,
         Self::DeltaOnAnyBase,
+        Self::ExpiredBaseCounts,
         Self::CommitRecordIsIgnored,
         Self::DecisionIsNotWritten,
         Self::UndecidedIsCopied,
         Self::PartOfTransactionIsAccepted,
+        Self::CancelledPopIsKept,
         Self::DiskCountsAtOnce,
         Self::SyncingHoldNothing,
         Self::ReplyBeforeSync,
         Self::RevertNotSynced,
+        Self::FlushMarkerNotSynced,
+        Self::IncarnationNotSynced,
+        Self::RefusedWritesAreLogged,
+        Self::ProofIgnoresDisk,
+        Self::SyncingLogsPosition,
         Self::OldDirectoryIsBelieved,
         Self::LogRemovedTooEarly,
         Self::SwitchBeforeLastWrites,
@@ -161,6 +187,7 @@ impl Mutation {
         Self::MissedSwitchCounts,
         Self::LeftoversStay,
         Self::EvictionOfOneNode,
+        Self::EvictionAsTombstone,
     ];
 }
 

@@ -1,9 +1,7 @@
-//! Data that stay and memory that ends: files under faults, clusters with simulated disks, and real processes.
+//! Data that stay and memory that ends: files under faults, eviction in simulated clusters, and real processes.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-#[path = "persistence/clusters.rs"]
-mod clusters;
 #[path = "persistence/eviction.rs"]
 mod eviction;
 #[path = "persistence/files.rs"]

@@ -17,6 +17,8 @@ mod checker;
 mod clients;
 #[path = "simulation/collections.rs"]
 mod collections;
+#[path = "simulation/disk_scenarios.rs"]
+mod disk_scenarios;
 #[path = "simulation/fault_injector.rs"]
 mod fault_injector;
 #[path = "simulation/fixed_scenarios.rs"]
@@ -26,10 +28,14 @@ mod member_scenarios;
 #[cfg(feature = "mutations")]
 #[path = "simulation/mutations.rs"]
 mod mutations;
+#[path = "harness/ports.rs"]
+mod ports;
 #[path = "simulation/runner.rs"]
 mod runner;
 #[path = "simulation/scenario.rs"]
 mod scenario;
+#[path = "simulation/session_scenarios.rs"]
+mod session_scenarios;
 #[path = "simulation/simulation.rs"]
 mod simulation;
 mod support;

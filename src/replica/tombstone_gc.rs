@@ -93,10 +93,11 @@ impl TombstoneGc {
     /// No proofs yet; `shared` has the slots shared with each peer.
     pub(super) fn new<'a>(shared: impl Iterator<Item = &'a [Slot]>, config: &ClusterConfig) -> Self {
         let shared = shared.map(|slots| PeerSlots { slots: slots.into(), agreed_at: vec![0; slots.len()].into() });
+        let other_replicas = u32::from(config.replication_factor).saturating_sub(1);
         Self {
             peers: shared.collect(),
             progress: vec![GcProgress::default(); SLOT_COUNT.into()],
-            rounds_needed: u32::from(config.replication_factor).saturating_sub(1).max(1),
+            rounds_needed: if is_on(Mutation::ProofOfOneRound) { 1 } else { other_replicas.max(1) },
             in_flight_ms: in_flight_ms(config),
             grace_ms: grace_ms(config),
         }

@@ -1,23 +1,34 @@
 //! Coincidences that random faults hardly ever produce. Each guards one rule, and fails under its mutation.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringkv::config::MaxmemoryPolicy;
 use ringkv::mutation::Mutation;
 use ringkv::peer::{
     ConditionalWrite, OmittedValues, Payload, PeerRequest, TransactionRequest, TransactionWrite, UpdateRequest,
 };
 use ringkv::record::Record;
+use ringkv::replica::anti_entropy;
+use ringkv::store::NewValue;
 use ringkv::version::{Base, Hlc, Version};
 
-use crate::support::cluster::{ClientReply, Setup, TOTAL};
+use crate::support::cluster::{ClientReply, Setup, TOTAL, slot};
+use crate::{disk_scenarios, member_scenarios, session_scenarios};
 
 /// Runs the scenario for the rule of a mutation, if there is one.
 pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
-    if let Some(scenario) = crate::member_scenarios::scenario_of(rule) {
+    if let Some(scenario) = member_scenarios::scenario_of(rule).or(disk_scenarios::scenario_of(rule)) {
         return Some(std::panic::catch_unwind(scenario).map_err(|_| "an assertion of its scenario".to_owned()));
     }
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     match rule {
         Mutation::EarlierIncarnationIsHeard => Some(runtime().block_on(update_outlives_its_proposer())),
         Mutation::UndecidedIsCopied => Some(runtime().block_on(read_meets_an_undecided_transaction())),
+        Mutation::ProofOfOneRound => Some(runtime().block_on(old_value_moves_between_two_comparisons())),
+        Mutation::ExpiredBaseCounts => Some(runtime().block_on(delta_meets_an_expired_base())),
+        Mutation::EvictionAsTombstone => Some(runtime().block_on(replica_that_is_behind_evicts())),
+        Mutation::CancelledPopIsKept => Some(session_scenarios::client_leaves_during_its_pop()),
         _ => None,
     }
 }
@@ -84,6 +95,75 @@ async fn update_outlives_its_proposer() -> Result<(), String> {
     match cluster.get(2, "k").await {
         read if read == ClientReply::value("10") => Ok(()),
         read => Err(format!("an acknowledged write is lost: {read:?}")),
+    }
+}
+
+/// Only node 0 compares replicas, and only it has a key's tombstone. Node 2 agrees, and then fetches the deleted value
+/// from node 1, which agrees once it has fetched the tombstone. So both have agreed, and the value is still there.
+async fn old_value_moves_between_two_comparisons() -> Result<(), String> {
+    let setup = Setup::new(3, (3, 2, 2)).without_anti_entropy();
+    let cluster = setup.with(|config| (config.hint_ttl_ms, config.max_clock_drift_ms) = (300, 400)).start().await;
+    let first = cluster.node(0);
+    let replica = first.replica();
+    let [old, deleted] =
+        [(); 2].map(|()| Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation()));
+    let fetch = |node, version| {
+        let (node, value) = (cluster.node(node), (version == old).then_some(NewValue::Copied(b"old")));
+        node.replica().store.copy_fetched(
+            slot("k"),
+            Record::new(b"k", value, None),
+            version,
+            node.replica().wall.now(),
+        );
+    };
+    fetch(0, deleted);
+    fetch(1, old);
+    // The proof begins after the tombstone's grace period.
+    cluster.sleep_ms(10_000).await;
+    let interval = Some(Duration::from_secs(1));
+    tokio::spawn(anti_entropy::run(Arc::clone(&first.store.replica), Arc::clone(&first.store.peers), interval));
+    cluster.sleep_ms(2_500).await;
+    fetch(2, old);
+    fetch(1, deleted);
+    for _ in 0..100 {
+        cluster.sleep_ms(100).await;
+        if let Some(value) = cluster.value_at(0, "k") {
+            return Err(format!("a deleted key is back: {value}"));
+        }
+    }
+    Ok(())
+}
+
+/// A long value has expired at node 2 alone, whose clock is ahead. Then PERSIST comes as a delta of it.
+async fn delta_meets_an_expired_base() -> Result<(), String> {
+    let cluster = Setup::new(3, (3, 2, 2)).with_two_rounds().skews_ms(&[0, 0, 20_000]).start().await;
+    let (key, value) = (cluster.key_on(&[0, 1, 2]), "v".repeat(100_000));
+    cluster.update(0, &format!("SET {key} {value} NX EX 25")).await;
+    cluster.sleep_ms(10_000).await;
+    assert_eq!(cluster.update(0, &format!("PERSIST {key}")).await, ClientReply::value(":1"));
+    cluster.sleep_ms(10_000).await;
+    match cluster.value_at(2, &key) {
+        Some(held) if held == value => Ok(()),
+        held => Err(format!("a replica has a value that was never written: {:?} bytes", held.map(|held| held.len()))),
+    }
+}
+
+/// Node 2 has missed that a key was written again without an expiry, and takes it for one that its policy may evict.
+async fn replica_that_is_behind_evicts() -> Result<(), String> {
+    let setup = Setup::new(3, (3, 2, 2)).without_anti_entropy().hint_bytes_max(0);
+    let cluster = setup.with(|config| config.maxmemory_policy = MaxmemoryPolicy::VolatileRandom).start().await;
+    cluster.update(0, "SET k volatile NX EX 1000").await;
+    cluster.sleep_ms(100).await;
+    cluster.isolate(2);
+    cluster.until_unlinked(2).await;
+    assert!(cluster.set(0, "k", "lasting").await.is_done());
+    cluster.network.heal_all();
+    cluster.until_in_sync().await;
+    cluster.node(2).replica().set_maxmemory(1);
+    cluster.sleep_ms(1_000).await;
+    match cluster.get(0, "k").await {
+        read if read == ClientReply::value("lasting") => Ok(()),
+        read => Err(format!("a key without an expiry was evicted: {read:?}")),
     }
 }
 

@@ -26,24 +26,30 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::NoUndoRecord
         | Mutation::RevertedTooEarly
         | Mutation::AbortMarkerIsIgnored => &["writes taken back, and late messages"],
-        Mutation::DiskCountsAtOnce | Mutation::SyncingHoldNothing => &["disks that lose their last second"],
-        Mutation::ReplyBeforeSync | Mutation::LogRemovedTooEarly => &["disks that always sync"],
+        Mutation::DiskCountsAtOnce | Mutation::SyncingHoldNothing | Mutation::FlushMarkerNotSynced => {
+            &["disks that lose their last second"]
+        }
+        Mutation::ReplyBeforeSync
+        | Mutation::LogRemovedTooEarly
+        | Mutation::IncarnationNotSynced
+        | Mutation::RefusedWritesAreLogged => &["disks that always sync"],
         Mutation::SwitchBeforeLastWrites | Mutation::SwitchWithoutDraining | Mutation::UncommittedStaysBehind => {
             &["members with few copies"]
         }
         Mutation::NoFence | Mutation::OnlyNewReplicasCopy | Mutation::MissedSwitchCounts | Mutation::LeftoversStay => {
             &["members"]
         }
-        Mutation::EvictionOfOneNode => &["eviction"],
+        Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction"],
         Mutation::RevertNotSynced => &["disks that hold reverted writes"],
-        Mutation::OldDirectoryIsBelieved => &["disks that are replaced by old copies"],
+        Mutation::OldDirectoryIsBelieved | Mutation::SyncingLogsPosition | Mutation::ProofIgnoresDisk => {
+            &["disks that are replaced by old copies"]
+        }
         Mutation::NoIncarnation => &["a coordinator that forgets"],
-        Mutation::TombstonesByAge => &["deletes while somebody is away"],
+        Mutation::TombstonesByAge | Mutation::ProofOfOneRound => &["deletes while somebody is away"],
         Mutation::HintsOutliveTombstones => &["hints of what was deleted"],
         Mutation::FlushIgnoresPromises => &["updates and flushes that race"],
         Mutation::PromiseIsIgnored => &["updates and writes that race"],
         Mutation::CommitRecordIsIgnored | Mutation::DecisionIsNotWritten => &["transactions across replicas"],
-        Mutation::DeltaOnAnyBase => &["transactions whose proposers hang and die", "transactions that race"],
         Mutation::KeyIsNotReserved
         | Mutation::AnyBaseIsAccepted
         | Mutation::OneRoundIgnoresPromises
@@ -52,7 +58,10 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::EarlierIncarnationIsHeard
         | Mutation::UnchangedIsNotChecked => &["updates in one round"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
-        Mutation::IntentIsIgnored
+        Mutation::DeltaOnAnyBase
+        | Mutation::ExpiredBaseCounts
+        | Mutation::CancelledPopIsKept
+        | Mutation::IntentIsIgnored
         | Mutation::IntentIsForgotten
         | Mutation::SettlingOnlyReads
         | Mutation::UndecidedIsCopied

@@ -4,8 +4,23 @@ use std::sync::Arc;
 
 use ringkv::config::AppendFsync;
 use ringkv::disk::SimulatedDirectory;
+use ringkv::mutation::Mutation;
+use ringkv::record::Record;
 
-use crate::support::cluster::{ClientReply, Setup, TestCluster, write};
+use crate::support::cluster::{ClientReply, Setup, TestCluster, slot, write};
+use crate::support::rng::SeededRng;
+
+/// The scenario that fails if this rule is broken.
+pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
+    match mutation {
+        Mutation::FlushMarkerNotSynced => Some(a_flush_is_on_disk_before_its_reply),
+        Mutation::IncarnationNotSynced => Some(no_incarnation_is_used_twice_although_the_clock_is_set_back),
+        Mutation::RefusedWritesAreLogged => Some(a_refused_write_does_not_return_from_the_log),
+        Mutation::ProofIgnoresDisk => Some(a_tombstone_stays_while_a_disk_has_the_value),
+        Mutation::SyncingLogsPosition => Some(an_old_copy_is_set_aside_even_after_all_nodes_were_stopped),
+        _ => None,
+    }
+}
 
 /// Three nodes without hints, whose tombstones go within seconds.
 fn setup(appendfsync: AppendFsync) -> Setup {
@@ -86,6 +101,102 @@ async fn a_flush_is_on_disk_before_its_reply() {
     cluster.indices().for_each(|node| cluster.cut_power(node, 1));
     start_all(&cluster).await;
     assert_eq!(cluster.get(1, "k").await, ClientReply::nil());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_incarnation_is_used_twice_although_the_clock_is_set_back() {
+    let cluster = setup(AppendFsync::No).start().await;
+    cluster.set_skew_ms(0, -60_000);
+    for seed in 0..8 {
+        let before = cluster.node(0).replica().incarnation();
+        cluster.cut_power(0, seed);
+        cluster.start(0);
+        assert!(cluster.node(0).replica().incarnation() > before);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_go_on_after_all_clocks_were_set_back_while_the_nodes_were_off() {
+    let cluster = setup(AppendFsync::Always).start().await;
+    set(&cluster, "k", "before").await;
+    for node in cluster.indices() {
+        cluster.cut_power(node, 1);
+        cluster.set_skew_ms(node, -3_600_000);
+    }
+    start_all(&cluster).await;
+    assert_eq!(cluster.get(1, "k").await, ClientReply::value("before"));
+    set(&cluster, "k", "after").await;
+    assert_eq!(cluster.update(1, "APPEND k wards").await, ClientReply::value(":10"));
+    cluster.indices().for_each(|node| cluster.cut_power(node, 2));
+    start_all(&cluster).await;
+    assert_eq!(cluster.get(2, "k").await, ClientReply::value("afterwards"));
+}
+
+/// All nodes lose power. Node 0 returns with a new disk, or with a flipped bit in any of its files.
+#[tokio::test(start_paused = true)]
+async fn a_new_or_damaged_disk_is_filled_by_the_others_after_a_power_cut_of_all() {
+    for seed in 0..12 {
+        let (cluster, mut rng) = (setup(AppendFsync::Always).seed(seed).start().await, SeededRng::new(seed));
+        let keys = ["a", "b", "c", "d", "e", "f"];
+        for value in ["old", "new"] {
+            cluster.node(0).replica().disk.as_ref().unwrap().request_snapshot();
+            cluster.sleep_ms(1_000).await;
+            for key in keys {
+                set(&cluster, key, value).await;
+            }
+        }
+        assert!(cluster.delete(0, keys[0]).await.is_done());
+        cluster.indices().for_each(|node| cluster.cut_power(node, seed));
+        let mut files = cluster.directory(0).files();
+        let damaged = rng.index(files.len());
+        let bytes = files.values_mut().nth(damaged).unwrap();
+        let at = rng.index(bytes.len());
+        bytes[at] ^= 1;
+        files.retain(|_, _| seed > 0);
+        cluster.set_directory(0, Some(SimulatedDirectory::with_files(files)));
+        start_all(&cluster).await;
+        let expected = keys.map(|key| (key != keys[0]).then(|| "new".to_owned()));
+        assert_eq!(keys.map(|key| cluster.value_at(0, key)), expected, "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_write_does_not_return_from_the_log() {
+    let cluster = setup(AppendFsync::EverySec).start().await;
+    set(&cluster, "k", "old").await;
+    let late = cluster.version_at(0, "k").unwrap();
+    set(&cluster, "k", "new").await;
+    cluster.sleep_ms(100).await;
+    for node in cluster.indices() {
+        let process = cluster.node(node);
+        process.replica().store.write(
+            slot("k"),
+            Record::new(b"k", Some(b"old"), None),
+            late,
+            process.replica().wall.now(),
+        );
+        cluster.stop(node);
+    }
+    start_all(&cluster).await;
+    assert_eq!(cluster.get(1, "k").await, ClientReply::value("new"));
+}
+
+/// Node 2 has the tombstone in memory alone when it agrees.
+#[tokio::test(start_paused = true)]
+async fn a_tombstone_stays_while_a_disk_has_the_value() {
+    let cluster = setup(AppendFsync::EverySec).start().await;
+    set(&cluster, "deleted", "v").await;
+    cluster.sleep_ms(1_100).await;
+    cluster.set_disk_hangs(2, true);
+    assert!(cluster.delete(0, "deleted").await.is_done());
+    cluster.sleep_ms(40_000).await;
+    let tombstone = cluster.version_at(0, "deleted");
+    cluster.cut_power(2, 0);
+    cluster.set_disk_hangs(2, false);
+    cluster.start(2);
+    cluster.until_in_sync().await;
+    assert_eq!(cluster.value_at(2, "deleted"), None);
+    assert!(tombstone.is_some());
 }
 
 /// A cluster that has forgotten the key `deleted`, and a copy of the directory of node 2 that still has it.
