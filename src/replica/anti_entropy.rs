@@ -21,6 +21,7 @@ use super::compare::{CompareResult, MismatchHistory, PeerAgreement, compare};
 use super::fetch::{FetchResult, Fetcher, Purpose};
 use super::tombstone_gc::{TombstoneGc, in_flight_ms};
 use crate::config::ClusterConfig;
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{
     Digest, DigestScope, DiskReport, DiskRequest, Feature, LinkState, LogState, NodeCommunicator, PeerMessage,
     PeerReply, PeerRequest, PeerResponse,
@@ -303,7 +304,10 @@ impl AntiEntropy {
         let now = self.now();
         let mut proven = self.tombstone_gc.advance(now);
         let has_tombstones = |&slot: &Slot| self.replica.store.record_count(slot) > self.replica.store.live_keys(slot);
-        if self.comparisons.iter().any(|other| other.has_log) && proven.iter().any(has_tombstones) {
+        if self.comparisons.iter().any(|other| other.has_log)
+            && proven.iter().any(has_tombstones)
+            && !is_on(Mutation::ProofIgnoresDisk)
+        {
             let unsynced = self.unsynced_peers().await;
             proven.retain(|&slot| !self.replica.topology.replicas(slot).iter().any(|node| unsynced.contains(node)));
         }

@@ -76,7 +76,9 @@ impl Replica {
         let slot = Slot::of_key(key);
         let base =
             if is_on(Mutation::DeltaOnAnyBase) { self.store.version_of(slot, key).unwrap_or(base) } else { base };
-        let base = self.store.value_at(slot, key, base).ok_or(UnknownValue::NoBase)?;
+        let is_expired = || is_on(Mutation::ExpiredBaseCounts) && self.store.expired_at(slot, key, base).is_some();
+        let base = self.store.value_at(slot, key, base).or_else(|| is_expired().then(|| Bytes::new().into()));
+        let base = base.ok_or(UnknownValue::NoBase)?;
         if payload.bytes.is_empty() {
             return Ok(ReceivedValue::Owned(base));
         }

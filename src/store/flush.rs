@@ -113,7 +113,7 @@ impl LocalKvStore {
             journal.append(&Entry::Flushed(state.markers.clone()));
         }
         // No client's reply rests on the news that a flush is committed.
-        if !is_committed {
+        if !is_committed && !is_on(Mutation::FlushMarkerNotSynced) {
             journal.require_sync();
         }
     }

@@ -104,6 +104,9 @@ impl SlotTable {
         }
         let applied = self.put(key, context, |newest_version, newest| {
             if version <= newest_version {
+                if is_on(Mutation::RefusedWritesAreLogged) {
+                    context.note_change(None, &record);
+                }
                 return None;
             }
             observe_deleted(newest, is_delete);

@@ -14,6 +14,7 @@ use crate::command::client::registry::Client;
 use crate::command::server::Server;
 use crate::command::{parse_update, updates};
 use crate::coordinator::Outcome;
+use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, Slot};
 use crate::topology::Quorum;
 
@@ -134,6 +135,7 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
                 return Some(reply);
             }
             if let Some(words) = command.put_back(key, &reply)
+                && !is_on(Mutation::CancelledPopIsKept)
                 && let [b'-', error @ ..] = &attempt(server, quorum, &command, words).await[..]
             {
                 tracing::warn!(error = %error.escape_ascii(), "could not put back what a client that has left had popped");
