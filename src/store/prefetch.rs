@@ -18,7 +18,7 @@ pub const PREFETCH_KEYS_MAX: usize = 32;
 const KEY_END_OFFSET: usize = 63;
 /// Offset of a record's last prefetch: a record of common size takes 112 bytes, so half the time its end is on a line
 /// of its own.
-const LAST_LINE_OFFSET: usize = 104;
+pub(super) const LAST_LINE_OFFSET: usize = 104;
 
 /// A key whose table entry is being prefetched.
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +87,7 @@ impl LocalKvStore {
     fn prefetch_entry(&self, slot: Slot, hash: u64) {
         let table = self.slots[slot.as_usize()].lock();
         table.extras.prefetch();
+        prefetch(std::ptr::from_ref(self.max_hlcs.of(slot)).cast());
         if let Some(address) = table.records.group_address(hash) {
             prefetch(address);
         }
