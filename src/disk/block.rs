@@ -18,7 +18,7 @@ use crc32c::{crc32c, crc32c_append};
 use super::File;
 
 const MAGIC: &[u8; 4] = b"RKVB";
-const HEAD_BYTES: usize = 28;
+pub(super) const HEAD_BYTES: usize = 28;
 /// How much is read at a time in search of the next valid block.
 const SEARCH_BYTES: usize = 64 << 10;
 /// A payload up to this size is copied behind its head, which saves a system call.

@@ -129,6 +129,8 @@ impl File for fs::File {
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        let bytes = super::direct::append_pages(self, bytes)?;
         self.write_all(bytes)
     }
 

@@ -8,6 +8,8 @@
 //! `docs/internals/disk.md` has the rules and the format.
 
 mod block;
+#[cfg(target_os = "linux")]
+mod direct;
 mod files;
 mod header;
 mod load;

@@ -1,12 +1,18 @@
-//! When the log is synced, and when a snapshot begins.
+//! When the log is synced, when a snapshot begins, and how long the logs may get until it ends.
 
 use std::time::Duration;
 
 use super::DiskStatus;
 use crate::config::{AppendFsync, DiskConfig};
 
-/// Logs are replaced by a snapshot when they have two thirds of the size of the last one, but not below this size.
+/// Logs are replaced by a snapshot when they have this percentage of the size of the last one, but not below a size.
+const LOG_PERCENT: u64 = 60;
 const LOG_BYTES_MIN: u64 = 64 << 20;
+/// The same for the size from which they may grow only as that snapshot does, which is [`PACE`] times as fast. So they
+/// end at nine tenths of it, and the last tenth is for the part that is being replaced.
+const PACED_LOG_PERCENT: u64 = 65;
+const PACED_LOG_BYTES_MIN: u64 = 128 << 20;
+pub(super) const PACE: u64 = 4;
 /// They are also replaced when there are this many. Each start begins one.
 const LOGS_MAX: usize = 32;
 const RETRY_FIRST: Duration = Duration::from_secs(1);
@@ -38,7 +44,16 @@ pub(super) struct SinceSnapshot {
 
 /// Whether a snapshot begins without a request.
 pub(super) fn is_snapshot_due(config: &DiskConfig, status: &DiskStatus, since: SinceSnapshot) -> bool {
-    let is_long = status.log_bytes + since.delta_cost >= (status.snapshot_bytes / 3 * 2).max(LOG_BYTES_MIN);
+    let is_long = status.log_bytes + since.delta_cost >= (status.snapshot_bytes / 100 * LOG_PERCENT).max(LOG_BYTES_MIN);
     config.appendonly && (!status.is_logging || is_long || since.logs >= LOGS_MAX)
         || config.save.0.iter().any(|rule| since.changes >= rule.changes.max(1) && since.time.as_secs() >= rule.seconds)
+}
+
+/// By how much the logs may grow while the next snapshot has `written_bytes`. They have no bound while snapshots fail.
+pub(super) fn log_room(status: &DiskStatus, written_bytes: u64) -> u64 {
+    if !status.is_logging || status.snapshot_error.is_some() {
+        return u64::MAX;
+    }
+    let paced_from = (status.snapshot_bytes / 100 * PACED_LOG_PERCENT).max(PACED_LOG_BYTES_MIN);
+    (paced_from + written_bytes / PACE).saturating_sub(status.log_bytes)
 }

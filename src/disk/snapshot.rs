@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::block::BlockWriter;
 use super::header::{FileName, Header};
-use super::schedule::{SinceSnapshot, is_snapshot_due, retry_delay};
+use super::schedule::{PACE, SinceSnapshot, is_snapshot_due, retry_delay};
 use super::{NodeState, Writer};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{SLOT_COUNT, Slot};
@@ -32,13 +32,14 @@ const SYNC_BYTES: u64 = 16 << 20;
 /// A part has this many bytes at least, and this share of the last snapshot.
 const PART_BYTES_MIN: u64 = 8 << 20;
 const PARTS: u64 = 64;
-/// A snapshot grows this many times faster than its log, but by no more blocks than these before the log gets its turn.
-const PACE: u64 = 4;
+/// A snapshot that is behind its [`PACE`] grows by no more blocks than these before the log gets its turn.
 const STEP_BLOCKS_MAX: usize = 512;
 
 /// The snapshot that is being written, and what decides about the next one.
 pub(super) struct Snapshots {
     running: Option<Snapshot>,
+    /// Its size so far.
+    pub(super) written_bytes: u64,
     /// The number of the last one that was begun, and the slot below which its parts have replaced older ones.
     replaced: (u64, u16),
     part_bytes_min: u64,
@@ -67,6 +68,7 @@ impl Snapshots {
     pub(super) fn new(instant: Instant, logs: usize) -> Self {
         Self {
             running: None,
+            written_bytes: 0,
             replaced: (0, 0),
             part_bytes_min: PART_BYTES_MIN,
             saved_at: instant,
@@ -127,7 +129,10 @@ impl Writer {
             for block in 0..STEP_BLOCKS_MAX {
                 let is_due = |snapshot: &mut Snapshot| block == 0 || snapshot.bytes() < due_bytes;
                 let Some(mut snapshot) = self.snapshots.running.take_if(is_due) else { break };
-                result = match snapshot.advance(&mut self.payload, node) {
+                let advanced = snapshot.advance(&mut self.payload, node);
+                self.snapshots.written_bytes = snapshot.bytes();
+                self.disk.note_progress(0, snapshot.bytes());
+                result = match advanced {
                     Ok(Some(end)) => {
                         let log_bytes = self.sync_log(node)?.unwrap_or_default().bytes;
                         match end {
@@ -269,7 +274,7 @@ impl Writer {
     /// Removes what there is of a snapshot, except for parts that have replaced others, and a log
     /// that is of no use without it.
     pub(super) fn remove_unfinished(&mut self) {
-        self.snapshots.running = None;
+        (self.snapshots.running, self.snapshots.written_bytes) = (None, 0);
         let useless = self.log.as_ref().map(|log| log.number).filter(|_| !self.is_logging);
         if useless.is_some() {
             self.close_log();

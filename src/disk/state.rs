@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::load::Loaded;
+use super::schedule::log_room;
 use crate::config::{AppendFsync, DiskConfig};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::ReplyHold;
@@ -25,6 +26,8 @@ use crate::version::LogPosition;
 
 /// From this much unwritten data on, replies wait for the disk, so that clients write no faster than it does.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// They wait sooner if the logs have less room, but never with less than this.
+const BACKLOG_BYTES_MIN: usize = 256 << 10;
 
 /// Whether the log works.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -84,6 +87,8 @@ pub struct Disk {
     changed: Notify,
     /// The sequence number up to which changes are durable.
     pub(super) synced: AtomicU64,
+    /// From this much unwritten data on, replies wait.
+    backlog_limit: AtomicUsize,
     /// Copies of what `shared` says, for every batch.
     is_well: AtomicBool,
     is_always: AtomicBool,
@@ -96,7 +101,6 @@ pub(super) struct Shared {
     pub(super) wanted: u64,
     /// How far this node's files have come, and the positions of peers that they hold.
     pub(super) positions: BTreeMap<NodeNumber, LogPosition>,
-
     /// Whether the files have to be set aside before any is removed.
     pub(super) must_set_aside: bool,
     /// Whether the node saves when it stops, if SHUTDOWN has said so.
@@ -128,7 +132,6 @@ impl Disk {
                 status,
                 wanted: 0,
                 positions: loaded.positions.clone(),
-
                 must_set_aside: is_damaged,
                 saves_at_stop: None,
                 silence: Duration::ZERO,
@@ -139,6 +142,7 @@ impl Disk {
             work: Condvar::new(),
             changed: Notify::new(),
             synced: AtomicU64::new(0),
+            backlog_limit: AtomicUsize::new(BACKLOG_BYTES_MAX),
         }
     }
 
@@ -181,6 +185,19 @@ impl Disk {
         self.journal.backlog_bytes()
     }
 
+    fn is_backlog_short(&self) -> bool {
+        self.backlog_bytes() < self.backlog_limit.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the logs have grown by `bytes`, and how much of the next snapshot is written.
+    pub(super) fn note_progress(&self, bytes: u64, snapshot_bytes: u64) {
+        self.update(|shared| {
+            shared.status.log_bytes += bytes;
+            let room = usize::try_from(log_room(&shared.status, snapshot_bytes)).unwrap_or(usize::MAX);
+            self.backlog_limit.store(room.clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX), Ordering::Relaxed);
+        });
+    }
+
     /// Has all changes so far synced at once.
     pub fn request_sync(&self) {
         self.request(|shared| shared.wanted = self.appended());
@@ -213,7 +230,7 @@ impl Disk {
     /// false, they must not be sent.
     pub fn hold_replies(self: &Arc<Self>, began: Instant) -> Option<ReplyHold> {
         let needed = self.needed();
-        if needed <= self.synced() && self.backlog_bytes() < BACKLOG_BYTES_MAX
+        if needed <= self.synced() && self.is_backlog_short()
             || self.may_reply(&self.shared.lock(), needed, began) == Some(true)
         {
             return None;
@@ -237,7 +254,7 @@ impl Disk {
         if !is_durable && shared.replies_lost_at.is_some_and(|lost_at| began <= lost_at) {
             return Some(false);
         }
-        let has_waited = (is_durable || !shared.status.is_logging) && self.backlog_bytes() < BACKLOG_BYTES_MAX;
+        let has_waited = (is_durable || !shared.status.is_logging) && self.is_backlog_short();
         (has_waited || !self.is_well()).then_some(true)
     }
 

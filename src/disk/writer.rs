@@ -13,18 +13,22 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::block::BlockWriter;
+use super::block::{BlockWriter, HEAD_BYTES};
 use super::header::{FileName, Header, Identity, LogEnd, TEMPORARY};
 use super::schedule::sync_interval;
 use super::snapshot::Snapshots;
 use super::{ACCEPT_DAMAGE, Directory, Disk, Health, OpenError, load};
 use crate::config::DiskConfig;
+use crate::mutation::{Mutation, is_on};
 use crate::store::{Changes, Entry, LocalKvStore};
 use crate::time::UnixMs;
 use crate::version::{Incarnation, LogPosition};
 
-/// How much memory each buffer keeps between steps.
-const SPARE_BYTES: usize = 4 << 20;
+/// Between steps each buffer keeps memory for the largest recent block, within these bounds.
+const SPARE_BYTES_MIN: usize = 512 << 10;
+const SPARE_BYTES_MAX: usize = 16 << 20;
+/// With each step, that block counts less by this fraction.
+const SPARE_DECAY_DIVISOR: usize = 32;
 /// If nothing is written for this long after a sync, an empty block says that the log was synced.
 const SEAL_DELAY: Duration = Duration::from_millis(100);
 
@@ -58,6 +62,8 @@ pub struct Writer {
     pub(super) snapshots: Snapshots,
     changes: Changes,
     pub(super) payload: Vec<u8>,
+    /// The size of the largest recent block.
+    recent_bytes: usize,
 }
 
 impl Writer {
@@ -94,6 +100,7 @@ impl Writer {
             ),
             changes: Changes::default(),
             payload: Vec::new(),
+            recent_bytes: 0,
             disk,
             directory,
             identity,
@@ -144,14 +151,20 @@ impl Writer {
             self.fail(&error, node);
         }
         self.payload.clear();
-        self.payload.shrink_to(SPARE_BYTES);
+        self.payload.shrink_to(self.spare_bytes());
+        self.recent_bytes -= self.recent_bytes / SPARE_DECAY_DIVISOR;
         self.disk.update(|shared| {
             shared.silence = Duration::ZERO;
             if self.is_logging || !shared.config.appendonly {
                 self.disk.set_health(shared, Health::Well);
             }
         });
+        self.disk.note_progress(0, self.snapshots.written_bytes);
         self.snapshots.is_running()
+    }
+
+    fn spare_bytes(&self) -> usize {
+        self.recent_bytes.next_power_of_two().clamp(SPARE_BYTES_MIN, SPARE_BYTES_MAX)
     }
 
     /// Makes everything durable that the settings or SHUTDOWN ask for, after the last change of the store.
@@ -176,20 +189,23 @@ impl Writer {
 
     /// Appends the journal to the log, if there is one.
     pub(super) fn write_log(&mut self, syncs: bool, node: &NodeState<'_>) -> io::Result<()> {
+        self.recent_bytes = self.recent_bytes.max(self.disk.backlog_bytes()).min(SPARE_BYTES_MAX);
+        let spare_bytes = self.spare_bytes();
         let Some(log) = &mut self.log else { return Ok(()) };
         let taken = self.disk.journal.take(&mut self.changes);
         self.written = taken.ok_or_else(|| io::Error::other("the disk is too slow for the writes"))?;
-        self.snapshots.delta_cost += self.changes.drain_into(&mut self.payload, SPARE_BYTES) as u64;
+        self.snapshots.delta_cost += self.changes.drain_into(&mut self.payload, spare_bytes) as u64;
         let position = LogPosition { incarnation: node.incarnation, sequence: self.written };
         if syncs && node.is_in_sync && (position > self.position || !self.is_logging) {
             self.position = position;
             Entry::Position { node: self.identity.node, position }.encode(&mut self.payload);
         }
-        let (bytes, size_before) = (self.payload.len(), log.bytes);
+        let bytes = self.payload.len();
         if bytes > 0 {
+            // The changes count as log from the moment they are no backlog, however long the write takes.
+            self.disk.note_progress((HEAD_BYTES + bytes) as u64, self.snapshots.written_bytes);
             log.append(&self.payload)?;
             self.needs_seal = false;
-            self.disk.update(|shared| shared.status.log_bytes += log.bytes - size_before);
         }
         if syncs && (bytes > 0 || self.written > self.disk.synced()) {
             log.sync()?;
@@ -231,7 +247,10 @@ impl Writer {
         self.last_number += 1;
         let name = FileName::Log(self.last_number);
         let mut log = self.create(name, Header { incarnation: node.incarnation, previous, first_slot: 0 })?;
-        self.complete(name, &mut log)?;
+        match is_on(Mutation::IncarnationNotSynced) {
+            true => self.directory.rename(&name.temporary(), &name.to_string())?,
+            false => self.complete(name, &mut log)?,
+        }
         if self.log.replace(log).is_none() {
             self.disk.journal.start();
         }

@@ -158,7 +158,8 @@ impl<'a> Entry<'a> {
 }
 
 /// Appends an [`Entry::Record`].
-#[inline]
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "once per write, where the kind of the body is known")]
 pub(super) fn encode_record(
     key: &[u8],
     version: Version,
@@ -187,13 +188,20 @@ pub(super) fn encode_record(
     }
 }
 
+#[inline]
 fn put_head(tag: u8, version: Version, out: &mut Vec<u8>) {
-    out.push(tag);
-    put_version(version, out);
+    let mut head = [tag; 17];
+    head[1..].copy_from_slice(version_bytes(version).as_flattened());
+    out.extend_from_slice(&head);
+}
+
+#[inline]
+fn version_bytes(version: Version) -> [[u8; 8]; 2] {
+    [version.hlc().0.to_le_bytes(), version.writer_id().to_le_bytes()]
 }
 
 fn put_version(version: Version, out: &mut Vec<u8>) {
-    out.extend_from_slice([version.hlc().0.to_le_bytes(), version.writer_id().to_le_bytes()].as_flattened());
+    out.extend_from_slice(version_bytes(version).as_flattened());
 }
 
 fn take<const BYTES: usize>(input: &mut &[u8]) -> Option<[u8; BYTES]> {

@@ -64,6 +64,20 @@ impl Journal {
     /// Notes that `record` has become the newest of its key, in place of `before`.
     #[inline(never)]
     pub(super) fn record(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
+        match record.string() {
+            Some(string) if string.len() < REFERENCED_BYTES_MIN => {
+                let (key, version, expires_at) = (record.key(), record.version(), record.expires_at());
+                self.change(|changes| {
+                    encode_record(key, version, expires_at, Body::String(string), &mut changes.encoded);
+                });
+            }
+            _ => self.record_other(before, record),
+        }
+    }
+
+    /// The same for all but short strings.
+    #[inline(never)]
+    fn record_other(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
         let bytes = match record.value() {
             Some(ValueRef::Tree(_)) if before.is_some() => TREE_CHANGE_BYTES,
             value => value.map_or(0, ValueRef::byte_len),

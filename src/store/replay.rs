@@ -13,10 +13,12 @@ use super::digest::local_page;
 use super::entry::{Body, Entry};
 use super::external::{NewValue, build_record};
 use super::journal::Journal;
+use super::prefetch::LAST_LINE_OFFSET;
 use super::record::StoredRecord;
 use super::slot_table::DroppedRecords;
 use super::{LocalKvStore, Lookup};
 use crate::flush::FlushMarkers;
+use crate::prefetch::prefetch;
 use crate::record::Record;
 use crate::ring::Slot;
 use crate::time::UnixMs;
@@ -156,6 +158,9 @@ impl SnapshotCursor {
         }
         if table.records.len() > 0 {
             let (records, next) = local_page(&table, from, &store.context(slot, UnixMs::default()));
+            // The page has the heads of the records in the cache, but their values are needed, too.
+            let prefetch_value = |record: &&StoredRecord| prefetch(record.address().wrapping_add(LAST_LINE_OFFSET));
+            records.iter().for_each(prefetch_value);
             self.records.extend(records.into_iter().cloned());
             self.next = next.map(|from| (slot, from)).or(self.next);
         }

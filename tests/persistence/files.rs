@@ -316,6 +316,21 @@ fn a_long_log_is_replaced_by_a_snapshot() {
     assert!(Node::open(&directory).unwrap().get() == Some(vec![23; 1 << 20].into()));
 }
 
+#[tokio::test(start_paused = true)]
+async fn replies_wait_while_the_logs_have_no_room_until_the_snapshot_has_replaced_them() {
+    let mut node = Node::open(&SimulatedDirectory::default()).unwrap();
+    node.disk().configure(|config| config.appendfsync = AppendFsync::No);
+    let hold_after = |node: &Node, megabytes: usize, byte: u8| {
+        set_keys(&node.replica, &["a"], &vec![byte; megabytes << 20].into());
+        node.replica.hold_replies(Instant::now())
+    };
+    assert!(hold_after(&node, 62, 1).is_none() && !node.step());
+    assert!(hold_after(&node, 62, 2).is_none() && node.step());
+    let hold = hold_after(&node, 5, 3).expect("the logs would exceed 128 MiB");
+    while node.step() {}
+    assert!(hold.await && hold_after(&node, 5, 4).is_none());
+}
+
 /// The sample never changes. The first part of its snapshot is replaced by that of an unfinished one.
 #[test]
 fn the_sample_of_format_2_is_loaded_whole() {
