@@ -17,6 +17,10 @@ use crate::version::Version;
 
 /// A node is at its limit if it has less room than this, which is too little for a key.
 const ROOM_BYTES_MIN: usize = 32;
+/// What a node takes without any keys: its code, its slots and what the allocator keeps at hand.
+const PROCESS_BYTES: usize = 20 << 20;
+/// The keys may fill a limit up to this size alone, or a small one would leave them nothing.
+const KEYS_ONLY_BYTES: usize = 32 << 20;
 /// While keys are being evicted, writes are refused only this far above the limit, or half of it if that is more.
 const OVERSHOOT_BYTES_MIN: usize = 64 << 20;
 
@@ -43,6 +47,17 @@ impl Memory {
     /// `maxmemory` in bytes; 0 is no limit.
     pub fn limit(&self) -> usize {
         self.limit.load(Ordering::Relaxed)
+    }
+
+    /// How much of a `maxmemory` the process itself counts for.
+    pub(super) fn process_share(limit: usize) -> usize {
+        limit.saturating_sub(KEYS_ONLY_BYTES).min(PROCESS_BYTES)
+    }
+
+    /// How much of `maxmemory` is left for the keys; 0 is no limit.
+    pub fn key_limit(&self) -> usize {
+        let limit = self.limit();
+        limit - Self::process_share(limit)
     }
 
     /// What happens at the limit.
@@ -75,16 +90,25 @@ impl Replica {
 
     /// Whether the keys of this node have reached its limit.
     pub(crate) fn is_at_memory_limit(&self) -> bool {
-        (1..self.store.used_bytes() + ROOM_BYTES_MIN).contains(&self.memory.limit())
+        (1..self.store.used_bytes() + ROOM_BYTES_MIN).contains(&self.memory.key_limit())
     }
 
     /// Whether this node is at its limit, and eviction makes no room or cannot keep up.
     pub fn is_full(&self) -> bool {
-        let limit = self.memory.limit();
+        let limit = self.memory.key_limit();
         self.is_at_memory_limit()
             && (self.memory.policy() == MaxmemoryPolicy::NoEviction
                 || self.memory.is_exhausted.load(Ordering::Relaxed)
                 || self.store.used_bytes().saturating_sub(limit) > (limit / 2).max(OVERSHOOT_BYTES_MIN))
+    }
+
+    /// Begins an eviction that is due before its next check. Pages that were once filled beyond the limit stay resident,
+    /// since eviction empties none of them.
+    #[inline]
+    pub(super) fn wake_eviction(&self) {
+        if self.memory.is_in_use.load(Ordering::Relaxed) && self.is_at_memory_limit() && !self.is_full() {
+            self.memory.changed.notify_one();
+        }
     }
 
     /// Whether any node is full, as far as known here.
@@ -115,5 +139,16 @@ impl Replica {
         self.store.announce_flush(horizon, true);
         self.memory.changed.notify_one();
         PeerReply::Ok
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_process_counts_only_toward_a_limit_that_leaves_the_keys_enough() {
+        let left = [0, 1, 32, 40, 52, 100].map(|limit| limit - (Memory::process_share(limit << 20) >> 20));
+        assert_eq!(left, [0, 1, 32, 32, 32, 80]);
     }
 }

@@ -83,7 +83,8 @@ impl Replica {
     }
 
     fn node_state(&self) -> NodeState<'_> {
-        let (incarnation, is_in_sync) = (self.incarnation(), self.syncing.count() == 0);
+        let incarnation = self.incarnation();
+        let is_in_sync = self.syncing.count() == 0 || is_on(Mutation::SyncingLogsPosition);
         NodeState { store: &self.store, incarnation, is_in_sync, now: self.wall.now(), instant: Instant::now() }
     }
 
@@ -105,9 +106,11 @@ impl Replica {
         !self.is_disk_well() && self.topology.quorum.replicas == 1
     }
 
-    /// Whether some writes of clients have to be refused at present. Sessions ask once for each batch.
+    /// Whether some writes of clients have to be refused at present. Sessions ask once for each batch, which
+    /// also begins an eviction that is due.
     #[inline]
     pub fn refuses_writes(&self) -> bool {
+        self.wake_eviction();
         self.is_only_disk_unwell() || self.is_any_node_full()
     }
 

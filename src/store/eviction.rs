@@ -18,6 +18,10 @@ use crate::time::UnixMs;
 use crate::value::ValueRef;
 use crate::version::Version;
 
+/// A key's share of its slot's table. A table keeps the size of its fullest moment, so where keys come and go that is a
+/// third more than on average.
+const TABLE_BYTES: usize = ITEM_BYTES * 4 / 3;
+
 /// A slot's share of the memory of all keys.
 pub(super) struct SlotUsage {
     bytes: usize,
@@ -52,7 +56,7 @@ fn used_bytes(record: &StoredRecord) -> usize {
         return bytes;
     }
     let block = bytes - ITEM_BYTES;
-    block.next_multiple_of((block.next_power_of_two() / 8).max(16)) + ITEM_BYTES
+    block.next_multiple_of((block.next_power_of_two() / 8).max(16)) + TABLE_BYTES
 }
 
 /// A key that may be evicted.

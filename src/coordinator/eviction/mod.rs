@@ -26,20 +26,22 @@ use crate::peer::{Feature, PeerMessage, PeerReply, PeerRequest};
 use crate::record::Record;
 use crate::ring::{SLOT_COUNT, Slot};
 use crate::store::{Candidate, EvictionCursor, KeyEditor, Selection, StoredRecord};
+use crate::version::Version;
 
 use choice::{choose_horizon, choose_victims, reads_to_keep};
 
 /// How often the memory is compared with the limit, and how often while there is nothing to evict.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const EXHAUSTED_INTERVAL: Duration = Duration::from_millis(500);
-/// Records and slots that are looked at before other tasks run, and once more for each percent above the limit.
+/// Records and slots that are looked at before other tasks run, and once more for each such fraction above the limit.
 const STEP_RECORDS: usize = 2048;
+const STEP_DIVISOR: usize = 400;
 const STEP_FACTOR_MAX: usize = 32;
 /// Candidates among which keys are chosen to be deleted, and from which a horizon is estimated.
 const DELETE_SAMPLE: usize = 256;
 const HORIZON_SAMPLE: usize = 2048;
 
-/// In percent of the limit: how far deletes make room, and a horizon.
+/// In percent of the limit: how far deletes make room at most, and a horizon.
 const DELETE_TARGET: usize = 99;
 const HORIZON_TARGET: usize = 95;
 /// From this percentage on, keys that were read are written again if they are among those above the next one.
@@ -54,8 +56,8 @@ struct Evictor {
     store: Arc<ConsistentHashingKvStore>,
     parse: ParseUpdate,
     cursor: EvictionCursor,
-    /// When the keys that were read were written again, if that was since the last horizon.
-    kept_at: Option<Instant>,
+    /// When the keys that were read were written again, and up to which version, if that was since the last horizon.
+    kept: Option<(Instant, Version)>,
     /// Records and slots since other tasks ran.
     work: usize,
 }
@@ -66,7 +68,7 @@ pub(super) async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate
     // Nodes that reach their limits together begin with different keys.
     let first = usize::from(SLOT_COUNT) * replica.number.as_usize() / replica.topology.number_limit();
     let cursor = EvictionCursor::at(Slot::all().nth(first).unwrap_or(Slot::FIRST));
-    let mut evictor = Evictor { store, parse, cursor, kept_at: None, work: 0 };
+    let mut evictor = Evictor { store, parse, cursor, kept: None, work: 0 };
     loop {
         evictor.apply_horizon().await;
         let (memory, policy) = (&replica.memory, replica.memory.policy());
@@ -88,7 +90,7 @@ pub(super) async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate
 impl Evictor {
     /// The bytes in use beyond a percentage of the limit; none without a limit.
     fn bytes_above(&self, percent: usize) -> usize {
-        match self.store.replica.memory.limit() {
+        match self.store.replica.memory.key_limit() {
             0 => 0,
             limit => self.store.replica.store.used_bytes().saturating_sub((limit / 100).saturating_mul(percent)),
         }
@@ -96,7 +98,7 @@ impl Evictor {
 
     /// How many times more work than usual is done at once, to keep up with the clients.
     fn urgency(&self) -> usize {
-        (1 + self.bytes_above(100) / (self.store.replica.memory.limit() / 100).max(1)).min(STEP_FACTOR_MAX)
+        (1 + self.bytes_above(100) / (self.store.replica.memory.key_limit() / STEP_DIVISOR).max(1)).min(STEP_FACTOR_MAX)
     }
 
     async fn pace(&mut self, records: usize) {
@@ -124,8 +126,8 @@ impl Evictor {
     /// Deletes keys if the limit is reached. False if that is needed and not possible.
     async fn delete_keys(&mut self, selection: Selection, policy: MaxmemoryPolicy) -> bool {
         let replica = Arc::clone(&self.store.replica);
-        let mut is_needed = replica.is_at_memory_limit();
-        while is_needed && replica.memory.policy() == policy {
+        // Little room is made at a time, so that new records get blocks that are still in the cache.
+        while replica.is_at_memory_limit() && replica.memory.policy() == policy {
             let mut sample = self.sample((selection, true), DELETE_SAMPLE * self.urgency()).await;
             if sample.is_empty() {
                 return false;
@@ -143,7 +145,6 @@ impl Evictor {
                 // The keys were read, or this replica is behind the others.
                 sleep(Duration::from_millis(1)).await;
             }
-            is_needed = self.bytes_above(DELETE_TARGET) > 0;
         }
         true
     }
@@ -175,7 +176,10 @@ impl Evictor {
     async fn change(&self, keys: Vec<Candidate>, action: &'static str) -> Option<usize> {
         let update = |Candidate { record, version, .. }| {
             let key = Bytes::copy_from_slice(record.key());
-            let words = vec!["REVICT".into(), key, Bytes::copy_from_slice(&version.to_text()), action.into()];
+            let words = match is_on(Mutation::EvictionAsTombstone) && action == "DELETE" {
+                true => vec!["PEXPIREAT".into(), key, "0".into()],
+                false => vec!["REVICT".into(), key, Bytes::copy_from_slice(&version.to_text()), action.into()],
+            };
             (self.parse)(words, Protocol::Resp2).expect("REVICT is an update")
         };
         let replies = self.store.update(keys.into_iter().map(update).collect()).await;
@@ -186,7 +190,7 @@ impl Evictor {
     /// Raises the horizon if the limit is reached. False if that is needed and not possible.
     async fn raise_horizon(&mut self, policy: MaxmemoryPolicy) -> bool {
         let replica = Arc::clone(&self.store.replica);
-        let is_kept = self.kept_at.is_some_and(|at| at.elapsed() < KEEP_VALID || !replica.is_at_memory_limit());
+        let is_kept = self.kept.is_some_and(|(at, _)| at.elapsed() < KEEP_VALID || !replica.is_at_memory_limit());
         if policy != MaxmemoryPolicy::AllKeysRandom && !is_kept && self.bytes_above(KEEP_FROM) > 0 {
             self.keep_read_keys(policy).await;
         }
@@ -195,6 +199,8 @@ impl Evictor {
         }
         let mut sample = self.sample((Selection::All, false), HORIZON_SAMPLE).await;
         let horizon = choose_horizon(&mut sample, self.bytes_above(HORIZON_TARGET), replica.store.used_bytes());
+        // Much may have been written since, and the keys beyond that version have not had their chance.
+        let horizon = horizon.map(|horizon| self.kept.map_or(horizon, |(_, limit)| horizon.min(limit)));
         if let Some(horizon) = horizon.filter(|_| replica.is_at_memory_limit() && replica.memory.policy() == policy) {
             if is_on(Mutation::EvictionOfOneNode) {
                 Slot::all().for_each(|slot| drop(replica.store.discard(slot, horizon, replica.wall.now())));
@@ -223,7 +229,7 @@ impl Evictor {
                 is_done |= self.change(std::mem::take(&mut keys), "KEEP").await.is_none();
             }
         }
-        self.kept_at = Some(Instant::now());
+        self.kept = Some((Instant::now(), limit));
     }
 
     /// Passes a new horizon on to the peers, and then drops what is before it. A peer that misses this gets it as any
@@ -248,6 +254,6 @@ impl Evictor {
             self.pace(records).await;
         }
         drop(replica.flush_committed(horizon.into(), replica.wall.now()));
-        self.kept_at = None;
+        self.kept = None;
     }
 }
