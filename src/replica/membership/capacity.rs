@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::replica::Replica;
+use crate::replica::{Memory, Replica};
 use crate::ring::{HashRing, NodeNumber, Slot};
 use crate::topology::ClusterState;
 
@@ -39,6 +39,8 @@ pub(super) fn check(
     let excess = |(node, &limit): (&NodeNumber, &u64)| {
         let held = forecasts.get(node).and_then(|own| own.get(node)).copied().unwrap_or(0);
         let needed = forecasts.values().filter_map(|forecast| forecast.get(node).copied()).fold(0, u64::saturating_add);
+        let process = Memory::process_share(usize::try_from(limit).unwrap_or(usize::MAX)) as u64;
+        let [held, needed] = [held, needed].map(|bytes| bytes.saturating_add(process));
         let name = &next.member(*node).filter(|_| needed > limit.max(held))?.name;
         let [held, needed, limit] = [held, needed, limit].map(amount);
         Some(format!("{name} would go from {held} to {needed}, above its maxmemory of {limit}"))
