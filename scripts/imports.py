@@ -87,7 +87,7 @@ def restore(source: int, copy: int, is_before_redis_7: bool) -> None:
     ask(copy, "FLUSHALL")
     for database in DATABASES:
         one, other = connect(source, database), connect(copy, database)
-        for key in one.keys():
+        for key in one.keys("*"):
             # Only Redis 7 has the counters of a group that is partly through its stream.
             if is_before_redis_7 and one.type(key) == b"stream":
                 one.xreadgroup("group", "bob", {key: ">"})

@@ -1,6 +1,7 @@
 """The measurements of scripts/storage_bench.sh, in the current directory. The argument names the parts, or is empty for all."""
 
 import functools
+import inspect
 import itertools
 import os
 import random
@@ -10,7 +11,7 @@ import sys
 import time
 from collections.abc import Iterator
 
-from measure.basics import ask, info, machine, redis_version
+from measure.basics import ask, machine, redis_version
 from measure.storage import PIPELINE, Connection, Node, ascending, at_random, running, write_all, write_paced
 
 # A row of a table; the first has the headings.
@@ -25,22 +26,27 @@ EVICTING = f"--maxmemory {LIMIT} --maxmemory-policy allkeys-lru"
 
 
 def throughput() -> Iterator[Row]:
-    """SETs of 100,000 keys from 50 connections, 64 per pipeline: medians of three runs, in millions per second."""
-    yield ["", "no disk", "everysec, all on one core", "everysec, the disk's thread on the client's core"]
+    """SETs of 100,000 keys from 50 connections, 64 per pipeline: medians of three runs, in millions per second.
+
+    With two cores the disk's thread has to share the client's, which slows the client. So the last column is how many SETs the
+    serving thread does in a second of its processor time in that run, beside the same without a disk."""
+    yield ["", "no disk", "everysec, all on one core", "everysec, the disk's thread on another core", "the serving thread alone"]
     pipelines, cores = at_random(100_000), sorted(os.sched_getaffinity(0))
 
-    def rate(node: Node, disk_core: int, count: int) -> float:
+    def rates(node: Node, disk_core: int, count: int) -> list[float]:
         node.pin(cores[0], disk_core)
-        began = time.monotonic()
+        began, busy = time.monotonic(), node.cpu_seconds(main_only=True)
         write_all(node, itertools.islice(pipelines, count // PIPELINE))
-        return count / (time.monotonic() - began) / MILLION
+        return [count / seconds / MILLION for seconds in (time.monotonic() - began, node.cpu_seconds(main_only=True) - busy)]
 
     os.sched_setaffinity(0, cores[-1:])
     for nodes, count in ((0, MILLION), (1, 5 * MILLION)):
         with running(nodes) as [plain], running(nodes, LOG) as [logging]:
-            runs = [[rate(plain, cores[0], count), rate(logging, cores[0], count), rate(logging, cores[-1], count)] for _ in range(3)]
-        base, *others = map(statistics.median, zip(*runs, strict=True))
-        yield [SERVERS[nodes], f"{base:.2f}", *(f"{other:.2f} ({other / base:.2f})" for other in others)]
+            setups = ((plain, cores[0]), (logging, cores[0]), (logging, cores[1 % len(cores)]))
+            runs = [[rate for node, core in setups for rate in rates(node, core, count)] for _ in range(3)]
+        base, base_alone, shared, _, apart, alone = map(statistics.median, zip(*runs, strict=True))
+        pairs = ((shared, base), (apart, base), (alone, base_alone))
+        yield [SERVERS[nodes], f"{base:.2f}", *(f"{rate:.2f} ({rate / without:.2f})" for rate, without in pairs)]
     os.sched_setaffinity(0, cores)
 
 
@@ -97,26 +103,26 @@ def turns() -> Iterator[Row]:
         yield row
 
 
-def new_keys(nodes: int, settings: str) -> tuple[float, list[dict[str, str]]]:
-    """The percent of a core that each node takes for new keys, and samples of INFO memory."""
+def new_keys(nodes: int, settings: str) -> tuple[float, list[int], int]:
+    """The percent of a core that each node takes for new keys, samples of resident memory, and the keys held at the end."""
     seconds, samples = 3, []
     with running(nodes, settings) as cluster:
         node = cluster[0]
         write_all(node, ascending(0, MILLION))
-        time.sleep(0.5)  # Eviction catches up with that.
+        time.sleep(1.5)  # Eviction catches up with that, and the buffers of its connections go back to the system.
         before = sum(node.cpu_seconds() for node in cluster)
-        write_paced(node, ascending(MILLION, MILLION + seconds * PER_SECOND), PER_SECOND, lambda: samples.append(info(node.port, "memory")))
-        return 100 * (sum(node.cpu_seconds() for node in cluster) - before) / seconds / len(cluster), samples
+        write_paced(node, ascending(MILLION, MILLION + seconds * PER_SECOND), PER_SECOND, lambda: samples.append(node.resident_bytes()))
+        percent = 100 * (sum(node.cpu_seconds() for node in cluster) - before) / seconds / len(cluster)
+        return percent, samples, int(str(ask(node.port, "DBSIZE")))
 
 
 def eviction() -> Iterator[Row]:
     """100,000 new keys per second with allkeys-lru at 100 MiB. Memory is in percent of that, time in percent of a core per node."""
-    yield ["", "counted memory", "resident memory, at most", "processor time", "without a limit"]
+    yield ["", "resident memory", "keys held", "processor time", "without a limit", "difference"]
     for nodes, name in SERVERS.items():
-        (percent, samples), (base, _) = new_keys(nodes, EVICTING), new_keys(nodes, "")
-        used = [100 * int(sample["used_memory_dataset" if nodes else "used_memory"]) / LIMIT for sample in samples]
-        resident = max(100 * int(sample["used_memory_rss"]) / LIMIT for sample in samples)
-        yield [name, f"{min(used):.1f} to {max(used):.1f}", f"{resident:.0f}", f"{percent:.1f}", f"{base:.1f}"]
+        (percent, samples, keys), (base, _, _) = new_keys(nodes, EVICTING), new_keys(nodes, "")
+        resident = f"{100 * min(samples) / LIMIT:.0f} to {100 * max(samples) / LIMIT:.0f}"
+        yield [name, resident, f"{keys:,}", f"{percent:.1f}", f"{base:.1f}", f"{percent - base:.1f}"]
 
 
 def hits() -> Iterator[Row]:
@@ -146,7 +152,7 @@ def main() -> None:
         sys.exit(f"there is no part {unknown.pop()}; choose from {', '.join(parts)}")
     print(f"# Disk and eviction\n\nWritten by `scripts/storage_bench.sh` on {machine()}, beside redis-server {redis_version()}.")
     for name in wanted:
-        print(f"\n## {name.capitalize()}\n\n{parts[name].__doc__}\n")
+        print(f"\n## {name.capitalize()}\n\n{inspect.getdoc(parts[name])}\n")
         for number, row in enumerate(parts[name]()):
             print(f"| {' | '.join(row)} |" + ("" if number else "\n" + "|---" * len(row) + "|"), flush=True)
 

@@ -41,9 +41,14 @@ class Node:
         """Waits for a value in INFO persistence."""
         wait_for(lambda: info(self.port, "persistence").get(field) == value, f"{self.command}: {field} is not {value}")
 
-    def cpu_seconds(self) -> float:
-        """How long its threads have run."""
-        return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{self.process.pid}/task").glob("*/schedstat")) / 1e9
+    def cpu_seconds(self, main_only: bool = False) -> float:
+        """How long its threads have run, or the one that serves clients."""
+        paths = Path(f"/proc/{self.process.pid}/task").glob(f"{self.process.pid if main_only else '*'}/schedstat")
+        return sum(int(path.read_text().split()[0]) for path in paths) / 1e9
+
+    def resident_bytes(self) -> int:
+        """Its resident memory, code included."""
+        return int(Path(f"/proc/{self.process.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
     def pin(self, main_core: int, other_core: int) -> None:
         """Binds the thread that serves clients to a core, and all others."""
