@@ -1,9 +1,11 @@
 //! The nodes that have promised to have no subscribers, and so get no messages.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tokio::time::Instant;
+
 use crate::pubsub::IDLE_PROMISE;
 use crate::ring::{NodeNumber, NodeTable};
-use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::time::Instant;
 
 /// Which nodes have promised to have no subscribers, and until when.
 #[derive(Debug)]

@@ -1,12 +1,13 @@
 //! The reads and writes that clients ask of a coordinator, and their outcomes.
 
+use bytes::Bytes;
+use smallvec::SmallVec;
+
 use super::error::QuorumError;
 use super::write::ReplacedRecord;
 use crate::peer::ReadRecord;
 use crate::ring::Slot;
 use crate::time::UnixMs;
-use bytes::Bytes;
-use smallvec::SmallVec;
 
 /// The operations of a batch. A single one, as a client without a pipeline sends, needs no heap memory.
 pub type Operations = SmallVec<[Operation; 1]>;

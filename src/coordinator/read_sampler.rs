@@ -3,12 +3,14 @@
 //! The sampled keys wait in a short list; when it is full, further ones are dropped. Sampling reads no counter that threads
 //! would share: it spreads the slot and the millisecond of the read evenly.
 
-use crate::ring::Slot;
-use crate::time::UnixMs;
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::collections::VecDeque;
 use tokio::sync::Notify;
+
+use crate::ring::Slot;
+use crate::time::UnixMs;
 
 /// Keys that wait at most.
 const WAITING_MAX: usize = 64;

@@ -1,7 +1,8 @@
 //! A group of writes from several clients, and who waits for each. `write_coalescer.rs` fills and sends it.
 
-use super::{Operations, Outcome};
 use tokio::sync::oneshot;
+
+use super::{Operations, Outcome};
 
 /// The next group: its writes, and who waits for each.
 #[derive(Default)]

@@ -1,9 +1,10 @@
 //! What the links need from the node that they serve.
 
-use super::{HandshakeError, Hello, HelloReply, LinkState, PeerRequest, PeerResponse, Watermark};
-use crate::ring::{NodeId, NodeNumber};
 use std::pin::Pin;
 use std::time::Duration;
+
+use super::{HandshakeError, Hello, HelloReply, LinkState, PeerRequest, PeerResponse, Watermark};
+use crate::ring::{NodeId, NodeNumber};
 
 /// The node that a communicator belongs to. The links' tasks call these methods, so none of them may block.
 pub trait LocalNode: Send + Sync + 'static {

@@ -1,11 +1,12 @@
 //! Compares this node's clock with those of its peers, and acts on the result. `clocks.rs` has the rules.
 
+use std::sync::atomic::Ordering;
+
 use super::clocks::{ClockState, ClockStatus};
 use super::{Replica, clock_drift_warning};
 use crate::peer::Feature;
 use crate::ring::NodeNumber;
 use crate::time::LastClockStep;
-use std::sync::atomic::Ordering;
 
 impl Replica {
     /// When the clock that this node uses was last set.

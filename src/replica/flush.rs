@@ -1,7 +1,8 @@
 //! A replica's part in FLUSHALL and FLUSHDB: applies flush markers, and catches up on those that it has missed.
 
-use super::Replica;
 use bytes::Bytes;
+
+use super::Replica;
 
 use crate::clock::ClockDrift;
 use crate::flush::{FlushMarker, FlushMarkers};

@@ -1,9 +1,11 @@
 //! The capabilities that one peer has reported, and which report counts if it has restarted.
 
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
 use crate::peer::Capabilities;
 use crate::version::Incarnation;
-use parking_lot::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// What one peer supports.
 #[derive(Debug, Default)]

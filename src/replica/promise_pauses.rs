@@ -1,10 +1,12 @@
 //! The pauses in which a node promises nothing to updates, because a flush marker is about to arrive.
 
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+
 use crate::config::ClusterConfig;
 use crate::ring::NodeNumber;
 use crate::time::{LastClockStep, UnixMs};
-use parking_lot::Mutex;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// Flushes that can be in progress at a time. Further ones are refused.
 const PAUSES_MAX: usize = 1024;

@@ -1,5 +1,9 @@
 //! Serves the requests of peers: passes each to its handler, and stores plain writes, copies and reverts.
 
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
 use super::payloads::ReceivedValue;
 use super::{Replica, Trees, membership};
 use crate::flush::FlushMarker;
@@ -12,8 +16,6 @@ use crate::store::{
 };
 use crate::time::UnixMs;
 use crate::version::{Hlc, Version};
-use bytes::Bytes;
-use std::sync::atomic::Ordering;
 
 impl Replica {
     /// Serves one request of the peer `from` and appends the reply to `out`. `slot` is that of the first argument, if

@@ -1,8 +1,9 @@
 //! Reads: which replies count, and what a read writes back. Also DBSIZE.
 
+use ringkv::record::Record;
+
 use super::*;
 use crate::support::cluster::read;
-use ringkv::record::Record;
 
 #[tokio::test(start_paused = true)]
 async fn a_node_without_a_copy_serves_a_key_like_any_other() {

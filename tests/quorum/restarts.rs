@@ -1,7 +1,8 @@
 //! Restarted nodes, which start empty.
 
-use super::*;
 use ringkv::record::Record;
+
+use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn the_first_start_of_a_cluster_takes_no_time() {

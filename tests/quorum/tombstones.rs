@@ -1,10 +1,11 @@
 //! Tombstone GC: tombstones are deleted once no older record can arrive any more, and deleted keys stay deleted.
 
+use ringkv::peer::Payload;
+use ringkv::record::Record;
+
 use super::convergence::{CONVERGENCE_MAX, delete_all, keys, set_all, set_until, unhinted, until_equal};
 use super::support::rng::SeededRng;
 use super::*;
-use ringkv::peer::Payload;
-use ringkv::record::Record;
 
 /// A tombstone of [`short_lived`] is deleted after this time at the earliest, and after twice that at the latest.
 const TOMBSTONE_LIFE_MS: u64 = 1_000 + 2 * 12 * 200 + 1_000;

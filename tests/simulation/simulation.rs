@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::collections::{self, Collections};
 use ringkv::config::Consistency;
 use ringkv::peer::FaultRates;
 use tokio::sync::Notify;
+
+use crate::collections::{self, Collections};
 
 use crate::checker::{self, Violation};
 use crate::clients::SimClient;

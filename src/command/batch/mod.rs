@@ -28,12 +28,13 @@ use crate::store::LARGE_BYTES;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 
-use super::catalog::spec::CommandId;
-use super::metrics::{BatchTimer, error_code};
 use read_window::ReadWindow;
 use read_your_writes::ReadYourWrites;
 use recent_updates::RecentUpdates;
 use reply_writer::{LargeValue, ReplyWriter, push_encoded, push_large};
+
+use super::catalog::spec::CommandId;
+use super::metrics::{BatchTimer, error_code};
 
 use multi_key::MultiKeyResult;
 use replies::{PendingReply, ReadTotals, first_failure, render, take_outcomes};

@@ -1,5 +1,7 @@
 //! Starts a client's batch in the cheapest way that fits it, and waits for its outcomes.
 
+use smallvec::smallvec;
+
 use super::Batch;
 use super::large_values::LargeValueBatch;
 use super::single_read::SingleRead;
@@ -10,7 +12,6 @@ use crate::coordinator::write_group::Waiters;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, Operations, Outcome, Outcomes};
 use crate::time::UnixMs;
 use crate::topology::{Permit, Quorum};
-use smallvec::smallvec;
 
 /// A batch in progress; [`PendingBatch::wait`] returns its outcomes.
 pub struct PendingBatch<'a>(pub(super) BatchKind<'a>, Option<Permit<'a>>);

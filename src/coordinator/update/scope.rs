@@ -1,14 +1,16 @@
 //! What one run of an update's function may use of its node and of the cluster.
 
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
 use crate::coordinator::{QuorumError, ScanRange};
 use crate::database::Database;
 use crate::replica::Replica;
 use crate::value::Kind;
-use bytes::Bytes;
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use std::pin::Pin;
-use std::sync::Arc;
 
 /// A read of the cluster that is under way.
 pub type Reading<'a, T> = Pin<Box<dyn Future<Output = Result<T, QuorumError>> + 'a>>;

@@ -1,16 +1,18 @@
 //! What a node knows of its cluster's epochs, and the fence that follows from it.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
+
 use super::view::View;
 use crate::config::ClusterConfig;
 use crate::peer::{Feature, PeerReply, PeerRequest, UpdateRequest};
 use crate::ring::NodeNumber;
 use crate::store::Feed;
 use crate::topology::ClusterState;
-use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::Notify;
 
 /// What a node knows of its cluster's epochs.
 pub struct Membership {
