@@ -96,7 +96,7 @@ fn replay(seed: u64) {
 #[test]
 fn seeds_that_have_found_bugs_pass() {
     let members = &["members that come and go", "members with"];
-    let seeds: [(&[&str], u64); 10] = [
+    let seeds: [(&[&str], u64); 11] = [
         (&["transactions"], 185),
         (members, 91),
         (members, 266),
@@ -107,6 +107,7 @@ fn seeds_that_have_found_bugs_pass() {
         (&["disks and transfers"], 172),
         (&["disks and transfers"], 199),
         (&["disks and transfers"], 160),
+        (&["transactions across replicas"], 895),
     ];
     for (themes, seed) in seeds {
         theme::select_themes(themes);

@@ -75,6 +75,8 @@ pub enum Feature {
     DatabaseFlushes,
     /// Several commands on one collection that are forwarded as one update: `RSERIES`.
     Series,
+    /// Digests of several slots in which each slot has its own weight.
+    WeightedDigests,
 }
 
 impl Feature {
@@ -99,6 +101,7 @@ impl Feature {
         Self::Settling,
         Self::DatabaseFlushes,
         Self::Series,
+        Self::WeightedDigests,
     ];
 
     /// Its name in a [`Hello`](super::Hello): lower case and without commas.
@@ -123,6 +126,7 @@ impl Feature {
             Self::Settling => "settling",
             Self::DatabaseFlushes => "database-flushes",
             Self::Series => "series",
+            Self::WeightedDigests => "weights",
         }
     }
 

@@ -1,7 +1,7 @@
 //! The digests of slots, by which two nodes compare what they share.
 
 use super::Replica;
-use crate::peer::{Digest, DigestScope, DigestState, PeerReply};
+use crate::peer::{Digest, DigestScope, DigestState, Feature, PeerReply};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::SlotDigest;
 use crate::time::UnixMs;
@@ -18,8 +18,13 @@ impl Replica {
 
     /// The digests of the slots that this node shares with `peer`.
     pub(super) fn digests(&self, peer: NodeNumber, scope: DigestScope, now: UnixMs) -> Vec<Digest> {
-        let sum_of =
-            |slots: &[Slot]| slots.iter().map(|&slot| self.digest(slot, now)).fold(Digest::default(), Digest::plus);
+        // If the peer does not know yet what this node supports, the sums differ, and the slots are compared one by one.
+        let is_weighted = self.peer_supports(peer, Feature::WeightedDigests);
+        let term = |&slot: &Slot| {
+            let digest = self.digest(slot, now);
+            if is_weighted { Digest { sum: digest.sum.wrapping_mul(weight(slot)), ..digest } } else { digest }
+        };
+        let sum_of = |slots: &[Slot]| slots.iter().map(term).fold(Digest::default(), Digest::plus);
         match scope {
             DigestScope::All => vec![sum_of(self.shared_with(peer))],
             DigestScope::Groups => {
@@ -45,4 +50,11 @@ impl Replica {
         let SlotDigest { sum, is_busy } = self.store.digest(slot, now);
         Digest { sum, state: if is_busy { DigestState::Unstable } else { DigestState::Stable } }
     }
+}
+
+/// The odd factor of a slot's digest in a sum over slots. The writes of a transaction share a version, so without it a
+/// replica that lacks one of them and has missed the deletion of another would have the right sum.
+fn weight(slot: Slot) -> u64 {
+    let product = (u64::from(slot.number()) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (product ^ (product >> 32)) | 1
 }

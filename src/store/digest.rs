@@ -11,6 +11,7 @@ use super::commit::SlotContext;
 use super::record::StoredRecord;
 use super::slot_table::SlotTable;
 use super::table::POSITIONS;
+use crate::database::Database;
 use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::time::UnixMs;
@@ -60,14 +61,14 @@ impl LocalKvStore {
         {
             let table = self.slots[slot.as_usize()].lock();
             if table.pending.is_empty() && !table.stats.may_have_expired(now) {
-                return SlotDigest { sum: table.stats.digest, is_busy: false };
+                return SlotDigest { sum: table.digest(), is_busy: false };
             }
         }
         self.change(slot, now, |table, context| {
             if table.stats.may_have_expired(now) {
                 table.expire(context);
             }
-            SlotDigest { sum: table.stats.digest, is_busy: !table.pending.is_empty() }
+            SlotDigest { sum: table.digest(), is_busy: !table.pending.is_empty() }
         })
     }
 
@@ -109,6 +110,15 @@ impl LocalKvStore {
     #[must_use]
     pub fn is_superseded_by(&self, slot: Slot, key: &[u8], version: Version) -> bool {
         self.version_of(slot, key).is_some_and(|newest| newest < version)
+    }
+}
+
+impl SlotTable {
+    /// The sum of the slot's digest. A commit record has the version of the keys that it decides, and counts once more
+    /// so that it cannot stand in for one of them.
+    pub(super) fn digest(&self) -> u64 {
+        let commit_records = self.extras.counts().keys[usize::from(Database::INTERNAL.number())];
+        self.stats.digest.wrapping_add(commit_records.into())
     }
 }
 

@@ -19,8 +19,8 @@ pub(super) struct SlotStats {
     /// No record with a value expires before this second of Unix time. May be too early after a record was removed.
     earliest_expiry: u32,
     /// The wrapping sum of [`Version::hash64`] over the records with a value, expired or not. Versions are equal only
-    /// for the same write, so key and value need not be hashed. Tombstones do not count: replicas delete them at
-    /// different times.
+    /// for the same write or transaction, so key and value are not hashed. Tombstones do not count: replicas delete
+    /// them at different times.
     pub(super) digest: u64,
 }
 

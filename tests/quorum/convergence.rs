@@ -4,8 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ringkv::coordinator::{Operation, OperationKind};
-use ringkv::peer::NodeCommunicator;
+use ringkv::database::Database;
+use ringkv::peer::{NodeCommunicator, Payload};
+use ringkv::record::Record;
 use ringkv::replica::anti_entropy;
+use ringkv::ring::Slot;
 use ringkv::store::StoredRecord;
 
 use super::counting_peers::CountingPeers;
@@ -234,5 +237,27 @@ async fn a_replica_that_missed_a_flush_learns_of_it() {
     for node in cluster.indices() {
         assert_eq!(cluster.value_at(node, "k1"), None);
         assert_eq!(cluster.node(node).replica().store.flush_marker(), version);
+    }
+}
+
+/// A transaction has written two keys under one version, and the first was deleted. Node 2 has only the first write.
+#[tokio::test(start_paused = true)]
+async fn one_write_of_a_transaction_does_not_stand_in_for_another() {
+    let commit_record = Database::INTERNAL.qualify(&[b"id".as_slice(), &slot("kept").suffix_for(b"id")].concat());
+    assert_eq!(Slot::of_key(&commit_record), slot("kept"));
+    for deleted in [b"of another slot".as_slice(), &commit_record] {
+        let cluster = unhinted().start().await;
+        let (written, later) = (next_version(&cluster, 0), next_version(&cluster, 0));
+        let copy = |node, key: &[u8], value: Option<&[u8]>, version| {
+            let record = Record::new(key, value.map(Payload::string), None);
+            cluster.deliver((node + 1) % 3, node, PeerRequest::Copy { record, version });
+        };
+        for node in [0, 1] {
+            copy(node, b"kept", Some(b"1"), written);
+            copy(node, deleted, None, later);
+        }
+        copy(2, deleted, Some(b"1"), written);
+        until_equal(&cluster, &["kept".to_owned()]).await;
+        assert_eq!(cluster.version_at(2, "kept"), Some(written));
     }
 }
