@@ -4,16 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringkv::config::MaxmemoryPolicy;
+use ringkv::database::Database;
 use ringkv::mutation::Mutation;
 use ringkv::peer::{
     ConditionalWrite, OmittedValues, Payload, PeerRequest, TransactionRequest, TransactionWrite, UpdateRequest,
 };
 use ringkv::record::Record;
 use ringkv::replica::anti_entropy;
+use ringkv::ring::Slot;
 use ringkv::store::NewValue;
 use ringkv::version::{Base, Hlc, Version};
 
-use crate::support::cluster::{ClientReply, Setup, TOTAL, slot};
+use crate::support::cluster::{ClientReply, Setup, TOTAL, TRANSFER, index, slot};
 use crate::{disk_scenarios, member_scenarios, session_scenarios};
 
 /// Runs the scenario for the rule of a mutation, if there is one.
@@ -25,6 +27,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
     match rule {
         Mutation::EarlierIncarnationIsHeard => Some(runtime().block_on(update_outlives_its_proposer())),
         Mutation::UndecidedIsCopied => Some(runtime().block_on(read_meets_an_undecided_transaction())),
+        Mutation::DecisionIsNotWritten => Some(runtime().block_on(settling_ends_with_the_only_commit_record())),
         Mutation::ProofOfOneRound => Some(runtime().block_on(old_value_moves_between_two_comparisons())),
         Mutation::ExpiredBaseCounts => Some(runtime().block_on(delta_meets_an_expired_base())),
         Mutation::EvictionAsTombstone => Some(runtime().block_on(replica_that_is_behind_evicts())),
@@ -62,6 +65,59 @@ async fn read_meets_an_undecided_transaction() -> Result<(), String> {
     });
     cluster.sleep_ms(2000).await;
     match cluster.update(1, &format!("{TOTAL} a b")).await {
+        total if total == ClientReply::value(":0") => Ok(()),
+        total => Err(format!("a transaction took effect in part: {total:?}")),
+    }
+}
+
+/// The proposer dies when only the next replica has its commit record. That one settles the transfer, and dies when it has written one
+/// account. Unless it has written the commit record again before, nobody knows what the other account is to get.
+async fn settling_ends_with_the_only_commit_record() -> Result<(), String> {
+    const DELAY_MS: u64 = 5;
+    let cluster = Setup::new(16, (5, 3, 3)).without_anti_entropy().start().await;
+    let key_with = |prefix: &str, fits: &dyn Fn(&[usize]) -> bool| {
+        (0..10_000).map(|number| format!("{prefix}{number}")).find(|key| fits(&cluster.replicas_of(key))).unwrap()
+    };
+    let from =
+        key_with("a", &|replicas| replicas.contains(&0) && replicas.iter().filter(|&&node| node < 4).count() > 1);
+    let mut near = cluster.replicas_of(&from);
+    near.sort_unstable();
+    let (proposer, next) = (near[0], near[1]);
+    let to = key_with("b", &|replicas| replicas.iter().all(|node| *node > next && !near.contains(node)));
+    for one in cluster.indices() {
+        for other in cluster.indices().filter(|&other| other != one) {
+            cluster.network.set_delay(index(one), index(other), Duration::from_millis(DELAY_MS));
+        }
+    }
+    let has_commit_record = |node: usize| {
+        let node = cluster.node(node);
+        let (store, now) = (&node.replica().store, node.replica().wall.now());
+        let mut keys = store.undecided_transactions().into_iter().flat_map(|(_, _, keys)| keys);
+        keys.any(|key| Database::of(&key) == Database::INTERNAL && store.peek(Slot::of_key(&key), &key, now).is_some())
+    };
+    let until = async |is_true: &dyn Fn() -> bool| {
+        while !is_true() {
+            assert!(cluster.elapsed_ms() < 60_000, "the scenario has taken another course");
+            cluster.sleep_ms(1).await;
+        }
+    };
+    // A node has sent its requests for promises when it has its intent. These arrive, and its writes do not.
+    let intents = |node: usize| cluster.node(node).replica().store.undecided_transactions().len();
+    let mute = |from: usize, to: usize| cluster.network.set_delay(index(from), index(to), Duration::from_mins(10));
+    let transfer = format!("{TRANSFER} {from} {to} 5");
+    tokio::join!(cluster.update(proposer, &transfer), async {
+        until(&|| intents(proposer) == 1).await;
+        near[2..].iter().for_each(|&node| mute(proposer, node));
+        until(&|| has_commit_record(next)).await;
+        cluster.crash(proposer);
+    });
+    until(&|| intents(next) == 2).await;
+    cluster.replicas_of(&to).into_iter().for_each(|node| mute(next, node));
+    until(&|| cluster.version_at(next, &from).is_some()).await;
+    cluster.sleep_ms(DELAY_MS + 1).await;
+    cluster.crash(next);
+    cluster.sleep_ms(5_000).await;
+    match cluster.update(cluster.running()[0], &format!("{TOTAL} {from} {to}")).await {
         total if total == ClientReply::value(":0") => Ok(()),
         total => Err(format!("a transaction took effect in part: {total:?}")),
     }
