@@ -71,7 +71,7 @@ def room() -> Iterator[Row]:
 
 
 def start() -> Iterator[Row]:
-    """Seconds from the start of a killed node until it serves and counts, with its files in the page cache."""
+    """Seconds from the start of a killed node until it serves and counts. The page cache is not emptied."""
     yield ["", "keys", "seconds"]
     for nodes, keys in ((0, 10 * MILLION), (1, 10 * MILLION), (3, MILLION)):
         with running(nodes, LOG) as [node, *_]:
