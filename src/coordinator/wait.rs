@@ -21,6 +21,7 @@ use super::ConsistentHashingKvStore;
 use super::written_slots::WrittenSlots;
 use crate::peer::{DigestState, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse};
 use crate::ring::{NodeNumber, Slot};
+use crate::store::DigestKind;
 use crate::topology::Quorum;
 use crate::version::Version;
 
@@ -159,16 +160,16 @@ impl ConsistentHashingKvStore {
         deadline: Option<Instant>,
         is_enough: impl Fn(&[Vec<ReplicaDigest>]) -> bool,
     ) -> Vec<Vec<ReplicaDigest>> {
-        let mut exchanges = Vec::with_capacity(nodes.len());
+        let (mut exchanges, kind) = (Vec::with_capacity(nodes.len()), self.replica.digest_kind(nodes));
         let mut digests = vec![Vec::with_capacity(nodes.len()); slots.len()];
         for &node in nodes {
             let keeps = |&index: &usize| self.replica.topology.replicas(slots[index]).contains(node);
             let kept: Vec<usize> = (0..slots.len()).filter(keeps).collect();
             let slots: Vec<Slot> = kept.iter().map(|&index| slots[index]).collect();
             if node == self.replica.number {
-                add_digests(&mut digests, &kept, self.replica.slot_digests(&slots, self.replica.wall.now()));
+                add_digests(&mut digests, &kept, self.replica.slot_digests(&slots, kind, self.replica.wall.now()));
             } else if !kept.is_empty() {
-                exchanges.push((kept, self.peers.exchange(node, digest_request(&slots))));
+                exchanges.push((kept, self.peers.exchange(node, digest_request(&slots, kind))));
             }
         }
         while !exchanges.is_empty() && !is_enough(&digests) {
@@ -187,10 +188,10 @@ impl ConsistentHashingKvStore {
 }
 
 /// Requests a node's digests of these slots.
-fn digest_request(slots: &[Slot]) -> PeerMessage {
+fn digest_request(slots: &[Slot], kind: DigestKind) -> PeerMessage {
     let mut message = PeerMessage::default();
     for part in slots.chunks(SLOTS_PER_REQUEST) {
-        message.push(&PeerRequest::SlotDigests { slots: part.to_vec() });
+        message.push(&PeerRequest::SlotDigests { slots: part.to_vec(), kind });
     }
     message
 }

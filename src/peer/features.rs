@@ -75,8 +75,8 @@ pub enum Feature {
     DatabaseFlushes,
     /// Several commands on one collection that are forwarded as one update: `RSERIES`.
     Series,
-    /// Digests of several slots in which each slot has its own weight.
-    WeightedDigests,
+    /// Digests that count keys beside versions.
+    KeyedDigests,
 }
 
 impl Feature {
@@ -101,7 +101,7 @@ impl Feature {
         Self::Settling,
         Self::DatabaseFlushes,
         Self::Series,
-        Self::WeightedDigests,
+        Self::KeyedDigests,
     ];
 
     /// Its name in a [`Hello`](super::Hello): lower case and without commas.
@@ -126,7 +126,7 @@ impl Feature {
             Self::Settling => "settling",
             Self::DatabaseFlushes => "database-flushes",
             Self::Series => "series",
-            Self::WeightedDigests => "weights",
+            Self::KeyedDigests => "keyed-digests",
         }
     }
 

@@ -16,13 +16,14 @@ use crate::peer::{ConditionalWrite, Format, Payload, ReadValue, Summary};
 use crate::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
 use crate::record::Record;
 use crate::ring::{NodeId, NodeNumber, ScanPosition, Slot};
+use crate::store::DigestKind;
 use crate::time::UnixMs;
 use crate::value::Kind;
 use crate::version::{Base, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
-    COLLECTIONS, DATABASE_FLUSHES, DISK, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB, SETTLING, bytes_of,
-    lines,
+    COLLECTIONS, DATABASE_FLUSHES, DISK, KEYED_DIGESTS, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB,
+    SETTLING, bytes_of, lines,
 };
 use super::testing::{decode_replies, decode_requests};
 use super::values::{ValueOffer, ValueRequest, encode_offer};
@@ -112,7 +113,7 @@ fn requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("scan", PeerRequest::Scan(scan.clone())),
         ("scan-rest", PeerRequest::Scan(PeerScanRequest { resume: rest, ..scan })),
         ("pick", PeerRequest::RandomKey { random: [1, u64::MAX], nodes }),
-        ("sums", PeerRequest::SlotDigests { slots: vec![slot(1), slot(16383)] }),
+        ("sums", PeerRequest::SlotDigests { slots: vec![slot(1), slot(16383)], kind: DigestKind::Versions }),
         ("clock", PeerRequest::Clock),
         ("clock-hold", PeerRequest::PausePromises),
         ("clock-promises", PeerRequest::MaxPromise),
@@ -383,6 +384,17 @@ fn requests_keep_their_bytes() {
             SETTLING,
             "request:",
             vec![("settle", PeerRequest::Transaction(TransactionRequest::Settle { keys: vec![b"a", b"b"] }))],
+        ),
+        (
+            KEYED_DIGESTS,
+            "request:",
+            vec![(
+                "sums",
+                PeerRequest::SlotDigests {
+                    slots: [1, 16383].map(|slot| Slot::new(slot).unwrap()).into(),
+                    kind: DigestKind::Keyed,
+                },
+            )],
         ),
     ];
     for (golden, kind, messages) in messages {

@@ -12,6 +12,7 @@ use crate::flush::FlushMarker;
 use crate::pubsub::{Message, SubscriptionQuery};
 use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
+use crate::store::DigestKind;
 use crate::time::UnixMs;
 use crate::version::{Hlc, Version};
 
@@ -137,10 +138,12 @@ pub enum PeerRequest<'a> {
         nodes: Vec<NodeNumber>,
     },
     /// WAIT compares the replicas' digests of some slots, of which the receiver must be a replica:
-    /// `RSUMS slot[,slot..]`.
+    /// `RSUMS slot[,slot..] [KEYED]`.
     SlotDigests {
         /// The slots.
         slots: Vec<Slot>,
+        /// The kind of the digests.
+        kind: DigestKind,
     },
     /// Reads the receiver's hybrid clock: `RCLOCK`.
     Clock,
@@ -274,7 +277,7 @@ impl<'a> PeerRequest<'a> {
             Self::UsesDatabases(marker) => encode_versioned(b"*3\r\n$6\r\nRCLOCK\r\n", b"DATABASES", *marker, out),
             Self::Scan(request) => request.encode(out),
             Self::RandomKey { random, nodes } => scan::encode_random_key(*random, nodes, out),
-            Self::SlotDigests { slots } => scan::encode_slot_digests(slots, out),
+            Self::SlotDigests { slots, kind } => scan::encode_slot_digests(slots, *kind, out),
             Self::Clock => out.extend_from_slice(b"*1\r\n$6\r\nRCLOCK\r\n"),
             Self::PausePromises => out.extend_from_slice(b"*2\r\n$6\r\nRCLOCK\r\n$4\r\nHOLD\r\n"),
             Self::MaxPromise => out.extend_from_slice(b"*2\r\n$6\r\nRCLOCK\r\n$8\r\nPROMISES\r\n"),
@@ -361,7 +364,8 @@ impl<'a> PeerRequest<'a> {
             (b"RTXN", args) => TransactionRequest::parse(args).map(Self::Transaction),
             (b"RPUBLISH", [kind, channel, payload]) => publish::parse_message(kind, channel, payload),
             (b"RSUBS", args) => publish::parse_query(args),
-            (b"RSUMS", [slots]) => Ok(Self::SlotDigests { slots: scan::parse_slots(slots)? }),
+            (b"RSUMS", [slots]) => scan::parse_slot_digests(slots, DigestKind::Versions),
+            (b"RSUMS", [slots, b"KEYED"]) => scan::parse_slot_digests(slots, DigestKind::Keyed),
             _ => match UPDATE_NAMES.into_iter().find(|known| known.as_bytes() == name) {
                 Some(known) => UpdateRequest::parse(known, rest).map(Self::Update),
                 None => Err(wrong_arguments(name)),

@@ -86,7 +86,7 @@ impl Replica {
             PeerRequest::RandomKey { random, nodes } => self.random_key_for_peer(random, &nodes, now).encode(out),
             PeerRequest::Publish(message) => self.deliver(message).encode(out),
             PeerRequest::Subscriptions(query) => self.find_subscriptions(&query).encode(out),
-            PeerRequest::SlotDigests { slots } => self.slot_digests(&slots, now).encode(out),
+            PeerRequest::SlotDigests { slots, kind } => self.slot_digests(&slots, kind, now).encode(out),
             PeerRequest::Clock if self.syncing.count() > 0 => PeerReply::Syncing.encode(out),
             PeerRequest::Clock | PeerRequest::MaxPromise => PeerReply::Integer(self.clock.last().0).encode(out),
             PeerRequest::Heartbeat => PeerReply::Integer(self.clocks.system_now().0).encode(out),

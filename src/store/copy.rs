@@ -68,8 +68,9 @@ impl SlotTable {
     fn restore_expired(&mut self, key: HashedKey<'_>, record: StoredRecord) {
         let Some(current) = self.records.find_mut(key.hash, |record| record.key() == key.bytes) else { return };
         record.inherit_history(current);
-        self.stats.add(&record, record.version(), &mut self.extras);
+        let has_value = self.stats.add(&record, record.version(), &mut self.extras);
         *current = record;
+        self.note_value(key.bytes, false, has_value);
     }
 
     /// Stores a copy that is not newer than the key's newest record.

@@ -11,7 +11,6 @@ use super::commit::SlotContext;
 use super::record::StoredRecord;
 use super::slot_table::SlotTable;
 use super::table::POSITIONS;
-use crate::database::Database;
 use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::time::UnixMs;
@@ -22,6 +21,15 @@ use crate::version::{Hlc, Version};
 const PAGE_RECORDS: u64 = 1024;
 /// Bytes of keys after which a page ends.
 const PAGE_KEY_BYTES_MAX: usize = 1 << 20;
+
+/// What a digest is made of. Only digests of one kind can be compared.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DigestKind {
+    /// The versions of the records with a value, as in protocol 5. Two writes of one transaction look alike.
+    Versions,
+    /// Also their keys and their slot.
+    Keyed,
+}
 
 /// The digest of a slot's records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,18 +65,18 @@ pub struct RecordPage {
 impl LocalKvStore {
     /// The digest of a slot at `now`. Expired records are turned into tombstones first.
     #[must_use]
-    pub fn digest(&self, slot: Slot, now: UnixMs) -> SlotDigest {
+    pub fn digest(&self, slot: Slot, kind: DigestKind, now: UnixMs) -> SlotDigest {
         {
             let table = self.slots[slot.as_usize()].lock();
             if table.pending.is_empty() && !table.stats.may_have_expired(now) {
-                return SlotDigest { sum: table.digest(), is_busy: false };
+                return SlotDigest { sum: table.digest(slot, kind), is_busy: false };
             }
         }
         self.change(slot, now, |table, context| {
             if table.stats.may_have_expired(now) {
                 table.expire(context);
             }
-            SlotDigest { sum: table.digest(), is_busy: !table.pending.is_empty() }
+            SlotDigest { sum: table.digest(slot, kind), is_busy: !table.pending.is_empty() }
         })
     }
 
@@ -114,12 +122,21 @@ impl LocalKvStore {
 }
 
 impl SlotTable {
-    /// The sum of the slot's digest. A commit record has the version of the keys that it decides, and counts once more
-    /// so that it cannot stand in for one of them.
-    pub(super) fn digest(&self) -> u64 {
-        let commit_records = self.extras.counts().keys[usize::from(Database::INTERNAL.number())];
-        self.stats.digest.wrapping_add(commit_records.into())
+    /// The sum of the digest of this table, which is that of `slot`; 0 if no key has a value.
+    pub(super) fn digest(&self, slot: Slot, kind: DigestKind) -> u64 {
+        match kind {
+            DigestKind::Versions => self.stats.digest,
+            DigestKind::Keyed => {
+                self.stats.digest.wrapping_add(self.records.live_keys.get().into()).wrapping_mul(weight(slot))
+            }
+        }
     }
+}
+
+/// The odd factor of a slot's digest, so that in a sum over slots a version of one does not count as that of another.
+fn weight(slot: Slot) -> u64 {
+    let product = (u64::from(slot.number()) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (product ^ (product >> 32)) | 1
 }
 
 /// The records of the page that begins at `from`, and where the next page begins.

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::digest::select_page;
 use super::slot_table::SlotTable;
-use super::{LocalKvStore, RecordMeta, StoredRecord};
+use super::{DigestKind, LocalKvStore, RecordMeta, StoredRecord};
 use crate::mutation::{Mutation, is_on};
 use crate::prefetch::prefetch;
 use crate::ring::Slot;
@@ -134,7 +134,7 @@ impl LocalKvStore {
             changed.is_followed[slot.as_usize()].store(true, Ordering::Relaxed);
             // A digest says nothing about tombstones, or about what a revert would bring back.
             let is_summed_up = table.pending.is_empty() && table.stats.live as usize == table.records.len();
-            let is_copied = is_summed_up && digests.get(&slot.number()) == Some(&table.digest());
+            let is_copied = is_summed_up && digests.get(&slot.number()) == Some(&table.digest(slot, DigestKind::Keyed));
             if table.records.len() > 0 && !is_copied {
                 table.records.iter().take(BATCH_RECORDS).for_each(|record| prefetch(record.address()));
                 let (records, next) = select_page(&table, from, &self.context(slot, now));

@@ -100,14 +100,16 @@ impl<'a> Replay<'a> {
     fn replace(&self, key: &[u8], record: Option<StoredRecord>) {
         let hash = self.store.hashed(key).hash;
         self.store.change(Slot::of_key(key), self.now, |table, context| {
-            if let Some(before) = table.records.remove(hash, |record| record.key() == key) {
-                table.stats.remove(&before, before.version(), &mut table.extras);
-            }
+            let before = table.records.remove(hash, |record| record.key() == key);
+            let had_value =
+                before.is_some_and(|before| table.stats.remove(&before, before.version(), &mut table.extras));
+            let mut has_value = false;
             if let Some(record) = record.filter(|record| context.keeps(record)) {
-                table.stats.add(&record, record.version(), &mut table.extras);
+                has_value = table.stats.add(&record, record.version(), &mut table.extras);
                 context.max_hlc.raise(record.version());
                 table.records.insert(hash, record, |record| context.hash(record.key()));
             }
+            table.note_value(key, had_value, has_value);
         });
     }
 

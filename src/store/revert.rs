@@ -59,18 +59,19 @@ impl SlotTable {
     fn restore(&mut self, key: HashedKey<'_>, below: Option<StoredRecord>, max_hlc: &MaxHlc) {
         let is_key = |record: &StoredRecord| record.key() == key.bytes;
         let Some(current) = self.records.find_mut(key.hash, is_key) else { return };
-        self.stats.remove(current, current.version(), &mut self.extras);
+        let had_value = self.stats.remove(current, current.version(), &mut self.extras);
         let Some(below) = below else {
             self.records.remove(key.hash, is_key);
-            return;
+            return self.note_value(key.bytes, had_value, false);
         };
         below.mark_restored();
         if let Some(entry) = self.pending.entry_mut(key.hash, below.version()) {
             entry.was_newest = true;
         }
-        self.stats.add(&below, below.version(), &mut self.extras);
+        let has_value = self.stats.add(&below, below.version(), &mut self.extras);
         max_hlc.raise(below.version());
         *current = below;
+        self.note_value(key.bytes, had_value, has_value);
     }
 
     /// Whether a version without an undo entry was certainly never read here.

@@ -145,15 +145,17 @@ impl SlotTable {
                 let record = make(version, Some(newest))?;
                 context.note_change(Some(newest), &record);
                 let prior = Prior { version, live: newest.is_live(context.now) };
-                self.stats.remove(newest, version, &mut self.extras);
+                let had_value = self.stats.remove(newest, version, &mut self.extras);
                 if context.keeps(&record) {
                     let entry = NewEntry::of_newest(&record);
-                    self.stats.add(&record, entry.version, &mut self.extras);
+                    let has_value = self.stats.add(&record, entry.version, &mut self.extras);
                     context.max_hlc.raise(entry.version);
                     let replaced = std::mem::replace(newest, record);
+                    self.note_value(key.bytes, had_value, has_value);
                     self.pending.log(key.hash, entry, Some(replaced), context);
                 } else {
                     self.records.remove(key.hash, is_key);
+                    self.note_value(key.bytes, had_value, false);
                 }
                 Some(prior)
             }
@@ -163,13 +165,22 @@ impl SlotTable {
                 if context.keeps(&record) {
                     context.note_change(None, &record);
                     let entry = NewEntry::of_newest(&record);
-                    self.stats.add(&record, entry.version, &mut self.extras);
+                    let has_value = self.stats.add(&record, entry.version, &mut self.extras);
+                    self.note_value(key.bytes, false, has_value);
                     context.max_hlc.raise(entry.version);
                     self.pending.log(key.hash, entry, None, context);
                     self.records.insert(key.hash, record, |record| context.hash(record.key()));
                 }
                 Some(Prior { version: flush_marker, live: false })
             }
+        }
+    }
+
+    /// Keeps the digest of the keys up to date after a change of one.
+    #[inline]
+    pub(super) fn note_value(&mut self, key: &[u8], had_value: bool, has_value: bool) {
+        if had_value != has_value {
+            self.records.live_keys.toggle(key);
         }
     }
 
@@ -244,33 +255,38 @@ impl SlotTable {
     }
 
     fn drop_covered(&mut self, marker: FlushMarker, hash_state: &RandomState, dropped: &mut DroppedRecords) {
-        let stats = &mut self.stats;
+        let (stats, mut live_keys) = (&mut self.stats, self.records.live_keys);
         self.records.extract(
             |record| hash(hash_state, record.key()),
             |record| marker.covers(record.key(), record.version()),
             |record| {
-                stats.remove(&record, record.version(), &mut self.extras);
+                if stats.remove(&record, record.version(), &mut self.extras) {
+                    live_keys.toggle(record.key());
+                }
                 dropped.records.push(record);
             },
         );
+        self.records.live_keys = live_keys;
     }
 
     /// Turns expired records into tombstones, or removes them where tombstones are not kept.
     pub(super) fn expire(&mut self, context: &SlotContext<'_>) {
         let (mut stats, mut extras) = (self.stats, std::mem::take(&mut self.extras));
+        let mut live_keys = self.records.live_keys;
         self.retain(context, |record| {
             if record.is_tombstone() || !record.is_expired(context.now) {
                 return true;
             }
             context.commit_rules.observers.note_removal(record.key(), KeyEvent::EXPIRED);
             stats.remove(record, record.version(), &mut extras);
+            live_keys.toggle(record.key());
             if context.commit_rules.is_replicated() {
                 *record = record.to_tombstone(context.now);
             }
             context.commit_rules.is_replicated()
         });
         stats.set_earliest_expiry(self.records.iter().filter_map(StoredRecord::expires_at));
-        (self.stats, self.extras) = (stats, extras);
+        (self.stats, self.extras, self.records.live_keys) = (stats, extras, live_keys);
     }
 
     /// Removes the records for which `keep` is false, and returns unused memory.

@@ -19,8 +19,8 @@ pub(super) struct SlotStats {
     /// No record with a value expires before this second of Unix time. May be too early after a record was removed.
     earliest_expiry: u32,
     /// The wrapping sum of [`Version::hash64`] over the records with a value, expired or not. Versions are equal only
-    /// for the same write or transaction, so key and value are not hashed. Tombstones do not count: replicas delete
-    /// them at different times.
+    /// for the same write or transaction, so values are not hashed. Tombstones do not count: replicas delete them at
+    /// different times.
     pub(super) digest: u64,
 }
 
@@ -31,11 +31,11 @@ impl Default for SlotStats {
 }
 
 impl SlotStats {
-    /// Adds a record. `version` is its version, which the caller already has.
+    /// Adds a record, and returns whether it has a value. `version` is its version, which the caller already has.
     #[inline]
-    pub(super) fn add(&mut self, record: &StoredRecord, version: Version, extras: &mut Extras) {
+    pub(super) fn add(&mut self, record: &StoredRecord, version: Version, extras: &mut Extras) -> bool {
         if !record.is_plain() && !extras.count(record, 1) {
-            return;
+            return false;
         }
         if let Some(usage) = extras.usage() {
             usage.add(record);
@@ -43,18 +43,21 @@ impl SlotStats {
         self.live += 1;
         self.digest = self.digest.wrapping_add(version.hash64());
         self.add_expiry(record.expires_at());
+        true
     }
 
-    /// Subtracts a record. `version` is its version.
+    /// Subtracts a record, and returns whether it has a value. `version` is its version.
     #[inline]
-    pub(super) fn remove(&mut self, record: &StoredRecord, version: Version, extras: &mut Extras) {
-        if record.is_plain() || extras.count(record, -1) {
-            if let Some(usage) = extras.usage() {
-                usage.remove(record);
-            }
-            self.live -= 1;
-            self.digest = self.digest.wrapping_sub(version.hash64());
+    pub(super) fn remove(&mut self, record: &StoredRecord, version: Version, extras: &mut Extras) -> bool {
+        if !record.is_plain() && !extras.count(record, -1) {
+            return false;
         }
+        if let Some(usage) = extras.usage() {
+            usage.remove(record);
+        }
+        self.live -= 1;
+        self.digest = self.digest.wrapping_sub(version.hash64());
+        true
     }
 
     /// Updates the statistics for a record that was overwritten in place.
@@ -142,8 +145,9 @@ mod tests {
     fn a_slot_is_swept_from_the_second_of_its_first_expiry_on() {
         let mut stats = SlotStats::default();
         assert!(!stats.may_have_expired(UnixMs(u64::MAX)));
-        let add =
-            |stats: &mut SlotStats, record: StoredRecord| stats.add(&record, record.version(), &mut Extras::default());
+        let add = |stats: &mut SlotStats, record: StoredRecord| {
+            assert!(stats.add(&record, record.version(), &mut Extras::default()));
+        };
         add(&mut stats, record(1, Some(b"a"), Some(9_500)));
         add(&mut stats, record(2, Some(b"b"), Some(7_900)));
         assert!(!stats.may_have_expired(UnixMs(6_999)) && stats.may_have_expired(UnixMs(7_000)));

@@ -15,6 +15,8 @@
 
 use std::mem;
 
+use super::keys_digest::KeysDigest;
+
 /// An item of a table: a pointer to memory that tells its hash.
 pub(super) trait TableItem {
     /// Prefetches the memory that this points to.
@@ -51,6 +53,8 @@ pub(super) struct HashTable<T> {
     /// Grown only when the single group is full, or seven eighths of several groups.
     groups: Box<[Group<T>]>,
     len: u32,
+    /// Kept by the slot, and here because a slot has to fit into a cache line and these four bytes are free.
+    pub(super) live_keys: KeysDigest,
 }
 
 /// Where an item is, until the table changes.
@@ -230,7 +234,7 @@ impl<T: TableItem> HashTable<T> {
 
     fn resize(&mut self, groups: usize, hash_of: impl Fn(&T) -> u64) {
         let fresh = (0..groups).map(|_| Group::default()).collect();
-        let mut old = mem::replace(self, Self { groups: fresh, len: 0 }).groups;
+        let mut old = mem::replace(self, Self { groups: fresh, len: 0, live_keys: self.live_keys }).groups;
         for group in 0..old.len() {
             prefetch_ahead(&old, group);
             for item in old[group].items.iter_mut().filter_map(Option::take) {
@@ -242,7 +246,7 @@ impl<T: TableItem> HashTable<T> {
 
 impl<T> Default for HashTable<T> {
     fn default() -> Self {
-        Self { groups: Box::default(), len: 0 }
+        Self { groups: Box::default(), len: 0, live_keys: KeysDigest::default() }
     }
 }
 

@@ -245,7 +245,7 @@ async fn a_replica_that_missed_a_flush_learns_of_it() {
 async fn one_write_of_a_transaction_does_not_stand_in_for_another() {
     let commit_record = Database::INTERNAL.qualify(&[b"id".as_slice(), &slot("kept").suffix_for(b"id")].concat());
     assert_eq!(Slot::of_key(&commit_record), slot("kept"));
-    for deleted in [b"of another slot".as_slice(), &commit_record] {
+    for deleted in [b"of another slot".as_slice(), b"{kept} of the same slot", &commit_record] {
         let cluster = unhinted().start().await;
         let (written, later) = (next_version(&cluster, 0), next_version(&cluster, 0));
         let copy = |node, key: &[u8], value: Option<&[u8]>, version| {

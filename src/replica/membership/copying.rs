@@ -18,7 +18,7 @@ use crate::replica::Replica;
 use crate::replica::fetch::{Fetcher, Purpose};
 use crate::replica::tombstone_gc::{grace_ms, in_flight_ms};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::GcPolicy;
+use crate::store::{DigestKind, GcPolicy};
 use crate::topology::ClusterState;
 use crate::version::{Incarnation, Version};
 
@@ -215,14 +215,15 @@ impl Copier<'_> {
         let ((change, feed), is_final) = (self.began, finishing.is_some());
         let (store, now) = (&self.replica.store, self.replica.wall.now());
         let unlisted = &source.slots[source.slots.len().saturating_sub(source.slots_left.unwrap_or(0))..];
-        let digests = unlisted.iter().take(DIGESTS_MAX).map(|&slot| (slot.number(), store.digest(slot, now)));
+        let digests =
+            unlisted.iter().take(DIGESTS_MAX).map(|&slot| (slot.number(), store.digest(slot, DigestKind::Keyed, now)));
         let digests = digests
             .filter(|(_, digest)| digest.sum != 0 && !digest.is_busy)
             .map(|(slot, digest)| (slot, digest.sum))
             .collect();
         let mut message = Request::Pull(Pull { change, feed, batch: source.batch, is_final, bytes, digests }).message();
         // Its reply has the flush markers.
-        message.push(&PeerRequest::SlotDigests { slots: vec![Slot::FIRST] });
+        message.push(&PeerRequest::SlotDigests { slots: vec![Slot::FIRST], kind: DigestKind::Versions });
         self.peers.exchange(source.node, message)
     }
 

@@ -277,7 +277,7 @@ impl StoreModel {
     fn compare(&self) {
         let live = (0..KEYS.len()).map(|key| self.newest(key)).filter(|&version| self.is_live(version));
         let sum = live.fold(0_u64, |sum, version| sum.wrapping_add(version.hash64()));
-        let digest = self.bench.store.digest(self.bench.slot, self.now);
+        let digest = self.bench.store.digest(self.bench.slot, DigestKind::Versions, self.now);
         assert_eq!(digest.sum, sum);
         let is_uncommitted = self.past.keys().any(|&version| self.is_held(version) && !self.is_committed(version));
         let is_aborted = self.past.values().any(|past| past.aborted_until.is_some_and(|until| self.now < until));
@@ -290,6 +290,9 @@ impl StoreModel {
         let with_value = || table.records.iter().filter(|record| !record.is_tombstone());
         let sum = with_value().fold(0_u64, |sum, record| sum.wrapping_add(record.version().hash64()));
         assert_eq!((table.stats.live as usize, table.stats.digest), (with_value().count(), sum), "after {step:?}");
+        let mut live_keys = crate::store::keys_digest::KeysDigest::default();
+        with_value().for_each(|record| live_keys.toggle(record.key()));
+        assert_eq!(table.records.live_keys, live_keys, "after {step:?}");
         assert!(
             with_value().filter_map(StoredRecord::expires_at).all(|at| table.stats.may_have_expired(at)),
             "after {step:?}"
