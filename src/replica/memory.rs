@@ -31,6 +31,8 @@ pub struct Memory {
     is_in_use: AtomicBool,
     limit: AtomicUsize,
     policy: Mutex<MaxmemoryPolicy>,
+    /// Held while the slots begin or cease to count, so that they end up as the last change wants them.
+    changing: Mutex<()>,
     /// Whether the last attempt found nothing to evict.
     pub(crate) is_exhausted: AtomicBool,
     /// Keys that eviction has removed at this node's request or by a horizon.
@@ -69,17 +71,18 @@ impl Memory {
 impl Replica {
     /// Changes what happens at the limit. A change to or from LFU takes as long as a look at every key.
     pub fn set_maxmemory_policy(&self, policy: MaxmemoryPolicy) {
-        let mut current = self.memory.policy.lock();
-        *current = policy;
+        let _changing = self.memory.changing.lock();
         self.store.count_reads(policy.is_lfu());
+        *self.memory.policy.lock() = policy;
         self.memory.is_exhausted.store(false, Ordering::Relaxed);
         self.memory.changed.notify_one();
     }
 
     /// Sets `maxmemory`; 0 is no limit. The first limit takes as long as a look at every key.
     pub fn set_maxmemory(&self, bytes: u64) {
+        let _changing = self.memory.changing.lock();
         // A node calls this when it starts, so the configured policy takes effect here.
-        self.store.count_reads(self.memory.policy.lock().is_lfu());
+        self.store.count_reads(self.memory.policy().is_lfu());
         if bytes > 0 {
             self.store.count_memory();
             self.memory.is_in_use.store(true, Ordering::Relaxed);

@@ -5,6 +5,8 @@
 //! Such a setting may still be "set" to its current value, because scripts written for Redis begin with
 //! `CONFIG SET save ""`.
 
+use std::sync::Arc;
+
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
@@ -14,6 +16,7 @@ use crate::config::{
     AppendFsync, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
     SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes,
 };
+use crate::replica::Replica;
 use crate::value::limits::{self, Limit};
 
 use super::runtime_config::RuntimeChange;
@@ -28,6 +31,9 @@ const TOO_MANY_CLIENTS: &str = "The operating system is not able to handle the s
 const NOT_MEMORY: &str = "argument must be a memory value";
 const NOT_AN_INTEGER: &str = "argument couldn't be parsed into an integer";
 
+/// A change of the memory settings may look at every key. With more keys than these it runs on a thread of its own.
+const QUICK_KEYS: usize = 10_000;
+
 /// A change of one setting, by the component that holds the setting.
 enum SettingChange {
     Events(EventClasses),
@@ -37,8 +43,12 @@ enum SettingChange {
     SlowLogLen(u64),
     Disk(DiskChange),
     Limit(&'static Limit, i64),
-    Maxmemory(u64),
-    MaxmemoryPolicy(MaxmemoryPolicy),
+    Memory(MemoryChange),
+}
+
+enum MemoryChange {
+    Limit(u64),
+    Policy(MaxmemoryPolicy),
 }
 
 /// A change of how a node with a directory keeps its data.
@@ -69,20 +79,43 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         changes.push(parse_change(server, name, &current_value, value, text).map_err(failed)?);
     }
     tls_settings::apply(server, pairs)?;
-    let mut waiting = None;
+    let (mut events_sent, mut memory) = (None, Vec::new());
     for change in changes {
         match change {
-            SettingChange::Events(classes) => waiting = Some(notifications::set_classes(context, classes)),
+            SettingChange::Events(classes) => events_sent = Some(notifications::set_classes(context, classes)),
             SettingChange::Runtime(change) => server.runtime_config.apply(change),
             SettingChange::SlowerThan(micros) => server.metrics.slow_log.set_slower_than(micros),
             SettingChange::SlowLogLen(commands) => server.metrics.slow_log.set_len_max(commands),
             SettingChange::Disk(change) => change_disk(server, change),
             SettingChange::Limit(limit, value) => limit.set(value),
-            SettingChange::Maxmemory(bytes) => server.store.replica.set_maxmemory(bytes),
-            SettingChange::MaxmemoryPolicy(policy) => server.store.replica.set_maxmemory_policy(policy),
+            SettingChange::Memory(change) => memory.push(change),
         }
     }
-    Ok(waiting.unwrap_or_else(|| context.ok()))
+    let replica = Arc::clone(&server.store.replica);
+    if !memory.is_empty() && replica.store.counts().keys <= QUICK_KEYS {
+        change_memory(&replica, std::mem::take(&mut memory));
+    }
+    if events_sent.is_none() && memory.is_empty() {
+        return Ok(context.ok());
+    }
+    Ok(Flow::task(async move {
+        if let Some(sent) = events_sent {
+            sent.await;
+        }
+        if memory.is_empty() || tokio::task::spawn_blocking(move || change_memory(&replica, memory)).await.is_ok() {
+            return "+OK\r\n";
+        }
+        "-ERR the memory settings were not changed; the log says why\r\n"
+    }))
+}
+
+fn change_memory(replica: &Replica, changes: Vec<MemoryChange>) {
+    for change in changes {
+        match change {
+            MemoryChange::Limit(bytes) => replica.set_maxmemory(bytes),
+            MemoryChange::Policy(policy) => replica.set_maxmemory_policy(policy),
+        }
+    }
 }
 
 /// CONFIG REWRITE: always refused. cluster.toml is the same for all nodes and written by people, so no node writes it.
@@ -132,9 +165,10 @@ fn parse_change(
                 .ok_or_else(|| NO_DIRECTORY.to_owned());
         }
         "appendonly" | "appendfsync" => Ok(RuntimeChange::None),
-        "maxmemory" => return Ok(SettingChange::Maxmemory(parse_bytes(text).ok_or(NOT_MEMORY)?)),
+        "maxmemory" => return Ok(SettingChange::Memory(MemoryChange::Limit(parse_bytes(text).ok_or(NOT_MEMORY)?))),
         "maxmemory-policy" => {
-            return text.parse().map(SettingChange::MaxmemoryPolicy).map_err(|_| one_of(MaxmemoryPolicy::ALL));
+            let policy = text.parse().map_err(|_| one_of(MaxmemoryPolicy::ALL))?;
+            return Ok(SettingChange::Memory(MemoryChange::Policy(policy)));
         }
         "maxclients" => {
             let count = parse_in_range(value, &MAX_CLIENTS).map(to_usize)?;
@@ -321,6 +355,20 @@ mod tests {
         assert_eq!(value(&mut bench, "timeout"), "0");
         assert_eq!(bench.ask("CONFIG SET timeout 7 maxclients 5"), "+OK\r\n");
         assert_eq!((value(&mut bench, "timeout"), value(&mut bench, "maxclients")), ("7".to_owned(), "5".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn many_keys_are_counted_on_another_thread_before_the_reply() {
+        let mut bench = TestBench::single_node();
+        for key in 0..=super::QUICK_KEYS {
+            bench.ask(&format!("SET {key} v"));
+        }
+        let (_, flow) = bench.ask_with_flow("CONFIG SET maxmemory 1kb maxmemory-policy volatile-lfu");
+        let crate::command::Flow::Defer(command) = flow else { panic!("counted on the serving thread") };
+        assert_eq!(bench.server.store.replica.store.used_bytes(), 0);
+        assert_eq!(bench.run_deferred(*command).await, b"+OK\r\n");
+        assert!(bench.server.store.replica.is_at_memory_limit());
+        assert_eq!(value(&mut bench, "maxmemory-policy"), "volatile-lfu");
     }
 
     #[test]

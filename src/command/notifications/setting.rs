@@ -23,15 +23,17 @@ const OFFER_INTERVAL: Duration = Duration::from_millis(250);
 /// The process of each peer that has confirmed a change, and that change.
 type Confirmations = HashMap<NodeNumber, (Incarnation, u64, EventClasses)>;
 
-/// CONFIG SET: changes the classes, and replies once the linked nodes have them.
-pub(in crate::command) fn set_classes(context: &Context<'_>, classes: EventClasses) -> Flow {
+/// CONFIG SET: changes the classes. The future ends once the linked nodes have them.
+pub(in crate::command) fn set_classes(
+    context: &Context<'_>,
+    classes: EventClasses,
+) -> impl Future<Output = ()> + use<> {
     let store = Arc::clone(&context.server.store);
     let (changed_at, _) = store.replica.subscriptions.events.latest();
     merge(&store, context.now.0.max(changed_at.saturating_add(1)), classes);
-    Flow::task(async move {
+    async move {
         offer(&store, &mut Confirmations::new()).await;
-        b"+OK\r\n".to_vec()
-    })
+    }
 }
 
 /// Applies the configured classes. The future passes changes on and publishes expiries, until it is dropped.
