@@ -57,6 +57,7 @@ pub(crate) struct NodeReport {
     pub(crate) disk_trouble: Option<String>,
     /// Whether it is at its `maxmemory` and cannot evict.
     pub(crate) is_full: bool,
+    pub(crate) maxmemory_policy: Option<String>,
     /// The other nodes by their ids.
     pub(crate) peers: BTreeMap<String, PeerView>,
 }
@@ -136,6 +137,7 @@ impl NodeReport {
             disk_trouble: (number(&fields, "disk_unwell") == Some(1))
                 .then(|| sanitize(fields.get("disk_error").unwrap_or(&"too slow"))),
             is_full: number(&fields, "maxmemory_reached") == Some(1),
+            maxmemory_policy: fields.get("maxmemory_policy").map(|name| sanitize(name)),
             peers: peers(&fields),
         })
     }

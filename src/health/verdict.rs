@@ -101,7 +101,7 @@ pub(crate) fn assess(survey: &Survey) -> Option<Assessment> {
     }
     let verdict = verdict(first, &reports, &rows, &availability);
     let quorum = (first.replication_factor, first.write_quorum, first.read_quorum);
-    let warnings = reports.iter().filter_map(|report| clock_warning(report)).collect();
+    let warnings = reports.iter().filter_map(|report| clock_warning(report)).chain(policy_warning(&reports)).collect();
     Some(Assessment { cluster: first.cluster.clone(), quorum, rows, warnings, verdict })
 }
 
@@ -172,6 +172,19 @@ fn clock_warning(report: &NodeReport) -> Option<String> {
             apart(ms)
         )),
     }
+}
+
+/// A node evicts on all replicas, so its policy overrides `noeviction` at the others.
+fn policy_warning(reports: &[&NodeReport]) -> Option<String> {
+    let mut nodes_by_policy = BTreeMap::<&str, Vec<&str>>::new();
+    for report in reports {
+        if let Some(policy) = &report.maxmemory_policy {
+            nodes_by_policy.entry(policy).or_default().push(&report.id);
+        }
+    }
+    let groups: Vec<String> =
+        nodes_by_policy.iter().map(|(policy, ids)| format!("{policy} at {}", ids.join(", "))).collect();
+    (groups.len() > 1).then(|| format!("maxmemory_policy differs ({}); set the same at all nodes", groups.join("; ")))
 }
 
 fn names(report: &NodeReport) -> impl Iterator<Item = &str> {

@@ -218,6 +218,19 @@ fn a_wrong_clock_is_warned_of_and_one_that_has_writes_refused_is_trouble() {
 }
 
 #[test]
+fn policies_of_eviction_that_differ_are_a_warning() {
+    let warnings = |policies: [&str; 3]| {
+        let with_policy = |((number, text), policy)| (number, format!("{text}\nmaxmemory_policy:{policy}"));
+        assessed(&all(UP, UP, UP).into_iter().zip(policies).map(with_policy).collect::<Vec<_>>()).warnings
+    };
+    assert_eq!(warnings(["allkeys-lru"; 3]), Vec::<String>::new());
+    assert_eq!(
+        warnings(["noeviction", "allkeys-lru", "noeviction"]),
+        ["maxmemory_policy differs (allkeys-lru at node-2; noeviction at node-1, node-3); set the same at all nodes"]
+    );
+}
+
+#[test]
 fn without_replies_there_is_no_assessment() {
     assert_eq!(assess(&survey(&[])), None);
 }
