@@ -86,21 +86,26 @@ def start() -> Iterator[Row]:
             yield [SERVERS[nodes], f"{ask(node.port, 'DBSIZE'):,}", f"{seconds:.1f}"]
 
 
+def longest_turn(nodes: int, settings: str, saves: bool) -> str:
+    """A cell of `turns`."""
+    with running(nodes, settings) as [node]:
+        write_all(node, ascending(0, MILLION))
+        time.sleep(1.5)  # A rewrite may be about to begin, and eviction catches up.
+        node.wait_until("aof_rewrite_in_progress", "0")
+        operator, busy = Connection(node), [node.cpu_seconds(main_only=True)]
+        operator.socket.sendall(b"BGREWRITEAOF\r\n" if saves else b"")
+        pipelines = ascending(MILLION, MILLION + 2 * PER_SECOND)
+        times = write_paced(node, pipelines, PER_SECOND, lambda: busy.append(node.cpu_seconds(main_only=True)), every=1)
+    return f"{1e3 * max(later - earlier for earlier, later in itertools.pairwise(busy)):.1f} / {times[-1]:.1f}"
+
+
 def turns() -> Iterator[Row]:
-    """Round trips of 64 SETs in ms, at 100,000 new keys per second after a million: p99.9 (longest). No turn is longer than that."""
+    """Pipelines of 64 SETs, at 100,000 new keys per second after a million, in ms: the most processor time that the serving thread
+    takes from one reply to the next / the longest round trip, which includes the waits of client and server for a core."""
     yield ["", "no disk, no limit", "everysec", "everysec and a snapshot", "eviction"]
     for nodes in (0, 1):
-        row = [SERVERS[nodes]]
-        for settings, saves in (("", False), (LOG, False), (LOG, True), (EVICTING, False)):
-            with running(nodes, settings) as [node]:
-                write_all(node, ascending(0, MILLION))
-                time.sleep(0.2)  # A rewrite may be about to begin.
-                node.wait_until("aof_rewrite_in_progress", "0")
-                operator = Connection(node)
-                operator.socket.sendall(b"BGREWRITEAOF\r\n" if saves else b"")
-                times = write_paced(node, ascending(MILLION, MILLION + 2 * PER_SECOND), PER_SECOND)
-            row.append(f"{times[len(times) * 999 // 1000]:.1f} ({times[-1]:.1f})")
-        yield row
+        cases = (("", False), (LOG, False), (LOG, True), (EVICTING, False))
+        yield [SERVERS[nodes], *(longest_turn(nodes, settings, saves) for settings, saves in cases)]
 
 
 def new_keys(nodes: int, settings: str) -> tuple[float, list[int], int]:

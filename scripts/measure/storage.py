@@ -43,7 +43,8 @@ class Node:
 
     def cpu_seconds(self, main_only: bool = False) -> float:
         """How long its threads have run, or the one that serves clients."""
-        paths = Path(f"/proc/{self.process.pid}/task").glob(f"{self.process.pid if main_only else '*'}/schedstat")
+        tasks = Path(f"/proc/{self.process.pid}/task")
+        paths = [tasks / f"{self.process.pid}/schedstat"] if main_only else tasks.glob("*/schedstat")
         return sum(int(path.read_text().split()[0]) for path in paths) / 1e9
 
     def resident_bytes(self) -> int:
@@ -134,8 +135,8 @@ def write_all(node: Node, pipelines: Iterable[bytes], watch: Callable[[], None] 
         connection.expect_ok(PIPELINE)
 
 
-def write_paced(node: Node, pipelines: Iterable[bytes], per_second: int, watch: Callable[[], None] = lambda: None) -> list[float]:
-    """Writes so many keys per second on one connection, and calls `watch` now and then. Returns the sorted round trips in ms."""
+def write_paced(node: Node, pipelines: Iterable[bytes], per_second: int, watch: Callable[[], None], every: int = 100) -> list[float]:
+    """Writes so many keys per second on one connection, and calls `watch` after `every` few. Returns the sorted round trips in ms."""
     connection, began, times = Connection(node), time.monotonic(), []
     for number, pipeline in enumerate(pipelines):
         time.sleep(max(0, began + number * PIPELINE / per_second - time.monotonic()))
@@ -143,6 +144,6 @@ def write_paced(node: Node, pipelines: Iterable[bytes], per_second: int, watch: 
         connection.socket.sendall(pipeline)
         connection.expect_ok(PIPELINE)
         times.append((time.monotonic() - sent_at) * 1e3)
-        if number % 100 == 0:
+        if number % every == 0:
             watch()
     return sorted(times)

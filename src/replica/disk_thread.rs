@@ -46,7 +46,8 @@ impl DiskThread {
         std::thread::Builder::new().name("ringkv-disk".to_owned()).spawn(move || {
             while !stopped.is_cancelled() {
                 match catch_unwind(AssertUnwindSafe(|| replica.write_to_disk(&mut writer))) {
-                    Ok(true) => {}
+                    // A snapshot goes on. A serving thread that waits for this core would otherwise wait for a whole time slice.
+                    Ok(true) => std::thread::yield_now(),
                     Ok(false) => writer.disk().wait_for_work(WRITE_INTERVAL),
                     Err(_) => replica.fail_disk(&mut writer, &io::Error::other("a panic, which is a bug")),
                 }
