@@ -19,7 +19,7 @@ use crate::replica::{MissedWrites, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{NewValue, UpdateWrite};
 use crate::time::UnixMs;
-use crate::value::{Value, delta};
+use crate::value::{Value, ValueRef, delta};
 use crate::version::Version;
 
 /// A value, or none, and its expiry.
@@ -168,13 +168,13 @@ impl KeyWrite {
     }
 }
 
-pub(super) fn fits_in_hint(value: &Value) -> bool {
-    value.as_ref().byte_len() < LARGE_BULK_BYTES && Summary::of(value.as_ref()).is_none()
+pub(super) fn fits_in_hint(value: ValueRef<'_>) -> bool {
+    value.byte_len() < LARGE_BULK_BYTES && Summary::of(value).is_none()
 }
 
 /// Adds an update's write to those that a replica misses, unless its value is too large for a hint.
 pub(super) fn add_hint(record: Record<'_, Option<&Value>>, ballot: Version, missed: &mut MissedWrites) {
-    if record.value.is_none_or(fits_in_hint) {
+    if record.value.is_none_or(|value| fits_in_hint(value.as_ref())) {
         missed.push_payload(record.with_value(record.value.map(Payload::of).as_ref().map(Payload::as_ref)), ballot);
     }
 }

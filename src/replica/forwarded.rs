@@ -24,8 +24,10 @@ const WAITING_BYTES_MAX: usize = 256 << 20;
 const SEEN_MAX: usize = 1 << 16;
 /// Keys that can wait for a refresh. Others come again when replicas compare.
 const REFRESHES_MAX: usize = 1024;
-/// Values that are asked for at a time. Others come again with their next delta.
-const REPAIRS_MAX: usize = 16;
+/// Keys that can wait for a repair. Others come again with their next delta.
+const REPAIRS_MAX: usize = 4096;
+/// Values that are asked for at a time.
+const RUNNING_REPAIRS_MAX: usize = 16;
 /// Ids start at the incarnation shifted by this: 2^16 for each millisecond of a process's life.
 const IDS_PER_MS_BITS: u32 = 16;
 
@@ -81,6 +83,7 @@ pub struct ForwardedUpdates {
     needs_refresh: Mutex<BTreeSet<Vec<Bytes>>>,
     /// Keys whose deltas this node cannot apply, each with the proposer to ask for the value; `None` while it is asked.
     needs_repair: Mutex<BTreeMap<Bytes, Option<NodeNumber>>>,
+    repair_ended: Notify,
     /// Notified when there is something to drain.
     pub(crate) arrived: Notify,
     /// This node's forwarded updates that wait for their replies, by id.
@@ -95,6 +98,7 @@ impl ForwardedUpdates {
             incoming: Mutex::default(),
             needs_refresh: Mutex::default(),
             needs_repair: Mutex::default(),
+            repair_ended: Notify::new(),
             arrived: Notify::new(),
             pending: Mutex::default(),
             next_id,
@@ -155,11 +159,32 @@ impl ForwardedUpdates {
     /// Takes the repairs to begin. Each is under way until [`Self::end_repair`].
     pub(crate) fn begin_repairs(&self) -> Vec<(Bytes, NodeNumber)> {
         let mut needs_repair = self.needs_repair.lock();
-        needs_repair.iter_mut().filter_map(|(key, proposer)| proposer.take().map(|node| (key.clone(), node))).collect()
+        let room = RUNNING_REPAIRS_MAX - needs_repair.values().filter(|proposer| proposer.is_none()).count();
+        let begun =
+            needs_repair.iter_mut().filter_map(|(key, proposer)| proposer.take().map(|node| (key.clone(), node)));
+        begun.take(room).collect()
     }
 
     pub(crate) fn end_repair(&self, key: &[u8]) {
         self.needs_repair.lock().remove(key);
+        self.repair_ended.notify_waiters();
+    }
+
+    /// Whether one of these keys waits for a repair, or has one under way.
+    pub(crate) fn is_in_repair<'a>(&self, mut keys: impl Iterator<Item = &'a Bytes>) -> bool {
+        let needs_repair = self.needs_repair.lock();
+        !needs_repair.is_empty() && keys.any(|key| needs_repair.contains_key(key))
+    }
+
+    /// Waits until none of these keys is in repair.
+    pub(crate) async fn until_repaired(&self, keys: &[Bytes]) {
+        loop {
+            let ended = self.repair_ended.notified();
+            if !self.is_in_repair(keys.iter()) {
+                return;
+            }
+            ended.await;
+        }
     }
 
     /// Begins forwarding an update of this node. The receiver gets the reply.

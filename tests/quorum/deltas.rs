@@ -41,6 +41,13 @@ async fn a_replica_that_is_behind_shows_the_update_of_its_own_client() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replica_that_is_behind_shows_the_update_by_which_its_client_has_made_the_value_small() {
+    let (cluster, key) = with_a_replica_behind((3, 2, 1)).await;
+    assert_eq!(cluster.update(2, &format!("LTRIM {key} -1 -1")).await, ClientReply::value("+OK"));
+    assert_eq!(cluster.query(2, &format!("LINDEX {key} 0")).await, ClientReply::value("missed"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_quorum_read_has_the_value_brought_to_a_replica_that_is_behind() {
     let (cluster, key) = with_a_replica_behind((3, 2, 2)).await;
     cluster.crash(0);

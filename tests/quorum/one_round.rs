@@ -144,6 +144,9 @@ async fn a_large_collection_that_all_nodes_change_has_one_proposer() {
     cluster.update(0, &format!("RPUSH {key}{}", " element".repeat(2000))).await;
     let push = format!("RPUSH {key} e");
     assert_eq!(timed(&cluster, 0, &push).await, (ClientReply::value(":2001"), 1));
+    let done = counts(&cluster).0;
+    assert_eq!(timed(&cluster, 1, &format!("LSET {key} 0 first")).await, (ClientReply::value("+OK"), 2));
+    assert_eq!(counts(&cluster).0, done + 1, "it is forwarded, and then takes one round");
     let push_at = async |node: usize| {
         for _ in 0..20 {
             let reply = cluster.update(node, &push).await;

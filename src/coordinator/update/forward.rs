@@ -92,7 +92,7 @@ struct ForwardedBatch {
 
 impl ConsistentHashingKvStore {
     /// As [`Self::update`], at the keys' preferred proposers.
-    pub(super) async fn forward_updates(&self, commands: Vec<UpdateCommand>) -> Vec<Bytes> {
+    pub(super) async fn forward_updates(&self, commands: &[UpdateCommand]) -> Vec<Bytes> {
         let mut replies: Vec<Option<Bytes>> = vec![None; commands.len()];
         for (command, reply) in commands.iter().zip(&mut replies) {
             *reply = self.check_transaction(&command.slots()).err().map(|error| error_reply(&error));
@@ -101,7 +101,7 @@ impl ConsistentHashingKvStore {
         let mut refused_by = SmallVec::<[NodeNumber; 4]>::new();
         let deadline = Instant::now() + self.replica.config.request_timeout() * RETRY_TIMEOUTS;
         while !left.is_empty() {
-            left = self.forward_all(&commands, &left, &mut refused_by, &mut replies).await;
+            left = self.forward_all(commands, &left, &mut refused_by, &mut replies).await;
             if Instant::now() >= deadline {
                 left.retain(|&position| replies[position].is_none());
             }

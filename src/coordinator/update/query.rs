@@ -64,7 +64,7 @@ impl ConsistentHashingKvStore {
             }
             replies.push(reply.unwrap_or_default());
         }
-        for (place, reply) in places.into_iter().zip(self.forward_updates(forwarded).await) {
+        for (place, reply) in places.into_iter().zip(self.forward_updates(&forwarded).await) {
             replies[place] = reply;
         }
         replies

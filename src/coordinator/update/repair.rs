@@ -37,6 +37,19 @@ pub(super) fn command(key: Bytes) -> UpdateCommand {
     }
 }
 
+/// Waits for the repairs of the keys of these updates, which this node has forwarded. It may have refused their deltas, and
+/// their clients must not read its copies before they are whole.
+pub(super) async fn await_own(store: &ConsistentHashingKvStore, updates: &[UpdateCommand]) {
+    let (forwarded, keys) = (&store.replica.forwarded, updates.iter().flat_map(|update| &update.keys));
+    if forwarded.is_in_repair(keys.clone()) {
+        let (keys, time): (Vec<Bytes>, _) =
+            (keys.cloned().collect(), store.replica.config.request_timeout() * REPLY_TIMEOUTS);
+        if timeout(time, forwarded.until_repaired(&keys)).await.is_err() {
+            tracing::debug!("an update is answered before this node's copy has it");
+        }
+    }
+}
+
 /// Asks the node that has last proposed a key for a repair, or else its preferred proposer. If the repair fails, the
 /// next delta or anti-entropy starts another one.
 pub(super) async fn request(store: Arc<ConsistentHashingKvStore>, key: Bytes, proposer: NodeNumber) {
@@ -48,7 +61,7 @@ pub(super) async fn request(store: Arc<ConsistentHashingKvStore>, key: Bytes, pr
     let reply =
         match proposer != replica.number && store.peers.exchange(proposer, message).await.replies == [PeerReply::Ok] {
             true => timeout(replica.config.request_timeout() * REPLY_TIMEOUTS, done).await.ok().and_then(Result::ok),
-            false => store.forward_updates(vec![command(key.clone())]).await.pop(),
+            false => store.forward_updates(&[command(key.clone())]).await.pop(),
         };
     tracing::debug!(?reply, "asked for a value whose delta could not be applied");
     replica.forwarded.end_repair(&key);

@@ -2,7 +2,7 @@
 
 use smallvec::{SmallVec, smallvec};
 
-use super::submission::Submitted;
+use super::submission::{Caller, Submitted};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::key_write::{KeyContent, delta_of, fits_in_hint};
 use crate::coordinator::prepare::LONG_BYTES;
@@ -74,8 +74,13 @@ impl Computed {
             }
         }
         // Where two proposers meet, a replica misses a write, and would need all of a large value.
-        let is_large = matches!(&content, Some((Some(value), _)) if !fits_in_hint(value));
+        let is_large = matches!(&content, Some((Some(value), _)) if !fits_in_hint(value.as_ref()));
         if is_large && !store.is_preferred_proposer(first.slot, now) {
+            return None;
+        }
+        // A replica that refuses any other write asks for no repair, so it could answer its client without having it.
+        let is_of_replica = |update: &Submitted| matches!(update.caller, Caller::Peer(from, _) if replica.topology.replicas(first.slot).contains(from));
+        if !is_large && content.is_some() && updates.iter().any(is_of_replica) {
             return None;
         }
         let mut encoded = None;

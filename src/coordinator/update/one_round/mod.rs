@@ -6,6 +6,8 @@
 //!
 //! An update that is refused has had no effect, and *falls back* to two rounds at the key's preferred proposer. So do
 //! those of several keys, slow ones, those that publish messages, and those that would send a large value.
+//!
+//! A large value is changed by its preferred proposer alone. Other nodes forward its updates, which then take one round there.
 
 mod computed;
 mod round;
@@ -21,10 +23,13 @@ use tokio::time::Instant;
 use super::command::UpdateCommand;
 use super::forward::error_reply;
 use super::queue::{KeyClaims, QueuedUpdate, ReplyTo};
+use super::repair;
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::key_write::fits_in_hint;
 use crate::coordinator::write_coalescer::gather;
 use crate::peer::Feature;
 use crate::ring::NodeNumber;
+use crate::time::UnixMs;
 
 use schedule::Admitted;
 use submission::{Caller, Resolution, SessionResults, Submitted};
@@ -36,7 +41,7 @@ impl ConsistentHashingKvStore {
     /// fails meanwhile.
     pub async fn update(self: &Arc<Self>, commands: Vec<UpdateCommand>) -> Vec<Bytes> {
         if !self.allows_one_round() {
-            return Box::pin(self.forward_updates(commands)).await;
+            return Box::pin(self.forward_updates(&commands)).await;
         }
         let (results, resolved) = SessionResults::new(commands.len());
         self.submit_updates(commands.into_iter().enumerate().map(move |(position, command)| Submitted {
@@ -58,9 +63,10 @@ impl ConsistentHashingKvStore {
             });
         }
         if !commands.is_empty() {
-            for (reply, (place, _claims)) in Box::pin(self.forward_updates(commands)).await.into_iter().zip(places) {
+            for (reply, (place, _claims)) in Box::pin(self.forward_updates(&commands)).await.into_iter().zip(places) {
                 replies[place] = reply;
             }
+            Box::pin(repair::await_own(self, &commands)).await;
         }
         replies
     }
@@ -71,13 +77,23 @@ impl ConsistentHashingKvStore {
             let queued = |(command, from, id)| QueuedUpdate::new(command, ReplyTo::Peer(from, id));
             return self.enqueue_updates(forwarded.into_iter().map(queued).collect());
         }
-        self.submit_updates(forwarded.into_iter().map(|(command, from, id)| Submitted {
-            // A replica has to get the write before the reply, and only two rounds see to that.
-            is_eligible: !self.replica.topology.replicas(command.slot).contains(from)
-                && self.is_eligible_for_one_round(&command),
-            caller: Caller::Peer(from, id),
-            command,
-        }));
+        let now = self.replica.wall.now();
+        let submitted = |(command, from, id): (UpdateCommand, _, _)| {
+            // A replica has to get the write before it passes the reply on. Two rounds see to that; of a large value, it
+            // notices itself that it has refused the write.
+            let is_eligible = self.is_eligible_for_one_round(&command)
+                && (!self.replica.topology.replicas(command.slot).contains(from)
+                    || self.changes_large_value(&command, now));
+            Submitted { is_eligible, caller: Caller::Peer(from, id), command }
+        };
+        // The store is not looked at under the lock of the schedule.
+        self.submit_updates(forwarded.into_iter().map(submitted).collect::<Vec<_>>().into_iter());
+    }
+
+    fn changes_large_value(&self, command: &UpdateCommand, now: UnixMs) -> bool {
+        let record = self.replica.store.peek(command.slot, &command.keys[0], now);
+        !repair::is_repair(&command.args)
+            && record.is_some_and(|record| record.value().is_some_and(|value| !fits_in_hint(value)))
     }
 
     /// Whether the cluster's quorums and releases allow updates in one round.
