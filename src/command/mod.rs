@@ -40,6 +40,7 @@ mod string;
 mod testing;
 mod transaction;
 mod updates;
+mod work;
 
 use crate::glob;
 

@@ -198,7 +198,7 @@ impl TestBench {
         String::from_utf8(batch.out).expect("a test's answers are text")
     }
 
-    fn dispatch(&mut self, request: &str, batch: &mut RequestBatch) -> Flow {
+    pub(super) fn dispatch(&mut self, request: &str, batch: &mut RequestBatch) -> Flow {
         self.dispatch_first(&self::request(request), batch)
     }
 

@@ -18,6 +18,5 @@ pub(super) mod set;
 pub(super) mod sort;
 pub(super) mod sorted_set;
 pub(super) mod stream;
-pub(super) mod work;
 
 pub use super::blocking::parse_timeout;

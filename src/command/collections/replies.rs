@@ -2,8 +2,8 @@
 
 use super::double;
 use crate::codec::{Protocol, reply};
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 
 /// The maximum size of the reply to one command, which is in memory as a whole and may pass between nodes.

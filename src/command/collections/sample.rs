@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::arguments::{integer, is};
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
+use crate::command::work::Work;
 
 /// The maximum size of a sample with repetitions. Nothing else bounds the time and memory that such a sample takes.
 const REPEATED_MAX: usize = 1 << 20;

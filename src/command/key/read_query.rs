@@ -3,10 +3,10 @@
 use crate::codec::{Protocol, reply};
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::catalog::table;
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::integer::{parse_i64, saturating_i64};
 use crate::command::string::value_query::{self, ValueQuery};
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 use crate::peer::{ReadRecord, ReadValue, Summary};
 use crate::rdb;
@@ -119,7 +119,7 @@ pub(crate) fn reply_from_quorum(query: ReadQuery, found: Option<&ReadRecord>, pr
     }
 }
 
-/// Whether the command reads a part of a string. It is a query where the string would have to come from another node.
+/// Whether the command reads a part of a string.
 pub(in crate::command) fn reads_part(id: CommandId) -> bool {
     matches!(id, CommandId::GetRange | CommandId::SubStr | CommandId::GetBit | CommandId::BitCount | CommandId::BitPos)
 }
@@ -129,8 +129,12 @@ pub(crate) fn apply(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
     let spec = table::resolve(context.args.iter().copied())?;
     let query = ReadQuery::parse(spec, context.args, context.now)?.ok_or(CommandError::Syntax)?;
     let live = context.current[0].map(|current| (current.value, current.expires_at));
-    if let (ReadQuery::Payload, Some((value, _))) = (query, live) {
-        Work::Bytes(value.byte_len()).announce(context)?;
+    match (query, live) {
+        (ReadQuery::Payload, Some((value, _))) => Work::Bytes(value.byte_len()).announce(context)?,
+        (ReadQuery::Part(part), Some((ValueRef::String(string), _))) => {
+            Work::Pass(part.byte_count(string)).announce(context)?;
+        }
+        _ => {}
     }
     write_reply(query, live, context.protocol, context.out);
     Ok(())

@@ -38,6 +38,11 @@ impl Span {
         (start <= end).then_some(usize::try_from(start).ok()?..=usize::try_from(end).ok()?)
     }
 
+    /// How many bytes of `value` the range touches.
+    pub(crate) fn byte_count(self, value: &[u8]) -> usize {
+        self.bits(value).map_or(0, |bits| bits.end() / 8 - bits.start() / 8 + 1)
+    }
+
     /// The offsets of the bits of `value` that are in the range, if there are any.
     fn bits(self, value: &[u8]) -> Option<RangeInclusive<usize>> {
         match self.unit {

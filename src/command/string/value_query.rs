@@ -115,6 +115,14 @@ fn unit(word: &[u8]) -> Result<SpanUnit, ArgumentError> {
 }
 
 impl ValueQuery {
+    /// How many bytes of `value` it goes through at most, if these may be many.
+    pub(crate) fn byte_count(self, value: &[u8]) -> usize {
+        match self {
+            Self::Range(span) | Self::Count(Ok(span)) | Self::Position { span: Ok(span), .. } => span.byte_count(value),
+            _ => 0,
+        }
+    }
+
     /// Replies from the live value, if there is one.
     pub(crate) fn write_reply(self, value: Option<&[u8]>, out: &mut Vec<u8>) {
         match (self, value) {

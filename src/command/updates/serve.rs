@@ -7,7 +7,6 @@ use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::collections::in_place;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::command::key::read_query;
 use crate::coordinator::{UpdateCommand, UpdateContext, UpdateRef};
 use crate::peer::Feature;
 use crate::ring::Slot;
@@ -59,8 +58,8 @@ impl Context<'_> {
 
     /// Serves a command that reads and writes its keys atomically; `None` if `spec` is not such a command.
     pub(crate) fn update(&mut self, spec: &CommandSpec) -> Option<Result<Flow, CommandError>> {
-        let handler =
-            handler_of(spec).filter(|_| !read_query::reads_part(spec.id) || self.may_forward_query(self.slot))?;
+        // One bit is read under the slot's lock, unless its string would have to come from another node.
+        let handler = handler_of(spec).filter(|_| spec.id != CommandId::GetBit || self.may_forward_query(self.slot))?;
         let request = self.request;
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
         if self.update_single_key(spec, &args) {

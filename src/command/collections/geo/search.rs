@@ -8,9 +8,9 @@ use super::{geohash, reply_distance, reply_point};
 use crate::command::collections::destination;
 use crate::command::collections::replies::{Replies, check_size};
 use crate::command::collections::sorted_set::{open, store_entries};
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 use crate::value::SortedSet;
 

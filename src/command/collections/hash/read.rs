@@ -5,9 +5,9 @@ use crate::command::collections::arguments::is;
 use crate::command::collections::replies::{Replies, check_size};
 use crate::command::collections::sample::{Sample, select};
 use crate::command::collections::scan::{self, ScanOptions};
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 
 /// HGET key field.

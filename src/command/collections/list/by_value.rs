@@ -5,9 +5,9 @@ use smallvec::SmallVec;
 use super::open;
 use crate::command::collections::arguments::{at_least, integer, is};
 use crate::command::collections::replies::Replies;
-use crate::command::collections::work::{QUICK_COMPARISONS, Work};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::{QUICK_COMPARISONS, Work};
 use crate::coordinator::UpdateContext;
 use crate::value::List;
 

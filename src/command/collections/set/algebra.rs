@@ -6,9 +6,9 @@ use super::open;
 use crate::command::collections::arguments::{at_least, is};
 use crate::command::collections::destination;
 use crate::command::collections::replies::Replies;
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 use crate::value::Set;
 

@@ -5,9 +5,9 @@ use crate::command::collections::arguments;
 use crate::command::collections::replies::Replies;
 use crate::command::collections::sample::{self, Sample, select};
 use crate::command::collections::scan::{self, ScanOptions};
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 use crate::value::Set;
 

@@ -14,9 +14,9 @@ pub(crate) use specs::COMMANDS;
 
 use super::replies::Replies;
 use super::{destination, double};
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 use crate::value::{Kind, List, Set, SortedSet, ValueRef};
 use options::SortOptions;

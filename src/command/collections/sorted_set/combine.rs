@@ -7,9 +7,9 @@ use foldhash::HashMap;
 use super::{reply_entries, store_entries};
 use crate::command::collections::arguments::{at_least, integer, is};
 use crate::command::collections::double;
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 use crate::value::{Set, SortedSet, ValueRef};
 

@@ -9,9 +9,9 @@ use crate::command::collections::double;
 use crate::command::collections::replies::Replies;
 use crate::command::collections::sample::{Sample, select};
 use crate::command::collections::scan::{self, ScanOptions};
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 
 /// Scores up to 2^62 that have an exponent in other replies, but all their digits in Redis' ZSCAN of a small sorted set.

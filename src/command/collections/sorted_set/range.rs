@@ -5,9 +5,9 @@ use std::ops::Range;
 use super::bounds::{Bounds, By, Direction};
 use super::{edit, open, reply_entries, store_entries};
 use crate::command::collections::arguments::{integer, is};
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 use crate::value::SortedSet;
 

@@ -7,11 +7,11 @@
 
 use bytes::Bytes;
 
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::key::qualify::{parse_copy_options, parse_database};
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::Work;
 use crate::coordinator::{CurrentValue, UpdateContext};
 use crate::database::name_of;
 use crate::time::UnixMs;

@@ -1,9 +1,9 @@
 //! RESTORE: a value from a payload of DUMP, with or without a time to live.
 
-use crate::command::collections::work::Work;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 use crate::rdb::{Payload, RdbError};
 use crate::time::UnixMs;

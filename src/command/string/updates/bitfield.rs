@@ -6,6 +6,8 @@ use crate::command::string::bitfield::{parse_operations, read_only_fields, write
 use crate::command::updates::{UpdateContextExt, check_length};
 use crate::coordinator::UpdateContext;
 
+use super::strings::copy_padded;
+
 /// BITFIELD key [GET | SET | INCRBY | OVERFLOW ...]. The value grows as far as operations reach, even if all fail.
 pub(crate) fn bit_field(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let operations = parse_operations(context.args[2..].iter().copied())?;
@@ -17,8 +19,7 @@ pub(crate) fn bit_field(context: &mut UpdateContext<'_>) -> Result<(), CommandEr
     }
     let length = operations.iter().map(|operation| operation.bytes_needed()).max().unwrap_or(0);
     check_length(length)?;
-    let mut value = before.to_vec();
-    value.resize(length.max(before.len()), 0);
+    let mut value = copy_padded(context, before, length)?;
     reply::array(context.out, operations.len());
     for operation in operations {
         reply_number(context, operation.apply(&mut value));

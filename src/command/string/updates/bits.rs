@@ -4,7 +4,10 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::string::bits;
 use crate::command::updates::{CurrentString, UpdateContextExt};
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
+
+use super::strings::copy_padded;
 
 /// SETBIT key offset value.
 pub(crate) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -18,8 +21,7 @@ pub(crate) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     let value = current.map_or(&[][..], |held| held.value);
     let was_on = bits::is_set(value, offset);
     if was_on != on || offset / 8 >= value.len() {
-        let mut value = value.to_vec();
-        value.resize(value.len().max(offset / 8 + 1), 0);
+        let mut value = copy_padded(context, value, offset / 8 + 1)?;
         bits::set(&mut value, offset, on);
         context.put(0, value, current.and_then(|held| held.expires_at));
     }
@@ -42,6 +44,7 @@ pub(crate) fn bit_op(context: &mut UpdateContext<'_>) -> Result<(), CommandError
             context.delete(0);
         }
     } else {
+        Work::Pass(length.saturating_mul(sources.len())).announce(context)?;
         context.put(0, operation.combine(sources, length), None);
     }
     context.length(length);

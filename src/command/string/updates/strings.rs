@@ -3,6 +3,7 @@
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::updates::{UpdateContextExt, check_length};
+use crate::command::work::Work;
 use crate::coordinator::UpdateContext;
 
 /// APPEND key value.
@@ -12,6 +13,7 @@ pub(crate) fn append(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     let length = value.len() + added.len();
     check_length(length)?;
     if current.is_none() || !added.is_empty() {
+        Work::Pass(length).announce(context)?;
         context.put(0, [value, added].concat(), current.and_then(|held| held.expires_at));
     }
     context.length(length);
@@ -30,12 +32,25 @@ pub(crate) fn set_range(context: &mut UpdateContext<'_>) -> Result<(), CommandEr
     }
     let end = offset.saturating_add(part.len());
     check_length(end)?;
-    let mut value = value.to_vec();
-    value.resize(value.len().max(end), 0);
+    let mut value = copy_padded(context, value, end)?;
     value[offset..end].copy_from_slice(part);
     context.length(value.len());
     context.put(0, value, current.and_then(|held| held.expires_at));
     Ok(())
+}
+
+/// A copy of a string to write to, filled up with zero bytes to at least `length`.
+pub(super) fn copy_padded(
+    context: &mut UpdateContext<'_>,
+    string: &[u8],
+    length: usize,
+) -> Result<Vec<u8>, CommandError> {
+    let length = length.max(string.len());
+    Work::Pass(length).announce(context)?;
+    let mut copy = Vec::with_capacity(length);
+    copy.extend_from_slice(string);
+    copy.resize(length, 0);
+    Ok(copy)
 }
 
 #[cfg(test)]

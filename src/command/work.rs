@@ -1,0 +1,83 @@
+//! Keeps commands that go through many elements or bytes from the threads that serve clients.
+//!
+//! A handler announces such work before it does it. If that would take more than about a millisecond, its run is
+//! interrupted and repeated on another thread. Values never change, so that thread needs no lock.
+
+use crate::command::errors::CommandError;
+use crate::coordinator::{Interruption, UpdateContext};
+
+/// What a handler is about to do.
+#[derive(Clone, Copy)]
+pub(crate) enum Work {
+    /// To look up, insert, remove or sort so many elements.
+    Elements(usize),
+    /// To compare so many neighbouring elements with one string.
+    Comparisons(usize),
+    /// To encode or decode so many bytes.
+    Bytes(usize),
+    /// To copy, combine or search so many bytes of a string.
+    Pass(usize),
+}
+
+/// The most comparisons that are quick.
+pub(super) const QUICK_COMPARISONS: usize = 100_000;
+const QUICK_ELEMENTS: usize = 5000;
+const QUICK_BYTES: usize = 512 << 10;
+const QUICK_PASS_BYTES: usize = 2 << 20;
+
+impl Work {
+    /// What it takes to store or look up the arguments of a command.
+    #[inline]
+    pub(crate) fn of_arguments(args: &[&[u8]]) -> Self {
+        match args.len() {
+            count if count > QUICK_ELEMENTS => Self::Elements(count),
+            _ => Self::Pass(args.iter().map(|word| word.len()).sum()),
+        }
+    }
+
+    /// Fails if the run has to be repeated on another thread. No client gets this error.
+    #[inline]
+    pub(crate) fn announce(self, context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+        let is_quick = match self {
+            Self::Elements(count) => count <= QUICK_ELEMENTS,
+            Self::Comparisons(count) => count <= QUICK_COMPARISONS,
+            Self::Bytes(count) => count <= QUICK_BYTES,
+            Self::Pass(count) => count <= QUICK_PASS_BYTES,
+        };
+        if is_quick || !context.must_be_quick() {
+            return Ok(());
+        }
+        context.interruption = Some(Interruption::TooSlow);
+        Err(CommandError::text("ERR the command needs a thread of its own"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Flow;
+    use crate::command::batch::RequestBatch;
+    use crate::command::testing::TestBench;
+
+    /// Whether a single node carries out a command while it is dispatched.
+    fn is_quick(bench: &mut TestBench, request: &str) -> bool {
+        let mut batch = RequestBatch::default();
+        !matches!(bench.dispatch(request, &mut batch), Flow::Defer(_)) && !batch.has_pending()
+    }
+
+    #[test]
+    fn no_long_pass_over_a_string_and_no_long_list_of_arguments_runs_under_a_lock() {
+        let mut bench = TestBench::single_node();
+        assert!(is_quick(&mut bench, &format!("SETRANGE long {} x", QUICK_PASS_BYTES - 1)));
+        for request in ["BITCOUNT long", "GETRANGE long 5 9", "GETBIT long 5", "SETBIT long 0 0", "SADD set a b"] {
+            assert!(is_quick(&mut bench, request), "{request}");
+        }
+        let (grow, many) = (format!("SETBIT long {} 1", 8 * QUICK_PASS_BYTES), " a".repeat(QUICK_ELEMENTS));
+        let slow =
+            ["APPEND long x", "SETRANGE new 3000000 x", "BITFIELD long SET u8 20000000 1", "BITOP OR new long long"];
+        for request in slow.into_iter().chain([&*grow, &format!("SADD set{many}")]) {
+            assert!(!is_quick(&mut bench, request), "{request:.40}");
+        }
+        assert_eq!(bench.ask("STRLEN long"), format!(":{QUICK_PASS_BYTES}\r\n"));
+    }
+}
