@@ -69,20 +69,15 @@ impl Collections {
 
     /// Sends a random request to `node`.
     pub(crate) async fn ask(&self, simulation: &Simulation, rng: &mut SeededRng, node: usize) {
-        let update = async |command: String| self.change(simulation, node, &command).await;
+        let update = async |command: String| self.change(simulation, node, &[&command]).await.remove(0);
         let counter = rng.index(COUNTERS);
         match rng.index(8) {
-            0 | 1 => {
+            0 => {
                 let element = self.new_element();
-                match update(format!("RPUSH waiting {element}")).await {
-                    ClientReply::Value(_) => self.told(|told| told.pushed.extend([element])),
-                    reply => self.told(|told| told.refused.extend(is_refused(&reply).then_some(element))),
-                }
+                self.note_push(&update(format!("RPUSH waiting {element}")).await, element);
             }
-            2 => match update(format!("LPOP {}", rng.pick(&KEYS[..2]))).await {
-                ClientReply::Value(element) => self.told(|told| told.popped.extend(element)),
-                reply => self.told(|told| told.unknown_pops += usize::from(!is_refused(&reply))),
-            },
+            1 => self.send_series(simulation, node).await,
+            2 => self.note_pop(update(format!("LPOP {}", rng.pick(&KEYS[..2]))).await),
             3 => drop(update("LMOVE waiting active LEFT RIGHT".to_owned()).await),
             4 => {
                 self.told(|told| told.counts[counter].1 += 1);
@@ -108,7 +103,38 @@ impl Collections {
         }
     }
 
-    async fn change(&self, simulation: &Simulation, node: usize, command: &str) -> ClientReply {
+    /// Two pushes and a pop in one pipeline. They travel as one update, so nothing comes between them.
+    async fn send_series(&self, simulation: &Simulation, node: usize) {
+        let elements = [self.new_element(), self.new_element()];
+        let [first, second] = elements.each_ref().map(|element| format!("RPUSH waiting {element}"));
+        let mut replies = self.change(simulation, node, &[&first, &second, "RPOP waiting"]).await;
+        let popped = replies.pop().unwrap();
+        match &popped {
+            ClientReply::Value(element) => assert_eq!(element.as_ref(), Some(&elements[1]), "a series was interrupted"),
+            failed => assert!(replies.iter().all(|reply| reply == failed), "a series has failed in part: {replies:?}"),
+        }
+        replies.iter().zip(elements).for_each(|(reply, element)| self.note_push(reply, element));
+        // If its outcome is unknown, it can only have taken an element that is not counted as pushed.
+        if matches!(popped, ClientReply::Value(_)) {
+            self.note_pop(popped);
+        }
+    }
+
+    fn note_push(&self, reply: &ClientReply, element: String) {
+        match reply {
+            ClientReply::Value(_) => self.told(|told| told.pushed.extend([element])),
+            reply => self.told(|told| told.refused.extend(is_refused(reply).then_some(element))),
+        }
+    }
+
+    fn note_pop(&self, reply: ClientReply) {
+        match reply {
+            ClientReply::Value(element) => self.told(|told| told.popped.extend(element)),
+            reply => self.told(|told| told.unknown_pops += usize::from(!is_refused(&reply))),
+        }
+    }
+
+    async fn change(&self, simulation: &Simulation, node: usize, commands: &[&str]) -> Vec<ClientReply> {
         let (cluster, last) = (&simulation.cluster, usize::from(simulation.scenario.nodes) - 1);
         self.told(|told| told.changes += 1);
         let is_missed =
@@ -116,12 +142,12 @@ impl Collections {
         if is_missed {
             cluster.isolate(last);
         }
-        let reply = cluster.update(node, command).await;
+        let replies = cluster.update_all(node, commands).await;
         if is_missed {
             (0..last).for_each(|other| cluster.network.heal(index(other), index(last)));
         }
-        simulation.history.log(format!("{node} answers {command}: {reply:?}").replace('_', ""));
-        reply
+        simulation.history.log(format!("{node} answers {commands:?}: {replies:?}").replace('_', ""));
+        replies
     }
 
     /// Notes the reply to the only request that adds or removes a member at this time.

@@ -35,7 +35,7 @@ const BYTES_MAX: usize = 8 << 10;
 type Words<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// Carries out the updates of a batch and returns their replies, as [`ConsistentHashingKvStore::update`] does.
-pub(crate) async fn update_in_series(store: &Arc<ConsistentHashingKvStore>, updates: Vec<UpdateCommand>) -> Vec<Bytes> {
+pub async fn update_in_series(store: &Arc<ConsistentHashingKvStore>, updates: Vec<UpdateCommand>) -> Vec<Bytes> {
     if !updates.windows(2).any(|pair| are_alike(&pair[0], &pair[1])) || !store.replica.all_support(Feature::Series) {
         return store.update(updates).await;
     }

@@ -224,7 +224,13 @@ impl TestCluster {
     /// Sends updates, which may be refused, to `node`. Each command is its words with single spaces.
     pub(crate) async fn update_all(&self, node: usize, commands: &[&str]) -> Vec<ClientReply> {
         let node = self.node(node);
-        match node.serve(node.store.update(commands.iter().map(|command| update(command)).collect())).await {
+        match node
+            .serve(ringkv::command::update_in_series(
+                &node.store,
+                commands.iter().map(|command| update(command)).collect(),
+            ))
+            .await
+        {
             None => vec![ClientReply::Died; commands.len()],
             Some(replies) => replies.iter().map(|reply| ClientReply::of_update(reply)).collect(),
         }
