@@ -1,6 +1,6 @@
 //! The replica's side of Redis' replication protocol: PSYNC, the snapshot, the stream of writes, and acknowledgements.
 
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 use std::time::{Duration, Instant};
 
 use super::plan::{Write, number};
@@ -99,8 +99,7 @@ impl Link {
             && self.connection.has_input(BATCH_PERIOD)?
         {
             let mut counted = self.connection.input().take(u64::MAX);
-            let mut words = Reply::read(&mut counted)?.into_strings().ok_or_else(malformed)?;
-            words.first_mut().ok_or_else(malformed)?.make_ascii_uppercase();
+            let words = read_command(&mut counted, &mut self.database)?;
             let offset = self.offset + (u64::MAX - counted.limit());
             match words[0].as_slice() {
                 b"SELECT" => self.database = words.get(1).and_then(|word| number(word)).ok_or_else(malformed)?,
@@ -155,6 +154,20 @@ impl Link {
     }
 }
 
+/// The next command of the stream, with its name in upper case. An active replica of `KeyDB` wraps each one in
+/// `RREPLAY origin command database timestamp`, which also selects the database.
+fn read_command(stream: &mut impl BufRead, database: &mut u64) -> io::Result<Vec<Vec<u8>>> {
+    let mut reply = Reply::read(stream)?;
+    loop {
+        let mut words = reply.into_strings().ok_or_else(malformed)?;
+        words.first_mut().ok_or_else(malformed)?.make_ascii_uppercase();
+        let (b"RREPLAY", [_, command, selected, ..]) = (words[0].as_slice(), &words[1..]) else { return Ok(words) };
+        let mut rest = command.as_slice();
+        reply = Reply::read(&mut rest).ok().filter(|_| rest.is_empty()).ok_or_else(malformed)?;
+        *database = number(selected).ok_or_else(malformed)?;
+    }
+}
+
 fn psync(endpoint: &Endpoint, replication_id: &str, offset: &str) -> io::Result<(Connection, Reply)> {
     let mut connection = Connection::open(endpoint)?;
     let mut reply = connection.call(&[b"REPLCONF", b"capa", b"eof"])?;
@@ -166,5 +179,27 @@ fn psync(endpoint: &Endpoint, replication_id: &str, offset: &str) -> io::Result<
     match reply.transient_error() {
         Some(text) => Err(io::Error::other(text)),
         None => Ok((connection, reply)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wrapped(command: &[u8], database: &[u8]) -> Vec<u8> {
+        Request::new(&[b"RREPLAY", b"origin", command, database, b"1885586893506084864"]).bytes
+    }
+
+    #[test]
+    fn the_commands_of_an_active_replica_are_unwrapped() {
+        let (command, mut database) = (Request::new(&[b"incr", b"k"]).bytes, 0);
+        let passed_on = wrapped(&wrapped(&command, b"3"), b"3");
+        for (stream, selected) in [(&command, 0), (&wrapped(&command, b"5"), 5), (&passed_on, 3)] {
+            assert_eq!(read_command(&mut &stream[..], &mut database).unwrap(), [&b"INCR"[..], b"k"]);
+            assert_eq!(database, selected);
+        }
+        for stream in [wrapped(&command.repeat(2), b"0"), wrapped(&command[..9], b"0"), wrapped(&command, b"x")] {
+            assert!(read_command(&mut &stream[..], &mut database).is_err());
+        }
     }
 }
