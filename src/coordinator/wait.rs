@@ -21,9 +21,8 @@ use super::ConsistentHashingKvStore;
 use super::written_slots::WrittenSlots;
 use crate::peer::{DigestState, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::DigestKind;
 use crate::topology::Quorum;
-use crate::version::Version;
+use crate::version::{DigestKind, Version};
 
 /// Slots per request.
 const SLOTS_PER_REQUEST: usize = 512;

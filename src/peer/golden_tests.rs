@@ -16,10 +16,9 @@ use crate::peer::{ConditionalWrite, Format, Payload, ReadValue, Summary};
 use crate::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
 use crate::record::Record;
 use crate::ring::{NodeId, NodeNumber, ScanPosition, Slot};
-use crate::store::DigestKind;
 use crate::time::UnixMs;
 use crate::value::Kind;
-use crate::version::{Base, Hlc, Incarnation, LogPosition, Version};
+use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
     COLLECTIONS, DATABASE_FLUSHES, DISK, KEYED_DIGESTS, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB,

@@ -12,9 +12,8 @@ use crate::flush::FlushMarker;
 use crate::pubsub::{Message, SubscriptionQuery};
 use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
-use crate::store::DigestKind;
 use crate::time::UnixMs;
-use crate::version::{Hlc, Version};
+use crate::version::{DigestKind, Hlc, Version};
 
 use super::wire::{
     NAMES, ParseError, WHOLE, bulk_expiry, bulk_number, bulk_version, excerpt, parse_expiry, parse_expiry_or_none,

@@ -10,8 +10,7 @@ use super::wire::{ParseError, bulk_number, bulk_version, parse_number, parse_pos
 use crate::codec::reply;
 use crate::flush::MarkerSet;
 use crate::ring::{NodeNumber, SLOT_COUNT, ScanPosition, Slot};
-use crate::store::DigestKind;
-use crate::version::{VERSION_TEXT_BYTES, Version};
+use crate::version::{DigestKind, VERSION_TEXT_BYTES, Version};
 
 /// The first element of a reply.
 pub(super) const SCAN: &[u8] = b"SCAN";

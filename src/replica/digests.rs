@@ -3,8 +3,9 @@
 use super::Replica;
 use crate::peer::{Digest, DigestScope, DigestState, Feature, PeerReply};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{DigestKind, SlotDigest};
+use crate::store::SlotDigest;
 use crate::time::UnixMs;
+use crate::version::DigestKind;
 
 impl Replica {
     /// The slots that `peer` keeps as well, in order.

@@ -15,21 +15,12 @@ use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
-use crate::version::{Hlc, Version};
+use crate::version::{DigestKind, Hlc, Version};
 
 /// Average number of records per page.
 const PAGE_RECORDS: u64 = 1024;
 /// Bytes of keys after which a page ends.
 const PAGE_KEY_BYTES_MAX: usize = 1 << 20;
-
-/// What a digest is made of. Only digests of one kind can be compared.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum DigestKind {
-    /// The versions of the records with a value, as in protocol 5. Two writes of one transaction look alike.
-    Versions,
-    /// Also their keys and their slot.
-    Keyed,
-}
 
 /// The digest of a slot's records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -14,12 +14,13 @@ use parking_lot::Mutex;
 
 use super::digest::select_page;
 use super::slot_table::SlotTable;
-use super::{DigestKind, LocalKvStore, RecordMeta, StoredRecord};
+use super::{LocalKvStore, RecordMeta, StoredRecord};
 use crate::mutation::{Mutation, is_on};
 use crate::prefetch::prefetch;
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::value::ValueRef;
+use crate::version::DigestKind;
 
 /// A batch ends after so many records, or bytes of keys.
 const BATCH_RECORDS: usize = 1024;

@@ -77,7 +77,7 @@ use crate::version::{Hlc, Incarnation, Version};
 pub use accept::UpdateWrite;
 pub use awaited_keys::AwaitedKeys;
 pub use counts::StoreCounts;
-pub use digest::{DigestKind, RecordMeta, RecordPage, SlotDigest};
+pub use digest::{RecordMeta, RecordPage, SlotDigest};
 pub use edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
 pub(crate) use entry::{Body, Entry};
 pub(crate) use eviction::{Candidate, EvictionCursor, Selection};

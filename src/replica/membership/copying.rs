@@ -18,9 +18,9 @@ use crate::replica::Replica;
 use crate::replica::fetch::{Fetcher, Purpose};
 use crate::replica::tombstone_gc::{grace_ms, in_flight_ms};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{DigestKind, GcPolicy};
+use crate::store::GcPolicy;
 use crate::topology::ClusterState;
-use crate::version::{Incarnation, Version};
+use crate::version::{DigestKind, Incarnation, Version};
 
 /// How often a feed with nothing left is asked again, as a fraction of `request_timeout`.
 const IDLE_DIVISOR: u32 = 32;

@@ -3,6 +3,7 @@
 use super::*;
 use crate::record::Record;
 use crate::store::NewValue;
+use crate::version::DigestKind;
 
 fn digest(bench: &Bench, now: UnixMs) -> SlotDigest {
     bench.store.digest(bench.slot, DigestKind::Keyed, now)

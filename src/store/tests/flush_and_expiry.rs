@@ -5,6 +5,7 @@ use crate::database::Database;
 use crate::flush::FlushMarker;
 use crate::record::Record;
 use crate::store::NewValue;
+use crate::version::DigestKind;
 
 impl Bench {
     fn set_until(&self, key: &str, expires_at: UnixMs, version: Version) {

@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::record::Record;
 use crate::store::NewValue;
+use crate::version::DigestKind;
 
 const KEYS: [&str; 2] = ["a", "b"];
 const NODES: u16 = 3;

@@ -3,6 +3,7 @@
 use super::*;
 use crate::record::Record;
 use crate::store::NewValue;
+use crate::version::DigestKind;
 
 const GRACE_MS: u64 = 5_000;
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::record::Record;
+use crate::version::DigestKind;
 
 #[test]
 fn the_larger_version_wins_and_returns_what_it_replaced() {
