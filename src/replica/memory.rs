@@ -69,26 +69,30 @@ impl Memory {
 }
 
 impl Replica {
-    /// Changes what happens at the limit. A change to or from LFU takes as long as a look at every key.
-    pub fn set_maxmemory_policy(&self, policy: MaxmemoryPolicy) {
-        let _changing = self.memory.changing.lock();
-        self.store.count_reads(policy.is_lfu());
-        *self.memory.policy.lock() = policy;
-        self.memory.is_exhausted.store(false, Ordering::Relaxed);
-        self.memory.changed.notify_one();
+    /// Sets `maxmemory`; 0 is no limit.
+    pub fn set_maxmemory(&self, bytes: u64) {
+        self.configure_memory(Some(bytes), None);
     }
 
-    /// Sets `maxmemory`; 0 is no limit. The first limit takes as long as a look at every key.
-    pub fn set_maxmemory(&self, bytes: u64) {
-        let _changing = self.memory.changing.lock();
-        // A node calls this when it starts, so the configured policy takes effect here.
-        self.store.count_reads(self.memory.policy().is_lfu());
-        if bytes > 0 {
+    /// Changes `maxmemory`, the policy, or both at one moment. Before that, the first limit and a change to or from LFU take
+    /// as long as a look at every key.
+    pub fn configure_memory(&self, limit: Option<u64>, policy: Option<MaxmemoryPolicy>) {
+        let (memory, _changing) = (&self.memory, self.memory.changing.lock());
+        // A node sets its limit when it starts, so the configured policy takes effect here.
+        let policy = policy.unwrap_or_else(|| memory.policy());
+        self.store.count_reads(policy.is_lfu());
+        if limit.is_some_and(|bytes| bytes > 0) {
             self.store.count_memory();
-            self.memory.is_in_use.store(true, Ordering::Relaxed);
+            memory.is_in_use.store(true, Ordering::Relaxed);
         }
-        self.memory.limit.store(usize::try_from(bytes).unwrap_or(usize::MAX), Ordering::Relaxed);
-        self.memory.changed.notify_one();
+        let mut current = memory.policy.lock();
+        if std::mem::replace(&mut *current, policy) != policy {
+            memory.is_exhausted.store(false, Ordering::Relaxed);
+        }
+        if let Some(bytes) = limit {
+            memory.limit.store(usize::try_from(bytes).unwrap_or(usize::MAX), Ordering::Relaxed);
+        }
+        memory.changed.notify_one();
     }
 
     /// Whether the keys of this node have reached its limit.

@@ -26,8 +26,7 @@ impl FaultInjector {
             // The limit ends even if the faults do first.
             tokio::spawn(async move {
                 let replica = process.replica();
-                replica.set_maxmemory_policy(policy);
-                replica.set_maxmemory(u64::from(u32::MAX));
+                replica.configure_memory(Some(u64::from(u32::MAX)), Some(policy));
                 replica.set_maxmemory(replica.store.used_bytes() as u64 * percent / 100);
                 tokio::time::sleep(duration).await;
                 replica.set_maxmemory(0);

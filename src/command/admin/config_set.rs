@@ -16,7 +16,6 @@ use crate::config::{
     AppendFsync, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
     SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes,
 };
-use crate::replica::Replica;
 use crate::value::limits::{self, Limit};
 
 use super::runtime_config::RuntimeChange;
@@ -43,12 +42,8 @@ enum SettingChange {
     SlowLogLen(u64),
     Disk(DiskChange),
     Limit(&'static Limit, i64),
-    Memory(MemoryChange),
-}
-
-enum MemoryChange {
-    Limit(u64),
-    Policy(MaxmemoryPolicy),
+    Maxmemory(u64),
+    MaxmemoryPolicy(MaxmemoryPolicy),
 }
 
 /// A change of how a node with a directory keeps its data.
@@ -79,7 +74,7 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         changes.push(parse_change(server, name, &current_value, value, text).map_err(failed)?);
     }
     tls_settings::apply(server, pairs)?;
-    let (mut events_sent, mut memory) = (None, Vec::new());
+    let (mut events_sent, mut maxmemory, mut policy) = (None, None, None);
     for change in changes {
         match change {
             SettingChange::Events(classes) => events_sent = Some(notifications::set_classes(context, classes)),
@@ -88,34 +83,30 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             SettingChange::SlowLogLen(commands) => server.metrics.slow_log.set_len_max(commands),
             SettingChange::Disk(change) => change_disk(server, change),
             SettingChange::Limit(limit, value) => limit.set(value),
-            SettingChange::Memory(change) => memory.push(change),
+            SettingChange::Maxmemory(bytes) => maxmemory = Some(bytes),
+            SettingChange::MaxmemoryPolicy(chosen) => policy = Some(chosen),
         }
     }
     let replica = Arc::clone(&server.store.replica);
-    if !memory.is_empty() && replica.store.counts().keys <= QUICK_KEYS {
-        change_memory(&replica, std::mem::take(&mut memory));
+    let mut change_memory =
+        (maxmemory.is_some() || policy.is_some()).then_some(move || replica.configure_memory(maxmemory, policy));
+    if let Some(change) = change_memory.take_if(|_| server.store.replica.store.counts().keys <= QUICK_KEYS) {
+        change();
     }
-    if events_sent.is_none() && memory.is_empty() {
+    if events_sent.is_none() && change_memory.is_none() {
         return Ok(context.ok());
     }
     Ok(Flow::task(async move {
         if let Some(sent) = events_sent {
             sent.await;
         }
-        if memory.is_empty() || tokio::task::spawn_blocking(move || change_memory(&replica, memory)).await.is_ok() {
-            return "+OK\r\n";
+        if let Some(change) = change_memory
+            && tokio::task::spawn_blocking(change).await.is_err()
+        {
+            return "-ERR the memory settings were not changed; the log says why\r\n";
         }
-        "-ERR the memory settings were not changed; the log says why\r\n"
+        "+OK\r\n"
     }))
-}
-
-fn change_memory(replica: &Replica, changes: Vec<MemoryChange>) {
-    for change in changes {
-        match change {
-            MemoryChange::Limit(bytes) => replica.set_maxmemory(bytes),
-            MemoryChange::Policy(policy) => replica.set_maxmemory_policy(policy),
-        }
-    }
 }
 
 /// CONFIG REWRITE: always refused. cluster.toml is the same for all nodes and written by people, so no node writes it.
@@ -165,10 +156,9 @@ fn parse_change(
                 .ok_or_else(|| NO_DIRECTORY.to_owned());
         }
         "appendonly" | "appendfsync" => Ok(RuntimeChange::None),
-        "maxmemory" => return Ok(SettingChange::Memory(MemoryChange::Limit(parse_bytes(text).ok_or(NOT_MEMORY)?))),
+        "maxmemory" => return Ok(SettingChange::Maxmemory(parse_bytes(text).ok_or(NOT_MEMORY)?)),
         "maxmemory-policy" => {
-            let policy = text.parse().map_err(|_| one_of(MaxmemoryPolicy::ALL))?;
-            return Ok(SettingChange::Memory(MemoryChange::Policy(policy)));
+            return text.parse().map(SettingChange::MaxmemoryPolicy).map_err(|_| one_of(MaxmemoryPolicy::ALL));
         }
         "maxclients" => {
             let count = parse_in_range(value, &MAX_CLIENTS).map(to_usize)?;
