@@ -259,7 +259,7 @@ impl<'a> TransactionContext<'a> {
             Id::Ping => connection::write_pong(args, out)?,
             Id::Echo => reply::bulk(out, args[1]),
             Id::Time => config_get::write_time(self.now, out),
-            Id::Dump => self.update(spec, args, keys, protocol, out)?,
+            id if id == Id::Dump || read_query::reads_part(id) => self.update(spec, args, keys, protocol, out)?,
             Id::MGet => {
                 reply::array(out, keys.len());
                 for &key in keys {
