@@ -46,7 +46,7 @@ impl Replica {
             Err(refusal) => refusal,
             Ok(()) => {
                 if write.is_large {
-                    self.request_repair(key, base.version, ballot.node());
+                    self.request_repair(key, ballot, ballot.node());
                 }
                 self.refusal()
             }

@@ -26,7 +26,7 @@ const SEEN_MAX: usize = 1 << 16;
 const REFRESHES_MAX: usize = 1024;
 /// Keys that can wait for a repair. Others come again with their next delta.
 const REPAIRS_MAX: usize = 4096;
-/// Values that are asked for at a time.
+/// Values that are asked for at a time, beside those for which clients wait.
 const RUNNING_REPAIRS_MAX: usize = 16;
 /// Ids start at the incarnation shifted by this: 2^16 for each millisecond of a process's life.
 const IDS_PER_MS_BITS: u32 = 16;
@@ -75,14 +75,21 @@ impl SeenUpdates {
     }
 }
 
+/// The repair of a key whose deltas this node cannot apply.
+struct Repair {
+    /// The node to ask for the value; `None` while it is asked.
+    proposer: Option<NodeNumber>,
+    /// Whether a client waits for it.
+    is_awaited: bool,
+}
+
 /// Updates that peers have forwarded here, and those that this node has forwarded.
 pub struct ForwardedUpdates {
     incoming: Mutex<IncomingUpdates>,
     /// Keys that have to be written again: one of which this node has refused a copy, or all keys of a transaction that
     /// its proposer has left. Sorted, since the simulation relies on the same order in every run.
     needs_refresh: Mutex<BTreeSet<Vec<Bytes>>>,
-    /// Keys whose deltas this node cannot apply, each with the proposer to ask for the value; `None` while it is asked.
-    needs_repair: Mutex<BTreeMap<Bytes, Option<NodeNumber>>>,
+    needs_repair: Mutex<BTreeMap<Bytes, Repair>>,
     repair_ended: Notify,
     /// Notified when there is something to drain.
     pub(crate) arrived: Notify,
@@ -151,7 +158,7 @@ impl ForwardedUpdates {
     pub(super) fn repair(&self, key: &[u8], proposer: NodeNumber) {
         let mut needs_repair = self.needs_repair.lock();
         if needs_repair.len() < REPAIRS_MAX && !needs_repair.contains_key(key) {
-            needs_repair.insert(Bytes::copy_from_slice(key), Some(proposer));
+            needs_repair.insert(Bytes::copy_from_slice(key), Repair { proposer: Some(proposer), is_awaited: false });
             self.arrived.notify_one();
         }
     }
@@ -159,10 +166,14 @@ impl ForwardedUpdates {
     /// Takes the repairs to begin. Each is under way until [`Self::end_repair`].
     pub(crate) fn begin_repairs(&self) -> Vec<(Bytes, NodeNumber)> {
         let mut needs_repair = self.needs_repair.lock();
-        let room = RUNNING_REPAIRS_MAX - needs_repair.values().filter(|proposer| proposer.is_none()).count();
-        let begun =
-            needs_repair.iter_mut().filter_map(|(key, proposer)| proposer.take().map(|node| (key.clone(), node)));
-        begun.take(room).collect()
+        let running = needs_repair.values().filter(|repair| repair.proposer.is_none()).count();
+        let mut begun = Vec::new();
+        for (key, repair) in &mut *needs_repair {
+            if repair.is_awaited || running + begun.len() < RUNNING_REPAIRS_MAX {
+                begun.extend(repair.proposer.take().map(|node| (key.clone(), node)));
+            }
+        }
+        begun
     }
 
     pub(crate) fn end_repair(&self, key: &[u8]) {
@@ -170,21 +181,29 @@ impl ForwardedUpdates {
         self.repair_ended.notify_waiters();
     }
 
-    /// Whether one of these keys waits for a repair, or has one under way.
-    pub(crate) fn is_in_repair<'a>(&self, mut keys: impl Iterator<Item = &'a Bytes>) -> bool {
-        let needs_repair = self.needs_repair.lock();
-        !needs_repair.is_empty() && keys.any(|key| needs_repair.contains_key(key))
-    }
-
-    /// Waits until none of these keys is in repair.
-    pub(crate) async fn until_repaired(&self, keys: &[Bytes]) {
+    /// Has the repairs of these keys begin at once, and waits for their end.
+    pub(crate) async fn until_repaired(&self, keys: &[&Bytes]) {
         loop {
             let ended = self.repair_ended.notified();
-            if !self.is_in_repair(keys.iter()) {
+            if !self.mark_awaited(keys) {
                 return;
             }
             ended.await;
         }
+    }
+
+    /// Returns whether one of the keys needs a repair.
+    fn mark_awaited(&self, keys: &[&Bytes]) -> bool {
+        let (mut needs_repair, mut is_needed) = (self.needs_repair.lock(), false);
+        for &key in keys {
+            if let Some(repair) = needs_repair.get_mut(key) {
+                is_needed = true;
+                if !std::mem::replace(&mut repair.is_awaited, true) {
+                    self.arrived.notify_one();
+                }
+            }
+        }
+        is_needed
     }
 
     /// Begins forwarding an update of this node. The receiver gets the reply.
@@ -236,6 +255,24 @@ mod tests {
         let drained: Vec<_> = updates.drain().into_iter().map(|update| (update.from.0, update.id)).collect();
         assert_eq!(drained, [(1, 7), (1, 8), (2, 7)]);
         assert!(updates.drain().is_empty());
+    }
+
+    #[test]
+    fn a_repair_for_which_a_client_waits_does_not_wait_for_others() {
+        let updates = ForwardedUpdates::new(Incarnation::FIRST);
+        let keys: Vec<Bytes> = (0..RUNNING_REPAIRS_MAX + 3).map(|number| format!("{number:02}").into()).collect();
+        for key in &keys {
+            updates.repair(key, NodeNumber(1));
+        }
+        let begin = || updates.begin_repairs().into_iter().map(|(key, _)| key).collect::<Vec<_>>();
+        let (first, [next, _, awaited]) = keys.split_last_chunk().unwrap();
+        assert_eq!((begin(), begin()), (first.to_vec(), Vec::new()));
+        assert!(updates.mark_awaited(&[awaited]));
+        assert_eq!(begin(), [awaited]);
+        updates.end_repair(awaited);
+        assert!(!updates.mark_awaited(&[awaited]) && begin().is_empty());
+        updates.end_repair(&first[0]);
+        assert_eq!(begin(), [next]);
     }
 
     #[test]

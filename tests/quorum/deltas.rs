@@ -1,6 +1,7 @@
 //! Large collections, of which replicas get deltas: what happens to one that has missed some.
 
-use ringkv::peer::TransactionRequest;
+use ringkv::peer::{Payload, TransactionRequest};
+use ringkv::record::Record;
 use ringkv::version::Version;
 
 use super::support::equality::difference;
@@ -45,6 +46,16 @@ async fn a_replica_that_is_behind_shows_the_update_by_which_its_client_has_made_
     let (cluster, key) = with_a_replica_behind((3, 2, 1)).await;
     assert_eq!(cluster.update(2, &format!("LTRIM {key} -1 -1")).await, ClientReply::value("+OK"));
     assert_eq!(cluster.query(2, &format!("LINDEX {key} 0")).await, ClientReply::value("missed"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_alone_has_a_later_write_shows_the_update_of_its_own_client() {
+    let (cluster, key) = with_a_replica_behind((3, 2, 1)).await;
+    let record = Record::new(key.as_bytes(), Some(Payload::string(b"never acknowledged")), None);
+    cluster.deliver(1, 2, PeerRequest::Copy { record, version: next_version(&cluster, 1) });
+    cluster.sleep_ms(10).await;
+    assert_eq!(cluster.update(2, &format!("RPUSH {key} own")).await, ClientReply::value(":2002"));
+    assert_eq!(cluster.version_at(2, &key), cluster.version_at(0, &key));
 }
 
 #[tokio::test(start_paused = true)]

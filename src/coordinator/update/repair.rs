@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use smallvec::smallvec;
+use smallvec::{SmallVec, smallvec};
 use tokio::time::timeout;
 
 use super::forward::REPLY_TIMEOUTS;
@@ -40,13 +40,10 @@ pub(super) fn command(key: Bytes) -> UpdateCommand {
 /// Waits for the repairs of the keys of these updates, which this node has forwarded. It may have refused their deltas, and
 /// their clients must not read its copies before they are whole.
 pub(super) async fn await_own(store: &ConsistentHashingKvStore, updates: &[UpdateCommand]) {
-    let (forwarded, keys) = (&store.replica.forwarded, updates.iter().flat_map(|update| &update.keys));
-    if forwarded.is_in_repair(keys.clone()) {
-        let (keys, time): (Vec<Bytes>, _) =
-            (keys.cloned().collect(), store.replica.config.request_timeout() * REPLY_TIMEOUTS);
-        if timeout(time, forwarded.until_repaired(&keys)).await.is_err() {
-            tracing::debug!("an update is answered before this node's copy has it");
-        }
+    let keys: SmallVec<[&Bytes; 4]> = updates.iter().flat_map(|update| &update.keys).collect();
+    let repaired = store.replica.forwarded.until_repaired(&keys);
+    if timeout(store.replica.config.request_timeout() * REPLY_TIMEOUTS, repaired).await.is_err() {
+        tracing::debug!("an update is answered before this node's copy has it");
     }
 }
 
