@@ -23,7 +23,7 @@ pub(crate) enum Work {
 pub(super) const QUICK_COMPARISONS: usize = 100_000;
 const QUICK_ELEMENTS: usize = 5000;
 const QUICK_BYTES: usize = 512 << 10;
-const QUICK_PASS_BYTES: usize = 2 << 20;
+pub(super) const QUICK_PASS_BYTES: usize = 2 << 20;
 
 impl Work {
     /// What it takes to store or look up the arguments of a command.

@@ -82,7 +82,9 @@ impl Replica {
         if payload.bytes.is_empty() {
             return Ok(ReceivedValue::Owned(base));
         }
-        delta::apply(base.as_ref(), payload.bytes)
+        find(payload.bytes, values)
+            .and_then(|delta| delta.applied.clone())
+            .unwrap_or_else(|| delta::apply(base.as_ref(), payload.bytes))
             .map(ReceivedValue::Owned)
             .map_err(|error| UnknownValue::Malformed(PeerReply::Refused(format!("ERR {error}"))))
     }

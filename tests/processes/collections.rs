@@ -68,6 +68,30 @@ fn changes_and_questions_travel_in_place_of_large_values() {
 }
 
 #[test]
+fn slow_deltas_reach_every_replica_alone_and_in_transactions() {
+    let cluster = Cluster::start(&Layout { write_quorum: 3, ..Layout::of(3) });
+    let mut client = cluster.node(0).client();
+    let add = |members: std::ops::Range<usize>| {
+        members.fold("SADD set".to_owned(), |words, member| format!("{words} {member:0100}"))
+    };
+    // The second delta is sent within its request, the third one in chunks before it.
+    for (members, added) in [(0..40_000, 40_000), (40_000..41_000, 1000), (41_000..56_000, 15_000)] {
+        assert_eq!(ask(&mut client, &add(members)), Reply::Integer(added));
+    }
+    assert_eq!(ask(&mut client, "SETRANGE string 3000000 a"), Reply::Integer(3_000_001));
+    assert_eq!(ask(&mut client, "APPEND string b"), Reply::Integer(3_000_002));
+    for command in ["MULTI", "APPEND string c", &add(56_000..57_000)] {
+        ask(&mut client, command);
+    }
+    assert_eq!(ask(&mut client, "EXEC"), Reply::Array(vec![Reply::Integer(3_000_003), Reply::Integer(1000)]));
+    for node in 0..3 {
+        let mut client = cluster.node(node).client();
+        assert_eq!(ask(&mut client, "SCARD set"), Reply::Integer(57_000));
+        assert_eq!(ask(&mut client, "GETRANGE string -3 -1"), Reply::bulk("abc"));
+    }
+}
+
+#[test]
 fn one_replica_sends_a_long_string_and_the_others_their_versions() {
     const BYTES: u64 = 400_000;
     let cluster = Cluster::start(&Layout { read_quorum: 3, ..Layout::of(NODES) });

@@ -17,7 +17,7 @@ use crate::record::Record;
 use crate::replica::Trees;
 use crate::ring::NodeNumber;
 
-use super::value_transfer;
+use super::{slow_deltas, value_transfer};
 
 /// The argument of `RSET` that is the value.
 const VALUE: usize = 2;
@@ -34,26 +34,29 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         CommandId::RNotify => return notifications::serve_peer(context),
         CommandId::RUsers => return acl::serve_peer(context),
         CommandId::RScript => scripting::serve_peer(context),
-        _ if context.server.store.replica.membership.is_active() => serve_fenced(context, spec, peer),
-        _ => serve(context, spec, peer),
+        _ if context.server.store.replica.membership.is_active() => return Ok(serve_fenced(context, spec, peer)),
+        _ => return Ok(serve(context, spec, peer)),
     }
     Ok(Flow::Next)
 }
 
 /// As [`serve`], in a cluster that has changed.
 #[inline(never)]
-fn serve_fenced(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) {
+fn serve_fenced(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) -> Flow {
     let Context { server, request, .. } = *context;
     match server.store.replica.membership.fence(peer, || PeerRequest::parse(request).ok()) {
         Ok(_admission) => serve(context, spec, peer),
-        Err(refusal) => refusal.encode(&mut context.batch.out),
+        Err(refusal) => {
+            refusal.encode(&mut context.batch.out);
+            Flow::Next
+        }
     }
 }
 
 /// Passes a request to the replica.
 #[expect(clippy::inline_always, reason = "its second caller must not cost the first one a call")]
 #[inline(always)]
-fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) {
+fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) -> Flow {
     if spec.id == CommandId::RValue {
         return value_transfer::dispatch(context, peer);
     }
@@ -84,9 +87,16 @@ fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) {
                 value_transfer::reply_large(context, peer, key, &large);
             }
         }
+        Ok(request @ (PeerRequest::Update(UpdateRequest::Accept { .. }) | PeerRequest::Transaction(_)))
+            if slow_deltas::has_any(replica, &request) =>
+        {
+            let args = (0..context.request.len()).map(|index| context.request.bytes(index));
+            return slow_deltas::serve(peer, args.collect(), Vec::new());
+        }
         Ok(request) => replica.serve(peer, request, Some(context.slot), context.now, &mut context.batch.out),
         Err(error) => reply::error(&mut context.batch.out, &format!("ERR {error}")),
     }
+    Flow::Next
 }
 
 /// RHELLO: the handshake. It identifies the peer and checks that both nodes belong to the same cluster. If it is

@@ -2,10 +2,11 @@
 //!
 //! Values that a peer has sent or is about to fetch belong to its connection and are dropped with it.
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::command::context::Context;
+use crate::command::context::{Context, Flow};
 use crate::peer::{
     ArrivedValue, Feature, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ValueRequest, encode_offer,
 };
@@ -16,6 +17,8 @@ use crate::store::Lookup;
 use crate::time::UnixMs;
 use crate::value::{Encoder, Value};
 
+use super::slow_deltas;
+
 /// If a fetch takes longer than this many request timeouts, the peer gets the last chunk only if the record is still
 /// current. Otherwise a deleted record might arrive after the GC of its tombstone.
 const FETCH_TIMEOUTS: u64 = 10;
@@ -24,7 +27,7 @@ const FETCH_TIMEOUTS: u64 = 10;
 const OFFERED_COLLECTION_BYTES_MIN: usize = 128 << 10;
 
 /// Serves `RVALUE`.
-pub(crate) fn dispatch(context: &mut Context<'_>, peer: NodeNumber) {
+pub(crate) fn dispatch(context: &mut Context<'_>, peer: NodeNumber) -> Flow {
     let args: SmallVec<[&[u8]; 8]> = context.request.args().collect();
     let (values, out) = (&mut context.state.value_transfers, &mut context.batch.out);
     match ValueRequest::parse(&args[1..]) {
@@ -32,7 +35,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, peer: NodeNumber) {
             Ok(()) => reply::ok(out),
             Err(error) => reply::error(out, &format!("ERR {error}")),
         },
-        Ok(ValueRequest::Use { values, request }) => serve_with_values(context, peer, &values, request),
+        Ok(ValueRequest::Use { values, request }) => return serve_with_values(context, peer, &values, request),
         Ok(ValueRequest::Get { number, bytes }) => send_chunk(context, number, bytes),
         Ok(ValueRequest::Drop { number }) => {
             values.forget(number);
@@ -44,16 +47,25 @@ pub(crate) fn dispatch(context: &mut Context<'_>, peer: NodeNumber) {
         }
         Err(error) => reply::error(out, &format!("ERR {error}")),
     }
+    Flow::Next
 }
 
 /// Serves a request whose large arguments were sent before it, given by the numbers of these values and their positions
 /// among the arguments. Writes and updates store them without a copy.
-fn serve_with_values(context: &mut Context<'_>, peer: NodeNumber, positions: &[(u64, usize)], request: &[&[u8]]) {
+fn serve_with_values(
+    context: &mut Context<'_>,
+    peer: NodeNumber,
+    positions: &[(u64, usize)],
+    request: &[&[u8]],
+) -> Flow {
     let (replica, now) = (&context.server.store.replica, context.now);
     let values: Option<SmallVec<[ArrivedValue; 1]>> =
         positions.iter().map(|&(number, _)| context.state.value_transfers.get(number)).collect();
     let out = &mut context.batch.out;
-    let Some(values) = values else { return reply::error(out, "ERR the value has not arrived on this connection") };
+    let Some(values) = values else {
+        reply::error(out, "ERR the value has not arrived on this connection");
+        return Flow::Next;
+    };
     let mut args: SmallVec<[&[u8]; 8]> = request.into();
     for (&(_, position), value) in positions.iter().zip(&values) {
         args[position] = &value.bytes;
@@ -64,6 +76,13 @@ fn serve_with_values(context: &mut Context<'_>, peer: NodeNumber, positions: &[(
                 .write_large(Slot::of_key(record.key), record.with_value(value.bytes.clone()), version, now)
                 .encode(out);
         }
+        (Ok(parsed), values) if slow_deltas::has_any(replica, &parsed) => {
+            let mut args: Vec<Bytes> = request.iter().copied().map(Bytes::copy_from_slice).collect();
+            for (&(_, position), value) in positions.iter().zip(values) {
+                args[position] = value.bytes.clone();
+            }
+            return slow_deltas::serve(peer, args, values.to_vec());
+        }
         (Ok(PeerRequest::Update(request)), values) => replica.serve_update(peer, request, values, now, out),
         (Ok(PeerRequest::Transaction(request)), values) => {
             replica.serve_transaction(request, values, now).encode(out);
@@ -72,6 +91,7 @@ fn serve_with_values(context: &mut Context<'_>, peer: NodeNumber, positions: &[(
         (Ok(request), _) => replica.serve(peer, request, None, now, out),
         (Err(error), _) => reply::error(out, &format!("ERR {error}")),
     }
+    Flow::Next
 }
 
 /// Replies to a read whose value is too large to be copied. A peer that can fetch values in chunks is offered a very

@@ -25,15 +25,23 @@ pub enum ChunkError {
     TooMuch(usize),
 }
 
-/// A value that has come in chunks.
+/// A large value of a request, with what was computed from it beforehand.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ArrivedValue {
     /// All its bytes.
     pub bytes: Bytes,
     trees: Option<Result<Value, DecodeError>>,
+    /// If it is a delta that was applied beforehand: what that has made of the base which its request names.
+    pub applied: Option<Result<Value, DecodeError>>,
 }
 
 impl ArrivedValue {
+    /// A delta with its result.
+    #[must_use]
+    pub fn of_delta(bytes: Bytes, applied: Result<Value, DecodeError>) -> Self {
+        Self { bytes, trees: None, applied: Some(applied) }
+    }
+
     /// The collection that the bytes stand for.
     ///
     /// # Errors
@@ -85,7 +93,11 @@ impl IncomingValue {
     }
 
     pub(super) fn finish(self) -> ArrivedValue {
-        ArrivedValue { trees: self.decoder.map(|decoder| decoder?.finish(&self.bytes)), bytes: self.bytes.into() }
+        ArrivedValue {
+            trees: self.decoder.map(|decoder| decoder?.finish(&self.bytes)),
+            bytes: self.bytes.into(),
+            applied: None,
+        }
     }
 }
 
