@@ -196,6 +196,8 @@ impl ListpackWriter {
         let (first, rest) = match number {
             0..0x80 => (bytes[0], &bytes[..0]),
             -0x1000..0x1000 => (0xC0 | bytes[1] & 0x1F, &bytes[..1]),
+            -0x8000..0x8000 => (0xF1, &bytes[..2]),
+            -0x80_0000..0x80_0000 => (0xF2, &bytes[..3]),
             -0x8000_0000..0x8000_0000 => (0xF3, &bytes[..4]),
             _ => (0xF4, &bytes[..]),
         };
@@ -204,7 +206,12 @@ impl ListpackWriter {
         self.end_element(start);
     }
 
+    /// As in Redis, a string that is the usual form of an integer is written as that.
     pub(super) fn string(&mut self, text: &[u8]) {
+        if let Some(number) = parse::<i64>(text).filter(|&number| itoa::Buffer::new().format(number).as_bytes() == text)
+        {
+            return self.integer(number);
+        }
         let start = self.elements.len();
         let len = text.len() as u64;
         match len {

@@ -37,6 +37,16 @@ fn all_types_go_from_redis_through_a_backup_into_another_cluster_and_back() {
 }
 
 #[test]
+fn numbers_in_a_stream_come_back_with_the_bytes_of_redis() {
+    let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
+    let values =
+        ["7", "-7", "4096", "-32769", "8388608", "9223372036854775807", "9223372036854775808", "07", "+7", "-0"];
+    run(redis.port, &values.map(|value| format!("XADD stream * 1 {value}")));
+    import(&redis.save(), "", &cluster).expect(0, "Imported 1 key");
+    assert_eq!(ask(redis.assert_equals(cluster.ports[0]).port, "DUMP stream"), ask(redis.port, "DUMP stream"));
+}
+
+#[test]
 fn an_export_for_redis_5_has_all_but_the_counters_of_streams() {
     let (redis, cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(1)));
     import(&redis.save(), "", &cluster).expect(0, "Imported");
