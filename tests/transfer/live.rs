@@ -51,6 +51,20 @@ fn writes_are_followed_while_the_link_breaks_and_a_node_dies() {
 }
 
 #[test]
+fn a_consumer_group_has_its_lag_after_the_switch_over() {
+    let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
+    run(
+        redis.port,
+        &["XADD s 1-1 a 1", "XADD s 2-1 a 2", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c COUNT 1 STREAMS s >"],
+    );
+    let mut import = follow(&redis, "", cluster.ports[0]);
+    import.wait_for("Following");
+    ask(redis.port, "XREADGROUP GROUP g c STREAMS s >");
+    switch_over(import, &redis, cluster.ports[0]);
+    assert_eq!(ask(cluster.ports[0], "XINFO GROUPS s"), ask(redis.port, "XINFO GROUPS s"));
+}
+
+#[test]
 fn an_increment_whose_reply_is_lost_counts_once() {
     let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
     let port = cluster.ports[0];

@@ -68,7 +68,7 @@ impl Follower {
         loader.flush()
     }
 
-    /// Copies the keys again on which a write may have taken effect late.
+    /// Copies the keys again on which a write may have taken effect late, or was not passed on whole.
     pub(super) fn finish(&mut self, loader: &mut Loader) -> Result<(), Failure> {
         for (database, keys) in std::mem::take(&mut loader.in_doubt) {
             Vec::from_iter(keys).chunks(COPY_KEYS_MAX).try_for_each(|keys| self.copy(database, keys, loader))?;
@@ -90,7 +90,10 @@ impl Follower {
         }
         let requests: Vec<_> = replays.iter().map(|(key, commands)| replay_request(key, commands)).collect();
         for ((key, commands), replies) in replays.into_iter().zip(loader.cluster.run_once(database, &requests)) {
-            if replies.as_ref().is_none_or(|replies| replies.iter().any(|reply| reply.transient_error().is_some())) {
+            // Redis 7.0 passes XREADGROUP on as XCLAIM, without the number of entries that the group has read.
+            if commands.iter().any(|words| words[0] == b"XCLAIM")
+                || replies.as_ref().is_none_or(|replies| replies.iter().any(|reply| reply.transient_error().is_some()))
+            {
                 loader.in_doubt.entry(database).or_default().insert(key.clone());
             }
             if replies.is_some_and(|replies| was_replayed(&commands, &replies)) {
