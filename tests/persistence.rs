@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+#[path = "persistence/cluster_id.rs"]
+mod cluster_id;
 #[path = "persistence/eviction.rs"]
 mod eviction;
 #[path = "persistence/files.rs"]

@@ -8,7 +8,7 @@ use std::fmt::{self, Write as _};
 use super::OpenError;
 use crate::config::ClusterConfig;
 use crate::ring::NodeNumber;
-use crate::topology::Topology;
+use crate::topology::{ClusterId, Topology};
 use crate::version::Incarnation;
 
 /// The format that this release writes.
@@ -109,6 +109,8 @@ impl Identity {
 pub(super) struct Header {
     /// The process that wrote the file.
     pub(super) incarnation: Incarnation,
+    /// `None` if the node did not know it yet.
+    pub(super) cluster_id: Option<ClusterId>,
     /// The log that this one continues. `None` for a snapshot, and for a log that is of use only with its snapshot.
     pub(super) previous: Option<LogEnd>,
     /// The slots below this one are in other files of the snapshot. 0 for a log.
@@ -121,7 +123,8 @@ impl Header {
         let first_slot = (self.first_slot > 0).then(|| ("first_slot", self.first_slot.to_string()));
         let mut text = format!("\nformat {FORMAT}\nwriter ringkv {release}\nincarnation {incarnation}\n");
         let previous = self.previous.map(|LogEnd { number, bytes }| ("previous", format!("{number} {bytes}")));
-        for (name, value) in identity.fields.iter().chain(&previous).chain(&first_slot) {
+        let cluster_id = self.cluster_id.map(|id| ("cluster_id", id.to_string()));
+        for (name, value) in identity.fields.iter().chain(&cluster_id).chain(&previous).chain(&first_slot) {
             writeln!(text, "{name} {value}").expect("a string takes any text");
         }
         text.into_bytes()
@@ -146,6 +149,8 @@ impl Header {
             Some(LogEnd { number: number.parse().ok()?, bytes: bytes.parse().ok()? })
         };
         let previous = field("previous").map(|text| log_end(text).ok_or_else(unknown)).transpose()?;
-        Ok(Self { incarnation: Incarnation::new(incarnation), previous, first_slot })
+        let cluster_id =
+            field("cluster_id").map(|id| ClusterId::parse(id.as_bytes()).ok_or_else(unknown)).transpose()?;
+        Ok(Self { incarnation: Incarnation::new(incarnation), cluster_id, previous, first_slot })
     }
 }

@@ -11,6 +11,7 @@ use super::{Directory, OpenError};
 use crate::ring::NodeNumber;
 use crate::store::{Entry, LocalKvStore, Replay};
 use crate::time::UnixMs;
+use crate::topology::ClusterId;
 use crate::version::{Incarnation, LogPosition, Version};
 
 /// What a directory held besides the contents of the store.
@@ -20,6 +21,7 @@ pub(crate) struct Loaded {
     pub(crate) newest: Version,
     /// The last process that wrote to the directory.
     pub(crate) incarnation: Incarnation,
+    pub(crate) cluster_id: Option<ClusterId>,
     /// How far each node had come. This node's own position is the last one before any damage to the log.
     pub(super) positions: BTreeMap<NodeNumber, LogPosition>,
     /// What is damaged or missing.
@@ -122,6 +124,13 @@ impl Loader<'_> {
         let Some(_) = reader.block_at(0) else { return Ok(None) };
         let header = Header::parse(name, &reader.payload, self.identity)?;
         self.loaded.incarnation = self.loaded.incarnation.max(header.incarnation);
+        if let Some(theirs) = header.cluster_id
+            && let ours = *self.loaded.cluster_id.get_or_insert(theirs)
+            && ours != theirs
+        {
+            let (theirs, ours) = (theirs.to_string(), ours.to_string());
+            return Err(OpenError::Foreign { file: name.to_string(), name: "cluster_id", theirs, ours });
+        }
         Ok(Some(header))
     }
 

@@ -186,7 +186,7 @@ impl Writer {
     }
 
     fn begin_file(&self, number: u64, first_slot: u16, node: &NodeState<'_>) -> io::Result<BlockWriter> {
-        self.create(FileName::Snapshot(number), Header { incarnation: node.incarnation, previous: None, first_slot })
+        self.create(FileName::Snapshot(number), Header { first_slot, ..node.header() })
     }
 
     /// Ends a file with these entries, after so much of its log was synced.

@@ -22,6 +22,7 @@ use crate::config::DiskConfig;
 use crate::mutation::{Mutation, is_on};
 use crate::store::{Changes, Entry, LocalKvStore};
 use crate::time::UnixMs;
+use crate::topology::ClusterId;
 use crate::version::{Incarnation, LogPosition};
 
 /// Between steps each buffer keeps memory for the largest recent block, within these bounds.
@@ -36,10 +37,18 @@ const SEAL_DELAY: Duration = Duration::from_millis(100);
 pub(crate) struct NodeState<'a> {
     pub(crate) store: &'a LocalKvStore,
     pub(crate) incarnation: Incarnation,
+    pub(crate) cluster_id: Option<ClusterId>,
     /// Whether all slots are in sync. Until then the node's position stays, so an outdated directory stays known as one.
     pub(crate) is_in_sync: bool,
     pub(crate) now: UnixMs,
     pub(crate) instant: Instant,
+}
+
+impl NodeState<'_> {
+    /// The header of a file that continues none.
+    pub(super) fn header(&self) -> Header {
+        Header { incarnation: self.incarnation, cluster_id: self.cluster_id, previous: None, first_slot: 0 }
+    }
 }
 
 /// Writes the files of one node.
@@ -52,6 +61,8 @@ pub struct Writer {
     /// Whether the log would be loaded. One that continues none is not, until its snapshot is complete.
     pub(super) is_logging: bool,
     last_number: u64,
+    /// The id in the header of the log.
+    logged_id: Option<ClusterId>,
     /// The sequence number of the last change in the log.
     pub(super) written: u64,
     /// This node's last position in the log.
@@ -90,6 +101,7 @@ impl Writer {
             log: None,
             is_logging: false,
             last_number: disk.loaded.last_number,
+            logged_id: None,
             written: 0,
             position: disk.position_of(identity.node),
             synced_at: instant,
@@ -145,6 +157,7 @@ impl Writer {
             || node.is_in_sync && self.position.incarnation < node.incarnation;
         let stepped = self
             .write_log(is_due && self.is_logging, node)
+            .and_then(|()| self.log_cluster_id(node))
             .and_then(|()| self.step_snapshot(node))
             .and_then(|()| self.close_unwanted_log(node));
         if let Err(error) = stepped {
@@ -161,6 +174,15 @@ impl Writer {
         });
         self.disk.note_progress(0, self.snapshots.written_bytes);
         self.snapshots.is_running()
+    }
+
+    /// Begins a new log once the node knows the id of its cluster, so that a header has it.
+    fn log_cluster_id(&mut self, node: &NodeState<'_>) -> io::Result<()> {
+        if node.cluster_id != self.logged_id && self.is_logging && !self.snapshots.is_running() {
+            let previous = self.sync_log(node)?;
+            self.begin_log(previous, node)?;
+        }
+        Ok(())
     }
 
     fn spare_bytes(&self) -> usize {
@@ -246,7 +268,7 @@ impl Writer {
     pub(super) fn begin_log(&mut self, previous: Option<LogEnd>, node: &NodeState<'_>) -> io::Result<u64> {
         self.last_number += 1;
         let name = FileName::Log(self.last_number);
-        let mut log = self.create(name, Header { incarnation: node.incarnation, previous, first_slot: 0 })?;
+        let mut log = self.create(name, Header { previous, ..node.header() })?;
         match is_on(Mutation::IncarnationNotSynced) {
             true => self.directory.rename(&name.temporary(), &name.to_string())?,
             false => self.complete(name, &mut log)?,
@@ -254,7 +276,7 @@ impl Writer {
         if self.log.replace(log).is_none() {
             self.disk.journal.start();
         }
-        self.needs_seal = false;
+        (self.needs_seal, self.logged_id) = (false, node.cluster_id);
         Ok(self.last_number)
     }
 

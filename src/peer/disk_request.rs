@@ -6,6 +6,7 @@ use bytes::Bytes;
 use super::wire::{ParseError, bulk_number, parse_number, parse_position, parse_slot, wrong_argument, wrong_arguments};
 use crate::codec::reply;
 use crate::ring::Slot;
+use crate::topology::ClusterId;
 use crate::version::{Hlc, Incarnation, LogPosition};
 
 const NAME: &[u8] = b"RDISK";
@@ -101,13 +102,20 @@ pub struct DiskReport {
     pub yours: LogPosition,
     /// Whether it has reached `maxmemory` and cannot make room.
     pub is_full: bool,
+    /// The id of its cluster. The field is left out if it knows none.
+    pub cluster_id: Option<ClusterId>,
 }
 
 impl DiskReport {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let positions = [self.current, self.durable, self.yours];
         let numbers = positions.map(|position| [position.incarnation.get(), position.sequence]);
-        encode(&[DISK, self.log.word()], &[numbers.as_flattened(), &[self.is_full.into()]].concat(), out);
+        let id = self.cluster_id.map(ClusterId::get);
+        encode(
+            &[DISK, self.log.word()],
+            &[numbers.as_flattened(), &[self.is_full.into()], id.as_slice()].concat(),
+            out,
+        );
     }
 
     /// Reads the elements behind [`DISK`].
@@ -116,7 +124,14 @@ impl DiskReport {
         let log = [LogState::Off, LogState::On, LogState::Unwell].into_iter().find(|state| word == state.word())?;
         let number = |at: usize| parse_number(numbers.get(at)?);
         let position = |at| Some(LogPosition { incarnation: Incarnation::new(number(at)?), sequence: number(at + 1)? });
-        Some(Self { log, current: position(0)?, durable: position(2)?, yours: position(4)?, is_full: number(6)? != 0 })
+        Some(Self {
+            log,
+            current: position(0)?,
+            durable: position(2)?,
+            yours: position(4)?,
+            is_full: number(6)? != 0,
+            cluster_id: number(7).and_then(ClusterId::new),
+        })
     }
 }
 

@@ -17,12 +17,13 @@ use crate::pubsub::{Message, NameFilter, SubscriptionKind, SubscriptionQuery};
 use crate::record::Record;
 use crate::ring::{NodeId, NodeNumber, ScanPosition, Slot};
 use crate::time::UnixMs;
+use crate::topology::ClusterId;
 use crate::value::Kind;
 use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
-    COLLECTIONS, DATABASE_FLUSHES, DISK, KEYED_DIGESTS, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6, PUBSUB,
-    SETTLING, bytes_of, lines,
+    CLUSTER_ID, COLLECTIONS, DATABASE_FLUSHES, DISK, KEYED_DIGESTS, MEMBERSHIP, ONE_ROUND, PROTOCOL_5, PROTOCOL_6,
+    PUBSUB, SETTLING, bytes_of, lines,
 };
 use super::testing::{decode_replies, decode_requests};
 use super::values::{ValueOffer, ValueRequest, encode_offer};
@@ -228,6 +229,7 @@ fn replies() -> Vec<(&'static str, PeerReply)> {
 fn hellos() -> Vec<(&'static str, Hello)> {
     let plain = Hello {
         topology: None,
+        cluster_id: None,
         cluster: "test".into(),
         node: NodeId::from("node-1"),
         protocol_version: 5,
@@ -244,6 +246,7 @@ fn hellos() -> Vec<(&'static str, Hello)> {
 
 fn hello_replies() -> Vec<(&'static str, HelloReply)> {
     let hello_reply = HelloReply {
+        cluster_id: None,
         node: NodeId::from("node-2"),
         incarnation: Incarnation::new(7),
         known_incarnation: Incarnation::new(6),
@@ -433,6 +436,19 @@ fn hellos_and_their_replies_keep_their_bytes() {
 }
 
 #[test]
+fn messages_with_the_id_of_the_cluster_keep_their_bytes() {
+    let (cluster_id, capabilities) = (ClusterId::new(42), CAPABILITIES_6);
+    let hello = Hello { cluster_id, capabilities, ..hellos().remove(1).1 };
+    assert_golden(CLUSTER_ID, "hello:", &[("id", hello)], Hello::encode, hello_in);
+    let hello_reply = HelloReply { capabilities, cluster_id, ..hello_replies().remove(0).1 };
+    let write = |hello_reply: &HelloReply, out: &mut Vec<u8>| hello_reply.encode(capabilities, out);
+    assert_golden(CLUSTER_ID, "welcome:", &[("id", hello_reply)], write, hello_reply_in);
+    let report = PeerReply::Disk(Box::new(DiskReport { cluster_id, ..DiskReport::default() }));
+    let read = |bytes: &[u8]| PeerReply::from_frame(decode_replies(bytes).remove(0)).expect("a reply");
+    assert_golden(CLUSTER_ID, "reply:", &[("report", report)], PeerReply::encode, read);
+}
+
+#[test]
 fn what_this_release_adds_keeps_its_bytes() {
     let with_capabilities = |(name, hello)| (name, Hello { capabilities: CAPABILITIES_6, ..hello });
     let hellos: Vec<_> = hellos().into_iter().map(with_capabilities).collect();
@@ -510,7 +526,17 @@ fn replies_about_disks_keep_their_bytes() {
         [1, 3, 5].map(|number| LogPosition { incarnation: Incarnation::new(number), sequence: number + 1 });
     let records = vec![ListedRecord { key: Bytes::from_static(b"k"), value_bytes: 9, ..ListedRecord::default() }];
     let replies = [
-        ("report", PeerReply::Disk(Box::new(DiskReport { log: LogState::On, current, durable, yours, is_full: true }))),
+        (
+            "report",
+            PeerReply::Disk(Box::new(DiskReport {
+                log: LogState::On,
+                current,
+                durable,
+                yours,
+                is_full: true,
+                cluster_id: None,
+            })),
+        ),
         ("held", PeerReply::Held { is_syncing: true, older_sum: 255, records, next: Some(7) }),
     ];
     let read = |bytes: &[u8]| PeerReply::from_frame(decode_replies(bytes).remove(0)).expect("a reply");

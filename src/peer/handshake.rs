@@ -11,6 +11,7 @@ use super::wire::excerpt;
 use super::{Hello, LocalNode};
 use crate::codec::reply;
 use crate::ring::{NodeId, NodeNumber};
+use crate::topology::ClusterId;
 
 /// The error code of a refusal on the wire, before the text of the [`HandshakeError`].
 pub(super) const REFUSAL_CODE: &str = "NOPERM";
@@ -36,6 +37,17 @@ pub enum HandshakeError {
         ours: String,
         /// The other node's.
         theirs: String,
+    },
+    /// The nodes belong to different clusters with the same configuration.
+    #[error(
+        "cluster_id differs: {ours} here, {theirs} there; the node whose id differs from the others' has the directory of \
+         another cluster: start it with its own or an empty one"
+    )]
+    ClusterId {
+        /// Ours.
+        ours: ClusterId,
+        /// The other node's.
+        theirs: ClusterId,
     },
     /// The other node runs a release that cannot store what this one holds.
     #[error("node '{node}' runs a release without {feature}, which this cluster holds: upgrade it")]

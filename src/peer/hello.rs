@@ -11,6 +11,7 @@ use super::{Capabilities, Features, HandshakeError, SyncState};
 use crate::codec::reply;
 use crate::flush::{FlushMarkers, MarkerSet};
 use crate::ring::NodeId;
+use crate::topology::ClusterId;
 use crate::version::Incarnation;
 
 /// The command name of [`Hello`].
@@ -24,12 +25,14 @@ const SETTING_PREFIX: &str = "setting.";
 const FIELDS_MAX: usize = 256;
 
 /// The first message of a connecting node: `RHELLO protocol n cluster name node id start n fingerprint hex state
-/// blank|syncing|caught-up flushed version decided version [speaks n features name,..] [secret s] [topology json] [setting.name value
+/// blank|syncing|caught-up flushed version decided version [speaks n features name,..] [secret s] [topology json] [cluster_id n] [setting.name value
 /// ..]`. Unknown fields are ignored.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Hello {
     /// The cluster's name.
     pub cluster: String,
+    /// The cluster's id, if the sender knows it.
+    pub cluster_id: Option<ClusterId>,
     /// The sender.
     pub node: NodeId,
     /// [`BASE_PROTOCOL`](super::BASE_PROTOCOL) of the sender.
@@ -66,6 +69,7 @@ impl Hello {
             + capability_fields
             + usize::from(self.secret.is_some())
             + usize::from(self.topology.is_some())
+            + usize::from(self.cluster_id.is_some())
             + self.settings.len()
             + further.len();
         reply::array(out, 1 + 2 * fields);
@@ -99,6 +103,10 @@ impl Hello {
         if let Some(topology) = &self.topology {
             reply::bulk(out, b"topology");
             reply::bulk(out, topology);
+        }
+        if let Some(id) = self.cluster_id {
+            reply::bulk(out, b"cluster_id");
+            bulk_number(id.get(), out);
         }
         for word in further.as_flattened() {
             reply::bulk(out, word);
@@ -136,6 +144,9 @@ impl Hello {
                 },
             },
             cluster: text(needed("cluster")?)?,
+            cluster_id: field("cluster_id")
+                .map(|[_, id]| ClusterId::parse(id).ok_or_else(|| malformed("cluster_id")))
+                .transpose()?,
             node: NodeId::from(text(needed("node")?)?.as_str()),
             incarnation: parse_incarnation(needed("start")?).ok_or_else(|| malformed("start"))?,
             fingerprint: parse_fingerprint(needed("fingerprint")?)?,
@@ -160,6 +171,7 @@ impl fmt::Debug for Hello {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Introduction")
             .field("cluster", &self.cluster)
+            .field("cluster_id", &self.cluster_id)
             .field("node", &self.node)
             .field("protocol_version", &self.protocol_version)
             .field("capabilities", &self.capabilities)
@@ -235,6 +247,7 @@ mod tests {
             let sync_state = SyncState::Syncing;
             let sent = Hello {
                 topology: Some(b"{}".to_vec()),
+                cluster_id: ClusterId::new(fingerprint % 3),
                 cluster, node, protocol_version, capabilities, fingerprint, settings, incarnation, sync_state, flush_markers, secret,
             };
             let mut bytes = Vec::new();

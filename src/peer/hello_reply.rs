@@ -13,6 +13,7 @@ use crate::codec::{ReplyFrame, reply};
 use crate::flush::FlushMarkers;
 use crate::ring::NodeId;
 use crate::time::UnixMs;
+use crate::topology::ClusterId;
 use crate::version::{Hlc, Incarnation};
 
 /// The first element of the reply.
@@ -21,10 +22,11 @@ const WELCOME: &[u8] = b"WELCOME";
 const PROTOCOL_5_PARTS: usize = 9;
 /// The position of the changes of users, behind `speaks` and `features`.
 const USERS_PART: usize = PROTOCOL_5_PARTS + 2;
+const CLUSTER_ID_PART: usize = USERS_PART + 1;
 
 /// The reply to an accepted [`Hello`](super::Hello): an array of bulk strings, `WELCOME` and the fields in order. The
 /// last field takes two elements, like `speaks` and `features`. Only nodes that have sent theirs get it: others accept
-/// exactly nine elements. The changes of users may follow. Further elements are ignored.
+/// exactly nine elements. The changes of users may follow, and then the cluster's id. Further elements are ignored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HelloReply {
     /// The node that replies. The connecting node checks that it is the expected one.
@@ -44,6 +46,8 @@ pub struct HelloReply {
     pub flush_markers: FlushMarkers,
     /// What the replying node supports.
     pub capabilities: Capabilities,
+    /// The cluster's id, if the replying node knows it.
+    pub cluster_id: Option<ClusterId>,
 }
 
 impl HelloReply {
@@ -54,11 +58,10 @@ impl HelloReply {
 
     /// The same with the changes of users as a further element, if there are any and the caller knows users.
     pub(super) fn encode_with_users(&self, caller: Capabilities, users: &[u8], out: &mut Vec<u8>) {
-        let has_users = !users.is_empty() && caller.features.contains(Feature::Users);
-        reply::array(
-            out,
-            if caller.exceed_protocol_5() { USERS_PART + usize::from(has_users) } else { PROTOCOL_5_PARTS },
-        );
+        let users = if caller.features.contains(Feature::Users) { users } else { &[] };
+        let has_users = !users.is_empty() || self.cluster_id.is_some();
+        let further = usize::from(has_users) + usize::from(self.cluster_id.is_some());
+        reply::array(out, if caller.exceed_protocol_5() { USERS_PART + further } else { PROTOCOL_5_PARTS });
         reply::bulk(out, WELCOME);
         reply::bulk(out, self.node.as_str().as_bytes());
         bulk_number(self.incarnation.get(), out);
@@ -73,6 +76,9 @@ impl HelloReply {
             reply::bulk(out, self.capabilities.features.to_text().as_bytes());
             if has_users {
                 reply::bulk(out, users);
+            }
+            if let Some(id) = self.cluster_id {
+                bulk_number(id.get(), out);
             }
         }
     }
@@ -114,6 +120,7 @@ impl HelloReply {
             wall_clock: UnixMs(parse_number(wall_clock)?),
             sync_state: SyncState::parse(sync_state)?,
             flush_markers: FlushMarkers::parse(started, committed)?,
+            cluster_id: parts.get(CLUSTER_ID_PART).and_then(|id| ClusterId::parse(id)),
             capabilities: match further {
                 [] => Capabilities::PROTOCOL_5,
                 [speaks, further @ ..] => Capabilities {
@@ -158,6 +165,7 @@ mod tests {
                 sync_state: [SyncState::Empty, SyncState::Syncing, SyncState::InSync][state_index],
                 flush_markers: FlushMarkers { started: markers[0].into(), committed: markers[1].into() },
                 capabilities: Capabilities { newest_protocol, features: Features::all() },
+                cluster_id: ClusterId::new(numbers[0] % 3),
             };
             let round_trip = |caller| {
                 let mut bytes = Vec::new();
@@ -165,7 +173,7 @@ mod tests {
                 decode_replies(&bytes).into_iter().map(HelloReply::from_frame).collect::<Vec<_>>()
             };
             prop_assert_eq!(round_trip(Capabilities::of_this_release()), vec![Ok(sent.clone())]);
-            let without = HelloReply { capabilities: Capabilities::PROTOCOL_5, ..sent.clone() };
+            let without = HelloReply { capabilities: Capabilities::PROTOCOL_5, cluster_id: None, ..sent.clone() };
             prop_assert_eq!(round_trip(Capabilities::PROTOCOL_5), vec![Ok(without)]);
         }
     }

@@ -37,6 +37,7 @@ pub(super) fn decode_replies(bytes: &[u8]) -> Vec<ReplyFrame> {
 /// The [`Hello`] of `node` in the cluster that all tests use.
 pub(super) fn hello(node: &str) -> Hello {
     Hello {
+        cluster_id: None,
         topology: None,
         cluster: "test".into(),
         node: NodeId::from(node),

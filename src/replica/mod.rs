@@ -10,6 +10,7 @@ pub mod catch_up;
 mod clock_comparison;
 mod clock_drift_warning;
 mod clocks;
+pub mod cluster_id;
 mod compare;
 mod conditional;
 pub mod convergence;
@@ -40,8 +41,8 @@ mod tombstone_gc;
 mod transactions;
 mod updates;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -55,7 +56,7 @@ use crate::pubsub::Subscriptions;
 use crate::ring::{NodeNumber, NodeTable, Slot};
 use crate::store::{LocalKvStore, StoreOptions};
 use crate::time::{UnixMs, WallClock};
-use crate::topology::{CurrentTopology, Topology, Versioned};
+use crate::topology::{ClusterId, CurrentTopology, Topology, Versioned};
 use crate::version::{Hlc, Incarnation, LogPosition};
 
 pub use clocks::{ClockState, ClockStatus};
@@ -154,6 +155,7 @@ pub struct Replica {
     incarnation: AtomicU64,
     /// The watermark: the lowest version of this incarnation that this node's coordinator may still revert.
     lowest_uncommitted: AtomicU64,
+    cluster_id: OnceLock<ClusterId>,
     peers: NodeTable<PeerInfo>,
     capabilities: Capabilities,
     /// The slots shared with each peer.
@@ -198,6 +200,7 @@ impl Replica {
             cluster_changed: Notify::new(),
             incarnation: AtomicU64::new(incarnation.get()),
             lowest_uncommitted: AtomicU64::new(0),
+            cluster_id: OnceLock::new(),
             peers: NodeTable::new(numbers),
             capabilities: Capabilities::of_this_release(),
             shared: Versioned::new(SharedSlots::new(&topology.ring, index)),

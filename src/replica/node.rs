@@ -21,6 +21,7 @@ impl LocalNode for Replica {
         let settings = self.config.first().peer_settings();
         Hello {
             cluster: self.config.name.clone(),
+            cluster_id: self.cluster_id(),
             node: self.topology.name(self.number).into(),
             protocol_version: BASE_PROTOCOL,
             capabilities: self.capabilities,
@@ -48,6 +49,7 @@ impl LocalNode for Replica {
         if UnixMs(theirs.incarnation.get()) > latest_possible(now) {
             return Err(HandshakeError::FutureIncarnation(theirs.node.clone()));
         }
+        self.check_cluster_id(theirs.cluster_id)?;
         let peer = self.identify(theirs)?;
         self.check_features(peer, theirs.capabilities)?;
         let remembered =
@@ -69,6 +71,7 @@ impl LocalNode for Replica {
             sync_state: self.syncing.state(),
             flush_markers: self.store.flush_markers(),
             capabilities: self.capabilities,
+            cluster_id: self.cluster_id(),
         };
         Ok((peer, hello_reply))
     }
@@ -78,6 +81,7 @@ impl LocalNode for Replica {
         if hello_reply.node.as_str() != expected {
             return Err(HandshakeError::WrongNode { expected: expected.into(), found: hello_reply.node.clone() });
         }
+        self.check_cluster_id(hello_reply.cluster_id)?;
         self.check_features(peer, hello_reply.capabilities)?;
         let (ours, now) = (self.incarnation(), self.wall.now());
         // Both stay in effect for good: one is remembered, the other exceeded.

@@ -6,8 +6,8 @@
 //! its own state is later, so the latest copy of each slot always stays.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -53,6 +53,7 @@ impl Replica {
         for node in self.topology.numbers() {
             *self.peers[node.as_usize()].log_position.lock() = disk.position_of(node);
         }
+        self.cluster_id = disk.loaded.cluster_id.map_or_else(OnceLock::new, OnceLock::from);
         self.disk = Some(disk);
         if self.loaded_up_to().is_some() && !is_on(Mutation::SyncingHoldNothing) {
             self.syncing.set_loaded();
@@ -85,7 +86,14 @@ impl Replica {
     fn node_state(&self) -> NodeState<'_> {
         let incarnation = self.incarnation();
         let is_in_sync = self.syncing.count() == 0 || is_on(Mutation::SyncingLogsPosition);
-        NodeState { store: &self.store, incarnation, is_in_sync, now: self.wall.now(), instant: Instant::now() }
+        NodeState {
+            store: &self.store,
+            incarnation,
+            cluster_id: self.cluster_id(),
+            is_in_sync,
+            now: self.wall.now(),
+            instant: Instant::now(),
+        }
     }
 
     /// What the replies to requests that were served since `began` have to wait for, if anything.
@@ -151,9 +159,10 @@ impl Replica {
             Some((status, durable)) if status.is_logging => (LogState::On, durable),
             _ => (LogState::Off, current),
         };
+        let cluster_id = self.cluster_id();
         match self.syncing.count() {
-            0 => DiskReport { log, current, durable, yours, is_full: self.is_full() },
-            _ => DiskReport { log, yours, ..DiskReport::default() },
+            0 => DiskReport { log, current, durable, yours, is_full: self.is_full(), cluster_id },
+            _ => DiskReport { log, yours, cluster_id, ..DiskReport::default() },
         }
     }
 
@@ -261,7 +270,7 @@ impl Replica {
     }
 
     /// The reports of those of `nodes` that reply. A node of an earlier release has no log and remembers nothing.
-    async fn disk_reports(
+    pub(super) async fn disk_reports(
         &self,
         peers: &dyn NodeCommunicator,
         nodes: &[NodeNumber],

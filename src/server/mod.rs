@@ -33,7 +33,7 @@ use crate::coordinator::{ConsistentHashingKvStore, run_updates};
 use crate::disk::OpenError;
 use crate::http;
 use crate::peer::{LinkOptions, LocalNode, RespCommunicator};
-use crate::replica::{self, DiskThread, Replica, janitor};
+use crate::replica::{self, DiskThread, Replica, cluster_id, janitor};
 use crate::ring::NodeNumber;
 use crate::script::ScriptCache;
 use crate::time::WallClock;
@@ -227,6 +227,7 @@ impl Node {
         let store = &self.server.store;
 
         self.spawn_background(janitor::run(Arc::clone(&store.replica)));
+        self.spawn_background(cluster_id::run(Arc::clone(&store.replica), Arc::clone(&store.peers)));
         self.spawn_background(wake_clients(Arc::clone(&self.server)));
         self.spawn_background(run_updates(Arc::clone(store), parse_update));
         let server = Arc::clone(&self.server);

@@ -5,6 +5,7 @@
 
 mod agreement;
 mod change;
+mod cluster_id;
 mod current;
 mod file;
 mod quorum;
@@ -18,6 +19,7 @@ use crate::ring::{HashRing, NodeId, NodeNumber, PreferenceList, Slot};
 
 pub use agreement::{Acceptor, Attempt, Ballot, Votes};
 pub use change::{ChangeOptions, ChangeRequest, NewMember};
+pub use cluster_id::ClusterId;
 pub use current::{CurrentTopology, Permit};
 pub use file::TopologyFile;
 pub use quorum::Quorum;

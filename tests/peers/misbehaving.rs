@@ -12,6 +12,7 @@ use super::*;
 /// The reply of a node called `name` to the `Hello` of `caller`, if both had the same clock.
 fn hello_reply(name: &str, caller: &Hello) -> HelloReply {
     HelloReply {
+        cluster_id: None,
         node: NodeId::from(name),
         incarnation: caller.incarnation.next(),
         known_incarnation: Incarnation::default(),

@@ -234,6 +234,9 @@ impl<'a> Report<'a> {
         let config = &replica.config;
         self.field("node_id", replica.topology.name(replica.number));
         self.field("cluster_name", &config.name);
+        if let Some(id) = replica.cluster_id() {
+            self.field("cluster_id", id);
+        }
         self.field("replication_factor", replica.topology.quorum.replicas);
         self.field("write_quorum", replica.topology.quorum.write);
         self.field("read_quorum", replica.topology.quorum.read);

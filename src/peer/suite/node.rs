@@ -87,6 +87,7 @@ impl LocalNode for TestNode {
     fn handshake(&self, theirs: &Hello) -> Result<(NodeNumber, HelloReply), HandshakeError> {
         check_compatible(&self.hello, theirs)?;
         let hello_reply = HelloReply {
+            cluster_id: None,
             node: self.hello.node.clone(),
             incarnation: self.hello.incarnation,
             known_incarnation: Incarnation::default(),

@@ -24,7 +24,7 @@ use ringkv::peer::{
     Capabilities, Features, InMemoryCommunicator, InMemoryNetwork, LinkOptions, LinkState, LocalNode, NodeCommunicator,
     PeerReply, PeerRequest,
 };
-use ringkv::replica::{HintStatus, Replica, janitor, membership};
+use ringkv::replica::{HintStatus, Replica, cluster_id, janitor, membership};
 use ringkv::ring::{NodeNumber, Slot};
 use ringkv::time::{SimulatedClock, UnixMs, WallClock};
 use ringkv::topology::{Topology, TopologyFile};
@@ -115,6 +115,7 @@ impl TestCluster {
         let peers: Arc<dyn NodeCommunicator> = peers;
 
         spawn_until(&died, janitor::run(Arc::clone(&replica)));
+        spawn_until(&died, cluster_id::run(Arc::clone(&replica), Arc::clone(&peers)));
         spawn_until(&died, membership::run(Arc::clone(&replica), Arc::clone(&peers), self.anti_entropy, None));
         let store = Arc::new(ConsistentHashingKvStore::new(replica, peers));
         spawn_until(&died, run_updates(Arc::clone(&store), transfers::parse));

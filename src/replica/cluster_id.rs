@@ -1,0 +1,54 @@
+//! The cluster's id, by which a node with the directory of a twin cluster is kept out.
+//!
+//! A node without an id takes the first one that a peer shows, and writes it to its files. Nodes with different ids
+//! refuse each other. So there must never be two in one cluster: only the first member draws one, and only when all
+//! members have said that they have none. A node that is away, with an id that all others have lost, brings it back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Replica;
+use crate::peer::{DiskRequest, HandshakeError, LinkState, NodeCommunicator};
+use crate::ring::NodeNumber;
+use crate::topology::ClusterId;
+
+/// How often a node asks for the id while it has none.
+const ASK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Runs until this node has an id. A node without a directory needs none, and has one only from a handshake.
+pub async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) {
+    while replica.disk.is_some() && replica.cluster_id().is_none() {
+        tokio::time::sleep(ASK_INTERVAL).await;
+        let is_first = replica.topology.numbers().min() == Some(replica.number);
+        let mut asked: Vec<NodeNumber> = replica.topology.numbers().filter(|&node| node != replica.number).collect();
+        if !is_first {
+            asked = asked.into_iter().min().into_iter().collect();
+        }
+        // A single node draws none: it may be the founder of a larger cluster, and have lost its disk.
+        if asked.is_empty() || asked.iter().any(|&node| peers.link_state(node) != LinkState::Up) {
+            continue;
+        }
+        let reports = replica.disk_reports(&*peers, &asked, DiskRequest::Report).await;
+        let draw = || ClusterId::new(replica.clock.tick(replica.wall.now()).0);
+        let may_draw = is_first && reports.len() == asked.len();
+        if let Some(id) = reports.iter().find_map(|(_, report)| report.cluster_id).or_else(|| may_draw.then(draw)?) {
+            replica.cluster_id.get_or_init(|| id);
+        }
+    }
+}
+
+impl Replica {
+    /// The cluster's id, once this node knows it.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster_id.get().copied()
+    }
+
+    /// Refuses a peer with another id than this node's, and takes the peer's if this node has none.
+    pub(super) fn check_cluster_id(&self, theirs: Option<ClusterId>) -> Result<(), HandshakeError> {
+        let Some(theirs) = theirs else { return Ok(()) };
+        match *self.cluster_id.get_or_init(|| theirs) {
+            ours if ours == theirs => Ok(()),
+            ours => Err(HandshakeError::ClusterId { ours, theirs }),
+        }
+    }
+}
