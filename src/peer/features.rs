@@ -77,6 +77,8 @@ pub enum Feature {
     Series,
     /// Digests that count keys beside versions.
     KeyedDigests,
+    /// The node reads the cluster's id from its files, and shows it.
+    ClusterId,
 }
 
 impl Feature {
@@ -102,6 +104,7 @@ impl Feature {
         Self::DatabaseFlushes,
         Self::Series,
         Self::KeyedDigests,
+        Self::ClusterId,
     ];
 
     /// Its name in a [`Hello`](super::Hello): lower case and without commas.
@@ -127,6 +130,7 @@ impl Feature {
             Self::DatabaseFlushes => "database-flushes",
             Self::Series => "series",
             Self::KeyedDigests => "keyed-digests",
+            Self::ClusterId => "cluster-id",
         }
     }
 

@@ -40,8 +40,8 @@ pub enum HandshakeError {
     },
     /// The nodes belong to different clusters with the same configuration.
     #[error(
-        "cluster_id differs: {ours} here, {theirs} there; the node whose id differs from the others' has the directory of \
-         another cluster: start it with its own or an empty one"
+        "cluster_id differs: {ours} here, {theirs} there; one of the two has the data of another cluster with the same name. \
+         Find out which, stop it, and start it with its own directory or an empty one"
     )]
     ClusterId {
         /// Ours.

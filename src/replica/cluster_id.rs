@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Replica;
-use crate::peer::{DiskRequest, HandshakeError, LinkState, NodeCommunicator};
+use crate::peer::{DiskRequest, Feature, HandshakeError, LinkState, NodeCommunicator};
 use crate::ring::NodeNumber;
 use crate::topology::ClusterId;
 
@@ -24,8 +24,12 @@ pub async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) {
         if !is_first {
             asked = asked.into_iter().min().into_iter().collect();
         }
+        // An earlier release does not show the id that its files may have.
+        let can_tell = |&node: &NodeNumber| {
+            peers.link_state(node) == LinkState::Up && replica.peer_supports(node, Feature::ClusterId)
+        };
         // A single node draws none: it may be the founder of a larger cluster, and have lost its disk.
-        if asked.is_empty() || asked.iter().any(|&node| peers.link_state(node) != LinkState::Up) {
+        if asked.is_empty() || !asked.iter().all(can_tell) {
             continue;
         }
         let reports = replica.disk_reports(&*peers, &asked, DiskRequest::Report).await;
@@ -43,12 +47,19 @@ impl Replica {
         self.cluster_id.get().copied()
     }
 
-    /// Refuses a peer with another id than this node's, and takes the peer's if this node has none.
+    /// Refuses a peer with another id than this node's.
     pub(super) fn check_cluster_id(&self, theirs: Option<ClusterId>) -> Result<(), HandshakeError> {
-        let Some(theirs) = theirs else { return Ok(()) };
-        match *self.cluster_id.get_or_init(|| theirs) {
-            ours if ours == theirs => Ok(()),
-            ours => Err(HandshakeError::ClusterId { ours, theirs }),
+        match (self.cluster_id(), theirs) {
+            (Some(ours), Some(theirs)) if ours != theirs => Err(HandshakeError::ClusterId { ours, theirs }),
+            _ => Ok(()),
         }
+    }
+
+    /// Takes the id of a peer that is accepted, if this node has none. Another handshake may just have brought one.
+    pub(super) fn adopt_cluster_id(&self, theirs: Option<ClusterId>) -> Result<(), HandshakeError> {
+        if let Some(id) = theirs {
+            self.cluster_id.get_or_init(|| id);
+        }
+        self.check_cluster_id(theirs)
     }
 }

@@ -52,6 +52,7 @@ impl LocalNode for Replica {
         self.check_cluster_id(theirs.cluster_id)?;
         let peer = self.identify(theirs)?;
         self.check_features(peer, theirs.capabilities)?;
+        self.adopt_cluster_id(theirs.cluster_id)?;
         let remembered =
             self.peers[peer.as_usize()].latest_incarnation.fetch_max(theirs.incarnation.get(), Ordering::AcqRel);
         self.record_capabilities(peer, HandshakeMessage::Hello, theirs.incarnation, theirs.capabilities);
@@ -81,8 +82,8 @@ impl LocalNode for Replica {
         if hello_reply.node.as_str() != expected {
             return Err(HandshakeError::WrongNode { expected: expected.into(), found: hello_reply.node.clone() });
         }
-        self.check_cluster_id(hello_reply.cluster_id)?;
         self.check_features(peer, hello_reply.capabilities)?;
+        self.adopt_cluster_id(hello_reply.cluster_id)?;
         let (ours, now) = (self.incarnation(), self.wall.now());
         // Both stay in effect for good: one is remembered, the other exceeded.
         if UnixMs(hello_reply.incarnation.max(hello_reply.known_incarnation).get()) > latest_possible(now) {
