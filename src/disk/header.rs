@@ -72,7 +72,7 @@ pub(super) struct LogEnd {
     pub(super) bytes: u64,
 }
 
-/// Whose data a directory holds: all that decides which keys a node keeps, and what the numbers in versions mean.
+/// The node and cluster of a directory: all that decides which keys a node keeps, and what the numbers in versions mean.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(super) node: NodeNumber,

@@ -29,9 +29,9 @@ pub(super) enum ConnectError {
     Broken(#[from] io::Error),
     #[error("{0}")]
     Handshake(#[from] HandshakeError),
-    #[error("closed by the peer instead of an answer to the introduction")]
+    #[error("closed by the peer instead of an answer to the handshake")]
     Closed,
-    #[error("instead of an answer to the introduction, {0}")]
+    #[error("instead of an answer to the handshake, {0}")]
     InvalidReply(#[from] ReadError),
     #[error(
         "an earlier release answers; it is sent the secret once it has connected to this node with the same secret"

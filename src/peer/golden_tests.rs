@@ -355,7 +355,7 @@ fn request_in(bytes: &[u8]) -> String {
 
 fn hello_in(bytes: &[u8]) -> Hello {
     let requests = decode_requests(bytes);
-    Hello::parse_args(&requests.first().args().collect::<Vec<_>>()).expect("an introduction")
+    Hello::parse_args(&requests.first().args().collect::<Vec<_>>()).expect("a hello")
 }
 
 fn hello_reply_in(bytes: &[u8]) -> HelloReply {

@@ -169,7 +169,7 @@ impl Hello {
 
 impl fmt::Debug for Hello {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Introduction")
+        f.debug_struct("Hello")
             .field("cluster", &self.cluster)
             .field("cluster_id", &self.cluster_id)
             .field("node", &self.node)
@@ -177,9 +177,9 @@ impl fmt::Debug for Hello {
             .field("capabilities", &self.capabilities)
             .field("fingerprint", &format_args!("{:x}", self.fingerprint))
             .field("settings", &self.settings)
-            .field("start", &self.incarnation)
-            .field("catch_up", &self.sync_state)
-            .field("flush_marks", &self.flush_markers)
+            .field("incarnation", &self.incarnation)
+            .field("sync_state", &self.sync_state)
+            .field("flush_markers", &self.flush_markers)
             .field("topology", &self.topology.as_deref().map(String::from_utf8_lossy))
             .field("secret", &self.secret.as_ref().map(|_| "(hidden)"))
             .finish()

@@ -1,4 +1,4 @@
-//! Who on this node is subscribed to what, and how messages get to them.
+//! The subscriptions of this node's clients, and how messages get to them.
 //!
 //! A node knows its own subscribers only. The node where a message is published sends it to all others
 //! (`coordinator/publish.rs`), and each delivers it here. A publisher never waits for a subscriber: a message is put

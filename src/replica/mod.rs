@@ -122,7 +122,7 @@ pub struct Replica {
     pub config: Versioned<ClusterConfig>,
     /// This node's number.
     pub number: NodeNumber,
-    /// Who is in the cluster and who keeps what.
+    /// The members, and the replicas of each slot.
     pub topology: CurrentTopology,
     /// The epochs that the topology follows from.
     pub membership: membership::Membership,

@@ -1,4 +1,4 @@
-//! Who learns of changes of keys: the journal, feeds, clients that track keys, and subscribers to expiries and evictions.
+//! The observers of changes of keys: the journal, feeds, clients that track keys, and subscribers to expiries and evictions.
 //!
 //! One word says whether there is any of them, so a write without observers costs one branch.
 
@@ -148,7 +148,7 @@ impl CommitRules {
 }
 
 impl LocalKvStore {
-    /// Who learns of changes.
+    /// The observers of changes.
     #[must_use]
     pub fn observers(&self) -> &Observers {
         &self.commit_rules.observers

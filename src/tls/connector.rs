@@ -28,7 +28,7 @@ pub type ClientStream = tokio_rustls::client::TlsStream<TcpStream>;
 /// A connection to a server that blocks its thread.
 pub type BlockingStream = StreamOwned<ClientConnection, std::net::TcpStream>;
 
-/// Whom a client trusts, and how it identifies itself.
+/// The authorities that a client trusts, and its own certificate.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClientOptions {
     /// The authorities that may have signed the server's certificate; those of the system by default.

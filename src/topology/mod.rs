@@ -46,7 +46,7 @@ impl Member {
     }
 }
 
-/// Who is in the cluster and who keeps what.
+/// The members, and the replicas of each slot.
 #[derive(Clone, Debug)]
 pub struct Topology {
     /// The epoch since which ring and quorums are as they are; 0 for what cluster.toml says.

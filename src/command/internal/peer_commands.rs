@@ -124,12 +124,12 @@ fn handshake(context: &mut Context<'_>) -> Flow {
         Ok(Some(peer)) => {
             context.server.store.peers.peer_accepted(*peer);
             rejected_peers.remove(address);
-            tracing::debug!(peer = %replica.topology.name(peer.number), %address, "introduced");
+            tracing::debug!(peer = %replica.topology.name(peer.number), %address, "accepted a peer's handshake");
         }
         Err(error) if rejected_peers.insert(address, error) => {
-            tracing::warn!(%address, %error, "refused a peer's introduction");
+            tracing::warn!(%address, %error, "refused a peer's handshake");
         }
-        Err(error) => tracing::debug!(%address, %error, "refused a peer's introduction again"),
+        Err(error) => tracing::debug!(%address, %error, "refused a peer's handshake again"),
     }
     let peer = result.ok().flatten().map(|peer| peer.number);
     context.state.peer = peer;

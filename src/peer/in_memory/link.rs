@@ -58,7 +58,7 @@ enum DialError {
     Refused,
     #[error("{0}")]
     Handshake(#[from] HandshakeError),
-    #[error("instead of an answer to the introduction, {0}")]
+    #[error("instead of an answer to the handshake, {0}")]
     InvalidReply(#[from] ReadError),
 }
 

@@ -56,7 +56,7 @@ pub(super) async fn a_peer_that_never_replies_to_the_hello_stays_down<H: Harness
     harness.start_peer(&TestNode::new("b", 1)).await;
     harness.set_peer_frozen(true);
     let silent = || harness.communicator().status(B).is_some_and(|status| status.last_error.contains("no welcome"));
-    eventually("the introduction is not answered", silent).await;
+    eventually("the handshake is not answered", silent).await;
     assert_eq!(harness.request(&[echo(b"k")]).await.fault, Some(LinkFault::Down));
 }
 

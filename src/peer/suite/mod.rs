@@ -260,7 +260,7 @@ async fn the_clock_is_measured_again_while_the_link_is_up<H: Harness>() {
     let begun = Instant::now();
     let (harness, _peer) = H::linked(LONG_TIMEOUT).await;
     let measured = || harness.parts().local.clocks_measured();
-    assert!(measured() >= 1, "by the introduction");
+    assert!(measured() >= 1, "by the handshake");
     eventually("it is measured twice more", || measured() >= 3).await;
     assert!(begun.elapsed() >= Duration::from_millis(1900), "no more than once a second: {:?}", begun.elapsed());
 }

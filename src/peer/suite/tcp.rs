@@ -144,7 +144,7 @@ fn handle_request(
         *from = responder.reply(node, None, args, out).ok().flatten().map(|peer| peer.number);
         return;
     }
-    let from = from.expect("the introduction comes first");
+    let from = from.expect("the handshake comes first");
     node.handle(from, PeerRequest::parse_args(args).unwrap(), out);
 }
 

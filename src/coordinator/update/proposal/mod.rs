@@ -30,7 +30,7 @@ const PAUSE_DIVISOR_FIRST: u32 = 1000;
 const PAUSE_DIVISOR_MIN: u32 = 20;
 
 /// The error of updates that gave way, because another node is their preferred proposer.
-const NOT_PROPOSER: &str = "other updates of the key were in the way, which its home would have put in order";
+const NOT_PROPOSER: &str = "other updates of the key were in the way, which its proposer would have put in order";
 
 /// Updates that are proposed together, and their progress.
 pub(super) struct Proposal {
