@@ -191,7 +191,9 @@ impl Writer {
 
     /// Makes everything durable that the settings or SHUTDOWN ask for, after the last change of the store.
     pub(crate) fn stop(&mut self, node: &NodeState<'_>) -> Result<(), String> {
-        if let Err(error) = self.write_log(true, node).and_then(|()| self.seal()) {
+        if let Err(error) =
+            self.log_cluster_id(node).and_then(|()| self.write_log(true, node)).and_then(|()| self.seal())
+        {
             self.fail(&error, node);
         }
         let saves = self.disk.read(|shared| {

@@ -7,18 +7,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::timeout;
+
 use super::Replica;
 use crate::peer::{DiskRequest, Feature, HandshakeError, LinkState, NodeCommunicator};
 use crate::ring::NodeNumber;
 use crate::topology::ClusterId;
 
-/// How often a node asks for the id while it has none.
-const ASK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a node without an id waits before it asks: after a link has changed, and at most. A new cluster takes
+/// writes as soon as its links are up.
+const PAUSE_FIRST: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Runs until this node has an id. A node without a directory needs none, and has one only from a handshake.
 pub async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) {
+    let mut pause = PAUSE_FIRST;
     while replica.disk.is_some() && replica.cluster_id().is_none() {
-        tokio::time::sleep(ASK_INTERVAL).await;
+        pause = match timeout(pause, replica.cluster_changed.notified()).await {
+            Ok(()) => PAUSE_FIRST,
+            Err(_) => (2 * pause).min(PAUSE_MAX),
+        };
         let is_first = replica.topology.numbers().min() == Some(replica.number);
         let mut asked: Vec<NodeNumber> = replica.topology.numbers().filter(|&node| node != replica.number).collect();
         if !is_first {

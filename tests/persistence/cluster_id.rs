@@ -11,7 +11,7 @@ use crate::support::cluster::{ClientReply, Setup, TestCluster};
 async fn start(later_ms: i64) -> Arc<TestCluster> {
     let cluster =
         Setup { disks: Some(AppendFsync::Always), ..Setup::new(3, (3, 2, 1)) }.skews_ms(&[later_ms; 3]).start().await;
-    cluster.sleep_ms(2000).await;
+    cluster.sleep_ms(10).await;
     cluster
 }
 
