@@ -38,7 +38,9 @@ REPLICATED = {
     "HSET large f# v#": ("HSET large", "f# v#"),
 }
 # By the length of the pipelines: the commands of one of their runs.
-REPLICATED_RUNS = {1: 16_000, 16: 64_000}
+REPLICATED_RUNS = {1: 48_000, 16: 192_000}
+# After an update that was too large for one round, its key takes two rounds for request_timeout_ms.
+SETTLE_SECONDS = 1.1
 
 # Sends so many commands to a port.
 Load = Callable[[int, int], None]
@@ -126,6 +128,7 @@ class Bench:
         server = self.pool.get(THREE_INSTALLED)
         if filling := REPLICATED[command]:
             fill(server.ports[0], *filling, FIELDS)
+            time.sleep(SETTLE_SECONDS)
         loads = (partial(repeat, words=words.split(), numbers=FIELDS, pipeline=pipeline) for words in ("SET s:# v", command))
         return [microseconds(server, load, REPLICATED_RUNS[pipeline]) for load in loads]
 
