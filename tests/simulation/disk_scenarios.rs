@@ -238,7 +238,7 @@ async fn damage_that_hits_a_delete_does_not_bring_the_key_back() {
     let (cluster, _) = with_forgotten_key().await;
     cluster.stop(2);
     let mut files = cluster.directory(2).files();
-    let log = files.get_mut("log-00000001").unwrap();
+    let (_, log) = files.iter_mut().rfind(|(name, _)| name.starts_with("log-")).unwrap();
     let tombstone = log.windows(7).rposition(|bytes| bytes == b"deleted").unwrap();
     log[tombstone] ^= 1;
     cluster.set_directory(2, Some(SimulatedDirectory::with_files(files)));
