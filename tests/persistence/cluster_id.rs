@@ -1,4 +1,4 @@
-//! The id that tells a cluster from its twin, whose configuration is the same.
+//! The id that tells apart two clusters with the same configuration.
 
 use std::sync::Arc;
 
@@ -16,16 +16,16 @@ async fn start(later_ms: i64) -> Arc<TestCluster> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_directory_of_a_twin_is_not_believed_even_after_a_restart_of_all() {
+async fn the_directory_of_another_cluster_is_not_believed_even_after_a_restart_of_all() {
     let cluster = start(0).await;
     cluster.set(0, "k", "own").await;
-    let twin = start(10_000).await;
-    assert_eq!(twin.flush(0).await, ClientReply::Done { existed: false });
-    twin.set(0, "k", "foreign").await;
-    twin.stop(2);
+    let other = start(10_000).await;
+    assert_eq!(other.flush(0).await, ClientReply::Done { existed: false });
+    other.set(0, "k", "foreign").await;
+    other.stop(2);
     let own = cluster.directory(2);
     cluster.indices().for_each(|node| cluster.stop(node));
-    cluster.set_directory(2, Some(twin.directory(2)));
+    cluster.set_directory(2, Some(other.directory(2)));
     cluster.indices().for_each(|node| cluster.start(node));
     cluster.sleep_ms(60_000).await;
     for node in [0, 1] {
