@@ -1,4 +1,4 @@
-//! The cluster's id, by which a node with the directory of a twin cluster is kept out.
+//! The cluster's id, by which a node with the directory of another cluster of the same name is kept out.
 //!
 //! A node without an id takes the first one that a peer shows, and writes it to its files. Nodes with different ids
 //! refuse each other. So there must never be two in one cluster: only the first member draws one, and only when all
