@@ -13,6 +13,13 @@ use crate::theme::Mix;
 
 /// One read of this many is a batch. This needs no random number.
 const READS_BETWEEN_BATCHES: u64 = 3;
+/// Where values are long, one of this many is short all the same.
+const WRITES_BETWEEN_SHORT_VALUES: u64 = 4;
+/// What makes a value long. Reports leave it out.
+pub(crate) const PADDING: &str = match str::from_utf8(&[b'_'; 4096]) {
+    Ok(padding) => padding,
+    Err(_) => unreachable!(),
+};
 
 pub(crate) struct SimClient {
     simulation: Arc<Simulation>,
@@ -145,12 +152,18 @@ impl SimClient {
         let (command, action) = match value {
             Some(value) if self.rng.happens(60) => (format!("APPEND {key} .{value}"), Action::Append(value)),
             Some(value) => (format!("SET {key} {value} GET"), Action::Swap(Some(value))),
+            // A deletion that is proposed locally does not fetch a long value, so it cannot return it.
+            None if simulation.has_long_values => (format!("DEL {key}"), Action::Write(None)),
             None => (format!("GETDEL {key}"), Action::Swap(None)),
         };
         let timeout = self.timeout();
         let ask = async {
-            let reply = tokio::time::timeout(timeout, simulation.cluster.update(node, &command)).await;
-            reply.unwrap_or(ClientReply::Died)
+            match tokio::time::timeout(timeout, simulation.cluster.update(node, &command)).await {
+                Ok(ClientReply::Value(count)) if command.starts_with("DEL ") => {
+                    ClientReply::Done { existed: count.as_deref() == Some(":1") }
+                }
+                reply => reply.unwrap_or(ClientReply::Died),
+            }
         };
         simulation.history.record((self.number, node), &key, action, ask).await;
     }
@@ -160,7 +173,7 @@ impl SimClient {
         let simulation = Arc::clone(&self.simulation);
         let (key, other) = (self.key(), self.rng.index(usize::from(simulation.scenario.nodes)));
         self.written += 1;
-        let value = Some(format!("c{}v{}", self.number, self.written));
+        let value = Some(self.unique_value());
         for (node, value) in [(node, value), (other, None)] {
             let ask = async { simulation.cluster.single(node, cluster::write(&key, value.as_deref())).await };
             simulation.history.record((self.number, node), &key, Action::Write(value.clone()), ask).await;
@@ -226,7 +239,12 @@ impl SimClient {
     fn value(&mut self) -> Option<String> {
         self.written += 1;
         let deletes = self.rng.happens(self.simulation.scenario.theme.mix.deletes);
-        (!deletes).then(|| format!("c{}v{}", self.number, self.written))
+        (!deletes).then(|| self.unique_value())
+    }
+
+    fn unique_value(&self) -> String {
+        let is_long = self.simulation.has_long_values && !self.written.is_multiple_of(WRITES_BETWEEN_SHORT_VALUES);
+        format!("c{}v{}{}", self.number, self.written, if is_long { PADDING } else { "" })
     }
 
     fn timeout(&mut self) -> Duration {

@@ -56,7 +56,8 @@ pub(crate) fn run(seed: u64) -> SeedResult {
         (None, Ok(verdict)) => verdict,
         (None, Err(_)) => Err("a panic".to_owned()),
     };
-    SeedResult { seed, history: history.render(), verdict }
+    let shorten = |text: String| text.replace(crate::clients::PADDING, "_");
+    SeedResult { seed, history: shorten(history.render()), verdict: verdict.map_err(shorten) }
 }
 
 /// Runs one seed, and names it if it takes so long that it may never end.

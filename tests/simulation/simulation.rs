@@ -37,6 +37,8 @@ pub(crate) struct Simulation {
     pub(crate) accounts: Vec<String>,
     /// Whether transfers also use WATCH and keys that they do not declare.
     pub(crate) has_watchers: bool,
+    /// Whether values are so long that deltas and summaries are sent of them.
+    pub(crate) has_long_values: bool,
     /// Whether another database has keys, so that clients use FLUSHDB in place of FLUSHALL.
     pub(crate) has_two_databases: bool,
     /// The first total of the accounts that was not 0.
@@ -75,6 +77,7 @@ impl Simulation {
             keys,
             accounts,
             has_watchers: seed % 7 > 3,
+            has_long_values: matches!(seed % 11, 0 | 5),
             client_wakeup: Notify::new(),
             are_clocks_wrong: AtomicBool::default(),
             wrong_total: OnceLock::new(),

@@ -393,12 +393,12 @@ pub(crate) fn write(key: &str, value: Option<&str>) -> Operation {
     Operation { slot: slot(key), key: bytes(key), kind }
 }
 
-/// An update in its words. DEL becomes the update that nodes use for it. GETDEL is proposed like DEL, but its reply tells more.
 /// The same operation in another database.
 pub(crate) fn in_database(database: u8, operation: Operation) -> Operation {
     Operation { key: Database::new(database).unwrap().qualify(&operation.key), ..operation }
 }
 
+/// An update in its words. DEL becomes the update that nodes use for it. GETDEL is proposed like DEL, but its reply tells more.
 pub(crate) fn update(command: &str) -> UpdateCommand {
     let key = command.strip_prefix("DEL ");
     let command = key.map_or_else(|| command.to_owned(), |key| format!("PEXPIREAT {key} 0"));
