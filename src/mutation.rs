@@ -35,6 +35,8 @@ pub enum Mutation {
     NoIncarnation,
     /// A read returns the newest record and does not write it back when only a few replicas have it.
     NoWriteBack,
+    /// A read that checks the version of a long string counts replicas that show another one.
+    CheckCountsAnyVersion,
     /// A node stamps writes by its own clock and ignores the versions that it has seen.
     ClockIgnoresPeers,
     /// FLUSHALL is stamped by the clock of the coordinator alone.
@@ -143,6 +145,7 @@ impl Mutation {
         Self::AbortMarkerIsIgnored,
         Self::NoIncarnation,
         Self::NoWriteBack,
+        Self::CheckCountsAnyVersion,
         Self::ClockIgnoresPeers,
         Self::FlushByOwnClock,
         Self::FlushIgnoresPromises,

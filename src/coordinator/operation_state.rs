@@ -201,14 +201,15 @@ impl OperationState {
         }
     }
 
-    /// A read of all reachable replicas, which writes the newest record back to each. `None` if there are fewer than
-    /// two.
+    /// A brief read of all reachable replicas, which writes the newest record back to each. `None` if there are fewer
+    /// than two.
     pub(super) fn comparison(coordinator: &ConsistentHashingKvStore, slot: Slot, key: Bytes) -> Option<Self> {
         let order = coordinator.reading_order(slot);
         let reachable: SmallVec<[bool; 5]> = order.iter().map(|&node| coordinator.is_eligible(node, slot)).collect();
         let all: u16 = reachable.iter().map(|&reachable| u16::from(reachable)).sum();
         let quorum = Quorum { replicas: coordinator.quorum().replicas, write: all, read: all };
-        let progress = Box::new(ReadProgress::new(quorum, reachable.into_iter()));
+        let mut progress = Box::new(ReadProgress::new(quorum, reachable.into_iter()));
+        progress.is_brief = true;
         (all > 1).then_some(Self { slot, key, progress: Progress::Read { progress, order } })
     }
 

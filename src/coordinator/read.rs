@@ -3,7 +3,8 @@
 //! With R = 1, the first record found is the result, and nil is returned only if no reachable replica has a record.
 //! With R > 1, the newest of R records is the result. Unless a write quorum is known to have it, it is written back
 //! first (Attiya, Bar-Noy, Dolev, "Sharing Memory Robustly in Message-Passing Systems", 1995), so that no later read
-//! can go back in time.
+//! can go back in time. A long string is written back only after a check that the others still lack its version: mostly
+//! its write has reached them by then.
 
 use smallvec::SmallVec;
 
@@ -12,7 +13,9 @@ use crate::peer::ReadRecord;
 use crate::topology::Quorum;
 
 /// How often a read starts over because a replica has a newer record than was written back.
-const ROUNDS_MAX: u8 = 8;
+const RESTARTS_MAX: u8 = 8;
+/// How often a read asks for the version of a long string before it writes that back.
+const CHECKS_MAX: u8 = 3;
 
 /// A replica's reply to a read.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -91,6 +94,11 @@ enum ReplicaState {
 #[derive(PartialEq, Eq, Debug)]
 enum Phase {
     Reading,
+    /// The replicas that may lack a long string are asked for their versions. The numbers are those of a write-back.
+    Checking {
+        outstanding: u16,
+        holders: u16,
+    },
     /// So many replies outstanding, so many replicas known to have the record.
     WritingBack {
         outstanding: u16,
@@ -114,6 +122,8 @@ pub(crate) struct ReadProgress {
     found_newer: bool,
     phase: Phase,
     round: u8,
+    restarts_left: u8,
+    checks_left: u8,
     reason: Option<String>,
     /// Whether a replica withholds its record.
     is_undecided: bool,
@@ -144,6 +154,8 @@ impl ReadProgress {
             found_newer: false,
             phase: Phase::Reading,
             round: 0,
+            restarts_left: RESTARTS_MAX,
+            checks_left: CHECKS_MAX,
             reason: None,
             is_undecided: false,
             is_speculating: false,
@@ -166,13 +178,22 @@ impl ReadProgress {
         self.quorum.read == 1
     }
 
-    /// Whether it waits for one replica although others could be asked.
-    pub(crate) fn may_speculate(&self) -> bool {
-        let may_ask = |replica: &ReplicaState| matches!(replica, ReplicaState::Idle { reachable: true });
-        self.reads_one() && self.phase == Phase::Reading && self.replicas.iter().any(may_ask)
+    /// Whether the replicas that are asked now may leave a long string out.
+    pub(crate) fn asks_briefly(&self) -> bool {
+        self.is_brief || matches!(self.phase, Phase::Checking { .. })
     }
 
-    /// A reply takes long: with R = 1, the next action asks one more replica.
+    /// Whether it waits for a replica although it could go on without it.
+    pub(crate) fn may_speculate(&self) -> bool {
+        let may_ask = |replica: &ReplicaState| matches!(replica, ReplicaState::Idle { reachable: true });
+        match self.phase {
+            Phase::Reading => self.reads_one() && self.replicas.iter().any(may_ask),
+            Phase::Checking { .. } => true,
+            Phase::WritingBack { .. } | Phase::Done(_) => false,
+        }
+    }
+
+    /// A reply takes long: with R = 1, the next action asks one more replica, and a check gives way to the write-back.
     pub(crate) fn speculate(&mut self) {
         self.is_speculating = self.may_speculate();
     }
@@ -189,7 +210,20 @@ impl ReadProgress {
 
     /// Handles the reply of `replica` in this round.
     pub(crate) fn answered(&mut self, replica: usize, round: u8, reply: ReadReply) {
-        if round != self.round || self.phase != Phase::Reading {
+        if round != self.round {
+            return;
+        }
+        if let Phase::Checking { outstanding, holders } = &mut self.phase {
+            *outstanding -= 1;
+            // Any other reply leaves the earlier one in place, so the read keeps its quorum.
+            if let ReadReply::Found(found) = reply {
+                let holds = self.newest.as_ref().is_some_and(|newest| newest.version == found.version);
+                *holders += u16::from(holds || is_on(Mutation::CheckCountsAnyVersion));
+                self.replicas[replica] = ReplicaState::Found(found);
+            }
+            return;
+        }
+        if self.phase != Phase::Reading {
             return;
         }
         self.replicas[replica] = match reply {
@@ -233,6 +267,7 @@ impl ReadProgress {
         match self.phase {
             Phase::Reading if self.quorum.read == 1 => self.evaluate_first(),
             Phase::Reading => self.evaluate_quorum(),
+            Phase::Checking { outstanding, holders } => self.evaluate_check(outstanding, holders),
             Phase::WritingBack { outstanding, holders } => self.evaluate_write_back(outstanding, holders),
             Phase::Done(_) => ReadAction::Done,
         }
@@ -273,6 +308,10 @@ impl ReadProgress {
                 true => ReadAction::Wait,
             };
         }
+        // After a check more than R have replied, and the one that is awaited was asked for the string.
+        if self.awaited() > 0 {
+            return ReadAction::Wait;
+        }
         let found = self.replicas.iter().filter_map(|replica| match replica {
             ReplicaState::Found(found) => Some(found),
             _ => None,
@@ -287,10 +326,13 @@ impl ReadProgress {
     fn confirm(&mut self, newest: ReadRecord) -> ReadAction {
         let holds =
             |replica: &ReplicaState| matches!(replica, ReplicaState::Found(found) if found.version == newest.version);
-        let holders = self.replicas.iter().filter(|replica| holds(replica)).count();
-        // The client or the write-back needs the string, and no replica that has it was asked for it.
+        let holders = self.count(holds);
+        let is_confirmed = holders >= self.quorum.write || is_on(Mutation::NoWriteBack);
+        let is_checked_first = self.checks_left > 0 && newest.has_long_string();
+        // The write-back needs the string, even if the client does not.
+        self.is_brief &= is_confirmed || is_checked_first;
         if newest.lacks_string()
-            && (!self.is_brief || holders < usize::from(self.quorum.write))
+            && !self.is_brief
             && let Some(holder) = self
                 .replicas
                 .iter()
@@ -299,17 +341,40 @@ impl ReadProgress {
             self.asked(holder);
             return ReadAction::Ask(SmallVec::from_slice(&[holder]));
         }
-        self.disagreement.stale += u64::from(self.reply_count()) - holders as u64;
-        if holders >= usize::from(self.quorum.write) || is_on(Mutation::NoWriteBack) {
+        let stale = u64::from(self.reply_count() - holders);
+        if is_confirmed {
+            self.disagreement.stale += stale;
             return self.done(ReadOutcome::Record(Some(newest)));
         }
         let lacking: SmallVec<[usize; 5]> = (0..self.replicas.len())
             .filter(|&at| !holds(&self.replicas[at]) && self.replicas[at] != ReplicaState::Idle { reachable: false })
             .collect();
-        let (outstanding, holders) = (narrow(lacking.len()), narrow(holders));
-        self.phase = Phase::WritingBack { outstanding, holders };
+        let outstanding = narrow(lacking.len());
         self.newest = Some(newest.clone());
+        if is_checked_first {
+            self.checks_left -= 1;
+            self.phase = Phase::Checking { outstanding, holders };
+            return ReadAction::Ask(lacking);
+        }
+        self.disagreement.stale += stale;
+        self.phase = Phase::WritingBack { outstanding, holders };
         ReadAction::WriteBack(newest, lacking)
+    }
+
+    /// Returns the newest record once a write quorum has shown its version. Otherwise decides again by all replies.
+    fn evaluate_check(&mut self, outstanding: u16, holders: u16) -> ReadAction {
+        if holders >= self.quorum.write {
+            let newest = self.newest.take();
+            return self.done(ReadOutcome::Record(newest));
+        }
+        if std::mem::take(&mut self.is_speculating) {
+            self.checks_left = 0;
+        } else if holders + outstanding >= self.quorum.write {
+            return ReadAction::Wait;
+        }
+        self.round += 1;
+        self.phase = Phase::Reading;
+        self.evaluate_quorum()
     }
 
     fn evaluate_write_back(&mut self, outstanding: u16, holders: u16) -> ReadAction {
@@ -320,7 +385,7 @@ impl ReadProgress {
         if holders + outstanding >= self.quorum.write {
             return ReadAction::Wait;
         }
-        if self.found_newer && self.round < ROUNDS_MAX {
+        if self.found_newer && self.restarts_left > 0 {
             self.start_over();
             return self.next_action();
         }
@@ -335,6 +400,7 @@ impl ReadProgress {
     /// Starts a new round without the replicas that failed. Those with a newer record are asked first: without them the
     /// same old record would be found again.
     fn start_over(&mut self) {
+        self.restarts_left -= 1;
         self.round += 1;
         self.phase = Phase::Reading;
         for replica in &mut self.replicas {
@@ -363,7 +429,7 @@ impl ReadProgress {
     pub(crate) fn into_outcome(self) -> ReadOutcome {
         match self.phase {
             Phase::Done(outcome) => outcome,
-            Phase::Reading | Phase::WritingBack { .. } => ReadOutcome::NoQuorum { answers: 0, reason: self.reason },
+            _ => ReadOutcome::NoQuorum { answers: 0, reason: self.reason },
         }
     }
 

@@ -65,8 +65,7 @@ impl ConsistentHashingKvStore {
         }
     }
 
-    /// Whether this node has a large value of `key`. That is left to anti-entropy: to compare it here, all replicas
-    /// would send it.
+    /// Whether this node has a large value of `key`. That is left to anti-entropy, which limits its rate.
     fn has_large_value(&self, slot: Slot, key: &[u8]) -> bool {
         self.replica.store.read(slot, key, self.replica.wall.now(), |lookup| {
             lookup

@@ -180,13 +180,20 @@ fn a_quorum_read_never_speculates() {
     assert_eq!(progress.next_action(), ReadAction::Wait);
 }
 
+fn long(hlc: u64) -> ReadRecord {
+    ReadRecord { value: Some(vec![b'v'; 5000].into()), ..found(hlc, None) }
+}
+
+fn summary(hlc: u64) -> ReadRecord {
+    ReadRecord { value: Some(ReadValue::Summary(Summary { kind: Kind::String, bytes: 5000 })), ..found(hlc, None) }
+}
+
 /// A read of two replicas, of which the second was asked briefly and has version 2.
 fn with_a_summary(first: u64, is_brief: bool) -> ReadProgress {
     let mut progress = ReadProgress { is_brief, ..read_of_three(2, 2, [true; 3]) };
-    let summary = ReadValue::Summary(Summary { kind: Kind::String, bytes: 5000 });
     assert_eq!(progress.next_action(), ask(&[0, 1]));
     progress.answered(0, 0, ReadReply::Found(found(first, Some("x"))));
-    progress.answered(1, 0, ReadReply::Found(ReadRecord { value: Some(summary), ..found(2, None) }));
+    progress.answered(1, 0, ReadReply::Found(summary(2)));
     progress
 }
 
@@ -198,12 +205,61 @@ fn a_summary_confirms_the_string_of_another_replica() {
 }
 
 #[test]
-fn a_newer_string_is_fetched_before_it_is_written_back() {
-    for is_brief in [false, true] {
-        let mut progress = with_a_summary(1, is_brief);
-        assert_eq!(progress.next_action(), ask(&[1]));
-        assert_eq!(progress.next_action(), ReadAction::Wait);
-        progress.answered(1, 0, ReadReply::Found(found(2, Some("y"))));
-        assert_eq!(progress.next_action(), ReadAction::WriteBack(found(2, Some("y")), [0, 2].as_slice().into()));
+fn a_newer_string_is_fetched_for_a_client_that_needs_it() {
+    let mut progress = with_a_summary(1, false);
+    assert_eq!((progress.next_action(), progress.asks_briefly()), (ask(&[1]), false));
+    assert_eq!(progress.next_action(), ReadAction::Wait);
+    progress.answered(1, 0, ReadReply::Found(long(2)));
+    assert_eq!((progress.next_action(), progress.asks_briefly()), (ask(&[0, 2]), true));
+    progress.answered(0, 0, ReadReply::Found(summary(2)));
+    assert_eq!(progress.next_action(), ReadAction::Done);
+    assert_eq!(progress.into_outcome(), ReadOutcome::Record(Some(long(2))));
+}
+
+#[test]
+fn a_long_string_does_not_move_if_a_write_quorum_shows_its_version() {
+    let mut progress = with_a_summary(1, true);
+    assert_eq!((progress.next_action(), progress.asks_briefly()), (ask(&[0, 2]), true));
+    progress.answered(0, 0, ReadReply::Found(summary(1)));
+    assert_eq!(progress.next_action(), ReadAction::Wait);
+    progress.answered(2, 0, ReadReply::Found(summary(2)));
+    assert_eq!(progress.next_action(), ReadAction::Done);
+    assert_eq!(progress.into_outcome(), ReadOutcome::Record(Some(summary(2))));
+}
+
+#[test]
+fn a_long_string_that_the_others_go_on_lacking_is_fetched_and_written_back() {
+    let mut progress = with_a_summary(1, true);
+    for round in 0..CHECKS_MAX {
+        assert_eq!(progress.next_action(), ask(&[0, 2]));
+        progress.answered(0, round, down());
+        progress.answered(2, round, ReadReply::Found(summary(1)));
     }
+    assert_eq!((progress.next_action(), progress.asks_briefly()), (ask(&[1]), false));
+    assert_eq!(progress.next_action(), ReadAction::Wait, "although two others have replied");
+    progress.answered(1, CHECKS_MAX, ReadReply::Found(long(2)));
+    assert_eq!(progress.next_action(), ReadAction::WriteBack(long(2), [0, 2].as_slice().into()));
+}
+
+#[test]
+fn a_check_that_finds_a_newer_version_goes_on_with_that() {
+    let mut progress = with_a_summary(1, true);
+    assert_eq!(progress.next_action(), ask(&[0, 2]));
+    for replica in [0, 2] {
+        progress.answered(replica, 0, ReadReply::Found(summary(3)));
+    }
+    assert_eq!(progress.next_action(), ReadAction::Done);
+    assert_eq!(progress.into_outcome(), ReadOutcome::Record(Some(summary(3))));
+}
+
+#[test]
+fn a_slow_check_gives_way_to_the_write_back_and_its_late_replies_are_ignored() {
+    let mut progress = with_a_summary(1, true);
+    assert_eq!(progress.next_action(), ask(&[0, 2]));
+    assert!(progress.may_speculate());
+    progress.speculate();
+    assert_eq!(progress.next_action(), ask(&[1]));
+    progress.answered(2, 0, ReadReply::Found(summary(3)));
+    progress.answered(1, 1, ReadReply::Found(long(2)));
+    assert_eq!(progress.next_action(), ReadAction::WriteBack(long(2), [0, 2].as_slice().into()));
 }

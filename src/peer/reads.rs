@@ -67,6 +67,13 @@ impl ReadRecord {
     pub fn lacks_string(&self) -> bool {
         matches!(self.value, Some(ReadValue::Summary(Summary { kind: Kind::String, .. })))
     }
+
+    /// Whether it has, or stands for, a string that a brief read leaves out.
+    #[must_use]
+    pub fn has_long_string(&self) -> bool {
+        let whole = self.value.as_ref().and_then(ReadValue::whole);
+        self.lacks_string() || whole.is_some_and(|value| Summary::of_string(value.as_ref()).is_some())
+    }
 }
 
 impl ReadResults {

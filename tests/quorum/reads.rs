@@ -240,3 +240,31 @@ async fn each_key_of_a_batch_is_answered_as_if_it_were_alone() {
         }
     }
 }
+
+/// Five nodes with R = 2. A long string has just grown at its replicas 0 and 2, and replica 1 has yet to get the delta.
+async fn amid_an_append() -> (Arc<TestCluster>, String, String) {
+    let cluster = Setup::new(5, (3, 2, 2)).without_anti_entropy().start().await;
+    let (key, value) = (cluster.key_on(&[0, 1, 2]), "v".repeat(100_000));
+    assert!(cluster.set(4, &key, &value).await.is_done());
+    cluster.sleep_ms(100).await;
+    cluster.network.set_delay(index(0), index(1), cluster.config.request_timeout() / 2);
+    assert_eq!(cluster.update(4, &format!("APPEND {key} w")).await, ClientReply::value(":100001"));
+    (cluster, key, value + "w")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_string_that_a_write_quorum_has_is_not_written_back() {
+    let (cluster, key, value) = amid_an_append().await;
+    assert!(cluster.get(4, &key).await == ClientReply::value(&value));
+    assert!(cluster.version_at(1, &key) < cluster.version_at(0, &key));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_string_is_written_back_soon_if_its_other_holder_hangs() {
+    let (cluster, key, value) = amid_an_append().await;
+    cluster.network.freeze(index(2));
+    let began = Instant::now();
+    assert!(cluster.get(4, &key).await == ClientReply::value(&value));
+    assert!(began.elapsed() < cluster.config.request_timeout() / 4, "{:?}", began.elapsed());
+    assert_eq!(cluster.version_at(1, &key), cluster.version_at(0, &key));
+}

@@ -18,7 +18,9 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         Mutation::NoStaleRule | Mutation::FlushByOwnClock => &["clocks minutes apart"],
         Mutation::ClockIgnoresPeers => &["clocks that are set wrong and right again"],
         Mutation::RetryAtFirstStale | Mutation::StaleIsAck => &["writes that race"],
-        Mutation::NoWriteBack => &["one is away, then another", "links that work one way", "clocks minutes apart"],
+        Mutation::NoWriteBack | Mutation::CheckCountsAnyVersion => {
+            &["one is away, then another", "links that work one way", "clocks minutes apart"]
+        }
         Mutation::SyncingServesReads => &["restarts in quick succession"],
         Mutation::SyncingAcks | Mutation::SyncingCountsForFlush => &["one is away, then another"],
         Mutation::SyncingConfirmsRevert => &["nodes that forget what they have shown"],

@@ -20,7 +20,7 @@ use crate::time::UnixMs;
 use crate::topology::Quorum;
 
 impl Batch<'_> {
-    /// Whether a read waits for one replica although others could be asked.
+    /// Whether a read waits for a replica although it could go on without it.
     pub(super) fn may_speculate(&self) -> bool {
         let is_of_one = self.quorum.read == 1 && self.quorum.replicas > 1;
         let may = |state: &OperationState| match &state.progress {
@@ -31,7 +31,7 @@ impl Batch<'_> {
         self.has_reads && self.operations.iter().any(may)
     }
 
-    /// Asks one more replica for each read that waits for a single one.
+    /// Lets each read that waits for a slow replica go on without it.
     pub(super) fn speculate(&mut self, now: UnixMs) {
         let mut builder = MessageBuilder::default();
         for operation in 0..self.operations.len() {
@@ -72,8 +72,7 @@ impl Batch<'_> {
                             continue;
                         }
                         let target = ReplyTarget { operation, kind: RequestKind::Read { round } };
-                        let is_brief =
-                            progress.is_brief && progress.reads_one() && coordinator.reads_briefly(order[replica]);
+                        let is_brief = progress.asks_briefly() && coordinator.reads_briefly(order[replica]);
                         builder.push_read(order[replica], key, is_brief, target);
                     }
                 }
