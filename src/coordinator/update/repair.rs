@@ -39,7 +39,7 @@ pub(super) fn command(key: Bytes) -> UpdateCommand {
 
 /// Waits for the repairs of the keys of these updates, which this node has forwarded. It may have refused their deltas, and
 /// their clients must not read its copies before they are whole.
-pub(super) async fn await_own(store: &ConsistentHashingKvStore, updates: &[UpdateCommand]) {
+pub(super) async fn wait_for_local_copies(store: &ConsistentHashingKvStore, updates: &[UpdateCommand]) {
     let keys: SmallVec<[&Bytes; 4]> = updates.iter().flat_map(|update| &update.keys).collect();
     let repaired = store.replica.forwarded.until_repaired(&keys);
     if timeout(store.replica.config.request_timeout() * REPLY_TIMEOUTS, repaired).await.is_err() {

@@ -66,7 +66,7 @@ impl ConsistentHashingKvStore {
             for (reply, (place, _claims)) in Box::pin(self.forward_updates(&commands)).await.into_iter().zip(places) {
                 replies[place] = reply;
             }
-            Box::pin(repair::await_own(self, &commands)).await;
+            Box::pin(repair::wait_for_local_copies(self, &commands)).await;
         }
         replies
     }
