@@ -105,6 +105,8 @@ pub enum Mutation {
     ProofIgnoresDisk,
     /// A node logs its position although it is syncing.
     SyncingLogsPosition,
+    /// A node with damaged files tells its peers that their directories are outdated.
+    DamagedCopyOutdatesPeers,
     /// A directory is used although a peer remembers a later one.
     OldDirectoryIsBelieved,
     /// Older files are removed when a snapshot begins.
@@ -180,6 +182,7 @@ impl Mutation {
         Self::RefusedWritesAreLogged,
         Self::ProofIgnoresDisk,
         Self::SyncingLogsPosition,
+        Self::DamagedCopyOutdatesPeers,
         Self::OldDirectoryIsBelieved,
         Self::LogRemovedTooEarly,
         Self::SwitchBeforeLastWrites,

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::block::BlockReader;
 use super::header::{FileName, Header, Identity, LogEnd};
 use super::{Directory, OpenError};
+use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::store::{Entry, LocalKvStore, Replay};
 use crate::time::UnixMs;
@@ -22,8 +23,8 @@ pub(crate) struct Loaded {
     /// The last process that wrote to the directory.
     pub(crate) incarnation: Incarnation,
     pub(crate) cluster_id: Option<ClusterId>,
-    /// How far each node had come. This node's own position is the last one before any damage to the log.
-    pub(super) positions: BTreeMap<NodeNumber, LogPosition>,
+    /// How far each node had come. After damage there is only this node's own position, the last one before a gap.
+    pub(crate) positions: BTreeMap<NodeNumber, LogPosition>,
     /// What is damaged or missing.
     pub(crate) damage: Vec<String>,
     /// The files that were loaded.
@@ -97,6 +98,10 @@ pub(super) fn load(
         }
         let end = logs.get(index + 1).and_then(|(_, previous)| *previous).filter(|end| end.number == name.number());
         loader.load_log(name, end.map(|end| end.bytes), stated_bytes.remove(&name.number()).flatten())?;
+    }
+    // A peer drops its records if this node remembers a later state of it. So only a whole copy may remember any.
+    if !loader.loaded.damage.is_empty() && !is_on(Mutation::DamagedCopyOutdatesPeers) {
+        loader.loaded.positions.retain(|&node, _| node == identity.node);
     }
     Ok(Loaded { newest: loader.replay.finish(), ..loader.loaded })
 }

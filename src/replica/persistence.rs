@@ -3,7 +3,7 @@
 //! Peers remember how far a node's log has come. If the node starts with less than that, its directory is *outdated*: an
 //! old copy, one that a run without it has passed, or one with a gap. It may hold values whose tombstones are gone, so
 //! the node drops what it has loaded of the slots that such a peer keeps, too. A peer knows of a later position only if
-//! its own state is later, so the latest copy of each slot always stays.
+//! its own state is later and its files are whole, so the latest whole copy of each slot always stays.
 
 use std::io;
 use std::sync::atomic::Ordering;

@@ -18,6 +18,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::RefusedWritesAreLogged => Some(a_refused_write_does_not_return_from_the_log),
         Mutation::ProofIgnoresDisk => Some(a_tombstone_stays_while_a_disk_has_the_value),
         Mutation::SyncingLogsPosition => Some(an_old_copy_is_set_aside_even_after_all_nodes_were_stopped),
+        Mutation::DamagedCopyOutdatesPeers => Some(damage_on_all_replicas_loses_nothing_that_one_of_them_has),
         _ => None,
     }
 }
@@ -244,6 +245,39 @@ async fn damage_that_hits_a_delete_does_not_bring_the_key_back() {
     cluster.set_directory(2, Some(SimulatedDirectory::with_files(files)));
     cluster.start(2);
     assert_repaired(&cluster).await;
+}
+
+/// Each node loses another key. Even if each has run alone first, and so has replaced its damaged files.
+#[tokio::test(start_paused = true)]
+async fn damage_on_all_replicas_loses_nothing_that_one_of_them_has() {
+    let keys = ["first key", "second key", "third key"];
+    for runs_alone in [false, true] {
+        let cluster = setup(AppendFsync::EverySec).start().await;
+        for key in keys {
+            set(&cluster, key, "v").await;
+            cluster.sleep_ms(1_100).await;
+        }
+        cluster.indices().for_each(|node| cluster.stop(node));
+        start_all(&cluster).await;
+        cluster.sleep_ms(5_000).await;
+        cluster.indices().for_each(|node| cluster.stop(node));
+        for (node, key) in cluster.indices().zip(keys.map(str::as_bytes)) {
+            let mut files = cluster.directory(node).files();
+            let place = |log: &[u8]| log.windows(key.len()).position(|bytes| bytes == key);
+            let (at, log) = files.values_mut().find_map(|log| Some((place(log)?, log))).unwrap();
+            log[at] ^= 1;
+            cluster.set_directory(node, Some(SimulatedDirectory::with_files(files)));
+            if runs_alone {
+                cluster.start(node);
+                cluster.sleep_ms(1_000).await;
+                cluster.stop(node);
+            }
+        }
+        start_all(&cluster).await;
+        for node in cluster.indices() {
+            assert!(keys.iter().all(|key| cluster.value_at(node, key).is_some()), "node {node}, {runs_alone}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

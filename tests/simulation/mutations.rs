@@ -43,9 +43,10 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         }
         Mutation::EvictionOfOneNode | Mutation::EvictionAsTombstone => &["eviction"],
         Mutation::RevertNotSynced => &["disks that hold reverted writes"],
-        Mutation::OldDirectoryIsBelieved | Mutation::SyncingLogsPosition | Mutation::ProofIgnoresDisk => {
-            &["disks that are replaced by old copies"]
-        }
+        Mutation::OldDirectoryIsBelieved
+        | Mutation::SyncingLogsPosition
+        | Mutation::DamagedCopyOutdatesPeers
+        | Mutation::ProofIgnoresDisk => &["disks that are replaced by old copies"],
         Mutation::NoIncarnation => &["a coordinator that forgets"],
         Mutation::TombstonesByAge | Mutation::ProofOfOneRound => &["deletes while somebody is away"],
         Mutation::HintsOutliveTombstones => &["hints of what was deleted"],
