@@ -55,6 +55,8 @@ pub(crate) struct NodeReport {
     pub(crate) clock: ReportedClock,
     /// What is wrong with its disk, if that keeps it from counting for writes.
     pub(crate) disk_trouble: Option<String>,
+    /// Whether it has found damaged files at its start.
+    pub(crate) has_found_damage: bool,
     /// Whether it is at its `maxmemory` and cannot evict.
     pub(crate) is_full: bool,
     pub(crate) maxmemory_policy: Option<String>,
@@ -136,6 +138,7 @@ impl NodeReport {
             clock: ReportedClock::of(&fields),
             disk_trouble: (number(&fields, "disk_unwell") == Some(1))
                 .then(|| sanitize(fields.get("disk_error").unwrap_or(&"too slow"))),
+            has_found_damage: number::<u64>(&fields, "disk_damage_found").is_some_and(|count| count > 0),
             is_full: number(&fields, "maxmemory_reached") == Some(1),
             maxmemory_policy: fields.get("maxmemory_policy").map(|name| sanitize(name)),
             peers: peers(&fields),

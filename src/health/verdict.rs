@@ -101,7 +101,8 @@ pub(crate) fn assess(survey: &Survey) -> Option<Assessment> {
     }
     let verdict = verdict(first, &reports, &rows, &availability);
     let quorum = (first.replication_factor, first.write_quorum, first.read_quorum);
-    let warnings = reports.iter().filter_map(|report| clock_warning(report)).chain(policy_warning(&reports)).collect();
+    let clock_warnings = reports.iter().filter_map(|report| clock_warning(report));
+    let warnings = clock_warnings.chain(policy_warning(&reports)).chain(damage_warning(&reports)).collect();
     Some(Assessment { cluster: first.cluster.clone(), quorum, rows, warnings, verdict })
 }
 
@@ -172,6 +173,11 @@ fn clock_warning(report: &NodeReport) -> Option<String> {
             apart(ms)
         )),
     }
+}
+
+fn damage_warning(reports: &[&NodeReport]) -> Option<String> {
+    let ids: Vec<&str> = reports.iter().filter(|report| report.has_found_damage).map(|report| &*report.id).collect();
+    (!ids.is_empty()).then(|| format!("{} found damaged files when starting; see the log", ids.join(", ")))
 }
 
 /// A node evicts on all replicas, so its policy overrides `noeviction` at the others.

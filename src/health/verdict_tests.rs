@@ -231,6 +231,13 @@ fn policies_of_eviction_that_differ_are_a_warning() {
 }
 
 #[test]
+fn damaged_files_are_a_warning() {
+    let with_damage = |((number, text), count)| (number, format!("{text}\ndisk_damage_found:{count}"));
+    let infos: Vec<_> = all(UP, UP, UP).into_iter().zip([0, 2, 0]).map(with_damage).collect();
+    assert_eq!(assessed(&infos).warnings, ["node-2 found damaged files when starting; see the log"]);
+}
+
+#[test]
 fn without_replies_there_is_no_assessment() {
     assert_eq!(assess(&survey(&[])), None);
 }
