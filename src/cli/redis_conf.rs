@@ -115,6 +115,11 @@ impl RedisConf {
             "dir" => server.dir = optional?.map(PathBuf::from),
             "appendonly" => server.appendonly = Some(switch(value?)?),
             "appendfsync" => server.appendfsync = value?.parse()?,
+            "stop-writes-on-bgsave-error" if switch(value?)? => {}
+            "stop-writes-on-bgsave-error" => {
+                self.warnings
+                    .push(format!("`{name} no` is not offered: without a log, a failed snapshot stops writes"));
+            }
             // Lines add up, and an empty one clears them.
             "save" => match values.join(" ").parse()? {
                 SaveRules(rules) if rules.is_empty() => server.save = Some(SaveRules::default()),
@@ -209,7 +214,7 @@ mod tests {
         let RedisConf { config: LoadedConfig { cluster, server }, arguments, warnings, .. } = load(text).unwrap();
         assert_eq!((arguments.port, arguments.bind), (Some(2), Some([0; 4].into())));
         let disk = server.disk().unwrap();
-        assert_eq!((disk.dir, disk.save.to_string()), (".".into(), "900 1 60 5".to_owned()));
+        assert_eq!((disk.save_rules().to_string(), disk.dir), ("900 1 60 5".to_owned(), ".".into()));
         assert_eq!((server.requirepass.unwrap().reveal(), server.maxmemory), ("a A#", 1024));
         assert_eq!(cluster.users[0].rules.reveal(), "on >pw");
         assert!(warnings[0].ends_with("not -::*"), "{warnings:?}");

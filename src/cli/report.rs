@@ -71,7 +71,7 @@ fn summary(config: &LoadedConfig, file: &Path) -> String {
 fn optional_features(LoadedConfig { cluster, server }: &LoadedConfig) -> Option<String> {
     let disk = server.disk().map(|disk| match disk.appendonly {
         true => format!("log in {} (appendfsync {})", disk.dir.display(), disk.appendfsync),
-        false => format!("snapshots in {} (save \"{}\")", disk.dir.display(), disk.save),
+        false => format!("snapshots in {} (save \"{}\")", disk.dir.display(), disk.save_rules()),
     });
     let memory = (server.maxmemory > 0).then(|| format!("{} at {} bytes", cluster.maxmemory_policy, server.maxmemory));
     let tls = server.tls_port.map(|port| format!("TLS on port {port}"));

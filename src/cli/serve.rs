@@ -230,7 +230,7 @@ mod tests {
         assert_eq!([0, 1].map(|node| cluster.tls_address(NodeNumber(node)).unwrap()), ["a:2", "b:3"]);
         let server = options(&["--node", "a", "--dir", "own", "--appendonly", "no"], Some(file)).unwrap().server;
         let disk = server.disk().unwrap();
-        assert_eq!((disk.dir, disk.save.0.len(), server.tls_port), ("own".into(), 3, Some(2)));
+        assert_eq!((disk.save_rules().0.len(), disk.dir, server.tls_port), (3, "own".into(), Some(2)));
     }
 
     #[test]

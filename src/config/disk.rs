@@ -15,8 +15,22 @@ pub struct DiskConfig {
     pub appendonly: bool,
     /// When the log is synchronised with the disk.
     pub appendfsync: AppendFsync,
-    /// When snapshots are taken.
-    pub save: SaveRules,
+    /// When snapshots are taken, if that was set.
+    pub save: Option<SaveRules>,
+}
+
+impl DiskConfig {
+    /// When snapshots are taken. The default follows `appendonly`, also if that is changed while the node runs.
+    #[must_use]
+    pub fn save_rules(&self) -> SaveRules {
+        self.save.clone().unwrap_or_else(if self.appendonly { SaveRules::default } else { SaveRules::without_log })
+    }
+
+    /// Whether the node has to keep its data on disk, by a log or by snapshots.
+    #[must_use]
+    pub fn persists(&self) -> bool {
+        self.appendonly || self.save.as_ref().is_none_or(|rules| !rules.0.is_empty())
+    }
 }
 
 /// A snapshot is due when both numbers have been reached since the last one.
@@ -67,13 +81,11 @@ impl ServerConfig {
     /// How the node keeps its data on disk; `None` if it keeps them in memory alone.
     #[must_use]
     pub fn disk(&self) -> Option<DiskConfig> {
-        let appendonly = self.appendonly.unwrap_or(true);
-        let default_rules = if appendonly { SaveRules::default } else { SaveRules::without_log };
         Some(DiskConfig {
             dir: self.dir.clone()?,
-            appendonly,
+            appendonly: self.appendonly.unwrap_or(true),
             appendfsync: self.appendfsync,
-            save: self.save.clone().unwrap_or_else(default_rules),
+            save: self.save.clone(),
         })
     }
 

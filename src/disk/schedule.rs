@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::DiskStatus;
+use super::{DiskStatus, Health};
 use crate::config::{AppendFsync, DiskConfig};
 
 /// Logs are replaced by a snapshot when they have this percentage of the size of the last one, but not below a size.
@@ -46,7 +46,12 @@ pub(super) struct SinceSnapshot {
 pub(super) fn is_snapshot_due(config: &DiskConfig, status: &DiskStatus, since: SinceSnapshot) -> bool {
     let is_long = status.log_bytes + since.delta_cost >= (status.snapshot_bytes / 100 * LOG_PERCENT).max(LOG_BYTES_MIN);
     config.appendonly && (!status.is_logging || is_long || since.logs >= LOGS_MAX)
-        || config.save.0.iter().any(|rule| since.changes >= rule.changes.max(1) && since.time.as_secs() >= rule.seconds)
+        || matches!(status.health, Health::Failed(_))
+        || config
+            .save_rules()
+            .0
+            .iter()
+            .any(|rule| since.changes >= rule.changes.max(1) && since.time.as_secs() >= rule.seconds)
 }
 
 /// By how much the logs may grow while the next snapshot has `written_bytes`. They have no bound while snapshots fail.

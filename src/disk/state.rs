@@ -29,22 +29,22 @@ const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// They wait sooner if the logs have less room, but never with less than this.
 const BACKLOG_BYTES_MIN: usize = 256 << 10;
 
-/// Whether the log works.
+/// Whether the log works, or the snapshots of a node that has none.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Health {
-    /// It does, or there is none.
+    /// They do, or the settings ask for neither.
     #[default]
     Well,
     /// A system call has not returned for long.
     Slow,
-    /// It lacks changes because of this error, until a snapshot succeeds.
+    /// The files lack changes because of this error, until a snapshot succeeds.
     Failed(String),
 }
 
 /// The state of a node's files.
 #[derive(Clone, Debug, Default)]
 pub struct DiskStatus {
-    /// Whether the log works.
+    /// Whether the files can be written.
     pub health: Health,
     /// Whether the files follow every change.
     pub is_logging: bool,
@@ -282,13 +282,14 @@ impl Disk {
             Health::Well => tracing::info!("the disk is well again; this node counts for writes"),
             Health::Slow => tracing::error!("the disk does not answer; this node counts for no write until it does"),
             Health::Failed(error) => {
-                tracing::error!(%error, "cannot write the log; this node counts for no write until a snapshot succeeds");
+                tracing::error!(%error, "cannot write to the disk; this node counts for no write until a snapshot succeeds");
             }
         }
         // A revert checks the health after it has required a sync, so either it or this sees the other. A write checks
         // before it is noted, so with `always` any batch under way may rest on one.
         let was_well = self.is_well.swap(health == Health::Well, Ordering::SeqCst);
-        if was_well && (self.is_always.load(Ordering::SeqCst) || self.needed() > self.synced()) {
+        let holds_replies = self.is_always.load(Ordering::SeqCst) || self.needed() > self.synced();
+        if was_well && holds_replies && shared.config.appendonly {
             shared.replies_lost_at = Some(Instant::now());
         }
         shared.status.health = health;

@@ -168,8 +168,11 @@ impl Writer {
         self.recent_bytes -= self.recent_bytes / SPARE_DECAY_DIVISOR;
         self.disk.update(|shared| {
             shared.silence = Duration::ZERO;
-            if self.is_logging || !shared.config.appendonly {
+            if self.is_logging || !shared.config.persists() {
                 self.disk.set_health(shared, Health::Well);
+            } else if !shared.config.appendonly {
+                let health = shared.status.snapshot_error.clone().map_or(Health::Well, Health::Failed);
+                self.disk.set_health(shared, health);
             }
         });
         self.disk.note_progress(0, self.snapshots.written_bytes);
@@ -196,10 +199,8 @@ impl Writer {
         {
             self.fail(&error, node);
         }
-        let saves = self.disk.read(|shared| {
-            let is_wanted = shared.config.appendonly || !shared.config.save.0.is_empty();
-            shared.saves_at_stop.unwrap_or(is_wanted && !self.is_logging)
-        });
+        let saves =
+            self.disk.read(|shared| shared.saves_at_stop.unwrap_or(shared.config.persists() && !self.is_logging));
         if !saves {
             self.remove_unfinished();
             return Ok(());

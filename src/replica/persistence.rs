@@ -25,9 +25,9 @@ use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::{Hlc, Incarnation, LogPosition, Version};
 
-/// The error for a write whose only replica cannot log it.
+/// The error for a write whose only replica cannot keep it.
 pub(crate) const DISK_UNWELL: &str =
-    "MISCONF this node cannot write its log, so nothing was written; see INFO persistence";
+    "MISCONF this node cannot write to its disk, so nothing was written; see INFO persistence";
 /// A disk is slow if its thread is not heard of for this many `request_timeout`s.
 const SLOW_TIMEOUTS: u32 = 10;
 /// How long to wait before nodes are asked again whether they have synced: at first, and at most.

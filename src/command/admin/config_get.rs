@@ -73,9 +73,10 @@ pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
     let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs()).to_string();
     let addr = &server.node.addr;
     let host = addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host);
-    let disk = replica.disk.as_ref().map(|disk| disk.config()).unwrap_or_default();
+    let disk = replica.disk.as_ref().map(|disk| disk.config());
+    let (save, disk) = (disk.as_ref().map(|disk| disk.save_rules().to_string()), disk.unwrap_or_default());
     let mut settings = vec![
-        ("save", disk.save.to_string()),
+        ("save", save.unwrap_or_default()),
         ("appendonly", yes_or_no(disk.appendonly)),
         ("appendfsync", disk.appendfsync.to_string()),
         ("dir", std::path::absolute(&disk.dir).unwrap_or(disk.dir).display().to_string()),

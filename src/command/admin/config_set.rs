@@ -201,7 +201,7 @@ fn change_disk(server: &Server, change: DiskChange) {
     disk.configure(|config| match change {
         DiskChange::AppendOnly(on) => config.appendonly = on,
         DiskChange::AppendFsync(when) => config.appendfsync = when,
-        DiskChange::Save(rules) => config.save = rules,
+        DiskChange::Save(rules) => config.save = Some(rules),
     });
 }
 

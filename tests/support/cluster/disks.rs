@@ -53,7 +53,7 @@ impl TestDisk {
 
 /// The settings of a node with a log.
 pub(crate) fn disk_config(appendfsync: AppendFsync) -> DiskConfig {
-    DiskConfig { dir: PathBuf::new(), appendonly: true, appendfsync, save: SaveRules(Vec::new()) }
+    DiskConfig { dir: PathBuf::new(), appendonly: true, appendfsync, save: Some(SaveRules(Vec::new())) }
 }
 
 impl ClusterNode {

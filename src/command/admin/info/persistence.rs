@@ -37,7 +37,7 @@ impl Report<'_> {
         self.field("aof_enabled", u8::from(appendonly));
         self.field("aof_rewrite_in_progress", u8::from(appendonly && (status.is_saving() || !status.is_logging)));
         self.field("aof_last_bgrewrite_status", word(!appendonly || status.snapshot_error.is_none()));
-        self.field("aof_last_write_status", word(status.health == Health::Well));
+        self.field("aof_last_write_status", word(!appendonly || status.health == Health::Well));
         if appendonly {
             self.field("aof_current_size", status.snapshot_bytes + status.log_bytes);
             self.field("aof_base_size", status.snapshot_bytes);
