@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
-use super::Replica;
 use super::compare::{CompareResult, MismatchHistory, PeerAgreement, compare};
 use super::fetch::{FetchResult, Fetcher, Purpose};
 use super::tombstone_gc::{TombstoneGc, in_flight_ms};
+use super::{Replica, persistence};
 use crate::config::ClusterConfig;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{
@@ -37,9 +37,12 @@ const GC_STEP_RECORDS: usize = 2_000;
 /// Records that the tombstone GC scans per round.
 const GC_ROUND_RECORDS: usize = 200_000;
 
-/// Runs until it is dropped. Returns at once if `interval` is `None` or keys have no other replica.
+/// Runs until it is dropped. Returns at once if `interval` is `None`.
 pub async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>, interval: Option<Duration>) {
-    let (Some(interval), true) = (interval, replica.topology.ring.replicas() > 1) else { return };
+    let Some(interval) = interval else { return };
+    if replica.topology.ring.replicas() == 1 {
+        return persistence::warn_if_outdated(&replica, &*peers, interval).await;
+    }
     while replica.syncing.count() > 0 {
         let _ = timeout(SYNC_CHECK_INTERVAL, replica.cluster_changed.notified()).await;
     }

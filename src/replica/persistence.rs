@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, MissedTickBehavior, sleep};
 
 use super::serve::listed;
 use super::{ForwardedUpdates, Replica};
@@ -35,6 +35,38 @@ const POLL_FIRST: Duration = Duration::from_millis(1);
 const POLL_MAX: Duration = Duration::from_millis(32);
 /// Slots that are discarded before other tasks run.
 const DISCARDED_AT_ONCE: usize = 32;
+
+/// Where keys have one replica, no node can replace an outdated directory. Nodes follow each other's positions all the
+/// same, to warn of one. Runs until it is dropped.
+pub(super) async fn warn_if_outdated(replica: &Replica, peers: &dyn NodeCommunicator, interval: Duration) {
+    let Some(disk) = &replica.disk else { return };
+    let loaded = disk.loaded.positions.get(&replica.number).copied().unwrap_or_default();
+    let (mut has_warned, mut is_due) = (false, tokio::time::interval(interval));
+    is_due.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            biased;
+            () = replica.cluster_changed.notified() => {}
+            _ = is_due.tick() => {}
+        }
+        let is_up = |&node: &NodeNumber| node != replica.number && peers.link_state(node) == LinkState::Up;
+        let up: Vec<NodeNumber> = replica.topology.numbers().filter(is_up).collect();
+        for (node, report) in replica.request_reports(peers, &up, DiskRequest::Report).await {
+            let is_outdated = loaded < report.yours && report.yours.incarnation < replica.incarnation();
+            if is_outdated && !std::mem::replace(&mut has_warned, true) {
+                let peer = replica.topology.name(node);
+                tracing::warn!(
+                    peer,
+                    "the directory is older than a peer remembers; it is used, as its keys have no other replica"
+                );
+            }
+            // A peer that has just started first has to learn what is remembered of its earlier runs.
+            if peers.status(node).is_some_and(|status| status.age >= interval) {
+                replica.note_log_position(node, report.durable);
+            }
+        }
+    }
+}
 
 impl Replica {
     /// Loads a directory into a new replica, and begins its log. The caller has to call [`Self::write_to_disk`] with the
@@ -269,8 +301,22 @@ impl Replica {
         }
     }
 
-    /// The reports of those of `nodes` that reply. A node of an earlier release has no log and remembers nothing.
+    /// As [`Self::request_reports`], and remembers the peers' positions.
     pub(super) async fn disk_reports(
+        &self,
+        peers: &dyn NodeCommunicator,
+        nodes: &[NodeNumber],
+        request: DiskRequest,
+    ) -> Vec<(NodeNumber, DiskReport)> {
+        let reports = self.request_reports(peers, nodes, request).await;
+        for (node, report) in reports.iter().filter(|(node, _)| *node != self.number) {
+            self.note_log_position(*node, report.durable);
+        }
+        reports
+    }
+
+    /// The reports of those of `nodes` that reply. A node of an earlier release has no log and remembers nothing.
+    async fn request_reports(
         &self,
         peers: &dyn NodeCommunicator,
         nodes: &[NodeNumber],
@@ -290,7 +336,6 @@ impl Replica {
         }
         for (node, exchange) in exchanges {
             if let Some(PeerReply::Disk(report)) = exchange.await.replies.pop() {
-                self.note_log_position(node, report.durable);
                 reports.push((node, *report));
             }
         }

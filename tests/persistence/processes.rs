@@ -166,6 +166,62 @@ fn a_single_node_refuses_writes_while_its_disk_is_full_and_then_recovers() {
 }
 
 #[test]
+fn a_node_without_a_log_refuses_writes_while_its_snapshots_fail() {
+    let (_directory, layout) = with_directory(1, "appendonly = false");
+    let cluster = Cluster::configure(layout);
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "ulimit -f 200 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_ringkv")]);
+    let node = NodeProcess::spawn_with(limited, &cluster.config, "node-1", cluster.ports[0]);
+    let until_disk_is = |state| wait_until(state, || node.info("disk_state").as_deref() == Some(state));
+    until_disk_is("ok");
+    let mut client = node.client();
+    assert_eq!(client.ask(&["SET", "large", &"v".repeat(500_000), "EX", "5"]), Reply::ok());
+    assert!(ask(&mut client, "SAVE").is_error("ERR"));
+    until_disk_is("failed");
+    assert!(ask(&mut client, "SET k v").is_error("MISCONF"));
+    until_disk_is("ok");
+    assert_eq!(ask(&mut client, "SET k v"), Reply::ok());
+}
+
+#[test]
+fn a_node_whose_log_is_turned_off_saves_when_it_stops() {
+    let (_directory, layout) = with_directory(1, "");
+    let mut cluster = Cluster::start(&layout);
+    let mut client = cluster.node(0).client();
+    assert_eq!(ask(&mut client, "CONFIG SET appendonly no"), Reply::ok());
+    // The reply comes after the log is closed.
+    assert_eq!(ask(&mut client, "SAVE"), Reply::ok());
+    assert_eq!(ask(&mut client, "SET k v"), Reply::ok());
+    shut_down(&mut cluster, "SHUTDOWN");
+    restart(&mut cluster);
+    assert_eq!(ask(&mut cluster.node(0).client(), "GET k"), Reply::bulk("v"));
+}
+
+#[test]
+fn an_old_copy_whose_keys_have_no_other_replica_is_used_with_a_warning() {
+    let (directory, layout) = with_directory(2, "anti_entropy_interval_ms = 500");
+    let mut cluster = Cluster::start(&Layout { replication_factor: 1, write_quorum: 1, read_quorum: 1, ..layout });
+    let [own, copy] = ["node-1", "copy"].map(|name| directory.path().join(name));
+    let has_warned = |cluster: &Cluster| cluster.node(0).log().contains("older than a peer remembers");
+    shut_down(&mut cluster, "SHUTDOWN");
+    fs::create_dir(&copy).unwrap();
+    for file in files(&own) {
+        fs::copy(&file, copy.join(file.file_name().unwrap())).unwrap();
+    }
+    // The peer logs the position of each new run, and nothing else happens.
+    let changes = |cluster: &Cluster| cluster.node(1).info("rdb_changes_since_last_save");
+    wait_until("the peer has noticed the stop", || cluster.node(1).info("peers_up").as_deref() == Some("0"));
+    let before = changes(&cluster);
+    cluster.spawn(0);
+    wait_until("the peer knows of the second run", || changes(&cluster) != before);
+    assert!(!has_warned(&cluster));
+    shut_down(&mut cluster, "SHUTDOWN");
+    fs::remove_dir_all(&own).and_then(|()| fs::rename(&copy, &own)).unwrap();
+    cluster.spawn(0);
+    wait_until("the warning", || has_warned(&cluster));
+}
+
+#[test]
 fn without_a_log_a_node_saves_by_its_rules_and_when_it_stops() {
     let (_directory, layout) = with_directory(1, "appendonly = false\nsave = \"1 3\"");
     let mut cluster = Cluster::start(&layout);
