@@ -83,6 +83,23 @@ async fn lfu_keeps_what_was_updated_often_with_or_without_a_change() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn volatile_policies_keep_what_is_read_at_one_replica_of_three() {
+    for policy in [MaxmemoryPolicy::VolatileLru, MaxmemoryPolicy::VolatileLfu] {
+        let (cluster, value) = (start(3, policy).await, "v".repeat(1_100));
+        for round in 0..80 {
+            let sets: Vec<_> = (0..10).map(|number| format!("SET k{round}-{number} {value} NX EX 9999")).collect();
+            cluster.update_all(0, &sets.iter().map(String::as_str).collect::<Vec<_>>()).await;
+            for number in (0..5).cycle().take(100) {
+                assert_ne!(cluster.get(2, &format!("k0-{number}")).await, ClientReply::nil(), "{policy}, {round}");
+            }
+            cluster.sleep_ms(50).await;
+            assert!(used(&cluster, 1) <= LIMIT);
+        }
+        assert!(cluster.value_at(1, "k0-9").is_none() && cluster.value_at(1, "k79-0").is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_evicted_key_does_not_return_older_from_a_node_that_was_away() {
     let cluster = start(3, MaxmemoryPolicy::AllKeysRandom).await;
     assert!(cluster.set(2, "k", "old").await.is_done());

@@ -9,6 +9,7 @@ use crate::version::{Incarnation, Version};
 const TTL_SAMPLE: usize = 8;
 const LFU_SAMPLE: usize = 4;
 const OTHER_SAMPLE: usize = 2;
+const AGE_SAMPLE: usize = 8;
 
 /// Keeps those of `sample` that are to be deleted, no more than free `wanted_bytes`.
 pub(super) fn choose_victims(sample: &mut Vec<Candidate>, policy: MaxmemoryPolicy, wanted_bytes: usize) {
@@ -33,6 +34,34 @@ pub(super) fn choose_victims(sample: &mut Vec<Candidate>, policy: MaxmemoryPolic
             OTHER_SAMPLE
         }
     };
+    keep_first(sample, one_of, wanted_bytes);
+}
+
+/// As [`choose_victims`], by the time of their last write alone.
+pub(super) fn choose_oldest(sample: &mut Vec<Candidate>, wanted_bytes: usize) {
+    sample.sort_unstable_by_key(|candidate| candidate.version);
+    keep_first(sample, AGE_SAMPLE, wanted_bytes);
+}
+
+/// The version of the oldest sixth of the keys, taken after those that were read were written again.
+pub(super) fn keep_mark(sample: &mut [Candidate]) -> Version {
+    version_at(sample, 6).unwrap_or_default()
+}
+
+/// The version up to which keys that were read are written again: that of the older half, of which [`choose_oldest`]
+/// takes long to reach the end. `None` until a tenth of all keys has gone since the `mark` was taken, so the work is in
+/// proportion to the evictions however many keys are read.
+pub(super) fn next_to_keep(sample: &mut [Candidate], mark: Version) -> Option<Version> {
+    version_at(sample, 16).filter(|&oldest| oldest > mark).and(version_at(sample, 2))
+}
+
+/// The version below which one of so many candidates is.
+fn version_at(sample: &mut [Candidate], one_of: usize) -> Option<Version> {
+    sample.sort_unstable_by_key(|candidate| candidate.version);
+    sample.get(sample.len() / one_of).map(|candidate| candidate.version)
+}
+
+fn keep_first(sample: &mut Vec<Candidate>, one_of: usize, wanted_bytes: usize) {
     sample.truncate(sample.len().div_ceil(one_of));
     let mut freed = 0;
     sample.retain(|candidate| {

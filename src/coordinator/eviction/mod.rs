@@ -6,7 +6,8 @@
 //!   written before it is gone and refused everywhere, without a tombstone or a message per key. For LRU, old keys that
 //!   were read are written again just before; for LFU, those that are read more often than a quarter of all keys.
 //! * **By deletes** otherwise. Each is an update that depends on the version, so it never removes a newer write. LRU is
-//!   the clock algorithm: a key that was read since the last round stays.
+//!   the clock algorithm: a key that was read since the last round stays. Other replicas do not know of these reads, so there
+//!   only the oldest keys go, and those that were read are written again before they are that old.
 
 mod choice;
 
@@ -28,7 +29,7 @@ use crate::ring::{SLOT_COUNT, Slot};
 use crate::store::{Candidate, EvictionCursor, KeyEditor, Selection, StoredRecord};
 use crate::version::Version;
 
-use choice::{choose_horizon, choose_victims, reads_to_keep};
+use choice::{choose_horizon, choose_oldest, choose_victims, keep_mark, next_to_keep, reads_to_keep};
 
 /// How often the memory is compared with the limit, and how often while there is nothing to evict.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -58,6 +59,10 @@ struct Evictor {
     cursor: EvictionCursor,
     /// When the keys that were read were written again, and up to which version, if that was since the last horizon.
     kept: Option<(Instant, Version)>,
+    /// For deletes: that is due again when few keys up to this version are left.
+    keep_mark: Version,
+    /// The memory in use when the keys were last compared with that.
+    marked_at_bytes: usize,
     /// Records and slots since other tasks ran.
     work: usize,
 }
@@ -68,7 +73,8 @@ pub(super) async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate
     // Nodes that reach their limits together begin with different keys.
     let first = usize::from(SLOT_COUNT) * replica.number.as_usize() / replica.topology.number_limit();
     let cursor = EvictionCursor::at(Slot::all().nth(first).unwrap_or(Slot::FIRST));
-    let mut evictor = Evictor { store, parse, cursor, kept: None, work: 0 };
+    let mut evictor =
+        Evictor { store, parse, cursor, kept: None, keep_mark: Version::default(), marked_at_bytes: 0, work: 0 };
     loop {
         evictor.apply_horizon().await;
         let (memory, policy) = (&replica.memory, replica.memory.policy());
@@ -126,13 +132,24 @@ impl Evictor {
     /// Deletes keys if the limit is reached. False if that is needed and not possible.
     async fn delete_keys(&mut self, selection: Selection, policy: MaxmemoryPolicy) -> bool {
         let replica = Arc::clone(&self.store.replica);
+        let goes_by_age = replica.topology.quorum.replicas > 1
+            && matches!(policy, MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::VolatileLfu);
         // Little room is made at a time, so that new records get blocks that are still in the cache.
-        while replica.is_at_memory_limit() && replica.memory.policy() == policy {
-            let mut sample = self.sample((selection, true), DELETE_SAMPLE * self.urgency()).await;
+        loop {
+            if goes_by_age {
+                self.keep_from_deletes(policy).await;
+            }
+            if !replica.is_at_memory_limit() || replica.memory.policy() != policy {
+                return true;
+            }
+            let mut sample = self.sample((selection, !goes_by_age), DELETE_SAMPLE * self.urgency()).await;
             if sample.is_empty() {
                 return false;
             }
-            choose_victims(&mut sample, policy, self.bytes_above(DELETE_TARGET));
+            match goes_by_age {
+                true => choose_oldest(&mut sample, self.bytes_above(DELETE_TARGET)),
+                false => choose_victims(&mut sample, policy, self.bytes_above(DELETE_TARGET)),
+            }
             let deleted = match self.delete_locally(&sample) {
                 0 => self.change(sample, "DELETE").await,
                 deleted => Some(deleted),
@@ -146,7 +163,19 @@ impl Evictor {
                 sleep(Duration::from_millis(1)).await;
             }
         }
-        true
+    }
+
+    /// Writes the keys again that were read here and that some replica may delete soon for their age.
+    async fn keep_from_deletes(&mut self, policy: MaxmemoryPolicy) {
+        let used = self.store.replica.store.used_bytes();
+        if self.bytes_above(KEEP_FROM) == 0 || std::mem::replace(&mut self.marked_at_bytes, used) == used {
+            return;
+        }
+        let mut sample = self.sample((Selection::Volatile, false), DELETE_SAMPLE).await;
+        if let Some(limit) = next_to_keep(&mut sample, self.keep_mark) {
+            self.rewrite_read_keys((limit, reads_to_keep(&mut sample, policy)), policy).await;
+            self.keep_mark = keep_mark(&mut self.sample((Selection::Volatile, false), DELETE_SAMPLE).await);
+        }
     }
 
     /// Deletes keys without the cost of updates, as far as they have no other replica and no events to publish. Returns
@@ -218,18 +247,26 @@ impl Evictor {
         let Some(limit) = choose_horizon(&mut sample, self.bytes_above(KEEP_TARGET), replica.store.used_bytes()) else {
             return;
         };
-        let (selection, now) = (Selection::ReadUpTo(limit, reads_to_keep(&mut sample, policy)), replica.wall.now());
+        let reads = reads_to_keep(&mut sample, policy);
         drop(sample);
+        self.rewrite_read_keys((limit, reads), policy).await;
+        self.kept = Some((Instant::now(), limit));
+    }
+
+    /// Writes the keys up to a version again that the policy covers and that have more than so many reads.
+    async fn rewrite_read_keys(&mut self, (limit, reads): (Version, u8), policy: MaxmemoryPolicy) {
+        let replica = Arc::clone(&self.store.replica);
+        let (selection, now) = (Selection::ReadUpTo(limit, reads), replica.wall.now());
         let first = EvictionCursor::at(self.cursor.slot);
         let (mut cursor, mut keys, mut is_done) = (first, Vec::new(), false);
         while !is_done && self.bytes_above(KEEP_UNTIL) == 0 {
             self.pace(replica.store.find_candidates(&mut cursor, (selection, false), now, &mut keys)).await;
             is_done = cursor == first;
             if is_done || keys.len() >= DELETE_SAMPLE {
+                keys.retain(|key| policy.covers_all_keys() || key.record.expires_at().is_some());
                 is_done |= self.change(std::mem::take(&mut keys), "KEEP").await.is_none();
             }
         }
-        self.kept = Some((Instant::now(), limit));
     }
 
     /// Passes a new horizon on to the peers, and then drops what is before it. A peer that misses this gets it as any
