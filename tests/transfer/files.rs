@@ -104,6 +104,33 @@ fn an_import_that_has_stopped_says_where_to_resume() {
 }
 
 #[test]
+fn an_import_fails_if_the_cluster_evicts_meanwhile() {
+    let redis = Redis::start(None);
+    let (settings, server) = ("maxmemory_policy = \"allkeys-lru\"".to_owned(), "maxmemory = \"1mb\"".to_owned());
+    let cluster = Cluster::start(&Layout { settings, server, ..Layout::of(1) });
+    ask(redis.port, "DEBUG POPULATE 30000 key 200");
+    import(&redis.save(), "", &cluster).expect(1, "raise maxmemory");
+}
+
+#[test]
+fn with_fewer_databases_neither_an_import_nor_a_backup_leaves_keys_out_silently() {
+    let (redis, directory) = (Redis::start(None), tempfile::tempdir().unwrap());
+    let layout = |databases| Layout {
+        server: format!("databases = {databases}\ndir = \"{}\"", directory.path().display()),
+        ..Layout::of(1)
+    };
+    run(redis.port, &["SET a v", "SELECT 2", "SET b v", "SELECT 3", "SET c v"]);
+    let (file, mut cluster) = (redis.save(), Cluster::start(&layout(3)));
+    import(&file, "", &cluster).expect(1, "a key in a database above 2");
+    import(&file, "--skip-unsupported", &cluster).expect(0, "Imported 2 keys");
+    assert_eq!(ask(cluster.ports[0], "SAVE"), Reply::ok());
+    cluster.kill(0);
+    let cluster = Cluster::start(&layout(2));
+    let backup = format!("backup --to {}", directory.path().join("backup").display());
+    Transfer::start(&backup, cluster.ports[0]).expect(1, "has keys in database 2");
+}
+
+#[test]
 fn without_a_quorum_an_import_waits_and_a_backup_leaves_no_file() {
     let (redis, cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(3)));
     let signal = |signal| (1..3).for_each(|index| cluster.node(index).signal(signal));

@@ -47,7 +47,7 @@ fn from_server(mode: Mode, arguments: &ImportArguments) -> Result<(), Failure> {
     }
     let mut loader = Loader::new(cluster, mode, arguments.skip_unsupported)?;
     let outcome = scan::for_each_key(&mut source, |dumped| loader.add(dumped.decode()?)).and_then(|()| loader.flush());
-    outcome.and(print(&loader.report()))
+    outcome.and(print(&loader.report())).and_then(|()| loader.check_eviction())
 }
 
 fn require_empty(cluster: &mut Client) -> Result<(), Failure> {
@@ -62,8 +62,8 @@ fn require_empty(cluster: &mut Client) -> Result<(), Failure> {
 
 fn from_files(files: &[PathBuf], mode: Mode, arguments: &ImportArguments) -> Result<(), Failure> {
     let mut loader = Loader::new(arguments.cluster.connect()?, mode, arguments.skip_unsupported)?;
-    let total =
-        check(files, arguments.skip_unsupported).map_err(|failure| with_advice(failure, "Nothing was imported."))?;
+    let total = check(files, loader.databases, arguments.skip_unsupported)
+        .map_err(|failure| with_advice(failure, "Nothing was imported."))?;
     let skipped = arguments.resume_after;
     if skipped > total {
         return Err(Failure::usage_error(format!(
@@ -77,7 +77,7 @@ fn from_files(files: &[PathBuf], mode: Mode, arguments: &ImportArguments) -> Res
             &format!("To continue, repeat the command with --resume-after {}", skipped + loader.done()),
         )
     });
-    outcome.and(print(&loader.report()))
+    outcome.and(print(&loader.report())).and_then(|()| loader.check_eviction())
 }
 
 fn with_advice(mut failure: Failure, advice: &str) -> Failure {
@@ -86,10 +86,10 @@ fn with_advice(mut failure: Failure, advice: &str) -> Failure {
 }
 
 /// Reads the files before anything is written, since their checksums come last. Returns the number of keys.
-fn check(files: &[PathBuf], skips_unsupported: bool) -> Result<u64, Failure> {
+fn check(files: &[PathBuf], databases: u64, skips_unsupported: bool) -> Result<u64, Failure> {
     let (mut progress, mut omissions, mut count) = (Progress::new(), Omissions::default(), 0);
     for_each_item(files, |item| {
-        omissions.inspect(&item);
+        omissions.inspect(&item, databases);
         count += u64::from(matches!(item, Item::Entry(_)));
         progress.show(|| format!("Checking: {}", keys(count)));
         Ok(())

@@ -4,10 +4,11 @@
 //! of the first attempt, and an interrupted import leaves no partial value.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
 
 use super::client::Client;
 use super::resp::{Reply, Request};
-use super::summary::{DATABASES, Omissions, Summary};
+use super::summary::{Omissions, Summary, keys};
 use super::{describe_key, failure};
 use crate::cli::Failure;
 use crate::codec::DecodeLimits;
@@ -15,6 +16,8 @@ use crate::rdb::{self, Entry, Item};
 use crate::time::WallClock;
 use crate::value::Kind;
 
+/// How many databases a cluster has by default.
+const DATABASES: u64 = 16;
 const BATCH_KEYS_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
@@ -42,6 +45,10 @@ pub(super) struct Loader {
     /// In [`Mode::Mirror`], the keys by database with a write whose outcome is unknown: a node that hangs may carry it
     /// out after later ones. Each fault adds one batch at most.
     pub(super) in_doubt: BTreeMap<u64, BTreeSet<Vec<u8>>>,
+    /// How many databases the cluster has.
+    pub(super) databases: u64,
+    /// The node that was asked at the beginning, and how many keys it had evicted.
+    evicted_before: (String, u64),
     omissions: Omissions,
     mode: Mode,
     skips_unsupported: bool,
@@ -53,10 +60,11 @@ pub(super) struct Loader {
 
 impl Loader {
     pub(super) fn new(mut cluster: Client, mode: Mode, skips_unsupported: bool) -> Result<Self, Failure> {
-        // A node closes the connection at a longer value, which would look like a fault. Not every user may ask.
-        let setting = cluster.call(0, &[b"CONFIG", b"GET", b"proto-max-bulk-len"])?.into_strings();
-        let limit = setting.and_then(|words| str::from_utf8(words.get(1)?).ok()?.parse().ok());
+        // A node closes the connection at a longer value, which would look like a fault.
+        let limit = setting(&mut cluster, "proto-max-bulk-len")?;
         Ok(Self {
+            databases: setting(&mut cluster, "databases")?.unwrap_or(DATABASES),
+            evicted_before: evicted_keys(&mut cluster)?,
             cluster,
             summary: Summary::default(),
             in_doubt: BTreeMap::new(),
@@ -77,7 +85,7 @@ impl Loader {
 
     /// Adds an item to the batch, which is sent when it is full.
     pub(super) fn add(&mut self, item: Item) -> Result<(), Failure> {
-        self.omissions.inspect(&item);
+        self.omissions.inspect(&item, self.databases);
         self.omissions.check(self.skips_unsupported)?;
         let Item::Entry(entry) = item else { return Ok(()) };
         let is_full = self.batch.keys.len() >= BATCH_KEYS_MAX || self.batch.bytes >= BATCH_BYTES_MAX;
@@ -85,7 +93,7 @@ impl Loader {
             self.flush()?;
             self.batch.database = entry.database;
         }
-        if entry.database < DATABASES {
+        if entry.database < self.databases {
             match self.write_request(&entry)? {
                 Some((request, kind)) => self.push(request, entry.key, Some(kind)),
                 None if self.mode == Mode::Mirror => self.push(Request::new(&[b"DEL", &entry.key]), entry.key, None),
@@ -161,6 +169,18 @@ impl Loader {
         Ok(())
     }
 
+    /// Fails if the cluster has evicted keys since the import began, as far as the node that is asked tells.
+    pub(super) fn check_eviction(&mut self) -> Result<(), Failure> {
+        let ((node, count), (first_node, before)) = (evicted_keys(&mut self.cluster)?, &self.evicted_before);
+        if node != *first_node || count <= *before {
+            return Ok(());
+        }
+        Err(failure(format!(
+            "the cluster has reached its maxmemory, and {node} has evicted {} meanwhile. To have all, raise maxmemory and import again.",
+            keys(count - before)
+        )))
+    }
+
     /// The counts of keys, and the omissions.
     pub(super) fn report(&self) -> String {
         format!("Imported {}{}", self.summary, self.report_omissions())
@@ -169,4 +189,17 @@ impl Loader {
     pub(super) fn report_omissions(&self) -> String {
         if self.omissions.is_empty() { String::new() } else { format!("Left out as unsupported:\n{}", self.omissions) }
     }
+}
+
+/// A setting of the cluster; `None` if the user may not ask.
+fn setting<T: FromStr>(cluster: &mut Client, name: &str) -> Result<Option<T>, Failure> {
+    let words = cluster.call(0, &[b"CONFIG", b"GET", name.as_bytes()])?.into_strings();
+    Ok(words.and_then(|words| str::from_utf8(words.get(1)?).ok()?.parse().ok()))
+}
+
+/// The node that replies, and how many keys it has evicted; none if the user may not ask.
+fn evicted_keys(cluster: &mut Client) -> Result<(String, u64), Failure> {
+    let info = cluster.call(0, &[b"INFO", b"stats"])?;
+    let count = info.info_field("evicted_keys").and_then(|count| count.parse().ok());
+    Ok((cluster.address().to_owned(), count.unwrap_or_default()))
 }

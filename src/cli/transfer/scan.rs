@@ -85,6 +85,21 @@ pub(super) fn databases(server: &mut Client) -> Result<Vec<(u64, u64)>, Failure>
     Ok(sizes)
 }
 
+/// Fails if the server has keys beyond its first `count` databases: a node keeps them when its setting is lowered.
+fn check_none_hidden(server: &mut Client, count: usize) -> Result<(), Failure> {
+    // Not every user may ask.
+    let Reply::Bulk(info) = server.call(0, &[b"INFO", b"keyspace"])? else { return Ok(()) };
+    let info = String::from_utf8_lossy(&info);
+    let numbers = info.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse::<usize>().ok());
+    match numbers.max().filter(|&last| last >= count) {
+        None => Ok(()),
+        Some(last) => Err(failure(format!(
+            "{} has keys in database {last}, which it does not let clients select; raise its setting `databases`",
+            server.address()
+        ))),
+    }
+}
+
 /// Visits each key that exists all the time exactly once, and the others at most once.
 ///
 /// SCAN may repeat keys, so a digest of 16 bytes is kept for each key of the current database.
@@ -93,6 +108,7 @@ pub(super) fn for_each_key(
     mut visit: impl FnMut(&Dumped<'_>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let (query, databases) = (ExpiryQuery::of(server)?, databases(server)?);
+    check_none_hidden(server, databases.len())?;
     let total = databases.iter().map(|(_, size)| size).sum();
     let (mut progress, mut done) = (Progress::new(), 0);
     // DBSIZE asks a single replica, so a database that seems empty is scanned as well.

@@ -8,8 +8,6 @@ use crate::cli::Failure;
 use crate::rdb::Item;
 use crate::value::Kind;
 
-/// How many databases a cluster has.
-pub(super) const DATABASES: u64 = 16;
 /// How many different omissions are listed one by one.
 const OMISSIONS_MAX: usize = 100;
 
@@ -59,14 +57,14 @@ impl Omissions {
         self.0.entry(what).or_insert_with(|| (0, key.map(|(database, key)| describe_key(database, key)))).0 += 1;
     }
 
-    /// Adds whatever cannot be kept of `item`.
-    pub(super) fn inspect(&mut self, item: &Item) {
+    /// Adds whatever a cluster with so many databases cannot keep of `item`.
+    pub(super) fn inspect(&mut self, item: &Item, databases: u64) {
         match item {
             Item::Unsupported(what) => self.add(what.to_string(), None),
             Item::Entry(entry) => {
                 let key = Some((entry.database, entry.key.as_slice()));
-                if entry.database >= DATABASES {
-                    self.add(format!("a key in a database above {}", DATABASES - 1), key);
+                if entry.database >= databases {
+                    self.add(format!("a key in a database above {}", databases.saturating_sub(1)), key);
                 }
                 for what in &entry.content.unsupported {
                     self.add(what.to_string(), key);

@@ -9,7 +9,6 @@ use crate::cli::transfer::failure;
 use crate::cli::transfer::loader::Loader;
 use crate::cli::transfer::resp::{Reply, Request};
 use crate::cli::transfer::scan::{Dumped, ExpiryQuery, unreadable};
-use crate::cli::transfer::summary::DATABASES;
 use crate::rdb::{Decoded, Entry, Item};
 
 const INFO: &[&[u8]] = &[b"INFO", b"replication"];
@@ -81,7 +80,7 @@ impl Follower {
         let (mut replays, mut to_copy) = (Vec::new(), Vec::new());
         for (key, action) in actions {
             match action {
-                Action::Replay(commands) if database < DATABASES => replays.push((key, commands)),
+                Action::Replay(commands) if database < loader.databases => replays.push((key, commands)),
                 _ => to_copy.push(key),
             }
         }

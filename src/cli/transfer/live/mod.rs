@@ -44,6 +44,7 @@ pub(super) fn run(mut link: Link, source: Client, mut loader: Loader) -> Result<
     if link.has_more_writes(follower.source_offset()?)? {
         return Err(failure("the source still takes writes, and those after the signal were not imported"));
     }
+    loader.check_eviction()?;
     print("The cluster has every write of the source\n")
 }
 
