@@ -1,5 +1,6 @@
 //! Forwards updates to their proposers, and waits for the replies.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -349,17 +350,16 @@ fn other_proposer(reply: &[u8]) -> Option<NodeNumber> {
     rest.split_once(')')?.0.parse().ok().map(NodeNumber)
 }
 
-/// Adds the commands `refused` to those `left` for another proposer, except where a later one of the slot has been
+/// Adds the commands `refused` to those `left` for another proposer, except where a later one of their keys has been
 /// carried out: they would take effect after it. For deletions the order makes no difference.
 fn requeue_refused(refused: &[usize], commands: &[UpdateCommand], replies: &[Option<Bytes>], left: &mut Vec<usize>) {
-    let mut done = SmallVec::<[Slot; 8]>::new();
-    for position in (0..commands.len()).rev() {
-        let slot = commands[position].slot;
-        match refused.binary_search(&position) {
-            Ok(_) if !done.contains(&slot) || all_propose_locally(slot, commands) => left.push(position),
-            _ if left.contains(&position) || done.contains(&slot) => {}
-            _ if replies[position].is_some() => done.push(slot),
-            _ => {}
+    let mut done = BTreeSet::<&Bytes>::new();
+    for (position, UpdateCommand { slot, keys, .. }) in commands.iter().enumerate().rev() {
+        let is_in_order = || !keys.iter().any(|key| done.contains(key)) || all_propose_locally(*slot, commands);
+        if refused.binary_search(&position).is_ok() && is_in_order() {
+            left.push(position);
+        } else if replies[position].is_some() && !left.contains(&position) {
+            done.extend(keys);
         }
     }
     left.sort_unstable();
@@ -373,4 +373,25 @@ fn all_propose_locally(slot: Slot, commands: &[UpdateCommand]) -> bool {
 /// An error as a reply.
 pub(super) fn error_reply(error: &impl std::error::Error) -> Bytes {
     reply::encoded_error(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::Protocol;
+
+    #[test]
+    fn a_refused_update_is_repeated_unless_a_later_one_of_its_key_is_done() {
+        let commands = ["{t}a", "{t}b", "{t}a", "{t}c"].map(|key| UpdateCommand {
+            slot: Slot::of_key(key.as_bytes()),
+            keys: [key.into()].into(),
+            args: Vec::new(),
+            protocol: Protocol::Resp2,
+            update_fn: |_| {},
+            propose_locally: false,
+        });
+        let mut left = Vec::new();
+        requeue_refused(&[0, 1], &commands, &vec![Some(Bytes::new()); 4], &mut left);
+        assert_eq!(left, [1]);
+    }
 }
