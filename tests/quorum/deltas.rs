@@ -123,3 +123,32 @@ async fn a_transaction_has_time_to_send_large_values_while_its_proposer_lives() 
         assert_eq!(cluster.elapsed_ms() - began > cluster.config.request_timeout_ms, is_alive);
     }
 }
+
+/// Five nodes. The large list is on nodes 0 to 2, and node 0 is its proposer.
+async fn with_a_list_elsewhere() -> (Arc<TestCluster>, String) {
+    let cluster = Setup::new(5, (3, 2, 1)).start().await;
+    let key = cluster.key_on(&[0, 1, 2]);
+    cluster.update(0, &format!("RPUSH {key}{}", " element".repeat(2000))).await;
+    cluster.sleep_ms(100).await;
+    (cluster, key)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_whose_proposer_hangs_is_answered_by_another_replica() {
+    let (cluster, key) = with_a_list_elsewhere().await;
+    cluster.network.freeze(index(0));
+    assert_eq!(cluster.query(4, &format!("LLEN {key}")).await, ClientReply::value(":2000"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_of_several_keys_needs_no_more_replicas_than_a_read() {
+    let (cluster, key) = with_a_list_elsewhere().await;
+    let members = (0..2000).fold(String::new(), |words, member| format!("{words} member{member}"));
+    cluster.update(0, &format!("SADD {{{key}}}set{members}")).await;
+    cluster.sleep_ms(100).await;
+    for node in [0, 1] {
+        cluster.crash(node);
+        cluster.until_unlinked(node).await;
+    }
+    assert_eq!(cluster.query(4, &format!("SINTERCARD 2 {{{key}}}set {{{key}}}set")).await, ClientReply::value(":2000"));
+}

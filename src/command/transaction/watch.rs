@@ -65,7 +65,7 @@ pub(in crate::command) async fn watch(
     let quorum = state.chosen_quorum();
     let mut watched = state.watch.as_ref().map(|watch| watch.keys.clone()).unwrap_or_default();
     let reads =
-        keys.iter().map(|key| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::Read });
+        keys.iter().map(|key| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::ReadBrief });
     let quorum_of_reads = watching_quorum(quorum, store.quorum());
     let outcomes = store.start_with(quorum_of_reads, reads.collect(), store.replica.wall.now()).wait().await;
     for (key, outcome) in keys.into_iter().zip(outcomes) {

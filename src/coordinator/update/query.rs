@@ -3,7 +3,8 @@
 //! The keys are read like those of a GET, with the client's quorum. Small values come with the replies, and the command
 //! is answered here. Of a large value only a summary comes, and then the command travels to the value:
 //! `RREAD version word ...` is forwarded like an update. The proposer answers from its own copy if that has the version
-//! that was read; otherwise the key is being updated, and the command shares the next round.
+//! that was read; otherwise the key is being updated, and the command shares the next round. If that fails with R = 1,
+//! the value travels after all.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -19,6 +20,22 @@ use crate::value::Kind;
 use crate::version::Version;
 
 const NAME: &[u8] = b"RREAD";
+/// How often a query is forwarded. A proposer that has not replied is known to be down by the second time.
+const FORWARDS_MAX: usize = 2;
+
+/// A query as it is forwarded: with the version that was read, if it has one key.
+fn with_version(query: &UpdateCommand, outcomes: &[Outcome]) -> UpdateCommand {
+    let mut query = query.clone();
+    if let [Outcome::Read(Some(found))] = outcomes {
+        query.args.splice(..0, [Bytes::from_static(NAME), Bytes::copy_from_slice(&found.version.to_text())]);
+    }
+    query
+}
+
+/// Whether a reply tells of the nodes and not of the value.
+fn has_failed(reply: &[u8]) -> bool {
+    reply.starts_with(b"-INDETERMINATE ") || reply.starts_with(b"-NOQUORUM ")
+}
 
 /// Removes `RREAD version` from the beginning of a command, and returns the version.
 pub(super) fn take_version(args: &mut Vec<Bytes>) -> Option<Version> {
@@ -49,33 +66,42 @@ impl UpdateCommand {
 impl ConsistentHashingKvStore {
     /// The replies to queries, each of which comes with the outcomes of reading its keys.
     pub async fn answer_queries(&self, quorum: Quorum, queries: Vec<(UpdateCommand, &[Outcome])>) -> Vec<Bytes> {
-        let (mut replies, mut places, mut forwarded) = (Vec::with_capacity(queries.len()), Vec::new(), Vec::new());
+        let (mut replies, mut left) = (Vec::with_capacity(queries.len()), Vec::new());
         for (mut query, outcomes) in queries {
-            let reply =
-                self.answer_here(quorum, &mut query, outcomes).await.unwrap_or_else(|error| Some(error_reply(&error)));
+            let reply = self.answer_here(quorum, &mut query, outcomes, true).await;
+            let reply = reply.unwrap_or_else(|error| Some(error_reply(&error)));
             if reply.is_none() {
-                if let [Outcome::Read(Some(found))] = outcomes {
-                    query
-                        .args
-                        .splice(..0, [Bytes::from_static(NAME), Bytes::copy_from_slice(&found.version.to_text())]);
-                }
-                places.push(replies.len());
-                forwarded.push(query);
+                left.push((replies.len(), query, outcomes));
             }
             replies.push(reply.unwrap_or_default());
         }
-        for (place, reply) in places.into_iter().zip(self.forward_updates(&forwarded).await) {
-            replies[place] = reply;
+        for _ in 0..FORWARDS_MAX {
+            if left.is_empty() {
+                break;
+            }
+            let forwarded: Vec<_> = left.iter().map(|(_, query, outcomes)| with_version(query, outcomes)).collect();
+            for ((place, ..), reply) in left.iter().zip(self.forward_updates(&forwarded).await) {
+                replies[*place] = reply;
+            }
+            left.retain(|(place, ..)| has_failed(&replies[*place]));
+        }
+        // There is no quorum for a round. Only a read of one replica may go on without: it could fetch a newer value than
+        // a quorum has shown.
+        for (place, mut query, outcomes) in left.into_iter().filter(|_| quorum.read == 1) {
+            query.keys.truncate(outcomes.len());
+            let reply = self.answer_here(quorum, &mut query, outcomes, false).await;
+            replies[place] = reply.map_or_else(|error| error_reply(&error), Option::unwrap_or_default);
         }
         replies
     }
 
-    /// The reply to a query; `None` if it is to be forwarded to its values.
+    /// The reply to a query; `None` if it is to be forwarded to its values, provided that it `may_forward`.
     async fn answer_here(
         &self,
         quorum: Quorum,
         query: &mut UpdateCommand,
         outcomes: &[Outcome],
+        may_forward: bool,
     ) -> Result<Option<Bytes>, QuorumError> {
         let mut records = outcomes.iter().cloned().map(Outcome::into_read).collect::<Result<Vec<_>, _>>()?;
         loop {
@@ -85,7 +111,7 @@ impl ConsistentHashingKvStore {
                 };
                 match self.replica.store.value_at(Slot::of_key(key), key, *version) {
                     Some(own) => *value = ReadValue::Whole(own),
-                    None if self.supports_transaction(&query.slots()) => return Ok(None),
+                    None if may_forward && self.supports_transaction(&query.slots()) => return Ok(None),
                     None => *record = Some(self.fetch_whole(key, *version).await?),
                 }
             }
@@ -153,7 +179,7 @@ impl ConsistentHashingKvStore {
         Ok(records)
     }
 
-    /// Fetches a large collection in this version or a newer one, for a query whose keys no node has all.
+    /// Fetches a large collection in this version or a newer one, for a query that no other node can answer.
     async fn fetch_whole(&self, key: &[u8], version: Version) -> Result<ReadRecord, QuorumError> {
         for node in self.reading_order(Slot::of_key(key)).into_iter().filter(|&node| node != self.replica.number) {
             let mut message = PeerMessage::new();
