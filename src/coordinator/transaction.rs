@@ -107,7 +107,7 @@ impl ConsistentHashingKvStore {
     }
 
     /// Whether the same nodes keep all these slots.
-    pub(super) fn have_same_replicas(&self, slots: impl IntoIterator<Item = Slot>) -> bool {
+    pub(crate) fn have_same_replicas(&self, slots: impl IntoIterator<Item = Slot>) -> bool {
         let mut replicas = slots.into_iter().map(|slot| self.replicas_of([slot]));
         self.replica.topology.is_fully_replicated()
             || replicas.next().is_none_or(|first| replicas.all(|other| other == first))

@@ -82,7 +82,7 @@ impl Session {
     /// Serves a blocking command: until it is done, or the client leaves or is killed. As in Redis, the wait counts
     /// neither as the command's time nor for the slow log.
     pub(super) async fn block(&mut self, command: BlockingCommand, killed: &KillToken) -> BatchEnd {
-        let (quorum, slots, connection) = (self.read_quorum(), command.slots(), &self.connection);
+        let (quorum, slots, connection) = (self.read_quorum(), command.updated_slots(), &self.connection);
         let left = || async {
             tokio::select! {
                 () = killed.killed() => {}

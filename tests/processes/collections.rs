@@ -37,6 +37,7 @@ fn changes_and_questions_travel_in_place_of_large_values() {
         assert_eq!(ask(&mut client, "APPEND string s"), Reply::Integer((2 << 20) + count));
         assert_eq!(ask(&mut client, "STRLEN string"), Reply::Integer((2 << 20) + count));
         assert_eq!(ask(&mut client, "EXISTS string hash"), Reply::Integer(2));
+        assert_eq!(["WATCH string", "UNWATCH"].map(|line| ask(&mut client, line)), [Reply::ok(), Reply::ok()]);
         assert_eq!(ask(&mut client, "GETRANGE string 5 7"), Reply::bulk("sss"));
         assert_eq!(ask(&mut client, "BITCOUNT string 0 1"), Reply::Integer(10));
         assert_eq!(
@@ -65,6 +66,39 @@ fn changes_and_questions_travel_in_place_of_large_values() {
         cluster.wait_all_ready();
         assert_eq!(ask(&mut cluster.node(node).client(), "HLEN hash"), Reply::Integer(10_001));
     }
+}
+
+#[test]
+fn streams_on_different_nodes_are_read_where_they_are() {
+    let cluster = Cluster::start(&Layout::of(NODES));
+    let (mut writer, long) = (cluster.node(0).client(), "v".repeat(200_000));
+    let streams = ["a", "b", "c", "d", "e", "f"];
+    for stream in streams {
+        (1..=10).for_each(|id| drop(writer.ask(&["XADD", stream, &format!("{id}-0"), "field", &long])));
+        assert_eq!(ask(&mut writer, &format!("XGROUP CREATE {stream} g $")), Reply::ok());
+        (11..16).for_each(|id| drop(ask(&mut writer, &format!("XADD {stream} {id}-0 field v"))));
+    }
+    assert_eq!(ask(&mut writer, "WAIT 2 0"), Reply::Integer(2));
+
+    let before = traffic(&cluster);
+    let all = |id: &str| format!("STREAMS {} {}", streams.join(" "), [id; 6].join(" "));
+    for node in 0..NODES {
+        let (mut client, block) = (cluster.node(node).client(), ["", " BLOCK 0"][node % 2]);
+        let last = format!("{}-0", 10 + node);
+        let part = |stream| match ask(&mut writer, &format!("XREAD COUNT 1 STREAMS {stream} {last}")) {
+            Reply::Array(mut parts) => parts.remove(0),
+            other => panic!("{other:?}"),
+        };
+        let next = Reply::Array(streams.map(part).into());
+        assert_eq!(ask(&mut client, &format!("XREAD COUNT 1{block} {}", all(&last))), next);
+        assert_eq!(ask(&mut client, &format!("XREADGROUP GROUP g c COUNT 1{block} {}", all(">"))), next);
+        assert!(ask(&mut client, &format!("XREADGROUP GROUP none c{block} {}", all(">"))).is_error("NOGROUP"));
+        let nothing = ask(&mut client, "XREAD STREAMS a $");
+        assert_eq!(ask(&mut client, &format!("XREAD {}", all("$"))), nothing);
+        assert_eq!(ask(&mut client, &format!("XREAD BLOCK 1 {}", all("$"))), nothing);
+    }
+    let moved = traffic(&cluster) - before;
+    assert!(moved < 1 << 20, "{moved} bytes, and each stream has twice as many");
 }
 
 #[test]

@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use crate::codec::{Protocol, Request};
 use crate::command::catalog::spec::{CommandId, CommandSpec, Group};
 use crate::command::collections::stream::read_layout;
+use crate::coordinator::ConsistentHashingKvStore;
 use crate::ring::Slot;
 
 use super::parse_timeout;
@@ -21,20 +22,20 @@ pub(crate) struct BlockingCommand {
     pub(super) words: Vec<Bytes>,
     /// The words that are the keys it waits for.
     pub(super) keys: Range<usize>,
-    /// `None` waits for ever.
+    /// `None` waits for ever. Zero is for a read of streams without BLOCK.
     pub(super) timeout: Option<Duration>,
     pub(super) protocol: Protocol,
 }
 
 impl BlockingCommand {
-    /// Reads a request; `None` if it does not wait, or its keys or its timeout are malformed.
+    /// Reads a request; `None` if its keys or its timeout are malformed.
     pub(super) fn parse(spec: &'static CommandSpec, request: &Request<'_>, protocol: Protocol) -> Option<Self> {
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
         let last = args.len() - 1;
         let (keys, timeout) = match spec.id {
             CommandId::XRead | CommandId::XReadGroup => {
                 let layout = read_layout(&args).ok()?;
-                let timeout = Some(layout.block_ms?).filter(|&ms| ms > 0).map(Duration::from_millis);
+                let timeout = (layout.block_ms != Some(0)).then(|| Duration::from_millis(layout.block_ms.unwrap_or(0)));
                 (layout.first_key..layout.first_key + layout.streams, timeout)
             }
             CommandId::BLMPop | CommandId::BZMPop => {
@@ -49,8 +50,21 @@ impl BlockingCommand {
         Some(Self { spec, words, keys, timeout, protocol })
     }
 
-    /// The slots of all its keys.
-    pub(crate) fn slots(&self) -> SmallVec<[Slot; 2]> {
+    pub(super) fn waits(&self) -> bool {
+        self.spec.group != Group::Stream || self.timeout != Some(Duration::ZERO)
+    }
+
+    /// Whether it reads streams that no node has all. Then each is read alone, so that none has to travel.
+    pub(super) fn is_divided(&self, store: &ConsistentHashingKvStore) -> bool {
+        self.spec.group == Group::Stream && !store.have_same_replicas(self.slots())
+    }
+
+    /// The slots that it may change.
+    pub(crate) fn updated_slots(&self) -> SmallVec<[Slot; 2]> {
+        if self.spec.id == CommandId::XRead { SmallVec::new() } else { self.slots() }
+    }
+
+    fn slots(&self) -> SmallVec<[Slot; 2]> {
         self.spec.key_positions(&self.words).iter().map(|&key| Slot::of_key(&self.words[key])).collect()
     }
 
@@ -134,7 +148,7 @@ mod tests {
             let command = parse(whole).unwrap();
             assert_eq!(line(&command.for_key(command.keys.end - 1)), last);
         }
-        for request in ["BLPOP a -1", "BLPOP a soon", "BLMPOP 0 2 a LEFT", "BLMPOP 0 0 a LEFT", "XREAD STREAMS a 0"] {
+        for request in ["BLPOP a -1", "BLPOP a soon", "BLMPOP 0 2 a LEFT", "BLMPOP 0 0 a LEFT", "XREAD STREAMS a b 0"] {
             assert_eq!(parse(request), None, "{request}");
         }
     }

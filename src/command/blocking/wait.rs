@@ -20,6 +20,7 @@ use crate::topology::Quorum;
 
 use super::clients::{Unblock, WakeSignal};
 use super::command::{BlockingCommand, is_nil, strings_of};
+use super::divided;
 use super::messages::{WaitMessage, send};
 use super::queues::WaiterId;
 
@@ -104,6 +105,9 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
 ) -> Option<Bytes> {
     // A deadline beyond the range of the clock is none.
     let deadline = command.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    if !command.waits() {
+        return Some(divided::read(server, quorum, &command).await);
+    }
     if let Some(reply) = try_first(server, quorum, &mut command).await {
         return Some(reply);
     }
@@ -172,12 +176,12 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
             command.words[id] = strings_of(&reply).first().map_or("0-0".into(), |id| Bytes::copy_from_slice(id));
         }
     }
-    match command.spec.group {
-        Group::Stream => {
-            Some(attempt(server, quorum, command, command.words.clone()).await).filter(|reply| !is_nil(reply))
-        }
-        _ => None,
-    }
+    let reply = match command.spec.group {
+        Group::Stream if command.is_divided(&server.store) => divided::read(server, quorum, command).await,
+        Group::Stream => attempt(server, quorum, command, command.words.clone()).await,
+        _ => return None,
+    };
+    Some(reply).filter(|reply| !is_nil(reply))
 }
 
 /// Redis' error for a consumer whose stream or group has gone while it waited, if that is what `reply` says.

@@ -4,7 +4,7 @@
 mod arguments;
 mod destination;
 mod double;
-mod replies;
+pub(super) mod replies;
 mod sample;
 mod scan;
 

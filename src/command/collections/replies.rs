@@ -14,6 +14,12 @@ const REPLY_BYTES_MAX: usize = 512 << 20;
 pub(crate) fn check_size(context: &mut UpdateContext<'_>, reply_at: usize) -> Result<(), CommandError> {
     let bytes = context.out.len() - reply_at;
     Work::Bytes(bytes).announce(context)?;
+    check_reply_bytes(bytes)
+}
+
+/// Fails if a reply of this size may not grow any more.
+#[inline]
+pub(crate) fn check_reply_bytes(bytes: usize) -> Result<(), CommandError> {
     if bytes < REPLY_BYTES_MAX {
         return Ok(());
     }

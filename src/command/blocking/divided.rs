@@ -1,0 +1,113 @@
+//! XREAD and XREADGROUP of streams that no node has all. Each stream is read where it is, and the replies are joined.
+
+use bytes::Bytes;
+
+use crate::codec::{Protocol, reply};
+use crate::command::catalog::spec::CommandId;
+use crate::command::collections::replies::check_reply_bytes;
+use crate::command::server::Server;
+use crate::command::{parse_update, updates};
+use crate::coordinator::Outcome;
+use crate::topology::Quorum;
+
+use super::command::BlockingCommand;
+
+/// Carries out such a command without waiting. It ends at the first stream that fails.
+pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Bytes {
+    let keys = &command.words[command.keys.clone()];
+    let records = match command.spec.id {
+        CommandId::XRead => server.store.read_all(quorum, keys).await,
+        _ => Ok(Vec::new()),
+    };
+    let mut outcomes = match records {
+        Ok(records) => records.into_iter().map(Outcome::Read),
+        Err(error) => return reply::encoded_error(&error),
+    };
+    let mut joined = JoinedReply::default();
+    for key in command.keys.clone() {
+        let update = check_reply_bytes(joined.parts.len()).map_err(|error| error.to_string());
+        let reply = match (update.and_then(|()| parse_update(command.for_key(key), command.protocol)), outcomes.next())
+        {
+            (Ok(query), Some(outcome)) => {
+                server.store.answer_queries(quorum, vec![(query, &[outcome])]).await.remove(0)
+            }
+            (Ok(update), None) => updates::run(server, update).await,
+            (Err(error), _) => reply::encoded_error(&error),
+        };
+        if reply.starts_with(b"-") {
+            return joined.fail(reply, command.protocol);
+        }
+        joined.add(&reply, command.words[key + keys.len()] == ">");
+    }
+    joined.finish(command.protocol)
+}
+
+/// The replies for the streams so far.
+#[derive(Default)]
+struct JoinedReply {
+    /// What stands for each stream that has any entries, and how many those are.
+    parts: Vec<u8>,
+    count: usize,
+    /// Whether a group was given entries that the same command would not return again.
+    has_delivered: bool,
+}
+
+impl JoinedReply {
+    fn add(&mut self, reply: &[u8], asks_for_new: bool) {
+        if let Some(part) = reply.strip_prefix(b"*1\r\n").or_else(|| reply.strip_prefix(b"%1\r\n")) {
+            self.parts.extend_from_slice(part);
+            self.count += 1;
+            self.has_delivered |= asks_for_new;
+        }
+    }
+
+    /// The error, unless it would hide entries that were delivered: the next call meets it again. An unknown outcome is
+    /// always told, since the client then has to look at its pending entries anyway.
+    fn fail(self, error: Bytes, protocol: Protocol) -> Bytes {
+        if self.has_delivered && !error.starts_with(b"-INDETERMINATE ") { self.finish(protocol) } else { error }
+    }
+
+    fn finish(mut self, protocol: Protocol) -> Bytes {
+        let mut header = Vec::new();
+        match protocol {
+            _ if self.count == 0 => reply::null_array(&mut header, protocol),
+            Protocol::Resp2 => reply::array(&mut header, self.count),
+            Protocol::Resp3 => reply::map(&mut header, protocol, self.count),
+        }
+        self.parts.splice(..0, header);
+        self.parts.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn joined(replies: &[&str], asks_for_new: bool) -> JoinedReply {
+        let mut joined = JoinedReply::default();
+        for reply in replies {
+            joined.add(reply.as_bytes(), asks_for_new);
+        }
+        joined
+    }
+
+    #[test]
+    fn streams_without_entries_are_left_out() {
+        let replies = ["%1\r\n+a\r\n*0\r\n", "_\r\n", "%1\r\n+b\r\n*0\r\n"];
+        assert_eq!(joined(&replies, false).finish(Protocol::Resp3), "%2\r\n+a\r\n*0\r\n+b\r\n*0\r\n");
+        assert_eq!(joined(&["*-1\r\n"], false).finish(Protocol::Resp2), "*-1\r\n");
+    }
+
+    #[test]
+    fn only_delivered_entries_take_the_place_of_a_definite_error() {
+        let (part, nil) = ("*1\r\n+a\r\n", "*-1\r\n");
+        for (reply, asks_for_new, error, expected) in [
+            (part, true, "-NOGROUP x", part),
+            (part, true, "-INDETERMINATE x", "-INDETERMINATE x"),
+            (part, false, "-NOGROUP x", "-NOGROUP x"),
+            (nil, true, "-NOGROUP x", "-NOGROUP x"),
+        ] {
+            assert_eq!(joined(&[reply], asks_for_new).fail(error.into(), Protocol::Resp2), expected);
+        }
+    }
+}
