@@ -86,9 +86,10 @@ impl KeyModel {
         Self { key, acknowledged: None, uncertain: Vec::new() }
     }
 
-    fn acknowledge(&mut self, value: Option<usize>) {
+    /// A DEL that finds no value writes nothing, so it leaves writes of unknown outcome as they are.
+    fn acknowledge(&mut self, value: Option<usize>, has_written: bool) {
         self.acknowledged = value;
-        self.uncertain.retain(|write| write.may_come_late);
+        self.uncertain.retain(|write| write.may_come_late || !has_written);
     }
 
     /// Whether a read may return `value`: if so, nothing was lost and nothing came back.
@@ -253,19 +254,19 @@ impl FaultClient {
             Some(number) if key.is_multiple_of(2) => {
                 let mut pipeline = redis::pipe();
                 let (read,) = pipeline.set(&name, number).ignore().get(&name).query_async(connection).await?;
-                Ok(read)
+                Ok((read, true))
             }
-            Some(number) => connection.set(name, number).await.map(|()| Some(number)),
-            None => connection.del(name).await.map(|_| None),
+            Some(number) => connection.set(name, number).await.map(|()| (Some(number), true)),
+            None => connection.del(name).await.map(|count| (None, count > 0)),
         });
         let result = result.await;
         let model = &mut self.keys[key];
         match result {
-            Some(Ok(read)) => {
+            Some(Ok((read, has_written))) => {
                 if read != value {
                     self.wrong_reads.push(format!("read {read:?} behind the write of {value:?}: {model:?}"));
                 }
-                model.acknowledge(value);
+                model.acknowledge(value, has_written);
             }
             // Nothing was written, or the write was reverted: its value must never be read.
             Some(Err(error)) if error.code() == Some("NOQUORUM") => {}
