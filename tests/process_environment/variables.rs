@@ -56,7 +56,7 @@ fn foreign_and_empty_variables_are_ignored() {
         let node = NodeProcess::spawn_with(command, &cluster.config, "node-1", cluster.ports[0]);
         poll("a node that serves", TIMEOUT, || node.try_info());
         assert_eq!(node.client().ask(&["SET", "a", "b"]), Reply::ok());
-        assert!(node.log().contains(" INFO "), "an empty level is none");
+        poll("a line of the log, since an empty level is none", TIMEOUT, || node.log().find(" INFO "));
     }
 }
 
