@@ -86,10 +86,9 @@ impl KeyModel {
         Self { key, acknowledged: None, uncertain: Vec::new() }
     }
 
-    /// A DEL that finds no value writes nothing, so it leaves writes of unknown outcome as they are.
-    fn acknowledge(&mut self, value: Option<usize>, has_written: bool) {
+    fn acknowledge(&mut self, value: Option<usize>) {
         self.acknowledged = value;
-        self.uncertain.retain(|write| write.may_come_late || !has_written);
+        self.uncertain.retain(|write| write.may_come_late);
     }
 
     /// Whether a read may return `value`: if so, nothing was lost and nothing came back.
@@ -254,19 +253,19 @@ impl FaultClient {
             Some(number) if key.is_multiple_of(2) => {
                 let mut pipeline = redis::pipe();
                 let (read,) = pipeline.set(&name, number).ignore().get(&name).query_async(connection).await?;
-                Ok((read, true))
+                Ok(read)
             }
-            Some(number) => connection.set(name, number).await.map(|()| (Some(number), true)),
-            None => connection.del(name).await.map(|count| (None, count > 0)),
+            Some(number) => connection.set(name, number).await.map(|()| Some(number)),
+            None => connection.del(name).await.map(|_| None),
         });
         let result = result.await;
         let model = &mut self.keys[key];
         match result {
-            Some(Ok((read, has_written))) => {
+            Some(Ok(read)) => {
                 if read != value {
                     self.wrong_reads.push(format!("read {read:?} behind the write of {value:?}: {model:?}"));
                 }
-                model.acknowledge(value, has_written);
+                model.acknowledge(value);
             }
             // Nothing was written, or the write was reverted: its value must never be read.
             Some(Err(error)) if error.code() == Some("NOQUORUM") => {}
