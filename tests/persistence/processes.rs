@@ -29,6 +29,13 @@ fn restart(cluster: &mut Cluster) {
     cluster.wait_all_ready();
 }
 
+/// Starts the first node with a limit of about 100 KB for each file.
+fn spawn_with_small_files(cluster: &Cluster) -> NodeProcess {
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "ulimit -f 200 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_ringkv")]);
+    NodeProcess::spawn_with(limited, &cluster.config, "node-1", cluster.ports[0])
+}
+
 fn shut_down(cluster: &mut Cluster, line: &str) {
     let mut node = cluster.detach(0);
     node.client().send(format!("{line}\r\n"));
@@ -145,9 +152,7 @@ fn waitaof_counts_the_nodes_that_have_synced() {
 fn a_single_node_refuses_writes_while_its_disk_is_full_and_then_recovers() {
     let (_directory, layout) = with_directory(1, "");
     let mut cluster = Cluster::configure(layout);
-    let mut limited = Command::new("sh");
-    limited.args(["-c", "ulimit -f 200 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_ringkv")]);
-    let node = NodeProcess::spawn_with(limited, &cluster.config, "node-1", cluster.ports[0]);
+    let node = spawn_with_small_files(&cluster);
     let until_disk_is = |state| wait_until(state, || node.info("disk_state").as_deref() == Some(state));
     until_disk_is("ok");
     let mut client = node.client();
@@ -169,9 +174,7 @@ fn a_single_node_refuses_writes_while_its_disk_is_full_and_then_recovers() {
 fn a_node_without_a_log_refuses_writes_while_its_snapshots_fail() {
     let (_directory, layout) = with_directory(1, "appendonly = false");
     let cluster = Cluster::configure(layout);
-    let mut limited = Command::new("sh");
-    limited.args(["-c", "ulimit -f 200 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_ringkv")]);
-    let node = NodeProcess::spawn_with(limited, &cluster.config, "node-1", cluster.ports[0]);
+    let node = spawn_with_small_files(&cluster);
     let until_disk_is = |state| wait_until(state, || node.info("disk_state").as_deref() == Some(state));
     until_disk_is("ok");
     let mut client = node.client();
