@@ -13,12 +13,22 @@ neither the instructions that the kernel executes for the process nor the cost o
   coordinator-set         The same SETs, sent to one of three nodes with N=3 W=2, which has a copy of every key itself. Only this
                           node is counted: its work for the client, for its own copy, and for the two other replicas. The other
                           nodes run without valgrind.
+  local-incr, local-hset  The same single node and clients, on 1,600 counters or hashes. No key occurs twice in a round, so no
+                          update waits for another one. HSET overwrites the only field of its hash.
+  local-exec              MULTI, an INCR and an HSET of two keys in one slot, and EXEC. The four commands are one operation.
+  local-script            EVALSHA of a script that makes the same two calls on the keys that it is given.
+  coordinator-incr, coordinator-hset, coordinator-exec, coordinator-script
+                          The same updates, sent to one of three nodes, which is counted as for coordinator-set. All their keys
+                          have this node as their first replica, so it proposes each update itself and forwards none.
 
 Before the counting begins, the node is started and filled, and a few rounds warm it up. Periodic work (comparing replicas, cleaning
 up) is not counted, as a slower machine does more of it per operation. The slow log is off, as every request is slow under valgrind.
 """
 
 import argparse
+import binascii
+import hashlib
+import itertools
 import os
 import random
 import re
@@ -30,6 +40,8 @@ import subprocess
 import sys
 import time
 from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 HOST = "127.0.0.1"
@@ -43,7 +55,10 @@ WARM_ROUNDS = 10
 ROUNDS = 25
 # How many times the rounds are counted. The result is the median, as the other nodes' replies may be batched differently once.
 WINDOWS = 3
-OPERATIONS = ROUNDS * BATCH_OPERATIONS
+# Updates take up to 50 times the instructions of a GET, so they have fewer keys and fewer rounds.
+UPDATE_ROUNDS = 2
+UPDATE_KEYS = UPDATE_ROUNDS * BATCH_OPERATIONS
+SLOTS = 16384
 FILL_BATCH = 1000
 # How far a measure may differ from its budget: memcpy depends on the processor, and the generated code on the compiler.
 TOLERANCE = 0.05
@@ -67,7 +82,7 @@ BACKGROUND = tuple(
     )
 )
 DECODER = "ringkv::codec::request_decoder::RequestDecoder::decode_up_to"
-MEASURES = ("decode-set", "decode-get", "local-set", "local-get", "limited-get", "coordinator-set")
+UPDATE_NAMES = ("incr", "hset", "exec", "script")
 # The profile of each measure, and the function whose instructions count (`None`: the whole profile).
 SOURCES = {
     "decode-set": ("local-set", DECODER),
@@ -76,7 +91,8 @@ SOURCES = {
     "local-get": ("local-get", None),
     "limited-get": ("limited-get", None),
     "coordinator-set": ("coordinator-set", None),
-}
+} | {f"{kind}-{name}": (f"{kind}-{name}", None) for kind in ("local", "coordinator") for name in UPDATE_NAMES}
+MEASURES = tuple(SOURCES)
 
 
 # ---- the load ----
@@ -98,6 +114,48 @@ def get_request(number: int) -> bytes:
 
 
 REQUESTS = {"set": (set_request, b"+OK\r\n"), "get": (get_request, b"$%d\r\n%s\r\n" % (len(VALUE), VALUE))}
+
+
+def encode(*arguments: bytes) -> bytes:
+    """A command as a client sends it."""
+    return b"*%d\r\n" % len(arguments) + b"".join(b"$%d\r\n%s\r\n" % (len(one), one) for one in arguments)
+
+
+SCRIPT = b"redis.call('HSET', KEYS[2], 'field', ARGV[1]) return redis.call('INCR', KEYS[1])"
+SCRIPT_SHA = hashlib.sha1(SCRIPT).hexdigest().encode()
+
+
+@dataclass(frozen=True)
+class Update:
+    """A kind of update. Each kind has keys of its own, which begin with a hash tag."""
+
+    # The request for the keys of a tag.
+    request: Callable[[bytes], bytes]
+    # The reply to the n-th request for the keys of one tag.
+    reply: Callable[[int], bytes]
+
+
+UPDATES = {
+    "incr": Update(lambda tag: encode(b"INCR", tag + b":incr"), lambda n: b":%d\r\n" % n),
+    "hset": Update(lambda tag: encode(b"HSET", tag + b":hset", b"field", VALUE), lambda n: b":%d\r\n" % (n == 1)),
+    "exec": Update(
+        lambda tag: encode(b"MULTI")
+        + encode(b"INCR", tag + b":ex-n")
+        + encode(b"HSET", tag + b":ex-h", b"field", VALUE)
+        + encode(b"EXEC"),
+        lambda n: b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:%d\r\n:%d\r\n" % (n, n == 1),
+    ),
+    "script": Update(
+        lambda tag: encode(b"EVALSHA", SCRIPT_SHA, b"2", tag + b":sc-n", tag + b":sc-h", VALUE), lambda n: b":%d\r\n" % n
+    ),
+}
+
+
+def tags_in(slots: set[int]) -> list[bytes]:
+    """The hash tags of the updates' keys: the first that fall into these slots."""
+    numbers = (b"%09d" % number for number in itertools.count())
+    tags = (b"{%s}" % number for number in numbers if binascii.crc_hqx(number, 0) % SLOTS in slots)
+    return list(itertools.islice(tags, UPDATE_KEYS))
 
 
 class Clients:
@@ -124,6 +182,17 @@ class Clients:
                 connection.sendall(batch)
             for connection in self.sockets:
                 expect(connection, reply * PIPELINE)
+
+    def update(self, update: Update, tags: list[bytes], passes: Iterator[int]) -> None:
+        """Runs `UPDATE_ROUNDS` rounds, in which the keys of each tag are updated once. `passes` counts these calls from 1."""
+        replies = update.reply(next(passes)) * PIPELINE
+        requests = (update.request(tag) for tag in tags)
+        for _ in range(UPDATE_ROUNDS):
+            batches = [b"".join(itertools.islice(requests, PIPELINE)) for _ in self.sockets]
+            for connection, batch in zip(self.sockets, batches):
+                connection.sendall(batch)
+            for connection in self.sockets:
+                expect(connection, replies)
 
     def close(self) -> None:
         """Closes all connections."""
@@ -192,6 +261,17 @@ class Node:
         """How many other replicas the node counts as available: the reply to WAIT on a connection that has written nothing."""
         reply = self.ask(b"*3\r\n$4\r\nWAIT\r\n$1\r\n%d\r\n$4\r\n1000\r\n" % wanted)
         return int(reply[1:]) if reply.startswith(b":") else -1
+
+    def first_slots(self) -> set[int]:
+        """The slots whose first replica is this node."""
+        with socket.create_connection((HOST, self.port), timeout=SECONDS_MAX) as connection:
+            connection.sendall(encode(b"CLUSTER", b"NODES"))
+            with connection.makefile("rb") as reply:
+                lines = reply.read(int(reply.readline()[1:])).decode().splitlines()
+        ranges = [field.split("-") for line in lines if "myself" in line for field in line.split()[8:]]
+        if not ranges:
+            sys.exit(f"budget.py: CLUSTER NODES gives the node no slots: {lines}")
+        return {slot for ends in ranges for slot in range(int(ends[0]), int(ends[-1]) + 1)}
 
     def send_to_valgrind(self, *words: str) -> None:
         """Sends a command to valgrind. Where vgdb may not trace the process, valgrind sees the command only when the node does
@@ -303,6 +383,9 @@ class Cluster:
         counted.send_to_valgrind("instrumentation", "on")
         found = []
         for command in commands:
+            if command in UPDATES:
+                found.append(self.update_profiles(clients, UPDATES[command]))
+                continue
             clients.run(command, WARM_ROUNDS, order)
             counted.send_to_valgrind("zero")
             windows = []
@@ -315,6 +398,22 @@ class Cluster:
             sys.exit(f"budget.py: a node was lost meanwhile:\n{self.logs()}")
         return found
 
+    def update_profiles(self, clients: Clients, update: Update) -> list[Path]:
+        """Runs the load of one kind of update. Returns its profiles."""
+        counted = self.nodes[0]
+        if SCRIPT_SHA not in counted.ask(encode(b"SCRIPT", b"LOAD", SCRIPT)):
+            sys.exit("budget.py: the script cannot be loaded")
+        tags, passes = tags_in(counted.first_slots()), itertools.count(1)
+        # The first pass creates the keys, and the second one warms up the code that changes them.
+        for _ in range(2):
+            clients.update(update, tags, passes)
+        counted.send_to_valgrind("zero")
+        windows = []
+        for _ in range(WINDOWS):
+            clients.update(update, tags, passes)
+            windows.append(counted.dump())
+        return windows
+
 
 # ---- reading profiles ----
 
@@ -325,7 +424,8 @@ class Profile:
     COST = re.compile(r"[+\-*\d]\S* (\d+)")
     NAME = re.compile(r"\((\d+)\)(?: (.*))?")
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, operations: int) -> None:
+        self.operations = operations
         self.alone: Counter[str] = Counter()
         self.with_callees: Counter[str] = Counter()
         self.names: dict[str, str] = {}
@@ -370,23 +470,23 @@ class Profile:
         for title, counts in (("with all that they call", self.with_callees), ("alone", self.alone)):
             print(f"Instructions per operation, functions {title}:")
             for name, count in counts.most_common(rows):
-                print(f"{count / OPERATIONS:9.1f}  {name}")
+                print(f"{count / self.operations:9.1f}  {name}")
             print()
 
 
 def per_operation(measure: str, profiles: dict[str, list[Profile]]) -> float:
     """Instructions per operation of one measure: the median of its profiles."""
     name, function = SOURCES[measure]
-    return statistics.median(one.of(function) if function else one.total() for one in profiles[name]) / OPERATIONS
+    return statistics.median((one.of(function) if function else one.total()) / one.operations for one in profiles[name])
 
 
 # ---- the budget ----
 
 
 class Budget:
-    """bench/budget.txt: a line per measure with its goal, its budget and the reason for it."""
+    """bench/budget.txt: a line per measure with its goal (`-` if it has none), its budget and the reason for it."""
 
-    LINE = re.compile(r"^(?P<measure>[a-z-]+) +(?P<goal>\d+) +(?P<budget>\d+)  (?P<reason>\S.*)$")
+    LINE = re.compile(r"^(?P<measure>[a-z-]+) +(?P<goal>\d+|-) +(?P<budget>\d+)  (?P<reason>\S.*)$")
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -394,7 +494,7 @@ class Budget:
         rows = [self.LINE.match(line) for line in self.lines if line and not line.startswith("#")]
         if None in rows or {row["measure"] for row in rows} != set(MEASURES):
             sys.exit(f"budget.py: {path} must have a line `measure goal budget  reason` for each of {', '.join(MEASURES)}")
-        self.rows = {row["measure"]: (int(row["goal"]), int(row["budget"])) for row in rows}
+        self.rows = {row["measure"]: (row["goal"], int(row["budget"])) for row in rows}
 
     def check(self, figures: dict[str, float]) -> bool:
         """Prints all measures. Returns whether all are within their budgets."""
@@ -402,7 +502,7 @@ class Budget:
         kept = True
         for measure, figure in figures.items():
             goal, budget = self.rows[measure]
-            verdict = "goal reached" if figure <= goal else "goal missed"
+            verdict = "no goal" if goal == "-" else "goal reached" if figure <= int(goal) else "goal missed"
             if figure > budget * (1 + TOLERANCE):
                 verdict += f"; FAILED, {percent(figure, budget)} above the budget"
                 kept = False
@@ -432,14 +532,15 @@ def collect_profiles(arguments: argparse.Namespace, names: set[str]) -> dict[str
     """Starts the clusters that these profiles need, and takes the profiles."""
     profiles = {}
     for count, kind in ((1, "local"), (1, "limited"), (3, "coordinator")):
-        wanted = [command for command in ("set", "get") if f"{kind}-{command}" in names]
+        wanted = [command for command in (*REQUESTS, *UPDATES) if f"{kind}-{command}" in names]
         if not wanted:
             continue
         with Cluster(arguments.binary, count, arguments.directory) as cluster:
             cluster.start()
             for command, paths in zip(wanted, cluster.profiles(wanted, is_limited=kind == "limited")):
                 name = f"{kind}-{command}"
-                profiles[name] = [Profile(path) for path in paths]
+                operations = UPDATE_KEYS if command in UPDATES else ROUNDS * BATCH_OPERATIONS
+                profiles[name] = [Profile(path, operations) for path in paths]
                 if arguments.keep:
                     shutil.copy(paths[0], arguments.keep / f"{name}.callgrind")
     return profiles

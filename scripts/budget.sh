@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Counts the instructions that a node executes per operation, with callgrind, and compares them with the budgets in bench/budget.txt.
-# Fails if a measure is more than 5 % above its budget, and reports it if one is more than 5 % below. Takes about 15 seconds. Other
-# work on the machine does not change the figures. The top of scripts/budget.py describes what exactly is counted.
+# Fails if a measure is more than 5 % above its budget, and reports it if one is more than 5 % below. Takes about 45 seconds. Other
+# work on the machine hardly changes the figures. The top of scripts/budget.py describes what exactly is counted.
 #
 # Usage: scripts/budget.sh [--update] [--profile MEASURE] [--rows COUNT] [--keep DIR]
 #
@@ -11,7 +11,8 @@
 #   --keep DIR         copy callgrind's files to DIR, for callgrind_annotate or kcachegrind
 #   --help             this text
 #
-# Measures: decode-set, decode-get, local-set, local-get, coordinator-set.
+# Measures: decode-set, decode-get, local-set, local-get, limited-get, coordinator-set; and local-X and coordinator-X, where X is
+# incr, hset, exec or script.
 # Environment: RINGKV_BIN names the binary to measure (default: the release build).
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
