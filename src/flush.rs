@@ -2,7 +2,7 @@
 //!
 //! A flush acts like one write to all keys: its marker is stamped above the clocks of enough nodes that every acknowledged write
 //! is older, and a node that applies the marker drops older records and refuses older writes. Like any write, a flush must not
-//! pass over an update that has read what the flush drops (see `store/promise.rs`), so a slot in which a larger ballot was
+//! pass over an update that has read what the flush drops (see `store/updates/promise.rs`), so a slot in which a larger ballot was
 //! promised refuses the marker. And a flush must take effect only once, so its marker cannot be stamped again once a client may
 //! have seen the effect. Therefore a node that reports its clock for a flush promises nothing to updates until the marker
 //! arrives; only if that takes too long can the marker meet a slot that refuses it.

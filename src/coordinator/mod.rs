@@ -6,41 +6,13 @@
 //! this far: [`ConsistentHashingKvStore::read_local`] and [`ConsistentHashingKvStore::write_local`] serve it at once.
 
 mod batch;
-mod cluster_wide;
-mod convert;
-mod counted_read;
-mod deferral;
+mod cluster;
 mod error;
 mod eviction;
-mod hint_collector;
-mod idle_nodes;
-mod in_flight_messages;
-mod in_flight_writes;
-mod inquiry;
-mod key_write;
-mod message_builder;
 mod operation;
-mod operation_state;
-mod paused;
-mod prepare;
-mod publish;
-mod random_key;
-mod read;
-mod read_repair;
-mod read_sampler;
-mod replica_choice;
-mod replica_plan;
-mod scan;
-mod scan_pages;
-mod speculative_retry;
-mod transaction;
+mod reads;
 mod update;
-mod wait;
-mod watermark_guard;
-mod write;
-mod write_coalescer;
-mod write_group;
-mod written_slots;
+mod writes;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -58,25 +30,25 @@ use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::version::Version;
 
-use idle_nodes::IdleNodes;
-use in_flight_writes::InFlightWrites;
-use read_sampler::ReadSampler;
+use cluster::idle_nodes::IdleNodes;
+use reads::read_sampler::ReadSampler;
 use update::UpdateQueue;
-use write_group::WriteGroup;
+use writes::in_flight_writes::InFlightWrites;
+use writes::write_group::WriteGroup;
 
 pub use batch::PendingBatch;
+pub use cluster::publish::PendingPublish;
+pub use cluster::scan_pages::{ScanRange, ScannedKeys};
 pub use error::QuorumError;
 pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
-pub use publish::PendingPublish;
-pub use scan_pages::{ScanRange, ScannedKeys};
-pub use speculative_retry::SpeculativeRetry;
-pub use transaction::TransactionError;
+pub use reads::speculative_retry::SpeculativeRetry;
+pub use update::transaction::TransactionError;
 pub use update::{Change, Changes, CurrentValue, UpdateCommand, UpdateContext, UpdateFn, UpdateRef};
 pub use update::{ClusterReader, Interruption, KeyListing, KeyListings, OPEN_UPDATE, Reading, RunScope};
 pub use update::{NodeCommands, ParseUpdate, Serving, off_thread, run as run_updates};
 
-pub use write::ReplacedRecord;
-pub use written_slots::WrittenSlots;
+pub use cluster::written_slots::WrittenSlots;
+pub use writes::write::ReplacedRecord;
 
 /// A key-value store that keeps each key on the N nodes that the ring names. Every node serves every key.
 pub struct ConsistentHashingKvStore {

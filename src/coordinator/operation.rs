@@ -4,7 +4,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::error::QuorumError;
-use super::write::ReplacedRecord;
+use super::writes::write::ReplacedRecord;
 use crate::peer::ReadRecord;
 use crate::ring::Slot;
 use crate::time::UnixMs;

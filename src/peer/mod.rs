@@ -33,89 +33,53 @@
 //!
 //! Whether a null, an array of keys or a number is a valid reply to its request. The caller checks that.
 
-mod backoff;
-mod batched_writes;
-mod clock_probe;
-mod conditional_writes;
-mod dial;
-mod dialback;
-mod digest;
-mod disk_request;
 mod exchange;
-mod features;
-#[cfg(test)]
-pub(crate) mod golden;
-#[cfg(test)]
-mod golden_tests;
-mod handshake;
-mod health;
-mod hello;
-mod hello_reply;
-mod history;
+mod greeting;
 mod in_memory;
-mod link;
-mod link_status;
-mod links;
 mod local_node;
-mod message;
-mod payload;
-mod pipeline;
-mod publish;
-mod reads;
-mod records;
-mod removal_request;
-mod reply;
-mod reply_reader;
-mod request;
-mod resp;
-mod scan;
-mod secret_proof;
+pub(crate) mod messages;
 mod state;
 #[cfg(test)]
 mod suite;
 #[cfg(test)]
 mod testing;
-mod ticker;
-mod transaction_request;
-mod update_request;
 mod values;
-mod wire;
-mod write_buffer;
 
+mod transport;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use batched_writes::BatchedWrite;
-pub use conditional_writes::ConditionalWrite;
-pub use dialback::{Dialback, DialbackAnswer, DialbackKey, DialbackQuestion};
-pub use digest::{Digest, DigestScope, DigestState};
-pub use disk_request::{DiskReport, DiskRequest, LogState};
 pub use exchange::{Exchange, LinkFault, PeerResponse};
-pub use features::{BASE_PROTOCOL, Capabilities, Feature, Features, NEWEST_PROTOCOL};
-pub use handshake::{HandshakeError, check_compatible, reply_to_hello};
-pub use health::Health;
-pub use hello::{HELLO_COMMAND, Hello};
-pub use hello_reply::HelloReply;
-pub use history::History;
+pub use greeting::dialback::{Dialback, DialbackAnswer, DialbackKey, DialbackQuestion};
+pub use greeting::features::{BASE_PROTOCOL, Capabilities, Feature, Features, NEWEST_PROTOCOL};
+pub use greeting::handshake::{HandshakeError, check_compatible, reply_to_hello};
+pub use greeting::hello::{HELLO_COMMAND, Hello};
+pub use greeting::hello_reply::HelloReply;
+pub use greeting::history::History;
+pub use greeting::secret_proof::{AcceptedPeer, HandshakeResponder};
 pub use in_memory::{FaultRates, InMemoryCommunicator, InMemoryNetwork};
-pub use link::LinkOptions;
 pub use local_node::{LocalNode, ReplyHold, UserDirectory};
-pub use message::PeerMessage;
-pub use payload::{Format, Payload, PayloadRef, ReadValue, Summary, WireRecord};
-pub use reads::{ReadResult, ReadResults, ReadResultsWriter};
-pub use records::{ListedRecord, ReadRecord};
-pub use removal_request::{Holding, RemovalRequest, RemovedKey, Witness};
-pub use reply::{PeerReply, ReplyError};
-pub use request::PeerRequest;
-pub use resp::RespCommunicator;
-pub use scan::{PeerScanReply, PeerScanRequest, PeerTableCursor, ScanStop, ScannedKey};
-pub use secret_proof::{AcceptedPeer, HandshakeResponder};
+pub use messages::batched_writes::BatchedWrite;
+pub use messages::conditional_writes::ConditionalWrite;
+pub use messages::digest::{Digest, DigestScope, DigestState};
+pub use messages::disk_request::{DiskReport, DiskRequest, LogState};
+pub use messages::message::PeerMessage;
+pub use messages::payload::{Format, Payload, PayloadRef, ReadValue, Summary, WireRecord};
+pub use messages::reads::{ReadResult, ReadResults, ReadResultsWriter};
+pub use messages::records::{ListedRecord, ReadRecord};
+pub use messages::removal_request::{Holding, RemovalRequest, RemovedKey, Witness};
+pub use messages::reply::{PeerReply, ReplyError};
+pub use messages::request::PeerRequest;
+pub use messages::scan::{PeerScanReply, PeerScanRequest, PeerTableCursor, ScanStop, ScannedKey};
+pub use messages::transaction_request::{Intent, Question, TransactionRequest, TransactionWrite};
+pub use messages::update_request::{OmittedValues, Retry, UpdateRequest};
+pub use messages::wire::ParseError;
 pub use state::{LinkState, SyncState, Watermark};
-pub use transaction_request::{Intent, Question, TransactionRequest, TransactionWrite};
-pub use update_request::{OmittedValues, Retry, UpdateRequest};
+pub use transport::health::Health;
+pub use transport::link::LinkOptions;
+pub use transport::resp::RespCommunicator;
 pub use values::*;
-pub use wire::ParseError;
 
 use crate::ring::NodeNumber;
 use crate::topology::Member;

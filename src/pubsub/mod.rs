@@ -1,7 +1,7 @@
 //! The subscriptions of this node's clients, and how messages get to them.
 //!
 //! A node knows its own subscribers only. The node where a message is published sends it to all others
-//! (`coordinator/publish.rs`), and each delivers it here. A publisher never waits for a subscriber: a message is put
+//! (`coordinator/cluster/publish.rs`), and each delivers it here. A publisher never waits for a subscriber: a message is put
 //! into the feed of each, and the subscribers' sessions send what is in their feeds.
 //!
 //! # How nodes without subscribers are spared

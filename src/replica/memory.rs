@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Replica;
-use super::tombstone_gc::EarlyDropState;
+use super::repair::tombstone_gc::EarlyDropState;
 use crate::config::MaxmemoryPolicy;
 use crate::peer::PeerReply;
 use crate::ring::{NodeNumber, Slot};

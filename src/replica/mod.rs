@@ -4,45 +4,17 @@
 //! between: this node's clock follows every version that it sees, and a slot that is still syncing accepts writes but
 //! counts toward no quorum.
 
-mod adoptions;
-pub mod anti_entropy;
-mod capabilities;
-pub mod catch_up;
-mod clock_comparison;
-mod clock_drift_warning;
-mod clocks;
-pub mod cluster_id;
-mod compare;
-mod conditional;
-pub mod convergence;
-mod databases;
-mod digests;
 mod disk_thread;
-mod fetch;
-mod flush;
-mod forwarded;
 pub mod hints;
-mod history;
 pub mod janitor;
-mod lagging_keys;
 pub mod membership;
 mod memory;
 mod node;
-mod payloads;
-mod peer_capabilities;
+pub mod peers;
 mod persistence;
-mod progress;
-mod promise_pauses;
-mod publish;
-mod rate_limiter;
-mod reads;
-mod scan;
-mod serve;
-mod shared;
-mod syncing_slots;
-mod tombstone_gc;
-mod transactions;
-mod updates;
+pub mod repair;
+mod requests;
+mod update;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -63,28 +35,28 @@ use crate::time::{UnixMs, WallClock};
 use crate::topology::{ClusterId, CurrentTopology, Topology, Versioned};
 use crate::version::{Hlc, Incarnation, LogPosition};
 
-pub(crate) use adoptions::{AdoptionEnd, Adoptions};
-pub use clocks::{ClockState, ClockStatus};
-pub use compare::PeerAgreement;
-pub use convergence::Convergence;
 pub use disk_thread::DiskThread;
-pub(crate) use forwarded::{ForwardResult, PendingForward};
-pub use forwarded::{ForwardedUpdate, ForwardedUpdates};
 pub(crate) use hints::MissedWrites;
 pub use hints::{HintStatus, Hints};
 pub use memory::Memory;
-pub use payloads::{LargeRecord, Trees};
+pub use peers::clocks::{ClockState, ClockStatus};
 pub(crate) use persistence::DISK_UNWELL;
-pub use progress::SyncProgress;
-pub use syncing_slots::SyncingSlots;
+pub use repair::compare::PeerAgreement;
+pub use repair::convergence::Convergence;
+pub use repair::progress::SyncProgress;
+pub use repair::syncing_slots::SyncingSlots;
+pub use requests::payloads::{LargeRecord, Trees};
+pub(crate) use update::adoptions::{AdoptionEnd, Adoptions};
+pub(crate) use update::forwarded::{ForwardResult, PendingForward};
+pub use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
 
-use clocks::Clocks;
-use history::LearnedHistory;
-use lagging_keys::LaggingKeys;
-use peer_capabilities::PeerCapabilities;
-use progress::SyncMetrics;
-use promise_pauses::PromisePauses;
-use shared::SharedSlots;
+use peers::clocks::Clocks;
+use peers::history::LearnedHistory;
+use peers::peer_capabilities::PeerCapabilities;
+use repair::progress::SyncMetrics;
+use repair::shared::SharedSlots;
+use update::lagging_keys::LaggingKeys;
+use update::promise_pauses::PromisePauses;
 
 /// Bytes of bookkeeping for uncommitted records above which the oldest are committed early: about half a million small
 /// writes.

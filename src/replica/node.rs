@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::peer_capabilities::HandshakeMessage;
+use super::peers::peer_capabilities::HandshakeMessage;
 use super::{MissedWrites, Replica};
 use crate::clock::latest_possible;
 use crate::peer::{

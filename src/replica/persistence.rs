@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
-use super::history::LearnedHistory;
-use super::serve::listed;
+use super::peers::history::LearnedHistory;
+use super::requests::serve::listed;
 use super::{ForwardedUpdates, Replica};
 use crate::config::DiskConfig;
 use crate::disk::{Directory, Disk, Health, Identity, NodeState, OpenError, Origin, Writer};

@@ -12,55 +12,15 @@
 //!
 //! The store does not place keys, stamp versions, or decide which tombstones are obsolete.
 
-mod abort_markers;
-mod accept;
-mod awaited_keys;
-mod commit;
-mod conditional;
-mod copy;
-mod counts;
-mod digest;
-mod dirty;
-mod edit;
-mod entry;
-mod eviction;
-mod expiry_index;
-mod expiry_stats;
-mod external;
-mod extras;
-mod feed;
-mod flush;
-mod frequency;
-mod further_slots;
-mod header;
-mod intents;
-mod journal;
-mod keys_digest;
-mod max_hlc;
-mod observers;
+mod changes;
+mod listing;
 mod outcome;
-mod peek;
-mod pending;
-mod prefetch;
-mod promise;
-mod random_key;
-mod record;
-mod replay;
-mod reservations;
-mod revert;
-mod scan;
-mod slot_table;
-mod stats;
-mod table;
+mod records;
+mod removal;
 #[cfg(test)]
 mod tests;
-mod tombstones;
-mod transaction_slots;
-mod uncommitted;
-mod undo;
-mod watermark;
-mod write;
-mod writer_ids;
+mod updates;
+mod writes;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -75,42 +35,42 @@ use crate::time::{LastClockStep, UnixMs};
 use crate::value::Value;
 use crate::version::{Hlc, Incarnation, Version};
 
-pub use accept::UpdateWrite;
-pub use awaited_keys::AwaitedKeys;
-pub use counts::StoreCounts;
-pub use digest::{RecordMeta, RecordPage, SlotDigest};
-pub use edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
-pub(crate) use entry::{Body, Entry};
-pub(crate) use eviction::{Candidate, EvictionCursor, Selection};
-pub use expiry_stats::ExpiryStats;
-pub use external::{NewRecord, NewValue};
-pub(crate) use feed::Feed;
-pub use flush::FlushResult;
-pub use further_slots::{FurtherSlots, LockingReader, NotLocked};
-pub use intents::is_commit_record;
-pub(crate) use journal::{Changes, Journal};
-pub use observers::Observers;
+pub use changes::awaited_keys::AwaitedKeys;
+pub(crate) use changes::entry::{Body, Entry};
+pub(crate) use changes::feed::Feed;
+pub(crate) use changes::journal::{Changes, Journal};
+pub use changes::observers::Observers;
+pub(crate) use changes::replay::{Replay, SnapshotCursor};
+pub use listing::counts::StoreCounts;
+pub use listing::digest::{RecordMeta, RecordPage, SlotDigest};
+pub use listing::scan::{RECORDS_PER_CALL, ScanEntry, ScanPage, TableCursor};
 pub use outcome::{AcceptResult, CopyResult, Decided, Lookup, PrepareResult, Prior, RevertResult, WriteResult};
-pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchedKey};
-pub use record::{LARGE_BYTES, StoredRecord};
-pub(crate) use replay::{Replay, SnapshotCursor};
-pub use scan::{RECORDS_PER_CALL, ScanEntry, ScanPage, TableCursor};
-pub use slot_table::DroppedRecords;
-pub use tombstones::{GcPolicy, GcResult};
+pub use records::external::{NewRecord, NewValue};
+pub use records::prefetch::{PREFETCH_KEYS_MAX, PrefetchedKey};
+pub use records::record::{LARGE_BYTES, StoredRecord};
+pub use records::slot_table::DroppedRecords;
+pub(crate) use removal::eviction::{Candidate, EvictionCursor, Selection};
+pub use removal::expiry_stats::ExpiryStats;
+pub use removal::flush::FlushResult;
+pub use removal::tombstones::{GcPolicy, GcResult};
+pub use updates::accept::UpdateWrite;
+pub use updates::edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
+pub use updates::further_slots::{FurtherSlots, LockingReader, NotLocked};
+pub use updates::intents::is_commit_record;
 
-use commit::{CommitRules, SlotContext};
-use copy::CopyOrigin;
-use dirty::DirtySlots;
-use expiry_index::ExpiryIndex;
-use external::build_record;
-use flush::FlushTracker;
-use intents::Intents;
-use max_hlc::MaxHlcs;
-use promise::Promises;
-use record::arriving;
-use slot_table::{HashedKey, SlotTable};
-use transaction_slots::TransactionSlots;
-use uncommitted::{DRAIN_BATCH_MIN, UncommittedIndex};
+use records::external::build_record;
+use records::max_hlc::MaxHlcs;
+use records::record::arriving;
+use records::slot_table::{HashedKey, SlotTable};
+use removal::expiry_index::ExpiryIndex;
+use removal::flush::FlushTracker;
+use updates::intents::Intents;
+use updates::promise::Promises;
+use updates::transaction_slots::TransactionSlots;
+use writes::commit::{CommitRules, SlotContext};
+use writes::copy::CopyOrigin;
+use writes::dirty::DirtySlots;
+use writes::uncommitted::{DRAIN_BATCH_MIN, UncommittedIndex};
 
 /// Committed entries are freed at once if pending writes take more than this fraction of their bound.
 const LOW_MEMORY_DIVISOR: usize = 8;
@@ -418,7 +378,7 @@ impl LocalKvStore {
     }
 
     fn hashed<'a>(&self, key: &'a [u8]) -> HashedKey<'a> {
-        HashedKey { hash: commit::hash(&self.hash_state, key), bytes: key }
+        HashedKey { hash: writes::commit::hash(&self.hash_state, key), bytes: key }
     }
 
     fn context(&self, slot: Slot, now: UnixMs) -> SlotContext<'_> {

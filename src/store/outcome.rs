@@ -1,6 +1,6 @@
 //! Results of the store's operations.
 
-use super::record::StoredRecord;
+use super::records::record::StoredRecord;
 use crate::time::UnixMs;
 use crate::version::Version;
 

@@ -7,7 +7,7 @@
 //!
 //! The agreed time is kept relative to a clock that cannot be set and runs while the machine is suspended. So a jump of the
 //! machine's clock is noticed at the next reading, not at the next measurement, and a clock that is right after a suspend is not
-//! taken for one that has jumped. `replica/clocks.rs` decides how long a measurement counts.
+//! taken for one that has jumped. `replica/peers/clocks.rs` decides how long a measurement counts.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

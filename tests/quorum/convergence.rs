@@ -7,7 +7,7 @@ use ringkv::coordinator::{Operation, OperationKind};
 use ringkv::database::Database;
 use ringkv::peer::{NodeCommunicator, Payload};
 use ringkv::record::Record;
-use ringkv::replica::anti_entropy;
+use ringkv::replica::repair::anti_entropy;
 use ringkv::ring::Slot;
 use ringkv::store::StoredRecord;
 

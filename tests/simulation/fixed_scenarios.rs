@@ -10,7 +10,7 @@ use ringkv::peer::{
     ConditionalWrite, OmittedValues, Payload, PeerRequest, TransactionRequest, TransactionWrite, UpdateRequest,
 };
 use ringkv::record::Record;
-use ringkv::replica::anti_entropy;
+use ringkv::replica::repair::anti_entropy;
 use ringkv::ring::Slot;
 use ringkv::store::NewValue;
 use ringkv::version::{Base, Hlc, Version};

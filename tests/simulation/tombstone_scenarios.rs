@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringkv::mutation::Mutation;
 use ringkv::peer::{OmittedValues, PeerRequest, UpdateRequest};
 use ringkv::record::Record;
-use ringkv::replica::anti_entropy;
+use ringkv::replica::repair::anti_entropy;
 use ringkv::store::{AcceptResult, NewValue, UpdateWrite, WriteResult};
 use ringkv::version::Version;
 

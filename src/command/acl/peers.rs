@@ -1,6 +1,6 @@
 //! Keeps clients from bypassing the users' rules by posing as nodes, where the secret does not.
 //!
-//! Then a handshake is accepted only after the member that it names has confirmed the connection (`peer/dialback.rs`).
+//! Then a handshake is accepted only after the member that it names has confirmed the connection (`peer/greeting/dialback.rs`).
 //! Connections of peers from before that time are checked before their next request, so no link has to break.
 
 use tokio::time::timeout;

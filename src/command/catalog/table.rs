@@ -197,7 +197,7 @@ mod tests {
 
     use super::*;
     use crate::codec::{DecodeLimits, RequestDecoder, Requests};
-    use crate::peer::golden;
+    use crate::peer::messages::golden;
 
     fn resolved(request: &str) -> Result<CommandId, String> {
         let args: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();

@@ -7,11 +7,11 @@
 //! With R > 1 only one replica, this node if possible, is asked for a long string. The reads of the others are brief.
 
 use super::Batch;
-use crate::coordinator::counted_read::{CountedRead, ReplyEffect};
-use crate::coordinator::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
-use crate::coordinator::operation_state::{OperationState, Progress};
-use crate::coordinator::read::{ReadProgress, ReadReply};
-use crate::coordinator::replica_choice::{asking_order, piggyback_mask};
+use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
+use crate::coordinator::batch::operation_state::{OperationState, Progress};
+use crate::coordinator::reads::counted_read::{CountedRead, ReplyEffect};
+use crate::coordinator::reads::read::{ReadProgress, ReadReply};
+use crate::coordinator::reads::replica_choice::{asking_order, piggyback_mask};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome};
 use crate::peer::{Feature, Health, LinkFault, PeerReply, ReadRecord};
 use crate::ring::{NodeNumber, Slot};

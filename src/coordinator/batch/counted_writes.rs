@@ -9,13 +9,13 @@ use smallvec::SmallVec;
 use super::Batch;
 use super::counted_reads::SingleReply;
 use crate::codec::LARGE_BULK_BYTES;
-use crate::coordinator::in_flight_messages::{InFlightMessage, ReplyMap};
-use crate::coordinator::message_builder::{
+use crate::coordinator::batch::in_flight_messages::{InFlightMessage, ReplyMap};
+use crate::coordinator::batch::message_builder::{
     MessageBuilder, ReplyTarget, RequestKind, SHARED_BYTES_MAX, SharedRequests, may_share, message_bytes,
 };
-use crate::coordinator::operation_state::{CountedWrite, OperationState, Progress};
-use crate::coordinator::replica_plan::PlannedPeer;
-use crate::coordinator::write::{ReplacedRecord, WriteProgress, WriteReply};
+use crate::coordinator::batch::operation_state::{CountedWrite, OperationState, Progress};
+use crate::coordinator::batch::replica_plan::PlannedPeer;
+use crate::coordinator::writes::write::{ReplacedRecord, WriteProgress, WriteReply};
 use crate::coordinator::{Outcome, QuorumError};
 use crate::peer::{BatchedWrite, PeerMessage, PeerReply, PeerRequest, PeerResponse};
 use crate::record::Record;

@@ -4,9 +4,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use super::Batch;
-use crate::coordinator::inquiry::Inquiry;
-use crate::coordinator::operation_state::{OperationState, Progress};
-use crate::coordinator::write::{Finding, WriteReply};
+use crate::coordinator::batch::operation_state::{OperationState, Progress};
+use crate::coordinator::writes::inquiry::Inquiry;
+use crate::coordinator::writes::write::{Finding, WriteReply};
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
 

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::PendingBatch;
 use crate::codec::LARGE_BULK_BYTES;
-use crate::coordinator::speculative_retry::SpeculativeRetry;
+use crate::coordinator::reads::speculative_retry::SpeculativeRetry;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, Operations, Outcomes};
 use crate::peer::{LinkState, RemoteValueGuard, ValueTransfer};
 use crate::ring::NodeNumber;

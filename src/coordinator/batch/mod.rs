@@ -5,13 +5,19 @@
 //! (`counted_reads.rs`, `counted_writes.rs`); an operation gets a state machine at its first reply of another kind.
 //! This file only sends messages, passes replies on, and does what the state machines say next.
 
+pub(super) mod convert;
 mod counted_reads;
 mod counted_writes;
 mod follow_ups;
+pub(super) mod in_flight_messages;
 mod large_values;
+pub(super) mod message_builder;
+pub(super) mod operation_state;
+mod paused;
 mod pending;
 mod recovery_reads;
 mod recovery_writes;
+pub(super) mod replica_plan;
 mod single_read;
 #[cfg(test)]
 mod tests;
@@ -24,17 +30,17 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::convert::{prepare_reply, read_reply, revert_reply, write_back_reply, write_reply};
-use super::counted_read::CountedRead;
-use super::hint_collector::HintCollector;
-use super::in_flight_messages::{InFlightMessage, InFlightMessages, ReplyMap, next_response};
-use super::in_flight_writes::InFlightWrites;
-use super::message_builder::{MessageBuilder, OutgoingMessage, ReplyTarget, RequestKind};
-use super::operation_state::{Completion, OperationState, Progress};
-use super::replica_plan::ReplicaPlan;
-use super::speculative_retry::SpeculativeRetry;
-use super::watermark_guard::WatermarkGuard;
-use super::write_group::Waiters;
+use super::batch::convert::{prepare_reply, read_reply, revert_reply, write_back_reply, write_reply};
+use super::batch::in_flight_messages::{InFlightMessage, InFlightMessages, ReplyMap, next_response};
+use super::batch::message_builder::{MessageBuilder, OutgoingMessage, ReplyTarget, RequestKind};
+use super::batch::operation_state::{Completion, OperationState, Progress};
+use super::batch::replica_plan::ReplicaPlan;
+use super::reads::counted_read::CountedRead;
+use super::reads::speculative_retry::SpeculativeRetry;
+use super::writes::hint_collector::HintCollector;
+use super::writes::in_flight_writes::InFlightWrites;
+use super::writes::watermark_guard::WatermarkGuard;
+use super::writes::write_group::Waiters;
 use super::{ConsistentHashingKvStore, Outcome, Outcomes, QuorumError};
 use crate::peer::{LinkFault, PeerReply, PeerResponse};
 use crate::replica::MissedWrites;

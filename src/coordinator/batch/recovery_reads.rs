@@ -7,10 +7,10 @@ use smallvec::SmallVec;
 
 use super::Batch;
 use crate::codec::LARGE_BULK_BYTES;
-use crate::coordinator::convert::{read_outcome, write_back_reply};
-use crate::coordinator::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
-use crate::coordinator::operation_state::{OperationState, Progress};
-use crate::coordinator::read::{ReadAction, ReadReply};
+use crate::coordinator::batch::convert::{read_outcome, write_back_reply};
+use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
+use crate::coordinator::batch::operation_state::{OperationState, Progress};
+use crate::coordinator::reads::read::{ReadAction, ReadReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome};
 use crate::peer::{Health, Payload, PeerRequest, ReadRecord, ReadValue};
 use crate::record::Record;

@@ -5,11 +5,11 @@ use smallvec::SmallVec;
 
 use super::Batch;
 use crate::codec::LARGE_BULK_BYTES;
-use crate::coordinator::convert::{revert_reply, write_outcome};
-use crate::coordinator::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
-use crate::coordinator::operation_state::{Completion, OperationState, Progress};
-use crate::coordinator::replica_plan::ReplicaPlan;
-use crate::coordinator::write::{ReplacedRecord, WriteAction, WriteProgress, WriteReply};
+use crate::coordinator::batch::convert::{revert_reply, write_outcome};
+use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
+use crate::coordinator::batch::operation_state::{Completion, OperationState, Progress};
+use crate::coordinator::batch::replica_plan::ReplicaPlan;
+use crate::coordinator::writes::write::{ReplacedRecord, WriteAction, WriteProgress, WriteReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::peer::PeerRequest;
 use crate::record::Record;

@@ -5,12 +5,12 @@ use std::task::{Context, Poll};
 
 use super::Batch;
 use super::transaction_writes::begin_transaction;
-use crate::coordinator::convert::{prepare_outcome, prepare_reply, write_reply};
-use crate::coordinator::in_flight_messages::InFlightMessage;
-use crate::coordinator::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
-use crate::coordinator::operation_state::{OperationState, Progress};
-use crate::coordinator::prepare::{PrepareOptions, PrepareReply};
-use crate::coordinator::replica_plan::ReplicaPlan;
+use crate::coordinator::batch::convert::{prepare_outcome, prepare_reply, write_reply};
+use crate::coordinator::batch::in_flight_messages::InFlightMessage;
+use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
+use crate::coordinator::batch::operation_state::{OperationState, Progress};
+use crate::coordinator::batch::replica_plan::ReplicaPlan;
+use crate::coordinator::update::prepare::{PrepareOptions, PrepareReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::peer::{Feature, OmittedValues, PeerRequest, UpdateRequest};
 use crate::ring::Slot;

@@ -1,10 +1,10 @@
 //! The commit record of a distributed transaction: an internal key whose value is all writes of the transaction.
 //!
-//! The value is a row of log entries (`store/entry.rs`), so that every release which opens a directory can read it.
+//! The value is a row of log entries (`store/changes/entry.rs`), so that every release which opens a directory can read it.
 
 use bytes::Bytes;
 
-use crate::coordinator::key_write::KeyContent;
+use crate::coordinator::update::key_write::KeyContent;
 use crate::database::Database;
 use crate::peer::{Format, Payload};
 use crate::ring::Slot;

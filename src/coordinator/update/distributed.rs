@@ -19,10 +19,10 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::coordinator::batch::Batch;
-use crate::coordinator::hint_collector::HintCollector;
-use crate::coordinator::key_write::KeyWrite;
-use crate::coordinator::operation_state::{Completion, OperationState, Progress};
-use crate::coordinator::transaction::TransactionWrites;
+use crate::coordinator::batch::operation_state::{Completion, OperationState, Progress};
+use crate::coordinator::update::key_write::KeyWrite;
+use crate::coordinator::update::transaction::TransactionWrites;
+use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, PendingBatch, QuorumError};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;

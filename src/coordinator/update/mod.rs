@@ -13,7 +13,7 @@
 //!   conflict at the replicas. Those that wait share a round: they are computed one after the other, and the last
 //!   result is written (`proposal/`).
 //! * The proposer reads the key from the replicas and writes the result (`round.rs`), under a ballot that they have
-//!   promised (`store/promise.rs`). Keys that are updated at the same time share messages, but none waits for another.
+//!   promised (`store/updates/promise.rs`). Keys that are updated at the same time share messages, but none waits for another.
 //! * The reply is kept until the node that forwarded the update has it (`replies.rs`): the link to that node may be
 //!   about to come up.
 //!
@@ -23,7 +23,7 @@
 //! meet (2W > N): a disagreement only costs time. An update whose proposer dies, or that cannot be reverted with
 //! certainty, ends as INDETERMINATE, as any write does. If its write is left on a replica that could not be reached, it
 //! may take effect late. Therefore replicas never forget a promise, so that nothing older that the update has not seen
-//! can have been acknowledged in the meantime (`store/promise.rs`).
+//! can have been acknowledged in the meantime (`store/updates/promise.rs`).
 //!
 //! A replica that must refuse a copy because of that has the key *refreshed*: the coordinator of the same node runs an
 //! update that changes nothing, under a ballot above all that was promised.
@@ -32,8 +32,10 @@ mod command;
 mod commit_record;
 mod distributed;
 mod forward;
+pub(super) mod key_write;
 mod local;
 mod one_round;
+pub(super) mod prepare;
 mod proposal;
 mod proposer;
 mod query;
@@ -48,6 +50,7 @@ mod settling;
 mod slow;
 mod state;
 mod time_readings;
+pub(super) mod transaction;
 
 pub use command::{Change, Changes, CurrentValue, ParseUpdate, UpdateCommand, UpdateContext, UpdateFn, UpdateRef};
 pub use proposer::run;

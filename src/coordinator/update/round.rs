@@ -19,9 +19,9 @@ use super::queue::{QueuedUpdate, ReplyTo};
 use super::replies::PeerReplies;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::batch::Batch;
-use crate::coordinator::hint_collector::HintCollector;
-use crate::coordinator::operation_state::{Completion, OperationState};
-use crate::coordinator::watermark_guard::WatermarkGuard;
+use crate::coordinator::batch::operation_state::{Completion, OperationState};
+use crate::coordinator::writes::hint_collector::HintCollector;
+use crate::coordinator::writes::watermark_guard::WatermarkGuard;
 
 /// The proposals that wait for a round although they have their keys, mostly because they have to start again.
 #[derive(Clone, Default)]

@@ -36,7 +36,7 @@ impl ConsistentHashingKvStore {
     ///
     /// Leaving any out takes all commit records, which say what the other keys are to hold. Their intents have to be two
     /// `request_timeout`s old: by then each replica that has promised a key that is left out takes its own for overdue
-    /// (`store/intents.rs`). Nodes with higher numbers wait longer, so that mostly one does it.
+    /// (`store/updates/intents.rs`). Nodes with higher numbers wait longer, so that mostly one does it.
     pub(super) fn keys_to_leave_out(&self, keys: &[Bytes]) -> Option<Vec<Bytes>> {
         let replica = &*self.replica;
         let has_quorums = |keys: &[&Bytes]| replica.reaches_quorums(keys.iter().map(|key| &key[..]));

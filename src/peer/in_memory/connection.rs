@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::oneshot;
 
 use super::network::ProcessId;
-use crate::peer::health::{EXCHANGE_TIMEOUT_TICKS, HEARTBEAT_TICKS, Liveness, LivenessInputs};
-use crate::peer::link_status::LinkStatusCell;
-use crate::peer::links::COALESCED_BYTES_MAX;
+use crate::peer::transport::health::{EXCHANGE_TIMEOUT_TICKS, HEARTBEAT_TICKS, Liveness, LivenessInputs};
+use crate::peer::transport::link_status::LinkStatusCell;
+use crate::peer::transport::links::COALESCED_BYTES_MAX;
 use crate::peer::{Health, LinkFault, LinkState, PeerMessage, PeerReply, PeerResponse};
 use crate::version::Incarnation;
 

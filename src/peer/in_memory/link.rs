@@ -19,12 +19,12 @@ use super::connection::{ExchangeId, OutboundMessage, SimConnection};
 use super::messages::{MessagesInTransit, Payload, SimMessage};
 use super::network::{Delivery, InMemoryNetwork, ProcessId};
 use crate::codec::{DecodeLimits, ProtocolError, ReplyFrame, RequestDecoder, Requests, reply};
-use crate::peer::backoff::Backoff;
-use crate::peer::clock_probe::{self, ClockRequest, ClockSample};
-use crate::peer::link_status::LinkStatusCell;
-use crate::peer::links::PeerLink;
-use crate::peer::reply_reader::{ReadError, ReplyReader};
-use crate::peer::ticker::Ticker;
+use crate::peer::messages::reply_reader::{ReadError, ReplyReader};
+use crate::peer::transport::backoff::Backoff;
+use crate::peer::transport::clock_probe::{self, ClockRequest, ClockSample};
+use crate::peer::transport::link_status::LinkStatusCell;
+use crate::peer::transport::links::PeerLink;
+use crate::peer::transport::ticker::Ticker;
 use crate::peer::{
     Exchange, HandshakeError, Health, HelloReply, LinkFault, LinkOptions, LinkStatus, LocalNode, PeerMessage,
     PeerReply, PeerRequest, PeerResponse, reply_to_hello,

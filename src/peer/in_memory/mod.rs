@@ -19,8 +19,8 @@ use std::sync::Arc;
 pub use network::{FaultRates, InMemoryNetwork};
 
 use self::link::MemoryLink;
-use super::link_status::LinkStatusCell;
-use super::links::PeerLinks;
+use super::transport::link_status::LinkStatusCell;
+use super::transport::links::PeerLinks;
 use super::{LinkOptions, LocalNode};
 use crate::ring::NodeNumber;
 

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 use crate::peer::LocalNode;
-use crate::peer::backoff::Rng;
+use crate::peer::transport::backoff::Rng;
 use crate::ring::NodeNumber;
 
 /// How unreliable every link is. `drop`, `duplicate` and `reorder` are probabilities from 0 to 1, drawn for each

@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use crate::codec::{ReplyFrame, reply};
-use crate::peer::wire::{ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument};
+use crate::peer::messages::wire::{ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument};
 use crate::peer::{Format, PeerReply, ReadRecord};
 use crate::time::UnixMs;
 use crate::version::Version;

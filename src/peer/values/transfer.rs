@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::incoming::IncomingValue;
 use super::message::ValueOffer;
 use super::{CHUNK_BYTES, RemoteValueGuard, RemoteValues, ValueRequest};
-use crate::peer::pipeline::FinishedExchange;
+use crate::peer::transport::pipeline::FinishedExchange;
 use crate::peer::{Format, PeerMessage, PeerReply, PeerResponse, ReadRecord, ReadValue};
 use crate::value::Value;
 

@@ -12,8 +12,8 @@ use tokio::sync::{Notify, oneshot};
 
 use super::transfer::{DeliveredValue, TransferOutcome, Transfers};
 use super::{CHUNKS_IN_FLIGHT_MAX, RemoteValueGuard, Transfer, ValueOffer, ValueRequest, ValueTransfer};
-use crate::peer::link::TcpLink;
-use crate::peer::pipeline::{FinishedExchange, Pipeline};
+use crate::peer::transport::link::TcpLink;
+use crate::peer::transport::pipeline::{FinishedExchange, Pipeline};
 use crate::peer::{Exchange, LinkFault, PeerMessage, PeerResponse};
 use crate::version::Incarnation;
 

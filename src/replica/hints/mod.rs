@@ -5,7 +5,7 @@
 //!
 //! If all replicas reply, this costs nothing. A link keeps the bytes of a message until it is answered instead of
 //! freeing them earlier, and returns them if it is not. Only then are they parsed again, and their writes become copies
-//! to send. A coordinator stores no hints for writes that it has not acknowledged: see `coordinator/hint_collector.rs`.
+//! to send. A coordinator stores no hints for writes that it has not acknowledged: see `coordinator/writes/hint_collector.rs`.
 //!
 //! Hints are bounded in bytes, for each peer and in total, and in age. What is dropped is counted and left to
 //! anti-entropy. Hints are lost with the process, too.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::state::{OpenFeed, other_epoch};
 use crate::peer::PeerReply;
 use crate::replica::Replica;
-use crate::replica::serve::listed;
+use crate::replica::requests::serve::listed;
 use crate::ring::{NodeNumber, Slot};
 
 /// Asks for a batch of a feed. The reply is [`PeerReply::Keys`], whose `next` is the number of slots that are not listed

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::record::Record;
-use crate::store::abort_markers::ABORT_MARKERS_MAX;
+use crate::store::writes::abort_markers::ABORT_MARKERS_MAX;
 
 #[test]
 fn memory_returns_when_idle_slots_are_swept() {

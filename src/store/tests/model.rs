@@ -291,7 +291,7 @@ impl StoreModel {
         let with_value = || table.records.iter().filter(|record| !record.is_tombstone());
         let sum = with_value().fold(0_u64, |sum, record| sum.wrapping_add(record.version().hash64()));
         assert_eq!((table.stats.live as usize, table.stats.digest), (with_value().count(), sum), "after {step:?}");
-        let mut live_keys = crate::store::keys_digest::KeysDigest::default();
+        let mut live_keys = crate::store::listing::keys_digest::KeysDigest::default();
         with_value().for_each(|record| live_keys.toggle(record.key()));
         assert_eq!(table.records.live_keys, live_keys, "after {step:?}");
         assert!(

@@ -24,7 +24,7 @@ use ringkv::peer::{
     Capabilities, Features, InMemoryCommunicator, InMemoryNetwork, LinkOptions, LinkState, LocalNode, NodeCommunicator,
     PeerReply, PeerRequest,
 };
-use ringkv::replica::{HintStatus, Replica, cluster_id, janitor, membership};
+use ringkv::replica::{HintStatus, Replica, janitor, membership, peers::cluster_id};
 use ringkv::ring::{NodeNumber, Slot};
 use ringkv::time::{SimulatedClock, UnixMs, WallClock};
 use ringkv::topology::{Quorum, Topology, TopologyFile};

@@ -2,7 +2,7 @@
 //!
 //! With W = 2 and at most three replicas, any replica may compute an update of one key from its own copy, and send the
 //! result with the version of that copy. The first other replica that shows the same version decides it
-//! (`store/conditional.rs`). An update that changes nothing only has the version checked.
+//! (`store/updates/conditional.rs`). An update that changes nothing only has the version checked.
 //!
 //! An update that is refused has had no effect, and *falls back* to two rounds at the key's preferred proposer. So do
 //! those of several keys, slow ones, those that publish messages, and those that would send a large value.
@@ -25,8 +25,8 @@ use super::forward::error_reply;
 use super::queue::{KeyClaims, QueuedUpdate, ReplyTo};
 use super::repair;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::coordinator::key_write::fits_in_hint;
-use crate::coordinator::write_coalescer::gather;
+use crate::coordinator::update::key_write::fits_in_hint;
+use crate::coordinator::writes::write_coalescer::gather;
 use crate::peer::Feature;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::{KeyState, Proposal, ProposalKey};
-use crate::coordinator::prepare::PrepareOptions;
+use crate::coordinator::update::prepare::PrepareOptions;
 use crate::coordinator::update::run::RunResult;
 use crate::coordinator::update::scope::RunScope;
 use crate::coordinator::{ConsistentHashingKvStore, CurrentValue};

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::{KeyState, Proposal, ProposalKey};
-use crate::coordinator::operation_state::Completion;
-use crate::coordinator::prepare::PreparedKey;
-use crate::coordinator::transaction::{DISTRIBUTED_BYTES_MAX, TransactionKeys, TransactionWrites};
+use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::commit_record::{self, RecordedWrite};
+use crate::coordinator::update::prepare::PreparedKey;
 use crate::coordinator::update::queue::QueuedUpdate;
+use crate::coordinator::update::transaction::{DISTRIBUTED_BYTES_MAX, TransactionKeys, TransactionWrites};
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, TransactionError};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Feature, ReadValue};

@@ -1,0 +1,132 @@
+//! Converts peers' replies for the state machines, and the results of these for the coordinator's callers.
+
+use super::operation_state::Completion;
+use crate::coordinator::reads::read::{ReadOutcome, ReadProgress, ReadReply, WriteBackReply};
+use crate::coordinator::update::prepare::{PrepareOutcome, PrepareReply};
+use crate::coordinator::writes::write::{ReplacedRecord, WriteOutcome, WriteReply};
+use crate::coordinator::{Outcome, QuorumError};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{LinkFault, PeerReply};
+
+pub(super) fn write_reply(reply: Result<PeerReply, LinkFault>) -> WriteReply {
+    match reply {
+        Ok(PeerReply::Ok) => WriteReply::Acked(ReplacedRecord::default()),
+        Ok(PeerReply::Prior { version, live }) => WriteReply::Acked(ReplacedRecord { version, live }),
+        Ok(PeerReply::Stale(_)) if is_on(Mutation::StaleIsAck) => WriteReply::Acked(ReplacedRecord::default()),
+        Ok(PeerReply::Stale(newer)) => WriteReply::Stale(newer),
+        Ok(PeerReply::StaleSyncing(newer)) => WriteReply::StaleSyncing(newer),
+        Ok(PeerReply::Promised(ballot)) => WriteReply::Conflict(ballot),
+        Ok(other) => WriteReply::Uncounted(refusal_reason(&other)),
+        Err(fault) if !fault.was_sent() => WriteReply::Unsent,
+        Err(fault) => WriteReply::Lost(fault.to_string()),
+    }
+}
+
+pub(super) fn revert_reply(reply: Result<PeerReply, LinkFault>) -> Result<(), String> {
+    match reply {
+        Ok(PeerReply::Ok) => Ok(()),
+        Ok(other) => Err(refusal_reason(&other)),
+        Err(fault) => Err(fault.to_string()),
+    }
+}
+
+pub(super) fn read_reply(reply: Result<PeerReply, LinkFault>) -> ReadReply {
+    match reply {
+        Ok(PeerReply::Missing) => ReadReply::Missing,
+        Ok(PeerReply::Record(record)) => ReadReply::Found(record),
+        Ok(PeerReply::Unstable(_)) => ReadReply::Undecided,
+        Ok(other) => ReadReply::Uncounted(refusal_reason(&other)),
+        Err(fault) => ReadReply::Uncounted(fault.to_string()),
+    }
+}
+
+pub(super) fn prepare_reply(reply: Result<PeerReply, LinkFault>) -> PrepareReply {
+    match reply {
+        Ok(PeerReply::Promised(ballot)) => PrepareReply::Conflict(ballot),
+        Ok(PeerReply::Unstable(version)) => PrepareReply::Unstable(version),
+        Ok(PeerReply::Ok) => PrepareReply::GrantedKnown,
+        other => match read_reply(other) {
+            ReadReply::Missing => PrepareReply::Granted(None),
+            ReadReply::Found(found) => PrepareReply::Granted(Some(found)),
+            ReadReply::Undecided | ReadReply::Uncounted(_) => PrepareReply::Uncounted,
+        },
+    }
+}
+
+pub(super) fn prepare_outcome(outcome: PrepareOutcome) -> Completion {
+    match outcome {
+        PrepareOutcome::Promised(prepared) => Completion::Prepared(prepared),
+        PrepareOutcome::Conflict(ballot) => Completion::Conflict(ballot),
+        PrepareOutcome::Unstable { contested } => Completion::Unstable { contested },
+        PrepareOutcome::TooFew { reachable, needed } => {
+            Outcome::Failed(QuorumError::TooFewForWrite { reachable, needed }).into()
+        }
+    }
+}
+
+pub(super) fn write_back_reply(reply: Result<PeerReply, LinkFault>) -> WriteBackReply {
+    match reply {
+        Ok(PeerReply::Ok) => WriteBackReply::Held,
+        // The update that the replica has promised, or that refreshes the key, will write a newer record.
+        Ok(PeerReply::Stale(_) | PeerReply::Promised(_)) => WriteBackReply::Newer,
+        Ok(PeerReply::Unstable(_)) => WriteBackReply::Undecided,
+        Ok(other) => WriteBackReply::Uncounted(refusal_reason(&other)),
+        Err(fault) => WriteBackReply::Uncounted(fault.to_string()),
+    }
+}
+
+/// Why a reply does not count.
+pub(in crate::coordinator) fn refusal_reason(reply: &PeerReply) -> String {
+    match reply {
+        PeerReply::Syncing => "a replica is syncing or cannot write to its disk".to_owned(),
+        PeerReply::NotReverted => "a replica could not take the write back any more".to_owned(),
+        PeerReply::Promised(_) => "an update is under way".to_owned(),
+        PeerReply::Aborted => "a replica had taken the write back before".to_owned(),
+        PeerReply::Drift(text) | PeerReply::Refused(text) => text.clone(),
+        PeerReply::Ok
+        | PeerReply::WriteReplies(_)
+        | PeerReply::Prior { .. }
+        | PeerReply::Stale(_)
+        | PeerReply::StaleSyncing(_)
+        | PeerReply::Unstable(_)
+        | PeerReply::Missing
+        | PeerReply::Record(_)
+        | PeerReply::ReadResults(_)
+        | PeerReply::Keys { .. }
+        | PeerReply::Held { .. }
+        | PeerReply::Disk(_)
+        | PeerReply::Digests { .. }
+        | PeerReply::Subscribers(_)
+        | PeerReply::Scan(_)
+        | PeerReply::Intents(_)
+        | PeerReply::Text(_)
+        | PeerReply::Integer(_) => "a replica answered something else than was asked".to_owned(),
+    }
+}
+
+pub(super) fn write_outcome(outcome: WriteOutcome, needed: u16) -> Completion {
+    let outcome = match outcome {
+        WriteOutcome::Acked(replaced) => Outcome::Written(replaced),
+        WriteOutcome::Conflict(above) => return Completion::Conflict(above),
+        WriteOutcome::Abandoned(above) => return Completion::Abandoned(above),
+        WriteOutcome::Reverted { acks, reason } => Outcome::Failed(QuorumError::Reverted { acks, needed, reason }),
+        WriteOutcome::Indeterminate { acks, reason } => {
+            Outcome::Failed(QuorumError::Indeterminate { acks, needed, reason })
+        }
+    };
+    outcome.into()
+}
+
+pub(super) fn read_outcome(progress: ReadProgress) -> Outcome {
+    let quorum = progress.quorum();
+    match progress.into_outcome() {
+        ReadOutcome::Record(found) => Outcome::Read(found),
+        ReadOutcome::NoQuorum { answers, reason } => {
+            Outcome::Failed(QuorumError::TooFewForRead { answers, needed: quorum.read, reason })
+        }
+        ReadOutcome::Undecided => Outcome::Failed(QuorumError::UndecidedTransaction),
+        ReadOutcome::NotWrittenBack { holders, reason } => {
+            Outcome::Failed(QuorumError::NotWrittenBack { holders, needed: quorum.write, reason })
+        }
+    }
+}

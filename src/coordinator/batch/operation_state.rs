@@ -1,0 +1,289 @@
+//! The state of one operation of a batch: its key and its progress.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::coordinator::reads::counted_read::CountedRead;
+use crate::coordinator::reads::read::ReadProgress;
+use crate::coordinator::update::key_write::KeyWrite;
+use crate::coordinator::update::prepare::{PrepareOptions, PrepareProgress, PreparedKey};
+use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
+use crate::coordinator::writes::write::{ReplacedRecord, WriteProgress};
+use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome};
+use crate::ring::{NodeNumber, Slot};
+use crate::time::UnixMs;
+use crate::topology::Quorum;
+use crate::version::Version;
+
+/// One operation of a batch.
+pub(in crate::coordinator) struct OperationState {
+    pub(in crate::coordinator) slot: Slot,
+    pub(in crate::coordinator) key: Bytes,
+    pub(in crate::coordinator) progress: Progress,
+}
+
+/// A plain write for which acks are only counted.
+#[derive(Default)]
+pub(in crate::coordinator) struct CountedWrite {
+    pub(in crate::coordinator) value: Option<Bytes>,
+    pub(in crate::coordinator) expires_at: Option<UnixMs>,
+    pub(in crate::coordinator) version: Version,
+    /// The newest record that a replica had before.
+    pub(in crate::coordinator) replaced: ReplacedRecord,
+    pub(in crate::coordinator) acks: u16,
+    /// Whether this node's own copy is among the acks.
+    pub(super) is_acked_here: bool,
+    /// Whether this node's own ack waits for a transaction.
+    pub(super) is_deferred_here: bool,
+}
+
+/// The progress of an operation.
+pub(in crate::coordinator) enum Progress {
+    Read {
+        progress: Box<ReadProgress>,
+        /// The replicas in the order in which they are asked: this node first.
+        order: SmallVec<[NodeNumber; 5]>,
+    },
+    /// A plain read for which replies are only counted.
+    CountedRead(CountedRead),
+    /// A plain write for which acks are only counted.
+    CountedWrite(CountedWrite),
+    /// A write that got a reply other than an ack.
+    Write {
+        progress: Box<WriteProgress>,
+        value: Option<Bytes>,
+        expires_at: Option<UnixMs>,
+    },
+    /// The write of an update.
+    Accept {
+        progress: Box<WriteProgress>,
+        write: Box<KeyWrite>,
+    },
+    /// The first round of an update, for one of its keys.
+    Prepare {
+        progress: Box<PrepareProgress>,
+        /// All keys, if these are several that are written together.
+        transaction: Option<Arc<TransactionKeys>>,
+    },
+    /// The writes of a transaction, which are one write for all its keys.
+    Transaction {
+        progress: Box<WriteProgress>,
+        writes: Box<TransactionWrites>,
+    },
+    /// A refused write that is not sent again, because `by`, a later write of its key in this batch, takes its place.
+    Superseded {
+        by: usize,
+        /// The acks that it needed.
+        needed: u16,
+    },
+    /// A plain write that has its quorum.
+    Written(ReplacedRecord),
+    Done(Completion),
+}
+
+/// How an operation ended.
+pub(in crate::coordinator) enum Completion {
+    /// The outcome for the client.
+    Outcome(Outcome),
+    /// The first round of an update has succeeded, with this result.
+    Prepared(PreparedKey),
+    /// An update did not start, because replicas withheld a record that may still be reverted: its prepare needs force,
+    /// after a pause if this version is contested.
+    Unstable { contested: Option<Version> },
+    /// An update was reverted, or did not start, because of this version or ballot. It may start again above it.
+    Conflict(Version),
+    /// The same, but its write was abandoned and not reverted, so that it has to be covered by another.
+    Abandoned(Version),
+}
+
+impl From<Outcome> for Completion {
+    fn from(outcome: Outcome) -> Self {
+        Self::Outcome(outcome)
+    }
+}
+
+impl Progress {
+    /// The state machine of a write, if it has one.
+    pub(super) fn as_write(&mut self) -> Option<&mut WriteProgress> {
+        match self {
+            Self::Write { progress, .. } | Self::Accept { progress, .. } | Self::Transaction { progress, .. } => {
+                Some(progress)
+            }
+            _ => None,
+        }
+    }
+
+    /// The value that a write carries.
+    pub(in crate::coordinator) fn value(&self) -> Option<&Bytes> {
+        match self {
+            Self::CountedWrite(CountedWrite { value, .. }) | Self::Write { value, .. } => value.as_ref(),
+            _ => None,
+        }
+    }
+}
+
+/// The state machine for the writes of an update.
+///
+/// The `requesters`, which have forwarded the updates, get the writes before the reply, so that their clients find them in
+/// these nodes' own copies; and every replica gets a value before its deltas. A link keeps that order, unless the writes
+/// wait for a large value: then these nodes have to reply first.
+fn accept_progress(
+    coordinator: &ConsistentHashingKvStore,
+    writes: &[KeyWrite],
+    requesters: &[NodeNumber],
+) -> Box<WriteProgress> {
+    let mut progress = Box::new(WriteProgress::of_update(coordinator.quorum()));
+    for (position, &node) in coordinator.replica.topology.replicas(writes[0].slot).iter().enumerate() {
+        let needs_order = requesters.contains(&node) || writes.iter().any(KeyWrite::precedes_deltas);
+        if needs_order && writes.iter().any(|write| write.is_large_for(node)) {
+            progress.require_reply(position);
+        }
+    }
+    progress
+}
+
+impl OperationState {
+    /// The operations of a client. Each state is written out where it is pushed, so that it is made in its place.
+    pub(super) fn of_client(coordinator: &ConsistentHashingKvStore, operations: Operations) -> SmallVec<[Self; 1]> {
+        let mut states = SmallVec::with_capacity(operations.len());
+        for Operation { slot, key, kind } in operations {
+            coordinator.count_forwarded(slot);
+            match kind {
+                OperationKind::Read => {
+                    states.push(Self { slot, key, progress: Progress::CountedRead(CountedRead::default()) });
+                }
+                OperationKind::ReadBrief => {
+                    states.push(Self { slot, key, progress: Progress::CountedRead(CountedRead::brief()) });
+                }
+                OperationKind::Write { value, expires_at } => {
+                    let write = CountedWrite { value, expires_at, ..CountedWrite::default() };
+                    states.push(Self { slot, key, progress: Progress::CountedWrite(write) });
+                }
+            }
+        }
+        states
+    }
+
+    /// The first round of an update of `key`.
+    pub(in crate::coordinator) fn prepare(
+        coordinator: &ConsistentHashingKvStore,
+        slot: Slot,
+        key: Bytes,
+        options: PrepareOptions,
+        transaction: Option<Arc<TransactionKeys>>,
+        requesters: &[NodeNumber],
+    ) -> Self {
+        let mut progress = Box::new(PrepareProgress::new(coordinator.quorum(), options));
+        for (position, node) in coordinator.replica.topology.replicas(slot).iter().enumerate() {
+            if requesters.contains(node) {
+                progress.require_reply(position);
+            }
+        }
+        Self { slot, key, progress: Progress::Prepare { progress, transaction } }
+    }
+
+    /// The second round of a transaction: the writes that follow from what was read.
+    pub(in crate::coordinator) fn accept_all(
+        coordinator: &ConsistentHashingKvStore,
+        writes: TransactionWrites,
+        requesters: &[NodeNumber],
+    ) -> Self {
+        let KeyWrite { slot, key, .. } = &writes.writes[0];
+        let (slot, key, progress) = (*slot, key.clone(), accept_progress(coordinator, &writes.writes, requesters));
+        Self { slot, key, progress: Progress::Transaction { progress, writes: Box::new(writes) } }
+    }
+
+    /// The second round of an update: the write that follows from what was read.
+    pub(in crate::coordinator) fn accept(
+        coordinator: &ConsistentHashingKvStore,
+        write: KeyWrite,
+        requesters: &[NodeNumber],
+    ) -> Self {
+        let progress = accept_progress(coordinator, std::slice::from_ref(&write), requesters);
+        Self {
+            slot: write.slot,
+            key: write.key.clone(),
+            progress: Progress::Accept { progress, write: Box::new(write) },
+        }
+    }
+
+    /// The same write, with an inquiry if it can be neither finished nor reverted.
+    pub(in crate::coordinator) fn with_inquiry(mut self, coordinator: &ConsistentHashingKvStore) -> Self {
+        if let Some(progress) = self.progress.as_write().filter(|_| coordinator.may_inquire()) {
+            progress.allow_inquiry();
+        }
+        self
+    }
+
+    /// A brief read of all reachable replicas, which writes the newest record back to each. `None` if there are fewer
+    /// than two.
+    pub(in crate::coordinator) fn comparison(
+        coordinator: &ConsistentHashingKvStore,
+        slot: Slot,
+        key: Bytes,
+    ) -> Option<Self> {
+        let order = coordinator.reading_order(slot);
+        let reachable: SmallVec<[bool; 5]> = order.iter().map(|&node| coordinator.is_eligible(node, slot)).collect();
+        let all: u16 = reachable.iter().map(|&reachable| u16::from(reachable)).sum();
+        let quorum = Quorum { replicas: coordinator.quorum().replicas, write: all, read: all };
+        let mut progress = Box::new(ReadProgress::new(quorum, reachable.into_iter()));
+        progress.is_brief = true;
+        (all > 1).then_some(Self { slot, key, progress: Progress::Read { progress, order } })
+    }
+
+    /// Whether it is or was a write.
+    pub(in crate::coordinator) fn is_write(&self) -> bool {
+        let is_read = matches!(
+            self.progress,
+            Progress::CountedRead(_) | Progress::Read { .. } | Progress::Done(Completion::Outcome(Outcome::Read(_)))
+        );
+        !is_read
+    }
+
+    /// Whether it is a write that may still be reverted.
+    pub(super) fn may_be_reverted(&self) -> bool {
+        matches!(
+            self.progress,
+            Progress::CountedWrite(_)
+                | Progress::Write { .. }
+                | Progress::Accept { .. }
+                | Progress::Prepare { .. }
+                | Progress::Transaction { .. }
+        )
+    }
+
+    /// The outcome of an operation that is done and no part of an update.
+    pub(super) fn take_outcome(&mut self) -> Outcome {
+        match &mut self.progress {
+            Progress::Written(replaced) => Outcome::Written(*replaced),
+            Progress::Done(Completion::Outcome(outcome)) => std::mem::replace(outcome, Outcome::Read(None)),
+            _ => unreachable!("the batch is done, and only updates end otherwise"),
+        }
+    }
+
+    /// How an operation of an update has ended, if it has.
+    pub(in crate::coordinator) fn take_completion(&mut self) -> Option<Completion> {
+        let Progress::Done(completion) = &mut self.progress else { return None };
+        Some(std::mem::replace(completion, Completion::Unstable { contested: None }))
+    }
+
+    /// Counts one more ack of a plain write. True if the write has its quorum now.
+    pub(in crate::coordinator) fn ack(&mut self, needed: u16) -> bool {
+        let Progress::CountedWrite(write) = &mut self.progress else { return false };
+        write.acks += 1;
+        self.complete_if_acked(needed)
+    }
+
+    /// Completes a plain write if it has enough acks. True if it had.
+    pub(super) fn complete_if_acked(&mut self, needed: u16) -> bool {
+        match &self.progress {
+            Progress::CountedWrite(write) if write.acks >= needed => {
+                self.progress = Progress::Written(write.replaced);
+                true
+            }
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Operations that arrive while this node is paused for a switch of the topology. They begin when it is over.
+
+use tokio::time::Instant;
+
+use crate::coordinator::{
+    ConsistentHashingKvStore, Operations, Outcome, Outcomes, PendingBatch, QuorumError, SpeculativeRetry,
+};
+use crate::topology::{Permit, Quorum};
+
+/// How long they wait, in `request_timeout`s: enough for another node to end a pause whose driver has vanished, and less
+/// than a node waits for an update that it has forwarded.
+const WAITING_TIMEOUTS: u32 = 3;
+
+/// A batch of which nothing was stamped or sent.
+pub(super) struct PausedBatch<'a> {
+    pub(in crate::coordinator) coordinator: &'a ConsistentHashingKvStore,
+    pub(in crate::coordinator) quorum: Quorum,
+    pub(in crate::coordinator) operations: Operations,
+}
+
+impl PausedBatch<'_> {
+    pub(in crate::coordinator) async fn wait(self, timer: &mut SpeculativeRetry) -> Outcomes {
+        let Self { coordinator, quorum, operations } = self;
+        match coordinator.permit().await {
+            Ok(permit) => {
+                timer.set_start(Instant::now());
+                let now = coordinator.replica.wall.now();
+                PendingBatch::with_permit(coordinator, permit, quorum, operations, now).wait_with(timer).await
+            }
+            Err(error) => operations.iter().map(|_| Outcome::Failed(error.clone())).collect(),
+        }
+    }
+}
+
+impl ConsistentHashingKvStore {
+    /// Waits until this node may begin an operation.
+    pub(in crate::coordinator) async fn permit(&self) -> Result<Permit<'_>, QuorumError> {
+        if let Some(permit) = self.replica.topology.try_permit() {
+            return Ok(permit);
+        }
+        let limit = self.replica.config.request_timeout() * WAITING_TIMEOUTS;
+        Box::pin(self.replica.topology.permit(limit)).await.ok_or(QuorumError::Paused)
+    }
+}

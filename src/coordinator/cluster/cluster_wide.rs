@@ -1,0 +1,233 @@
+//! Operations on the whole cluster instead of one key: counting all keys and flushing them.
+
+use std::collections::BTreeMap;
+
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
+use crate::database::Database;
+use crate::flush::FlushMarker;
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{Exchange, Feature, LinkState, PeerMessage, PeerReply, PeerRequest};
+use crate::ring::{NodeNumber, Slot};
+use crate::version::{Hlc, Version};
+
+/// How often a count is tried, because nodes may fail in the middle of it.
+const COUNT_ATTEMPTS_MAX: usize = 3;
+
+/// The nodes' replies to a flush marker.
+#[derive(Default)]
+struct FlushReplies {
+    acks: u16,
+    /// Why one of them does not count.
+    reason: Option<String>,
+}
+
+impl FlushReplies {
+    fn add(&mut self, reply: PeerReply, name: &str, counts: bool) {
+        match reply {
+            PeerReply::Ok if counts => self.acks += 1,
+            PeerReply::Ok => self.reason = Some(format!("{name}: its clock could not be read")),
+            PeerReply::Promised(_) => self.reason = Some(format!("{name}: updates were in the way")),
+            other => {
+                self.reason = Some(format!("{name}: {}", crate::coordinator::batch::convert::refusal_reason(&other)))
+            }
+        }
+    }
+}
+
+impl ConsistentHashingKvStore {
+    /// Counts the live keys of a database in the whole cluster, each once: every slot is counted by its first replica that is
+    /// reachable and in sync. Writes in flight may or may not be counted.
+    ///
+    /// # Errors
+    /// [`QuorumError::TooFewForRead`] if some slot has no such replica.
+    pub async fn count_keys(&self, database: Database) -> Result<u64, QuorumError> {
+        let _permit = self.permit().await?;
+        let mut failed = Vec::new();
+        for _ in 0..COUNT_ATTEMPTS_MAX {
+            let alive = self.in_sync_nodes(&failed);
+            if let Some(reason) = self.uncovered_reason(&alive) {
+                return Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some(reason) });
+            }
+            let request = match self.replica.all_support(Feature::Databases) {
+                true => PeerRequest::CountIn { alive: alive.clone(), database },
+                false => PeerRequest::Count { alive: alive.clone() },
+            };
+            let replies = self.request_all(&request, &alive).await;
+            let mut keys = match alive.contains(&self.replica.number) {
+                true => self.replica.count_keys_in(&alive, database),
+                false => 0,
+            };
+            failed.clear();
+            for (node, reply) in replies {
+                match reply {
+                    Some(PeerReply::Integer(count)) => keys += count,
+                    _ => failed.push(node),
+                }
+            }
+            if failed.is_empty() {
+                return Ok(keys);
+            }
+        }
+        let reason = failed.first().map(|&node| format!("{} does not answer", self.name(node)));
+        Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason })
+    }
+
+    /// Deletes every key that was written before, by a flush marker above the clocks of all reachable nodes. It
+    /// succeeds once at most N-W nodes lack the marker, so that every write quorum meets it. A node that was away gets
+    /// the marker in its next handshake, before any data. A concurrent write may end up before or after the flush.
+    ///
+    /// # Errors
+    /// [`QuorumError::TooFewForWrite`] if too few nodes can be reached (nothing was dropped),
+    /// [`QuorumError::Indeterminate`] if too few confirmed.
+    pub async fn flush_all(&self) -> Result<(), QuorumError> {
+        self.flush(None).await
+    }
+
+    /// As [`Self::flush_all`], for the keys of one database. All nodes must support [`Feature::DatabaseFlushes`], unless
+    /// one has no databases at all.
+    ///
+    /// # Errors
+    /// Those of [`Self::flush_all`].
+    pub async fn flush_database(&self, database: Database) -> Result<(), QuorumError> {
+        let is_only_one = database == Database::DEFAULT && !self.replica.all_support(Feature::Databases);
+        self.flush(Some(database).filter(|_| !is_only_one)).await
+    }
+
+    /// Whether a flush `marker` might drop keys of other databases than 0.
+    async fn uses_databases(&self, marker: Version, others: &[NodeNumber]) -> bool {
+        let asked: Vec<_> =
+            others.iter().copied().filter(|&node| self.replica.peer_supports(node, Feature::Databases)).collect();
+        let replies = self.request_all(&PeerRequest::UsesDatabases(marker), &asked).await;
+        replies.values().any(|reply| *reply != Some(PeerReply::Integer(0)))
+            || self.replica.uses_databases(marker, self.replica.wall.now())
+    }
+
+    async fn flush(&self, mut database: Option<Database>) -> Result<(), QuorumError> {
+        let _permit = self.permit().await?;
+        let nodes = self.all_nodes();
+        let total = u16::try_from(nodes.len()).unwrap_or(u16::MAX);
+        let needed = total - (self.quorum().replicas - self.quorum().write);
+        let others: Vec<_> = nodes.into_iter().filter(|&node| self.is_up(node)).collect();
+        let below = self.pause_promises(&others).await;
+        let reachable = u16::try_from(below.len()).unwrap_or(u16::MAX);
+        if reachable < needed {
+            // A marker that flushes nothing: it ends the pause, and nodes promise again.
+            self.broadcast_flush(FlushMarker::default(), &others, &[]).await;
+            return Err(QuorumError::TooFewForWrite { reachable, needed });
+        }
+        let version = self.stamp_flush();
+        // The marker of a database would end the way back to a release that knows none.
+        if database == Some(Database::DEFAULT) && !self.uses_databases(version, &others).await {
+            database = None;
+        }
+        let marker = FlushMarker { database, version };
+        let FlushReplies { acks, reason } = self.broadcast_flush(marker, &others, &below).await;
+        if acks < needed {
+            return Err(QuorumError::Indeterminate { acks, needed, reason });
+        }
+        self.commit_flush(marker, &others);
+        Ok(())
+    }
+
+    /// Sends a flush marker to all nodes; acks of those in `below` count, even after a restart since their
+    /// clocks were read: a node gets the marker in its next handshake, before it counts for anything else.
+    async fn broadcast_flush(&self, marker: FlushMarker, others: &[NodeNumber], below: &[NodeNumber]) -> FlushReplies {
+        let exchanges = self.send_to_each(&PeerRequest::flush(marker, false), others);
+        let here = self.replica.flush(self.replica.number, marker, self.replica.wall.now());
+        let mut replies = FlushReplies::default();
+        replies.add(here, self.name(self.replica.number), below.contains(&self.replica.number));
+        for (node, exchange) in exchanges {
+            match exchange.await.replies.into_iter().next() {
+                Some(reply) => replies.add(reply, self.name(node), below.contains(&node)),
+                None => replies.reason = Some(format!("{} does not answer", self.name(node))),
+            }
+        }
+        replies
+    }
+
+    /// Tells all nodes that the flush is committed. A node that this does not reach learns it from the others.
+    fn commit_flush(&self, marker: FlushMarker, others: &[NodeNumber]) {
+        drop(self.replica.flush_committed(marker, self.replica.wall.now()));
+        drop(self.send_to_each(&PeerRequest::flush(marker, true), others));
+    }
+
+    /// Reads the clocks of `others` and of this node. Returns the nodes whose clocks are below a version drawn now.
+    /// They promise nothing to updates until the flush marker comes.
+    async fn pause_promises(&self, others: &[NodeNumber]) -> Vec<NodeNumber> {
+        let mut below = Vec::with_capacity(others.len() + 1);
+        if self.replica.pause_promises(self.replica.number, self.replica.wall.now()).is_ok() {
+            below.push(self.replica.number);
+        }
+        if is_on(Mutation::FlushByOwnClock) {
+            below.extend_from_slice(others);
+            return below;
+        }
+        for (node, reply) in self.request_all(&PeerRequest::PausePromises, others).await {
+            if let Some(PeerReply::Integer(reading)) = reply
+                && self.replica.clock.observe(Hlc(reading), self.replica.wall.now()).is_ok()
+            {
+                below.push(node);
+            }
+        }
+        below
+    }
+
+    /// Draws the version of a flush between two batches, so that it is above every write that this node has sent
+    /// before.
+    fn stamp_flush(&self) -> Version {
+        let mut stamp_lock = self.stamp_lock.lock();
+        let now = self.replica.wall.now();
+        let hlc = self.replica.clock.tick(now);
+        let batch = stamp_lock.begin(hlc, hlc);
+        self.replica.publish_watermark(stamp_lock.finish(&batch), now);
+        Version::new(hlc, self.replica.number, self.replica.incarnation())
+    }
+
+    /// Sends the same request to all `nodes` but this one, and waits for the replies; `None` where there is none.
+    pub(super) async fn request_all(
+        &self,
+        request: &PeerRequest<'_>,
+        nodes: &[NodeNumber],
+    ) -> BTreeMap<NodeNumber, Option<PeerReply>> {
+        let mut replies = BTreeMap::new();
+        for (node, exchange) in self.send_to_each(request, nodes) {
+            replies.insert(node, exchange.await.replies.into_iter().next());
+        }
+        replies
+    }
+
+    /// Sends the same request to all `nodes` but this one.
+    fn send_to_each(&self, request: &PeerRequest<'_>, nodes: &[NodeNumber]) -> Vec<(NodeNumber, Exchange)> {
+        let others = nodes.iter().filter(|&&node| node != self.replica.number);
+        let send = |&node: &NodeNumber| {
+            let mut message = PeerMessage::default();
+            message.push(request);
+            (node, self.peers.exchange(node, message))
+        };
+        others.map(send).collect()
+    }
+
+    /// The nodes that are reachable and in sync on all their slots, as far as known here, less those in `failed`.
+    pub(super) fn in_sync_nodes(&self, failed: &[NodeNumber]) -> Vec<NodeNumber> {
+        let counts = |&node: &NodeNumber| match node == self.replica.number {
+            true => self.replica.syncing.count() == 0,
+            false => self.is_up(node) && !self.replica.is_peer_syncing(node) && !failed.contains(&node),
+        };
+        self.all_nodes().into_iter().filter(counts).collect()
+    }
+
+    /// If some slot has no replica among `alive`: the reason for the error.
+    pub(super) fn uncovered_reason(&self, alive: &[NodeNumber]) -> Option<String> {
+        Slot::all()
+            .find(|&slot| !self.replica.topology.replicas(slot).iter().any(|node| alive.contains(node)))
+            .map(|slot| format!("no replica of slot {} can be reached", slot.number()))
+    }
+
+    fn all_nodes(&self) -> Vec<NodeNumber> {
+        self.replica.topology.numbers().collect()
+    }
+
+    fn is_up(&self, node: NodeNumber) -> bool {
+        node != self.replica.number && self.peers.link_state(node) == LinkState::Up
+    }
+}

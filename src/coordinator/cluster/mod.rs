@@ -1,0 +1,10 @@
+//! Commands about the whole cluster: SCAN, RANDOMKEY, DBSIZE, FLUSHALL, WAIT and PUBLISH.
+
+mod cluster_wide;
+pub(super) mod idle_nodes;
+pub(super) mod publish;
+mod random_key;
+mod scan;
+pub(super) mod scan_pages;
+mod wait;
+pub(super) mod written_slots;

@@ -1,0 +1,175 @@
+//! Publishes messages to the subscribers of all nodes, and asks all nodes for their subscribers.
+//!
+//! A message goes to each node once, on the link that also carries the writes, so a node that keeps a key has every
+//! earlier write of this node when it delivers the message. A node that cannot be reached misses it: messages are not
+//! stored. A publisher learns how many subscribers have got the message, from the nodes that answer soon; a hung one
+//! delays it only until it is known to be suspect.
+
+mod removals;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+use tokio::time::{Instant, timeout_at};
+
+use crate::codec::LARGE_BULK_BYTES;
+use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
+use crate::peer::{Exchange, Feature, Health, LinkState, PeerMessage, PeerReply, PeerRequest};
+use crate::pubsub::{Message, OwnedMessage, SubscriberCount, SubscriptionQuery};
+use crate::ring::{NodeNumber, Slot};
+
+/// How long to wait for other nodes' subscribers to be counted, as a fraction of `request_timeout`.
+const ANSWER_DIVISOR: u32 = 4;
+
+/// How long a message waits for earlier updates to reach all replicas. Others may go on changing the same slots, so that
+/// they never become equal.
+const UPDATE_PATIENCE: Duration = Duration::from_millis(10);
+
+/// A message that has been sent to all nodes. Nothing has to be waited for, unless the number of subscribers is wanted.
+#[derive(Debug)]
+pub struct PendingPublish {
+    /// This node's subscribers.
+    here: u64,
+    sent_at: Instant,
+    exchanges: SmallVec<[(NodeNumber, Exchange); 2]>,
+    /// How long to wait for the other nodes. `None`: as long as it takes, which is bounded by the links.
+    patience: Option<Duration>,
+}
+
+impl PendingPublish {
+    /// How many subscribers have got the message, if no other node has to be waited for.
+    #[must_use]
+    pub fn known_count(&self) -> Option<u64> {
+        self.exchanges.is_empty().then_some(self.here)
+    }
+}
+
+impl ConsistentHashingKvStore {
+    /// Publishes a message. Returns how many subscribers have got it, on all nodes that answer in time.
+    pub async fn publish(&self, message: Message<'_>) -> u64 {
+        self.count_receivers(self.start_publish(message)).await
+    }
+
+    /// Delivers a message here and sends it to all other nodes, before it returns. Messages that are published one after
+    /// the other arrive in that order, also if nobody waits for the first.
+    ///
+    /// A message of [`LARGE_BULK_BYTES`] or more is sent in chunks, and later ones may overtake it until
+    /// [`Self::count_receivers`] has returned.
+    #[must_use]
+    pub fn start_publish(&self, message: Message<'_>) -> PendingPublish {
+        let sent_at = Instant::now();
+        let is_large = message.payload.len() >= LARGE_BULK_BYTES;
+        let patience = (!is_large).then(|| self.replica.config.request_timeout() / ANSWER_DIVISOR);
+        let mut pending = PendingPublish { here: 0, sent_at, exchanges: SmallVec::new(), patience };
+        let mut encoded = None;
+        for node in self.publishing_nodes() {
+            if self.idle_nodes.contains(node, sent_at) {
+                continue;
+            }
+            let request = encoded.get_or_insert_with(|| encode(message));
+            let exchange = self.peers.exchange(node, request.clone());
+            if is_large || self.peers.health(node) == Health::Alive {
+                pending.exchanges.push((node, exchange));
+            }
+        }
+        pending.here = self.replica.subscriptions.deliver(message);
+        pending
+    }
+
+    /// Publishes the messages of an update that this node has carried out. They follow its writes on the same links.
+    #[inline]
+    pub(in crate::coordinator) fn publish_all(&self, messages: &[OwnedMessage]) {
+        if !messages.is_empty() {
+            self.publish_after_removals(messages);
+        }
+    }
+
+    /// Publishes the events of expired and evicted keys, and then `messages`, which may tell of new values of these.
+    fn publish_after_removals(&self, messages: &[OwnedMessage]) {
+        self.publish_certain_removals();
+        for message in messages {
+            drop(self.start_publish(message.as_message()));
+        }
+    }
+
+    /// Waits until the replicas that can be reached have what updates have written to `slots`, but not for long. An
+    /// update is carried out by its proposer, on whose links it may be later than a message on those of this node.
+    pub async fn wait_for_updates(&self, slots: impl IntoIterator<Item = Slot>) {
+        let mut updated = WrittenSlots::default();
+        slots.into_iter().for_each(|slot| updated.insert(slot));
+        let others = self.possible_holders(&self.in_sync_nodes(&[])).saturating_sub(1);
+        if others > 0 {
+            self.wait(&mut updated, others.into(), Some(Instant::now() + UPDATE_PATIENCE)).await;
+        }
+    }
+
+    /// Waits until the other nodes have counted the subscribers that got a message, but not for long.
+    pub async fn count_receivers(&self, pending: PendingPublish) -> u64 {
+        let PendingPublish { here, sent_at, exchanges, patience } = pending;
+        let mut count = here;
+        for (node, exchange) in exchanges {
+            let response = match patience {
+                Some(patience) => timeout_at(sent_at + patience, exchange).await.ok(),
+                None => Some(exchange.await),
+            };
+            match response.and_then(|response| response.replies.into_iter().next()) {
+                Some(PeerReply::Integer(there)) => count += there,
+                Some(PeerReply::Missing) => self.idle_nodes.insert(node, sent_at),
+                // It has not got the message, or has answered too late to be counted.
+                Some(_) | None => {}
+            }
+        }
+        count
+    }
+
+    /// The names that `query` selects, with their numbers of subscribers on all nodes that answer in time.
+    ///
+    /// # Errors
+    /// The name of a node that has too many of them.
+    pub async fn find_subscriptions(&self, query: SubscriptionQuery<'_>) -> Result<BTreeMap<Bytes, u64>, String> {
+        let deadline = Instant::now() + self.replica.config.request_timeout() / ANSWER_DIVISOR;
+        let mut message = PeerMessage::new();
+        message.push(&PeerRequest::Subscriptions(query.clone()));
+        let send = |node| (node, self.peers.exchange(node, message.clone()));
+        let exchanges: Vec<(NodeNumber, Exchange)> = self.publishing_nodes().map(send).collect();
+        let mut found = BTreeMap::new();
+        let mut add = |names: Vec<SubscriberCount>| {
+            for (name, count) in names {
+                *found.entry(name).or_default() += count;
+            }
+        };
+        add(self.replica.subscriptions.find(&query).ok_or_else(|| self.name(self.replica.number).to_owned())?);
+        for (node, exchange) in exchanges {
+            let Ok(response) = timeout_at(deadline, exchange).await else { continue };
+            match response.replies.into_iter().next() {
+                Some(PeerReply::Subscribers(names)) => add(names),
+                Some(_) => return Err(self.name(node).to_owned()),
+                None => {}
+            }
+        }
+        Ok(found)
+    }
+
+    /// The other nodes that can be reached and know of subscribers.
+    pub fn publishing_nodes(&self) -> impl Iterator<Item = NodeNumber> {
+        self.replica.topology.numbers().filter(|&node| {
+            node != self.replica.number
+                && self.peers.link_state(node) == LinkState::Up
+                && self.replica.peer_supports(node, Feature::Publish)
+        })
+    }
+}
+
+fn encode(message: Message<'_>) -> PeerMessage {
+    let mut encoded = PeerMessage::new();
+    if message.payload.len() < LARGE_BULK_BYTES {
+        encoded.push(&PeerRequest::Publish(message));
+    } else {
+        let payload = Bytes::copy_from_slice(message.payload);
+        encoded.push_with_args(&PeerRequest::Publish(Message { payload: b"", ..message }), &[payload]);
+        encoded.allow_reordering();
+    }
+    encoded
+}

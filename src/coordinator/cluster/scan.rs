@@ -1,0 +1,210 @@
+//! Walks through the keys of the whole cluster: SCAN and KEYS.
+//!
+//! All keys have one order that every node knows ([`ScanPosition`]), so a cursor is a position in it. No node remembers
+//! a scan, any node can continue it, and a key that stays is returned however many others come and go. One request to
+//! each node goes as far as its share of the keys (`replica/requests/scan.rs`), and the replies are merged as far as all nodes
+//! have come (`scan_pages.rs`). A node that does not reply is left out of the next attempt.
+
+use super::scan_pages::{
+    ScanPart, ScanRange, ScannedKeys, ScannedVersions, is_enough, keys_per_node, merge, uncovered,
+};
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
+use crate::flush::MarkerSet;
+use crate::peer::{
+    BASE_PROTOCOL, Exchange, LinkState, PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, ScanStop,
+};
+use crate::ring::{NodeNumber, ScanPosition, Slot};
+use crate::version::Incarnation;
+
+/// How often a page is requested, because nodes may not reply.
+const ATTEMPTS_MAX: usize = 3;
+/// The most pages of a SCAN call that has made progress: where most records are tombstones, it returns few keys or
+/// none.
+const PAGES_MAX: usize = 16;
+/// Keys that [`ConsistentHashingKvStore::walk`] requests at once.
+const WALK_KEYS: usize = 4096;
+
+/// A node that takes part in a scan, and what it has returned so far.
+struct ScanSource {
+    node: NodeNumber,
+    /// The incarnation that replied first. Where to resume means nothing to another one.
+    incarnation: Option<Incarnation>,
+    part: ScanPart,
+    /// The next request to the node, if any.
+    request: Option<PeerScanRequest>,
+}
+
+impl ConsistentHashingKvStore {
+    /// About `count` keys of a range, in order: those that existed all the time, and perhaps some that came or went. It
+    /// ends where a client's cursor can stand ([`ScanRange::stop_before`]), further than it began: keys of one such
+    /// position are returned together, however many.
+    ///
+    /// # Errors
+    /// [`QuorumError::TooFewForRead`] if fewer than N-W+1 replicas of the first slot can be reached.
+    pub async fn scan(&self, mut range: ScanRange, count: usize) -> Result<ScannedKeys, QuorumError> {
+        let (began_at, mut pages) = (range.from, 0);
+        let mut scanned = ScannedKeys { keys: Vec::new(), next: Some(range.from) };
+        let has_moved = |next: Option<ScanPosition>| next.is_none_or(|next| ScanRange::stop_before(next) > began_at);
+        loop {
+            match self.scan_page(range, count - scanned.keys.len().min(count)).await.map(ScannedKeys::from) {
+                Ok(page) => {
+                    scanned.keys.extend(page.keys);
+                    scanned.next = page.next;
+                }
+                // Return what was found. The next call gets the error.
+                Err(_) if !scanned.keys.is_empty() && has_moved(scanned.next) => break,
+                Err(error) => return Err(error),
+            }
+            pages += 1;
+            let may_stop = pages >= PAGES_MAX || is_enough(scanned.keys.len(), count);
+            match scanned.next {
+                Some(next) if !may_stop || !has_moved(scanned.next) => range = range.from(next),
+                Some(_) | None => break,
+            }
+        }
+        scanned.truncate_to_cursor();
+        Ok(scanned)
+    }
+
+    /// Whether a reachable node knows only the first release's protocol: clients may continue a scan there.
+    #[must_use]
+    pub fn has_early_peers(&self) -> bool {
+        let is_early = |node| self.replica.peer_newest_protocol(node).is_some_and(|protocol| protocol <= BASE_PROTOCOL);
+        let mut nodes = self.replica.topology.numbers().filter(|&node| node != self.replica.number);
+        nodes.any(|node| is_early(node) && self.peers.link_state(node) == LinkState::Up)
+    }
+
+    /// Passes every key of a range to `visit`, in order, until that returns false. Others are served between the pages.
+    ///
+    /// # Errors
+    /// [`QuorumError::TooFewForRead`] if fewer than N-W+1 replicas of some slot can be reached.
+    pub async fn walk(&self, mut range: ScanRange, mut visit: impl FnMut(&[u8]) -> bool) -> Result<(), QuorumError> {
+        loop {
+            let page = self.scan_page(range, WALK_KEYS).await?;
+            if !page.keys.iter().all(|(key, _)| visit(key)) {
+                return Ok(());
+            }
+            match page.next {
+                Some(next) => range = range.from(next),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// The keys from the beginning of a range on, as far as one page of each node goes.
+    pub(crate) async fn scan_page(&self, range: ScanRange, count: usize) -> Result<ScannedVersions, QuorumError> {
+        let (mut failed, mut reason) = (Vec::new(), None);
+        if range.is_over() {
+            return Ok(ScannedVersions::default());
+        }
+        let _permit = self.permit().await?;
+        for _ in 0..ATTEMPTS_MAX {
+            let nodes = self.in_sync_nodes(&failed);
+            self.check_coverage(range.from.slot(), &nodes, reason.as_ref())?;
+            let count = keys_per_node(count, self.quorum().stale_limit(), nodes.len());
+            let request_to = |nodes: &[NodeNumber]| {
+                let ScanRange { from, until } = range;
+                PeerScanRequest { from, end_slot: until, count, nodes: nodes.to_vec(), resume: None }
+            };
+            match self.collect(&nodes, &request_to(&nodes)).await {
+                Ok(parts) => return Ok(self.merge_parts(parts, range, &nodes)),
+                Err((node, why)) => {
+                    failed.push(node);
+                    reason = Some(format!("{}: {why}", self.name(node)));
+                }
+            }
+        }
+        Err(QuorumError::TooFewForRead { answers: 0, needed: self.quorum().stale_limit(), reason })
+    }
+
+    /// Fails if too few replicas of `slot` are among `nodes`.
+    fn check_coverage(&self, slot: Slot, nodes: &[NodeNumber], reason: Option<&String>) -> Result<(), QuorumError> {
+        let (needed, ring) = (self.quorum().stale_limit(), &self.replica.topology.ring);
+        let replicas = |slot| ring.preference_list(slot).as_slice();
+        match uncovered(std::iter::once(slot), replicas, nodes, self.quorum()) {
+            None => Ok(()),
+            Some((slot, answers)) => {
+                let why = || format!("too few replicas of slot {} can be reached", slot.number());
+                let reason = Some(reason.cloned().unwrap_or_else(why));
+                Err(QuorumError::TooFewForRead { answers, needed, reason })
+            }
+        }
+    }
+
+    /// Merges the keys as far as all nodes have come, but not into a slot that too few replicas have covered.
+    fn merge_parts(&self, parts: Vec<ScanPart>, range: ScanRange, nodes: &[NodeNumber]) -> ScannedVersions {
+        let last = parts.iter().filter_map(|part| part.stop).min().map_or(range.until - 1, |stop| stop.slot().number());
+        let slots = (range.from.slot().number()..=last).filter_map(Slot::new);
+        let ring = &self.replica.topology.ring;
+        let missed = match nodes.len() == self.replica.topology.members().len() {
+            true => None,
+            false => uncovered(slots, |slot| ring.preference_list(slot).as_slice(), nodes, self.quorum()),
+        };
+        merge(parts, missed.map(|(slot, _)| ScanPosition::new(slot, 0)))
+    }
+
+    /// Requests a whole page from each node. If one fails, returns it and the reason.
+    async fn collect(
+        &self,
+        nodes: &[NodeNumber],
+        request: &PeerScanRequest,
+    ) -> Result<Vec<ScanPart>, (NodeNumber, String)> {
+        let mut sources: Vec<ScanSource> = nodes.iter().map(|&node| ScanSource::new(node, request)).collect();
+        while sources.iter().any(|source| source.request.is_some()) {
+            let exchanges: Vec<Option<Exchange>> = sources.iter().map(|source| self.request_page(source)).collect();
+            for (source, exchange) in sources.iter_mut().zip(exchanges) {
+                let Some(request) = source.request.take() else { continue };
+                let (incarnation, reply) = match exchange {
+                    None => (self.replica.incarnation(), Some(self.replica.scan(&request, self.replica.wall.now()))),
+                    Some(exchange) => {
+                        let response = exchange.await;
+                        (response.incarnation, response.replies.into_iter().next())
+                    }
+                };
+                source.handle_reply(request, incarnation, reply).map_err(|why| (source.node, why))?;
+            }
+            // If this node asks only itself, no other task would get a turn.
+            tokio::task::yield_now().await;
+        }
+        Ok(sources.into_iter().map(|source| source.part).collect())
+    }
+
+    /// Sends a node its next request; `None` if there is none or the node is this one.
+    fn request_page(&self, source: &ScanSource) -> Option<Exchange> {
+        let request = source.request.clone().filter(|_| source.node != self.replica.number)?;
+        let mut message = PeerMessage::default();
+        message.push(&PeerRequest::Scan(request));
+        Some(self.peers.exchange(source.node, message))
+    }
+}
+
+impl ScanSource {
+    fn new(node: NodeNumber, request: &PeerScanRequest) -> Self {
+        let part = ScanPart { flush_markers: MarkerSet::default(), stop: None, keys: Vec::new() };
+        Self { node, incarnation: None, part, request: Some(request.clone()) }
+    }
+
+    /// Adds the reply to `request`, and prepares the next request if the page is not complete.
+    fn handle_reply(
+        &mut self,
+        request: PeerScanRequest,
+        incarnation: Incarnation,
+        reply: Option<PeerReply>,
+    ) -> Result<(), String> {
+        let PeerScanReply { flush_markers, stop, keys } = match reply {
+            Some(PeerReply::Scan(reply)) => reply,
+            Some(other) => return Err(crate::coordinator::batch::convert::refusal_reason(&other)),
+            None => return Err("does not answer".to_owned()),
+        };
+        if *self.incarnation.get_or_insert(incarnation) != incarnation {
+            return Err("has just restarted".to_owned());
+        }
+        self.part.flush_markers.extend(flush_markers.iter());
+        self.part.keys.extend(keys);
+        self.part.stop = stop.map(|stop| stop.position);
+        if let Some(ScanStop { position, resume: Some(cursor) }) = stop {
+            self.request = Some(PeerScanRequest { from: position, resume: Some(cursor), ..request });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,213 @@
+//! The write of one key by an update, and what each replica is sent of it.
+//!
+//! A long value travels as a *delta*: what differs from the update's base. A replica applies it only to the value of
+//! exactly that version, so equal versions still mean equal values. The replies to the prepare show which replicas lack
+//! the base, and these get the whole value. One that has not replied in time gets the delta, since it nearly always has
+//! the base; if not, it refuses the write and asks for a repair (`update/repair.rs`).
+
+use std::slice;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::prepare::{LONG_BYTES, PreparedKey};
+use crate::codec::LARGE_BULK_BYTES;
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::peer::{Feature, Format, Payload, PayloadRef, PeerRequest, ReadValue, Summary, UpdateRequest};
+use crate::record::Record;
+use crate::replica::{MissedWrites, Replica};
+use crate::ring::{NodeNumber, Slot};
+use crate::store::{NewValue, UpdateWrite};
+use crate::time::UnixMs;
+use crate::value::{Value, ValueRef, delta};
+use crate::version::Version;
+
+/// A value, or none, and its expiry.
+pub(super) type KeyContent = (Option<Value>, Option<UnixMs>);
+
+/// The write of one key under a ballot that its replicas have promised.
+pub(in crate::coordinator) struct KeyWrite {
+    pub(in crate::coordinator) slot: Slot,
+    pub(in crate::coordinator) key: Bytes,
+    pub(in crate::coordinator) ballot: Version,
+    /// The newest version that the update has read.
+    pub(in crate::coordinator) base: Version,
+    pub(in crate::coordinator) expires_at: Option<UnixMs>,
+    value: Option<Value>,
+    /// The value as it is sent, if any replica gets it whole.
+    whole: Option<Payload>,
+    delta: Option<Payload>,
+    /// The base, if replicas may lack it.
+    base_record: Option<Box<BaseRecord>>,
+    replicas: SmallVec<[Delivery; 5]>,
+}
+
+struct BaseRecord {
+    content: KeyContent,
+    /// Its value as it is sent, if any other node gets it.
+    payload: Option<Payload>,
+}
+
+/// What one replica gets.
+#[derive(Clone, Copy)]
+struct Delivery {
+    node: NodeNumber,
+    /// Whether it gets the base first, which a revert has to restore.
+    gets_base: bool,
+    gets_delta: bool,
+}
+
+impl KeyWrite {
+    /// The write of `content` after this prepare. All that takes time in proportion to a value happens here, outside
+    /// of any lock. `None` if a large collection would have to be encoded, unless the thread `may_block`.
+    pub(in crate::coordinator) fn new(
+        coordinator: &ConsistentHashingKvStore,
+        (slot, key): (Slot, Bytes),
+        (value, expires_at): KeyContent,
+        prepared: &PreparedKey,
+        may_block: bool,
+    ) -> Option<Self> {
+        let replica = &coordinator.replica;
+        let is_agreed = prepared.holder_count() >= usize::from(coordinator.quorum().update_quorum());
+        let newest = prepared.newest.as_ref();
+        let before = newest.and_then(|newest| newest.value.as_ref()).and_then(ReadValue::whole);
+        let delta = before.zip(value.as_ref()).and_then(|(before, after)| delta_of(replica, before, after));
+        let delivery = |(position, &node): (usize, &NodeNumber)| {
+            let is_lacking = prepared.lacking[position];
+            // A delta is refused without its base, so only a replica that is known to lack that needs it.
+            let may_lack = is_lacking || delta.is_none() || node == replica.number;
+            let gets_base = !is_agreed && newest.is_some() && !prepared.holders[position] && may_lack;
+            Delivery { node, gets_base, gets_delta: delta.is_some() && (gets_base || !is_lacking) }
+        };
+        let replicas: SmallVec<[Delivery; 5]> =
+            replica.topology.replicas(slot).iter().enumerate().map(delivery).collect();
+        let others = || replicas.iter().filter(|delivery| delivery.node != replica.number);
+        let whole = value.as_ref().filter(|_| others().any(|other| !other.gets_delta));
+        let sent_base = before.filter(|_| others().any(|other| other.gets_base));
+        let is_slow = |value: &Value| matches!(value, Value::Tree(_)) && value.as_ref().byte_len() >= LARGE_BULK_BYTES;
+        if !may_block && whole.into_iter().chain(sent_base).any(is_slow) {
+            return None;
+        }
+        let whole = whole.map(Payload::of);
+        let base_record = newest.filter(|_| !is_agreed).map(|newest| {
+            let payload = sent_base.map(Payload::of);
+            Box::new(BaseRecord { content: (before.cloned(), newest.expires_at), payload })
+        });
+        let (ballot, base) = (prepared.ballot, prepared.base());
+        Some(Self { slot, key, ballot, base, expires_at, value, whole, delta, base_record, replicas })
+    }
+
+    fn delivery(&self, node: NodeNumber) -> Delivery {
+        *self.replicas.iter().find(|delivery| delivery.node == node).expect("writes go to the replicas of their key")
+    }
+
+    /// The value as another node gets it; `None` deletes.
+    pub(in crate::coordinator) fn payload_for(&self, node: NodeNumber) -> Option<&Payload> {
+        if self.delivery(node).gets_delta { self.delta.as_ref() } else { self.whole.as_ref() }
+    }
+
+    fn base_for(&self, node: NodeNumber) -> Option<&BaseRecord> {
+        self.base_record.as_deref().filter(|_| self.delivery(node).gets_base)
+    }
+
+    /// Whether `node` gets a value that is so large that it is sent before its request.
+    pub(in crate::coordinator) fn is_large_for(&self, node: NodeNumber) -> bool {
+        let base = self.base_for(node).and_then(|base| base.payload.as_ref());
+        base.into_iter().chain(self.payload_for(node)).any(|payload| payload.bytes.len() >= LARGE_BULK_BYTES)
+    }
+
+    /// Whether the next write of the key is likely to be a delta, which must not overtake this one.
+    pub(in crate::coordinator) fn precedes_deltas(&self) -> bool {
+        self.delta.is_some() || matches!(self.value, Some(Value::Tree(_)))
+    }
+
+    /// The request that copies the base to `node`, if it gets that, and its last arguments. If `is_large`, the request
+    /// has a placeholder for them.
+    pub(in crate::coordinator) fn base_request(
+        &self,
+        node: NodeNumber,
+        is_large: bool,
+    ) -> Option<(PeerRequest<'_>, &[Bytes])> {
+        let BaseRecord { content: (_, expires_at), payload } = self.base_for(node)?;
+        let (value, last) = split(payload.as_ref(), is_large);
+        let (key, version, ballot) = (&*self.key, self.base, self.ballot);
+        let request = UpdateRequest::BaseRecord { record: Record::new(key, value, *expires_at), version, ballot };
+        Some((PeerRequest::Update(request), last))
+    }
+
+    /// As [`Self::base_request`], for the write itself.
+    pub(in crate::coordinator) fn accept_request(
+        &self,
+        node: NodeNumber,
+        is_large: bool,
+    ) -> (PeerRequest<'_>, &[Bytes]) {
+        let (value, last) = split(self.payload_for(node), is_large);
+        let &Self { ballot, base, expires_at, .. } = self;
+        (
+            PeerRequest::Update(UpdateRequest::Accept {
+                record: Record::new(&self.key, value, expires_at),
+                ballot,
+                base,
+            }),
+            last,
+        )
+    }
+
+    /// Stores the base in this node's own replica, if that may lack it.
+    pub(in crate::coordinator) fn copy_base_to(&self, replica: &Replica, now: UnixMs) {
+        if let Some(BaseRecord { content: (value, expires_at), .. }) = self.base_for(replica.number) {
+            replica.copy_base(
+                Record::new(&self.key, value.as_ref().map(NewValue::from), *expires_at),
+                (self.base, self.ballot),
+                now,
+            );
+        }
+    }
+
+    /// The write for this node's own store.
+    pub(in crate::coordinator) fn local(&self) -> UpdateWrite<'_> {
+        let &Self { slot, base, expires_at, .. } = self;
+        UpdateWrite { slot, record: Record::new(&self.key, self.value.as_ref().map(NewValue::from), expires_at), base }
+    }
+
+    /// Adds the write to those that a replica misses.
+    pub(in crate::coordinator) fn add_hint(&self, missed: &mut MissedWrites) {
+        add_hint(Record::new(&self.key, self.value.as_ref(), self.expires_at), self.ballot, missed);
+    }
+}
+
+pub(super) fn fits_in_hint(value: ValueRef<'_>) -> bool {
+    value.byte_len() < LARGE_BULK_BYTES && Summary::of(value).is_none()
+}
+
+/// Adds an update's write to those that a replica misses, unless its value is too large for a hint.
+pub(in crate::coordinator) fn add_hint(record: Record<'_, Option<&Value>>, ballot: Version, missed: &mut MissedWrites) {
+    if record.value.is_none_or(|value| fits_in_hint(value.as_ref())) {
+        missed.push_payload(record.with_value(record.value.map(Payload::of).as_ref().map(Payload::as_ref)), ballot);
+    }
+}
+
+/// A value as it stands in a request, which is as a placeholder if `is_large`, and as that request's last arguments.
+pub(in crate::coordinator) fn split(payload: Option<&Payload>, is_large: bool) -> (Option<PayloadRef<'_>>, &[Bytes]) {
+    match payload {
+        None => (None, &[]),
+        Some(payload) if is_large => (Some(payload.placeholder()), slice::from_ref(&payload.bytes)),
+        Some(payload) => (Some(payload.as_ref()), &[]),
+    }
+}
+
+/// The delta from one value to the next, if it is worth sending and all nodes can apply it.
+pub(super) fn delta_of(replica: &Replica, before: &Value, after: &Value) -> Option<Payload> {
+    if before.as_ref().byte_len() < LONG_BYTES || !replica.all_support(Feature::Collections) {
+        return None;
+    }
+    let bytes = match (before, after) {
+        (Value::String(before), Value::String(after)) if before.as_ptr_range() == after.as_ptr_range() => Bytes::new(),
+        _ => {
+            let bytes = delta::diff(before.as_ref(), after.as_ref())?;
+            debug_assert!(delta::apply(before.as_ref(), &bytes).is_ok_and(|applied| applied == *after));
+            bytes.into()
+        }
+    };
+    Some(Payload { format: Format::Delta, bytes })
+}

@@ -1,0 +1,360 @@
+//! The first round of an update, as a plain state machine: what the replicas have, and whether enough of them have
+//! promised.
+//!
+//! All replicas are asked, so that all may accept the write that follows. So many replies are awaited that every
+//! acknowledged write is among them, and that the other replicas are too few to refuse for good a write that was read.
+//! Without force, a replica withholds its newest record if that may still be reverted; if too few others are left,
+//! force is needed (`store/updates/promise.rs`).
+
+use smallvec::SmallVec;
+
+use crate::peer::ReadRecord;
+use crate::topology::Quorum;
+use crate::version::Version;
+
+/// A value of this length is not sent to a node that has it or its base. A shorter one is sent sooner than compared.
+pub(super) const LONG_BYTES: usize = 1 << 10;
+
+/// The options of a prepare.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PrepareOptions {
+    /// Whether replicas also return a record that may still be reverted.
+    pub(crate) force: bool,
+    /// Whether the value matters, and not just whether there is one.
+    pub(crate) needs_value: bool,
+    /// Whether replicas send large collections whole, because the proposer lacks the newest one.
+    pub(crate) needs_tree: bool,
+}
+
+/// A replica's reply to a prepare.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum PrepareReply {
+    /// It has promised, and has this newest record, or none.
+    Granted(Option<ReadRecord>),
+    /// It has promised, and its newest record is the one that the prepare named.
+    GrantedKnown,
+    /// It has promised, but withholds its newest record, which has this version and may still be reverted.
+    Unstable(Version),
+    /// It has promised this larger ballot before.
+    Conflict(Version),
+    /// It has promised nothing, or its reply is not known.
+    Uncounted,
+}
+
+/// The result of a prepare.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum PrepareOutcome {
+    /// Enough replicas have promised.
+    Promised(PreparedKey),
+    /// Another update with this larger ballot is in progress.
+    Conflict(Version),
+    /// Too few replies, unless the prepare is repeated with force.
+    Unstable {
+        /// The newest version, if it is not known to be on a write quorum: writes are racing, and in a moment those
+        /// that lose will have been reverted. Force before that would prevent the reverts.
+        contested: Option<Version>,
+    },
+    /// Only so many replicas have replied or may still do so, which is too few.
+    TooFew { reachable: u16, needed: u16 },
+}
+
+/// What an update has read of one key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct PreparedKey {
+    /// The ballot that was promised.
+    pub(crate) ballot: Version,
+    /// The newest record.
+    pub(crate) newest: Option<ReadRecord>,
+    /// Which replicas, by their position in the preference list, are known to have that record.
+    pub(crate) holders: SmallVec<[bool; 5]>,
+    /// Which replicas, by the same positions, have promised.
+    pub(crate) promised: SmallVec<[bool; 5]>,
+    /// Which replicas, by the same positions, have promised and do not have the value of that record.
+    pub(crate) lacking: SmallVec<[bool; 5]>,
+}
+
+impl PreparedKey {
+    /// The version of the newest record, the smallest of all if there is none.
+    pub(crate) fn base(&self) -> Version {
+        self.newest.as_ref().map(|found| found.version).unwrap_or_default()
+    }
+
+    /// How many replicas are known to have it.
+    pub(crate) fn holder_count(&self) -> usize {
+        self.holders.iter().filter(|&&holds| holds).count()
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum ReplicaState {
+    Unsent,
+    Awaited,
+    /// It has promised, and its newest record has this version.
+    Granted(Version),
+    Unstable(Version),
+    Failed,
+}
+
+/// The state of one prepare.
+#[derive(Debug)]
+pub(crate) struct PrepareProgress {
+    needed: u16,
+    write: u16,
+    options: PrepareOptions,
+    ballot: Version,
+    replicas: SmallVec<[ReplicaState; 5]>,
+    newest: Option<ReadRecord>,
+    /// The version of the record that the prepare names.
+    known: Option<Version>,
+    conflicting_ballot: Version,
+    /// The replicas whose newest record has no value.
+    without_value: SmallVec<[usize; 2]>,
+    /// Replicas whose reply is awaited if the value is long, even if the others are enough.
+    required_replies: SmallVec<[usize; 2]>,
+}
+
+impl PrepareProgress {
+    /// A prepare that was not sent yet.
+    pub(crate) fn new(quorum: Quorum, options: PrepareOptions) -> Self {
+        Self {
+            needed: quorum.update_quorum(),
+            write: quorum.write,
+            options,
+            ballot: Version::default(),
+            replicas: SmallVec::from_elem(ReplicaState::Unsent, usize::from(quorum.replicas)),
+            newest: None,
+            known: None,
+            conflicting_ballot: Version::default(),
+            without_value: SmallVec::new(),
+            required_replies: SmallVec::new(),
+        }
+    }
+
+    pub(crate) fn options(&self) -> PrepareOptions {
+        self.options
+    }
+
+    /// Makes sure that `replica` is not sent a delta that it cannot apply.
+    pub(crate) fn require_reply(&mut self, replica: usize) {
+        if !self.required_replies.contains(&replica) {
+            self.required_replies.push(replica);
+        }
+    }
+
+    fn has_long_value(&self) -> bool {
+        self.newest.as_ref().and_then(|found| found.value.as_ref()).is_some_and(|value| value.byte_len() >= LONG_BYTES)
+    }
+
+    /// Sets the ballot: the version that the update is going to write.
+    pub(crate) fn stamp(&mut self, ballot: Version) {
+        self.ballot = ballot;
+    }
+
+    /// Notes that the prepare is being sent to `replica`.
+    pub(crate) fn sent(&mut self, replica: usize) {
+        self.replicas[replica] = ReplicaState::Awaited;
+    }
+
+    /// The version of the newest record so far, if its value is long. The prepare names it to the other replicas, so
+    /// that they do not send the same value.
+    pub(crate) fn select_known(&mut self) -> Option<Version> {
+        self.known = self.newest.as_ref().filter(|_| self.has_long_value()).map(|found| found.version);
+        self.known
+    }
+
+    /// Handles the reply of `replica`.
+    pub(crate) fn answered(&mut self, replica: usize, reply: PrepareReply) {
+        self.replicas[replica] = match reply {
+            PrepareReply::Granted(found) => {
+                let version = found.as_ref().map(|found| found.version).unwrap_or_default();
+                if found.as_ref().is_none_or(|found| found.value.is_none()) {
+                    self.without_value.push(replica);
+                }
+                if found.as_ref().map(ReadRecord::rank) > self.newest.as_ref().map(ReadRecord::rank) {
+                    self.newest = found;
+                }
+                ReplicaState::Granted(version)
+            }
+            PrepareReply::GrantedKnown => self.known.map_or(ReplicaState::Failed, ReplicaState::Granted),
+            PrepareReply::Unstable(version) => ReplicaState::Unstable(version),
+            PrepareReply::Conflict(ballot) => {
+                self.conflicting_ballot = self.conflicting_ballot.max(ballot);
+                ReplicaState::Failed
+            }
+            PrepareReply::Uncounted => ReplicaState::Failed,
+        };
+    }
+
+    /// What follows from the replies so far, once the prepare was sent; `None`: wait for more.
+    pub(crate) fn outcome(&mut self) -> Option<PrepareOutcome> {
+        let count =
+            |wanted: fn(&ReplicaState) -> bool| self.replicas.iter().map(|state| u16::from(wanted(state))).sum::<u16>();
+        let replies = count(|state| matches!(state, ReplicaState::Granted(_)));
+        if replies >= self.needed {
+            let is_awaited = |&replica: &usize| self.replicas[replica] == ReplicaState::Awaited;
+            if self.has_long_value() && self.required_replies.iter().any(is_awaited) {
+                return None;
+            }
+            let newest = self.newest.take();
+            let base = newest.as_ref().map(|found| found.version).unwrap_or_default();
+            let holders = self.replicas.iter().map(|state| *state == ReplicaState::Granted(base)).collect();
+            let promised = self.replicas.iter().map(|state| matches!(state, ReplicaState::Granted(_))).collect();
+            let has_value = newest.as_ref().is_some_and(|found| found.value.is_some());
+            let lacks = |(replica, state): (usize, &ReplicaState)| match *state {
+                ReplicaState::Granted(version) => version != base || has_value && self.without_value.contains(&replica),
+                _ => false,
+            };
+            let (ballot, lacking) = (self.ballot, self.replicas.iter().enumerate().map(lacks).collect());
+            return Some(PrepareOutcome::Promised(PreparedKey { ballot, newest, holders, promised, lacking }));
+        }
+        let withheld = if self.options.force { 0 } else { count(|state| matches!(state, ReplicaState::Unstable(_))) };
+        // The withheld record is on a write quorum: force does it no harm, and the others may be slow.
+        let may_force = withheld > 0 && replies + withheld >= self.needed && self.contested().is_none();
+        let reachable = replies + count(|state| *state == ReplicaState::Awaited);
+        if !may_force && reachable >= self.needed {
+            return None;
+        }
+        Some(match self.conflicting_ballot > Version::default() {
+            true => PrepareOutcome::Conflict(self.conflicting_ballot),
+            false if withheld > 0 => PrepareOutcome::Unstable { contested: self.contested() },
+            false => PrepareOutcome::TooFew { reachable, needed: self.needed },
+        })
+    }
+
+    /// The newest version, if it is not known to be on a write quorum.
+    fn contested(&self) -> Option<Version> {
+        let versions = || {
+            self.replicas.iter().filter_map(|state| match state {
+                ReplicaState::Granted(version) | ReplicaState::Unstable(version) => Some(*version),
+                ReplicaState::Unsent | ReplicaState::Awaited | ReplicaState::Failed => None,
+            })
+        };
+        let newest = versions().max()?;
+        let holders = versions().filter(|&version| version == newest).count();
+        (holders < usize::from(self.write)).then_some(newest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TENTATIVE: PrepareOptions = PrepareOptions { force: false, needs_value: true, needs_tree: false };
+    use crate::ring::NodeNumber;
+    use crate::version::{Hlc, Incarnation};
+
+    fn version(hlc: u64) -> Version {
+        Version::new(Hlc(hlc), NodeNumber(0), Incarnation::FIRST)
+    }
+
+    fn granted(hlc: u64) -> PrepareReply {
+        PrepareReply::Granted(Some(ReadRecord { version: version(hlc), expires_at: None, value: None }))
+    }
+
+    fn prepare_of_three(write: u16) -> PrepareProgress {
+        let mut progress = PrepareProgress::new(Quorum { replicas: 3, write, read: 1 }, TENTATIVE);
+        progress.stamp(version(100));
+        (0..3).for_each(|replica| progress.sent(replica));
+        progress
+    }
+
+    #[test]
+    fn a_quorum_of_replies_gives_the_newest_record_and_its_holders() {
+        let mut progress = prepare_of_three(2);
+        progress.answered(2, granted(5));
+        assert_eq!(progress.outcome(), None);
+        progress.answered(0, granted(7));
+        let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
+        assert_eq!((prepared.base(), prepared.holder_count()), (version(7), 1));
+        assert_eq!(prepared.holders.as_slice(), [true, false, false]);
+    }
+
+    #[test]
+    fn a_long_value_is_named_and_replicas_that_have_it_are_holders() {
+        let found = |hlc, bytes| {
+            let value = Some(vec![b'v'; bytes].into());
+            PrepareReply::Granted(Some(ReadRecord { version: version(hlc), expires_at: None, value }))
+        };
+        let mut progress = prepare_of_three(2);
+        progress.answered(0, found(7, LONG_BYTES));
+        assert_eq!(progress.select_known(), Some(version(7)));
+        progress.answered(2, PrepareReply::GrantedKnown);
+        let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
+        assert_eq!((prepared.base(), prepared.holders.as_slice()), (version(7), &[true, false, true][..]));
+
+        let mut progress = prepare_of_three(2);
+        progress.answered(0, found(7, LONG_BYTES - 1));
+        assert_eq!(progress.select_known(), None);
+        progress.answered(2, PrepareReply::GrantedKnown);
+        assert_eq!(progress.outcome(), None, "what was not named is no answer");
+    }
+
+    #[test]
+    fn without_a_record_all_replicas_that_replied_are_holders() {
+        let mut progress = prepare_of_three(2);
+        progress.answered(1, PrepareReply::Granted(None));
+        progress.answered(2, PrepareReply::Granted(None));
+        let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
+        assert_eq!((prepared.base(), prepared.holder_count()), (Version::default(), 2));
+    }
+
+    #[test]
+    fn with_a_write_quorum_of_all_every_replica_must_promise() {
+        let mut progress = prepare_of_three(3);
+        progress.answered(0, granted(5));
+        progress.answered(1, granted(5));
+        assert_eq!(progress.outcome(), None, "the third could refuse for good a write that was seen");
+    }
+
+    #[test]
+    fn a_larger_ballot_wins_once_no_quorum_is_left() {
+        let mut progress = prepare_of_three(2);
+        progress.answered(0, PrepareReply::Conflict(version(200)));
+        assert_eq!(progress.outcome(), None);
+        progress.answered(1, PrepareReply::Uncounted);
+        assert_eq!(progress.outcome(), Some(PrepareOutcome::Conflict(version(200))));
+    }
+
+    #[test]
+    fn an_unstable_reply_ends_the_prepare_only_if_the_others_are_too_few() {
+        let mut progress = prepare_of_three(2);
+        progress.answered(0, PrepareReply::Unstable(version(9)));
+        progress.answered(1, granted(5));
+        assert_eq!(progress.outcome(), None, "the third may answer");
+        progress.answered(2, granted(5));
+        let Some(PrepareOutcome::Promised(prepared)) = progress.outcome() else { panic!("two of three answered") };
+        assert_eq!(prepared.holders.as_slice(), [false, true, true]);
+
+        for (other, contested) in [(9, None), (8, Some(version(9)))] {
+            let mut progress = prepare_of_three(2);
+            progress.answered(0, PrepareReply::Unstable(version(9)));
+            progress.answered(1, PrepareReply::Unstable(version(other)));
+            assert_eq!(progress.outcome(), Some(PrepareOutcome::Unstable { contested }), "two have 9, or do not");
+        }
+    }
+
+    #[test]
+    fn a_prepare_ends_once_an_unstable_record_is_known_to_be_on_a_quorum() {
+        let mut progress = prepare_of_three(2);
+        progress.answered(0, PrepareReply::Unstable(version(9)));
+        assert_eq!(progress.outcome(), None);
+        progress.answered(1, granted(9));
+        assert_eq!(progress.outcome(), Some(PrepareOutcome::Unstable { contested: None }));
+    }
+
+    #[test]
+    fn too_few_replies_end_the_prepare() {
+        let mut progress = PrepareProgress::new(Quorum { replicas: 3, write: 2, read: 1 }, TENTATIVE);
+        progress.sent(0);
+        progress.answered(0, PrepareReply::Uncounted);
+        assert_eq!(progress.outcome(), Some(PrepareOutcome::TooFew { reachable: 0, needed: 2 }));
+    }
+
+    #[test]
+    fn a_replica_that_may_still_reply_is_reachable() {
+        let mut progress = PrepareProgress::new(Quorum { replicas: 3, write: 3, read: 1 }, TENTATIVE);
+        (0..2).for_each(|replica| progress.sent(replica));
+        progress.answered(0, granted(5));
+        assert_eq!(progress.outcome(), Some(PrepareOutcome::TooFew { reachable: 2, needed: 3 }));
+    }
+}

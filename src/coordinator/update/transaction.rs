@@ -1,0 +1,163 @@
+//! Transactions: updates of several keys that take effect all or not at all, also if their proposer dies.
+//!
+//! Each key is prepared as for any other update, but all under one ballot, and only after the replicas have noted the
+//! keys. Each replica then accepts the writes of all keys in one step, so they are one write with one set of acks.
+//! `store/updates/intents.rs` has the rules, and `update/distributed.rs` those for keys with different replicas.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::key_write::KeyWrite;
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::peer::{Feature, PeerMessage, PeerRequest, TransactionRequest};
+use crate::ring::{NodeNumber, Slot};
+use crate::version::Version;
+
+/// How large the values of a distributed transaction may be in all. They travel whole, and it has to end before others
+/// take it for abandoned.
+pub(super) const DISTRIBUTED_BYTES_MAX: usize = 8 << 20;
+
+/// How many keys a replicated transaction may have for each millisecond of `request_timeout`. Each of its rounds has to
+/// end within that time, and one that never does could not be settled either.
+const KEYS_PER_TIMEOUT_MS: usize = 25;
+
+/// The keys of a transaction that is being prepared.
+#[derive(Debug)]
+pub(in crate::coordinator) struct TransactionKeys {
+    pub(in crate::coordinator) keys: SmallVec<[Bytes; 4]>,
+    /// The nodes that note them: those that keep any, or all if it settles others.
+    pub(in crate::coordinator) participants: SmallVec<[NodeNumber; 5]>,
+    /// Whether it settles other transactions of these keys, which their proposers have left.
+    pub(in crate::coordinator) settles: bool,
+    /// The ballot of all keys, drawn when the first of them is prepared.
+    pub(in crate::coordinator) ballot: OnceLock<Version>,
+}
+
+/// The writes of a transaction, which are accepted together.
+pub(in crate::coordinator) struct TransactionWrites {
+    pub(in crate::coordinator) ballot: Version,
+    pub(in crate::coordinator) writes: Vec<KeyWrite>,
+}
+
+/// Why several keys cannot be updated at once.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum TransactionError {
+    /// The keys are on different nodes, and each has one replica or write quorums do not meet.
+    #[error(
+        "CROSSSLOT Keys in request don't hash to the same slot, and not all of them are kept by the same nodes: give them a common \
+         {{hash tag}}"
+    )]
+    DifferentReplicas,
+    /// The keys are on different nodes, and their values are too large for that.
+    #[error(
+        "CROSSSLOT Keys in request are kept by different nodes, and their values exceed {} MiB: give them a common {{hash tag}}",
+        DISTRIBUTED_BYTES_MAX >> 20
+    )]
+    TooLarge,
+    /// There are more keys than this.
+    #[error(
+        "ERR not done: more than {0} keys in one transaction or script; divide it, or use a pipeline without MULTI"
+    )]
+    TooManyKeys(usize),
+    /// Nodes of an earlier release are left in the cluster.
+    #[error("ERR keys of several slots can be updated at once when all nodes run this release; upgrade {0}")]
+    EarlierRelease(String),
+}
+
+impl ConsistentHashingKvStore {
+    /// Checks that keys in these slots can be updated at once. Those of a single slot always can.
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub fn check_transaction(&self, slots: &[Slot]) -> Result<(), TransactionError> {
+        if slots.iter().all(|slot| *slot == slots[0]) {
+            return Ok(());
+        }
+        let quorum = self.quorum();
+        let feature = match self.have_same_replicas(slots.iter().copied()) {
+            true if quorum.replicas == 1 => return Ok(()),
+            true => Feature::Transactions,
+            false if quorum.replicas == 1 || 2 * quorum.write <= quorum.replicas => {
+                return Err(TransactionError::DifferentReplicas);
+            }
+            false => Feature::DistributedTransactions,
+        };
+        if self.replica.all_support(feature) {
+            return Ok(());
+        }
+        let names = self.replica.nodes_without(feature).map(|node| self.name(node));
+        Err(TransactionError::EarlierRelease(names.collect::<Vec<_>>().join(", ")))
+    }
+
+    /// Whether keys in these slots can be updated at once, all or none of them, whatever the size of their values.
+    #[must_use]
+    pub fn supports_transaction(&self, slots: &[Slot]) -> bool {
+        let is_supported = self.quorum().replicas == 1 || self.replica.all_support(Feature::Transactions);
+        is_supported && self.have_same_replicas(slots.iter().copied())
+    }
+
+    /// Checks that rounds can update so many keys at once.
+    pub(super) fn check_key_count(&self, keys: usize) -> Result<(), TransactionError> {
+        let timeout_ms = usize::try_from(self.replica.config.request_timeout_ms).unwrap_or(usize::MAX);
+        let keys_max = timeout_ms.saturating_mul(KEYS_PER_TIMEOUT_MS);
+        if keys > keys_max { Err(TransactionError::TooManyKeys(keys_max)) } else { Ok(()) }
+    }
+
+    /// Whether the same nodes keep all these slots.
+    pub(crate) fn have_same_replicas(&self, slots: impl IntoIterator<Item = Slot>) -> bool {
+        let mut replicas = slots.into_iter().map(|slot| self.replicas_of([slot]));
+        self.replica.topology.is_fully_replicated()
+            || replicas.next().is_none_or(|first| replicas.all(|other| other == first))
+    }
+
+    /// The nodes that keep any of these slots, in the order of their numbers.
+    pub(in crate::coordinator) fn replicas_of(
+        &self,
+        slots: impl IntoIterator<Item = Slot>,
+    ) -> SmallVec<[NodeNumber; 5]> {
+        let mut nodes = SmallVec::<[NodeNumber; 5]>::new();
+        for slot in slots {
+            for node in self.replica.topology.replicas(slot).as_slice() {
+                if let Err(place) = nodes.binary_search(node) {
+                    nodes.insert(place, *node);
+                }
+            }
+        }
+        nodes
+    }
+
+    /// Sorts items into groups whose slots have the same replicas.
+    pub(super) fn group_by_replicas<T>(&self, items: impl IntoIterator<Item = T>, slot: fn(&T) -> Slot) -> Vec<Vec<T>> {
+        let mut groups = BTreeMap::<_, Vec<T>>::new();
+        for item in items {
+            groups.entry(self.replicas_of([slot(&item)])).or_default().push(item);
+        }
+        groups.into_values().collect()
+    }
+
+    /// Tells a transaction's participants that all or none of its writes are certain to stay, and whether it has settled
+    /// others.
+    pub(super) fn resolve_transaction(&self, participants: &[NodeNumber], ballot: Version, has_settled: bool) {
+        self.replica.store.resolve_transaction(ballot, has_settled);
+        self.tell_participants(participants, TransactionRequest::Resolve { ballot, has_settled });
+    }
+
+    /// Tells the participants of a settling transaction that it has succeeded for these keys, and left out its others.
+    pub(super) fn release_settled_keys(&self, participants: &[NodeNumber], ballot: Version, keys: Vec<&[u8]>) {
+        self.replica.store.release_keys(ballot, keys.iter().copied());
+        self.tell_participants(participants, TransactionRequest::Release { ballot, keys });
+    }
+
+    fn tell_participants(&self, participants: &[NodeNumber], request: TransactionRequest<'_>) {
+        let request = PeerRequest::Transaction(request);
+        for &node in participants.iter().filter(|&&node| node != self.replica.number) {
+            let mut message = PeerMessage::new();
+            message.push(&request);
+            // If it does not arrive, the replica has the transaction settled.
+            drop(self.peers.exchange(node, message));
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Plain writes that meet a transaction: a replica stores such a write at once, but its ack is *deferred* until the
+//! transaction is decided (`store/updates/intents.rs`).
+//!
+//! Replies on a link keep the order of the requests, and the transaction's own messages come on such links. So the replica
+//! does not hold its reply back. It replies that the write does not count yet, and the coordinator asks again.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::write::{ReplacedRecord, WriteReply};
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::batch::convert::refusal_reason;
+use crate::peer::{PeerMessage, PeerReply, PeerRequest, Question, TransactionRequest};
+use crate::ring::NodeNumber;
+use crate::version::{Incarnation, Version};
+
+/// A question is repeated so many times without a pause, since a transaction mostly ends within a round trip or two.
+const REPEATS_WITHOUT_PAUSE: u32 = 2;
+/// The pauses after that, at first and at most, as fractions of `request_timeout`.
+const PAUSE_DIVISOR_FIRST: u32 = 1000;
+const PAUSE_DIVISOR_MIN: u32 = 20;
+
+/// How long to wait before a question that was asked so many times is asked again.
+pub(in crate::coordinator) fn pause(asked: u32, request_timeout: Duration) -> Duration {
+    let Some(pauses) = asked.checked_sub(REPEATS_WITHOUT_PAUSE + 1) else { return Duration::ZERO };
+    let doubled = (request_timeout / PAUSE_DIVISOR_FIRST).saturating_mul(2_u32.saturating_pow(pauses / 2));
+    doubled.min(request_timeout / PAUSE_DIVISOR_MIN)
+}
+
+/// Waits for [`pause`], without a timer if there is none.
+pub(super) async fn wait_before_asking(asked: u32, request_timeout: Duration) {
+    let pause = pause(asked, request_timeout);
+    if !pause.is_zero() {
+        sleep(pause).await;
+    }
+}
+
+impl ConsistentHashingKvStore {
+    /// Waits for the deferred ack of the process that has stored a write. The time is enough to settle the transaction of a
+    /// proposer that hangs, and ends while the write can still be reverted.
+    pub(in crate::coordinator) async fn await_ack(
+        &self,
+        holder: (NodeNumber, Incarnation),
+        key: Bytes,
+        version: Version,
+    ) -> WriteReply {
+        let (node, request_timeout) = (holder.0, self.replica.config.request_timeout());
+        let (deadline, mut asked) = (Instant::now() + request_timeout * 3 / 2, 0);
+        while Instant::now() < deadline {
+            wait_before_asking(asked, request_timeout).await;
+            asked += 1;
+            match self.ask(node, Question::Deferred, &key, version).await {
+                Some((_, incarnation)) if incarnation != holder.1 => {
+                    return WriteReply::Lost(format!("{} restarted meanwhile", self.name(node)));
+                }
+                Some((PeerReply::Ok, _)) => return WriteReply::Acked(ReplacedRecord::default()),
+                Some((PeerReply::Unstable(_), _)) => {}
+                Some((other, _)) => return WriteReply::Uncounted(refusal_reason(&other)),
+                None => return WriteReply::Lost(format!("{} does not answer", self.name(node))),
+            }
+        }
+        WriteReply::Uncounted(self.blocked_by_dead_nodes().unwrap_or_else(|| UNDECIDED.to_owned()))
+    }
+
+    /// Sends a question about a write to a node, which may be this one. The future has its reply, if any, and its incarnation.
+    pub(in crate::coordinator) fn ask(
+        &self,
+        node: NodeNumber,
+        question: Question,
+        key: &[u8],
+        version: Version,
+    ) -> impl Future<Output = Option<(PeerReply, Incarnation)>> + use<> {
+        let (replica, mut own, mut exchange) = (&self.replica, None, None);
+        if node == replica.number {
+            own = Some((replica.answer(question, key, version, replica.wall.now()), replica.incarnation()));
+        } else {
+            let mut message = PeerMessage::new();
+            message.push(&PeerRequest::Transaction(TransactionRequest::Ask { question, version, key }));
+            exchange = Some(self.peers.exchange(node, message));
+        }
+        async move {
+            let Some(exchange) = exchange else { return own };
+            let mut response = exchange.await;
+            Some((response.replies.pop()?, response.incarnation))
+        }
+    }
+
+    /// Why a transaction stays undecided, if so many nodes are down that some keys may have no quorum.
+    pub(in crate::coordinator) fn blocked_by_dead_nodes(&self) -> Option<String> {
+        let (quorum, down) = (self.quorum(), self.replica.topology.numbers());
+        let down: Vec<&str> =
+            down.filter(|&node| self.incarnation_of(node).is_none()).map(|node| self.name(node)).collect();
+        (down.len() > usize::from(quorum.replicas - quorum.update_quorum())).then(|| {
+            let names = down.join(",");
+            format!("{UNDECIDED}, and it needs nodes that are down; start {names}, or if they are lost run: ringkv recover --dead {names}")
+        })
+    }
+}
+
+const UNDECIDED: &str = "a transaction of the key is not decided";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_begin_after_some_round_trips_and_grow_to_a_limit() {
+        let pauses = [0, 2, 3, 4, 5, 7, 20, u32::MAX].map(|asked| pause(asked, Duration::from_secs(1)).as_millis());
+        assert_eq!(pauses, [0, 0, 1, 1, 2, 4, 50, 50]);
+    }
+}

@@ -1,0 +1,10 @@
+//! Plain writes: the rules by which one reaches its quorum or is reverted, and how single ones leave together.
+
+mod deferral;
+pub(super) mod hint_collector;
+pub(super) mod in_flight_writes;
+pub(super) mod inquiry;
+pub(super) mod watermark_guard;
+pub(super) mod write;
+pub(super) mod write_coalescer;
+pub(super) mod write_group;

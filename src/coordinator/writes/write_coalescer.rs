@@ -1,0 +1,80 @@
+//! Group commit: writes that clients without pipelines send at the same time leave as one batch.
+//!
+//! A batch costs its coordinator and each replica much more than a write in it, and a client that sends one request at
+//! a time has one write in each. So the writes of all clients that are ready share one batch. The first write of a
+//! group starts a task that sends the group once all ready clients have added theirs. Clients that become ready in the
+//! meantime may join as well, but the task yields [`GATHERING_ROUNDS_MAX`] times at most.
+//!
+//! A group has only writes with the same replicas, and each client gets its outcome as soon as that is known. So no
+//! write waits for the replicas of another client's key.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::write_group::WriteGroup;
+use crate::coordinator::batch::message_builder::{SHARED_BYTES_MAX, SHARING_VALUE_BYTES_MAX, message_bytes};
+use crate::coordinator::{ConsistentHashingKvStore, Operation, Outcome, QuorumError, SpeculativeRetry};
+
+/// How often a growing group waits for more writes.
+const GATHERING_ROUNDS_MAX: usize = 3;
+
+impl ConsistentHashingKvStore {
+    /// Whether a client's only operation may join a group: a write that other nodes have to store, with the same
+    /// replicas as all others, and so short that these do not wait for it.
+    #[must_use]
+    pub fn may_coalesce(&self, operation: &Operation) -> bool {
+        let is_short = || operation.value().is_some_and(|value| value.len() <= SHARING_VALUE_BYTES_MAX);
+        self.replica.topology.is_fully_replicated() && self.quorum().write > 1 && is_short()
+    }
+
+    /// Adds a write that [may join a group](Self::may_coalesce) to the next one, and waits for its outcome. For clients
+    /// with the configured quorum. Must be called within a Tokio runtime.
+    pub async fn submit(self: &Arc<Self>, operation: Operation) -> Outcome {
+        let (waiter, outcome) = oneshot::channel();
+        let (count, full) = {
+            let mut group = self.next_group.lock();
+            group.bytes += message_bytes(&operation.key, operation.value());
+            group.operations.push(operation);
+            group.waiters.0.push(Some(waiter));
+            let is_full = group.bytes >= SHARED_BYTES_MAX;
+            (group.operations.len(), is_full.then(|| group.take()))
+        };
+        if let Some(full) = full {
+            tokio::spawn(run_group(Arc::clone(self), full));
+        } else if count == 1 {
+            tokio::spawn(flush(Arc::clone(self)));
+        }
+        outcome.await.unwrap_or_else(|_| {
+            let reason = Some("this node failed within; its log says why".to_owned());
+            Outcome::Failed(QuorumError::Indeterminate { acks: 0, needed: self.quorum().write, reason })
+        })
+    }
+}
+
+/// Waits until all ready clients have joined a group of this `size`, and further ones as long as some do, but not for ever.
+pub(in crate::coordinator) async fn gather(size: impl Fn() -> usize) {
+    let mut joined = size();
+    for _ in 0..GATHERING_ROUNDS_MAX {
+        tokio::task::yield_now().await;
+        if std::mem::replace(&mut joined, size()) == joined {
+            return;
+        }
+    }
+}
+
+/// Sends the next group once no more writes join it.
+async fn flush(store: Arc<ConsistentHashingKvStore>) {
+    gather(|| store.next_group.lock().operations.len()).await;
+    let group = store.next_group.lock().take();
+    // A group that was full has left already.
+    if !group.waiters.is_empty() {
+        run_group(store, group).await;
+    }
+}
+
+async fn run_group(store: Arc<ConsistentHashingKvStore>, WriteGroup { operations, mut waiters, .. }: WriteGroup) {
+    let pending = store.start(operations, store.replica.wall.now());
+    store.peers.send_now();
+    pending.wait_notifying(&mut SpeculativeRetry::default(), &mut waiters).await;
+}

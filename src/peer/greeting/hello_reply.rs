@@ -1,0 +1,207 @@
+//! The reply to a [`Hello`](crate::peer::Hello): what the connecting node must know before any data passes.
+//!
+//! A node that lost its memory must not use a version for two writes, so it is told the highest incarnation ever seen
+//! of it. A node that was away must not bring back what was flushed, so it is told the newest flush markers.
+
+use bytes::Bytes;
+
+use super::handshake::{REFUSAL_CODE, SEPARATE_CODE};
+use super::hello::malformed;
+use crate::codec::{ReplyFrame, reply};
+use crate::flush::FlushMarkers;
+use crate::peer::messages::wire::{bulk_number, parse_incarnation, parse_number};
+use crate::peer::{Capabilities, Feature, Features, HandshakeError, SyncState};
+use crate::ring::NodeId;
+use crate::time::UnixMs;
+use crate::topology::ClusterId;
+use crate::version::{Hlc, Incarnation};
+
+/// The first element of the reply.
+const WELCOME: &[u8] = b"WELCOME";
+/// The number of elements that every release knows.
+const PROTOCOL_5_PARTS: usize = 9;
+/// The position of the changes of users, behind `speaks` and `features`.
+const USERS_PART: usize = PROTOCOL_5_PARTS + 2;
+const CLUSTER_ID_PART: usize = USERS_PART + 1;
+
+/// The reply to an accepted [`Hello`](crate::peer::Hello): an array of bulk strings, `WELCOME` and the fields in order. The
+/// last field takes two elements, like `speaks` and `features`. Only nodes that have sent theirs get it: others accept
+/// exactly nine elements. The changes of users may follow, and then the cluster's id. Further elements are ignored.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HelloReply {
+    /// The node that replies. The connecting node checks that it is the expected one.
+    pub node: NodeId,
+    /// The incarnation of the replying process.
+    pub incarnation: Incarnation,
+    /// The highest incarnation that this node ever saw of the connecting node; 0 if none. If an earlier process had it
+    /// and the new one is not above it, its versions may have been used before.
+    pub known_incarnation: Incarnation,
+    /// The replying node's hybrid clock.
+    pub clock: Hlc,
+    /// The replying node's wall clock.
+    pub wall_clock: UnixMs,
+    /// How far the replying node has caught up.
+    pub sync_state: SyncState,
+    /// The flushes that the replying node knows of.
+    pub flush_markers: FlushMarkers,
+    /// What the replying node supports.
+    pub capabilities: Capabilities,
+    /// The cluster's id, if the replying node knows it.
+    pub cluster_id: Option<ClusterId>,
+}
+
+impl HelloReply {
+    /// Appends the reply to `out`, in the form for a connecting node with the capabilities `caller`.
+    pub fn encode(&self, caller: Capabilities, out: &mut Vec<u8>) {
+        self.encode_with_users(caller, &[], out);
+    }
+
+    /// The same with the changes of users as a further element, if there are any and the caller knows users.
+    pub(super) fn encode_with_users(&self, caller: Capabilities, users: &[u8], out: &mut Vec<u8>) {
+        let users = if caller.features.contains(Feature::Users) { users } else { &[] };
+        let has_users = !users.is_empty() || self.cluster_id.is_some();
+        let further = usize::from(has_users) + usize::from(self.cluster_id.is_some());
+        reply::array(out, if caller.exceed_protocol_5() { USERS_PART + further } else { PROTOCOL_5_PARTS });
+        reply::bulk(out, WELCOME);
+        reply::bulk(out, self.node.as_str().as_bytes());
+        bulk_number(self.incarnation.get(), out);
+        bulk_number(self.known_incarnation.get(), out);
+        bulk_number(self.clock.0, out);
+        bulk_number(self.wall_clock.0, out);
+        reply::bulk(out, self.sync_state.word().as_bytes());
+        reply::bulk(out, &self.flush_markers.started.to_text());
+        reply::bulk(out, &self.flush_markers.committed.to_text());
+        if caller.exceed_protocol_5() {
+            bulk_number(u64::from(self.capabilities.newest_protocol), out);
+            reply::bulk(out, self.capabilities.features.to_text().as_bytes());
+            if has_users {
+                reply::bulk(out, users);
+            }
+            if let Some(id) = self.cluster_id {
+                bulk_number(id.get(), out);
+            }
+        }
+    }
+
+    /// The changes of users in the frame of a reply; empty if there are none.
+    pub(in crate::peer) fn users_in(frame: &ReplyFrame) -> Bytes {
+        match frame {
+            ReplyFrame::Array(parts) => parts.get(USERS_PART).cloned().unwrap_or_default(),
+            _ => Bytes::new(),
+        }
+    }
+
+    /// Reads the reply from its frame.
+    ///
+    /// # Errors
+    ///
+    /// [`HandshakeError::Refused`] with the peer's error text, or [`HandshakeError::Malformed`].
+    pub fn from_frame(frame: ReplyFrame) -> Result<Self, HandshakeError> {
+        match frame {
+            ReplyFrame::Array(parts) => Self::from_parts(&parts).ok_or_else(|| malformed("not a welcome")),
+            ReplyFrame::Error(words) => Err(refused(&words)),
+            ReplyFrame::Simple(_) | ReplyFrame::Integer(_) | ReplyFrame::Bulk(_) | ReplyFrame::Null => {
+                Err(malformed("not a welcome"))
+            }
+        }
+    }
+
+    fn from_parts(parts: &[Bytes]) -> Option<Self> {
+        let (head, further) = parts.split_first_chunk::<PROTOCOL_5_PARTS>()?;
+        let [head, node, incarnation, known_incarnation, clock, wall_clock, sync_state, started, committed] = head;
+        if head != WELCOME {
+            return None;
+        }
+        Some(Self {
+            node: NodeId::from(std::str::from_utf8(node).ok()?),
+            incarnation: parse_incarnation(incarnation)?,
+            known_incarnation: parse_incarnation(known_incarnation)?,
+            clock: Hlc(parse_number(clock)?),
+            wall_clock: UnixMs(parse_number(wall_clock)?),
+            sync_state: SyncState::parse(sync_state)?,
+            flush_markers: FlushMarkers::parse(started, committed)?,
+            cluster_id: parts.get(CLUSTER_ID_PART).and_then(|id| ClusterId::parse(id)),
+            capabilities: match further {
+                [] => Capabilities::PROTOCOL_5,
+                [speaks, further @ ..] => Capabilities {
+                    newest_protocol: u32::try_from(parse_number(speaks)?).ok()?,
+                    features: further.first().map_or(Features::NONE, |names| Features::parse(names)),
+                },
+            },
+        })
+    }
+}
+
+/// The peer's error text without the error code that every refusal has.
+pub(in crate::peer) fn refused(words: &[u8]) -> HandshakeError {
+    let words = String::from_utf8_lossy(words);
+    if let Some(reason) = words.strip_prefix(SEPARATE_CODE) {
+        return HandshakeError::RefusedAsSeparate(reason.trim_start().to_owned());
+    }
+    let reason = words.strip_prefix(REFUSAL_CODE).map_or(&*words, str::trim_start);
+    HandshakeError::Refused(reason.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::peer::testing::{decode_replies, versions};
+    use crate::version::Version;
+
+    proptest! {
+        #[test]
+        fn a_hello_reply_survives_a_round_trip(
+            node in ".*",
+            numbers in any::<[u64; 4]>(),
+            state_index in 0_usize..3,
+            markers in [versions(), versions()],
+            newest_protocol in any::<u32>(),
+        ) {
+            let sent = HelloReply {
+                node: NodeId::from(node.as_str()),
+                incarnation: Incarnation::new(numbers[0]),
+                known_incarnation: Incarnation::new(numbers[1]),
+                clock: Hlc(numbers[2]),
+                wall_clock: UnixMs(numbers[3]),
+                sync_state: [SyncState::Empty, SyncState::Syncing, SyncState::InSync][state_index],
+                flush_markers: FlushMarkers { started: markers[0].into(), committed: markers[1].into() },
+                capabilities: Capabilities { newest_protocol, features: Features::all() },
+                cluster_id: ClusterId::new(numbers[0] % 3),
+            };
+            let round_trip = |caller| {
+                let mut bytes = Vec::new();
+                sent.encode(caller, &mut bytes);
+                decode_replies(&bytes).into_iter().map(HelloReply::from_frame).collect::<Vec<_>>()
+            };
+            prop_assert_eq!(round_trip(Capabilities::of_this_release()), vec![Ok(sent.clone())]);
+            let without = HelloReply { capabilities: Capabilities::PROTOCOL_5, cluster_id: None, ..sent.clone() };
+            prop_assert_eq!(round_trip(Capabilities::PROTOCOL_5), vec![Ok(without)]);
+        }
+    }
+
+    #[test]
+    fn elements_of_later_releases_are_ignored() {
+        let marker = Version::default().to_string();
+        let mut parts: Vec<Bytes> =
+            ["WELCOME", "b", "7", "0", "5", "6", "caught-up", &marker, &marker, "9", "x-of-later", "y"]
+                .map(|part| Bytes::copy_from_slice(part.as_bytes()))
+                .to_vec();
+        let hello_reply = HelloReply::from_frame(ReplyFrame::Array(parts.clone())).unwrap();
+        assert_eq!(hello_reply.capabilities, Capabilities { newest_protocol: 9, features: Features::NONE });
+        parts.truncate(PROTOCOL_5_PARTS - 1);
+        assert_eq!(HelloReply::from_frame(ReplyFrame::Array(parts)), Err(malformed("not a welcome")));
+    }
+
+    #[test]
+    fn broken_hello_replies_are_malformed_and_refusals_keep_their_words() {
+        let from = |text: &'static str| HelloReply::from_frame(ReplyFrame::Error(Bytes::from_static(text.as_bytes())));
+        assert_eq!(from("NOPERM no"), Err(HandshakeError::Refused("no".into())));
+        assert_eq!(from("SEPARATE no"), Err(HandshakeError::RefusedAsSeparate("no".into())));
+        assert_eq!(from("ERR unknown command"), Err(HandshakeError::Refused("ERR unknown command".into())));
+        for frame in [ReplyFrame::Null, ReplyFrame::Array(vec![]), ReplyFrame::Simple(Bytes::from_static(b"OK"))] {
+            assert!(matches!(HelloReply::from_frame(frame), Err(HandshakeError::Malformed(_))));
+        }
+    }
+}

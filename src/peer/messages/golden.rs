@@ -1,0 +1,48 @@
+//! The golden files in `tests/golden/`: the bytes of every message between nodes.
+
+use std::collections::BTreeMap;
+
+pub(crate) const PROTOCOL_5: &str = include_str!("../../../tests/golden/protocol-5.txt");
+pub(crate) const PROTOCOL_6: &str = include_str!("../../../tests/golden/protocol-6.txt");
+pub(crate) const COLLECTIONS: &str = include_str!("../../../tests/golden/collections.txt");
+pub(crate) const MEMBERSHIP: &str = include_str!("../../../tests/golden/membership.txt");
+pub(crate) const ONE_ROUND: &str = include_str!("../../../tests/golden/one-round.txt");
+pub(crate) const CONTENTION: &str = include_str!("../../../tests/golden/contention.txt");
+pub(crate) const REMOVALS: &str = include_str!("../../../tests/golden/removals.txt");
+pub(crate) const SETTLING: &str = include_str!("../../../tests/golden/settling.txt");
+pub(crate) const DATABASE_FLUSHES: &str = include_str!("../../../tests/golden/database-flushes.txt");
+pub(crate) const KEYED_DIGESTS: &str = include_str!("../../../tests/golden/keyed-digests.txt");
+pub(crate) const CLUSTER_ID: &str = include_str!("../../../tests/golden/cluster-id.txt");
+pub(crate) const PUBSUB: &str = include_str!("../../../tests/golden/pubsub.txt");
+pub(crate) const DISK: &str = include_str!("../../../tests/golden/disk.txt");
+
+/// The lines of a golden file by name, with the bytes in the form of `escape_ascii`.
+pub(crate) fn lines(golden: &str) -> BTreeMap<&str, &str> {
+    let lines = golden.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines
+        .map(|line| line.split_once(' ').expect("a name and bytes"))
+        .map(|(name, bytes)| (name, bytes.trim()))
+        .collect()
+}
+
+/// The bytes that a golden line stands for.
+pub(crate) fn bytes_of(escaped: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut rest = escaped.bytes();
+    while let Some(byte) = rest.next() {
+        bytes.push(match byte {
+            b'\\' => match rest.next().expect("something is escaped") {
+                b'r' => b'\r',
+                b'n' => b'\n',
+                b't' => b'\t',
+                b'x' => {
+                    let digits = [rest.next(), rest.next()].map(|digit| char::from(digit.expect("two digits")));
+                    u8::from_str_radix(&String::from_iter(digits), 16).expect("hexadecimal")
+                }
+                itself => itself,
+            },
+            byte => byte,
+        });
+    }
+    bytes
+}

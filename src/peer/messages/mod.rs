@@ -1,0 +1,23 @@
+//! The requests and replies between nodes, and their bytes.
+
+pub(super) mod batched_writes;
+pub(super) mod conditional_writes;
+pub(super) mod digest;
+pub(super) mod disk_request;
+#[cfg(test)]
+pub(crate) mod golden;
+#[cfg(test)]
+mod golden_tests;
+pub(super) mod message;
+pub(super) mod payload;
+mod publish;
+pub(super) mod reads;
+pub(super) mod records;
+pub(super) mod removal_request;
+pub(super) mod reply;
+pub(super) mod reply_reader;
+pub(super) mod request;
+pub(super) mod scan;
+pub(super) mod transaction_request;
+pub(super) mod update_request;
+pub(super) mod wire;

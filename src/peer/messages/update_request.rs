@@ -1,0 +1,292 @@
+//! Requests between nodes for updates, as RESP commands.
+//!
+//! The coordinator of an update forwards the client's command to the key's proposer. The update may take several round
+//! trips, and a link returns replies in order, so the client's reply comes back as a request of its own. The proposer
+//! sends two rounds of requests to the replicas: to read and to write.
+
+use smallvec::SmallVec;
+
+use crate::codec::{Protocol, reply};
+use crate::record::Record;
+use crate::ring::NodeNumber;
+use crate::version::Version;
+
+use super::wire::{
+    ParseError, WHOLE, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
+};
+use crate::peer::{ConditionalWrite, Payload, WireRecord};
+
+/// Follows a ballot. The replica is to return even a record that may still be reverted.
+const FORCE: &[u8] = b"INSIST";
+/// In the same place if the replica is not to return such a record, but another argument follows.
+const TENTATIVE: &[u8] = b"-";
+/// In place of a known version: no long value is needed.
+const OMIT_LONG: &[u8] = b"BRIEF";
+/// The words for [`Retry::Never`] and [`Retry::Elsewhere`].
+const FINAL: &[u8] = b"-";
+const ELSEWHERE: &[u8] = b"ELSEWHERE";
+
+/// Whether an update may be given to another proposer, since it has had no effect.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Retry {
+    /// No: the reply is final.
+    Never,
+    /// To any other one, which may reach more replicas.
+    Elsewhere,
+    /// To this node, whose updates are in its way.
+    At(NodeNumber),
+}
+
+/// Which values the reply to a [`Prepare`](UpdateRequest::Prepare) omits. Only for peers with
+/// [`Feature::OmittedValues`](crate::peer::Feature).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum OmittedValues {
+    /// None. Only for peers with [`Feature::Collections`](crate::peer::Feature).
+    Nothing,
+    /// Large collections, for which the reply has a summary. This is what a request without the argument means.
+    Trees,
+    /// The value of the record with this version, which the proposer already has. The reply is `OK` then. Also
+    /// the values of older records, and large collections.
+    Known(Version),
+    /// Every long value. The proposer does not need the value, and the reply has an empty one instead.
+    Long,
+}
+
+/// One request of an update.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum UpdateRequest<'a> {
+    /// Return the newest record, and promise to accept nothing older than `ballot` that the replica does not show yet:
+    /// `RPREPARE key ballot [INSIST]`, or `RPREPARE key ballot INSIST|- version|BRIEF|WHOLE` if values are omitted.
+    Prepare {
+        /// The key, of any bytes.
+        key: &'a [u8],
+        /// The version that the update is going to write.
+        ballot: Version,
+        /// Whether to return even a record that may still be reverted.
+        force: bool,
+        /// Which values the reply omits.
+        omitted: OmittedValues,
+    },
+    /// The update's write. A replica accepts it only if its promise is still in force and nothing newer than `base` has
+    /// arrived in between: `RACCEPT key ballot base expiry|- [value]`. Uncommitted until a watermark passes it, like
+    /// any new write.
+    Accept {
+        /// What is written.
+        record: WireRecord<'a>,
+        /// The ballot of the promise, which becomes the record's version.
+        ballot: Version,
+        /// The newest version that the update has seen.
+        base: Version,
+    },
+    /// The record that the update has seen, for a replica that may lack it:
+    /// `RBASE key ballot version expiry|- [value]`.
+    BaseRecord {
+        /// The record.
+        record: WireRecord<'a>,
+        /// The record's version.
+        version: Version,
+        /// The ballot that was promised to the update.
+        ballot: Version,
+    },
+    /// Updates in one round. Only for peers with [`Feature::OneRoundUpdates`](crate::peer::Feature).
+    Conditional(Vec<ConditionalWrite<'a>>),
+    /// An update for the receiver to carry out: `RCALL id 2|3 word [word ..]`. `OK` only says that it was accepted.
+    Forward {
+        /// Identifies the forwarded update. It is unique within one incarnation of the sender.
+        id: u64,
+        /// The RESP version of the client's reply.
+        protocol: Protocol,
+        /// The client's command.
+        command: SmallVec<[&'a [u8]; 4]>,
+    },
+    /// The result of an update that the receiver has forwarded: `RDONE id reply`.
+    ForwardReply {
+        /// The `id` of the forwarded update.
+        id: u64,
+        /// The client's reply, as RESP.
+        reply: &'a [u8],
+    },
+    /// The same for peers with [`Feature::UpdateResults`](crate::peer::Feature):
+    /// `RDONE id -|ELSEWHERE|node (key version)* reply`.
+    ForwardResult {
+        /// The `id` of the forwarded update.
+        id: u64,
+        /// Whether it may be tried again.
+        retry: Retry,
+        /// The versions with which it has left those of its keys that the receiver keeps.
+        versions: Vec<(&'a [u8], Version)>,
+        /// The client's reply, as RESP.
+        reply: &'a [u8],
+    },
+}
+
+impl<'a> UpdateRequest<'a> {
+    /// Appends the request as an array of bulk strings to `out`.
+    pub(in crate::peer) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Prepare { key, ballot, force, omitted } => {
+                let arguments: &[u8] = match (omitted, force) {
+                    (OmittedValues::Trees, false) => b"*3",
+                    (OmittedValues::Trees, true) => b"*4",
+                    _ => b"*5",
+                };
+                out.extend_from_slice(arguments);
+                out.extend_from_slice(b"\r\n$8\r\nRPREPARE\r\n");
+                reply::bulk(out, key);
+                bulk_version(*ballot, out);
+                match omitted {
+                    _ if *force => reply::bulk(out, FORCE),
+                    OmittedValues::Trees => {}
+                    _ => reply::bulk(out, TENTATIVE),
+                }
+                match omitted {
+                    OmittedValues::Trees => {}
+                    OmittedValues::Known(known) => bulk_version(*known, out),
+                    OmittedValues::Long => reply::bulk(out, OMIT_LONG),
+                    OmittedValues::Nothing => reply::bulk(out, WHOLE),
+                }
+            }
+            Self::Accept { record, ballot, base } => {
+                out.extend_from_slice(if record.value.is_some() { b"*6" } else { b"*5" });
+                out.extend_from_slice(b"\r\n$7\r\nRACCEPT\r\n");
+                encode_record(*record, (*ballot, *base), out);
+            }
+            Self::BaseRecord { record, version, ballot } => {
+                out.extend_from_slice(if record.value.is_some() { b"*6" } else { b"*5" });
+                out.extend_from_slice(b"\r\n$5\r\nRBASE\r\n");
+                encode_record(*record, (*ballot, *version), out);
+            }
+            Self::Conditional(writes) => {
+                let mut entries = Vec::new();
+                for write in writes {
+                    write.encode(&mut entries);
+                }
+                ConditionalWrite::encode_request(writes.len(), &entries, out);
+            }
+            Self::Forward { id, protocol, command } => {
+                reply::array(out, command.len() + 3);
+                out.extend_from_slice(b"$5\r\nRCALL\r\n");
+                bulk_number(*id, out);
+                reply::bulk(out, protocol_word(*protocol));
+                command.iter().for_each(|word| reply::bulk(out, word));
+            }
+            Self::ForwardReply { id, reply } => {
+                out.extend_from_slice(b"*3\r\n$5\r\nRDONE\r\n");
+                bulk_number(*id, out);
+                reply::bulk(out, reply);
+            }
+            Self::ForwardResult { id, retry, versions, reply } => {
+                reply::array(out, 4 + 2 * versions.len());
+                out.extend_from_slice(b"$5\r\nRDONE\r\n");
+                bulk_number(*id, out);
+                match retry {
+                    Retry::Never => reply::bulk(out, FINAL),
+                    Retry::Elsewhere => reply::bulk(out, ELSEWHERE),
+                    Retry::At(node) => bulk_number(node.0.into(), out),
+                }
+                for &(key, version) in versions {
+                    reply::bulk(out, key);
+                    bulk_version(version, out);
+                }
+                reply::bulk(out, reply);
+            }
+        }
+    }
+
+    /// Reads the arguments of the command `name`, which is in upper case.
+    pub(in crate::peer) fn parse(name: &'static str, rest: &[&'a [u8]]) -> Result<Self, ParseError> {
+        match (name, rest) {
+            ("RCAS", &[count, entries]) => ConditionalWrite::parse_all(count, entries).map(Self::Conditional),
+            ("RPREPARE", &[key, ballot]) => parse_prepare(key, ballot, false, OmittedValues::Trees),
+            ("RPREPARE", &[key, ballot, FORCE]) => parse_prepare(key, ballot, true, OmittedValues::Trees),
+            ("RPREPARE", &[key, ballot, how @ (FORCE | TENTATIVE), omitted]) => {
+                let omitted = match omitted {
+                    OMIT_LONG => OmittedValues::Long,
+                    WHOLE => OmittedValues::Nothing,
+                    known => OmittedValues::Known(parse_version(known)?),
+                };
+                parse_prepare(key, ballot, how == FORCE, omitted)
+            }
+            ("RACCEPT", &[key, ballot, base, expiry]) => parse_accept(key, None, ballot, base, expiry),
+            ("RACCEPT", &[key, ballot, base, expiry, value]) => parse_accept(key, Some(value), ballot, base, expiry),
+            ("RBASE", &[key, ballot, version, expiry]) => parse_base(key, None, ballot, version, expiry),
+            ("RBASE", &[key, ballot, version, expiry, value]) => parse_base(key, Some(value), ballot, version, expiry),
+            ("RCALL", [id, protocol, command @ ..]) if !command.is_empty() => {
+                let protocol = parse_protocol(protocol).ok_or_else(|| wrong_argument("version of RESP", protocol))?;
+                Ok(Self::Forward { id: parse_id(id)?, protocol, command: command.into() })
+            }
+            ("RDONE", &[id, reply]) => Ok(Self::ForwardReply { id: parse_id(id)?, reply }),
+            ("RDONE", &[id, retry, ref pairs @ .., reply]) if pairs.len().is_multiple_of(2) => {
+                let versions = pairs.chunks_exact(2).map(|pair| Ok((pair[0], parse_version(pair[1])?)));
+                let versions = versions.collect::<Result<_, ParseError>>()?;
+                Ok(Self::ForwardResult { id: parse_id(id)?, retry: parse_retry(retry)?, versions, reply })
+            }
+            _ => Err(wrong_arguments(name.as_bytes())),
+        }
+    }
+}
+
+fn encode_record(record: WireRecord<'_>, (first, second): (Version, Version), out: &mut Vec<u8>) {
+    reply::bulk(out, record.key);
+    bulk_version(first, out);
+    bulk_version(second, out);
+    Payload::encode(record.value, record.expires_at, out);
+}
+
+fn parse_prepare<'a>(
+    key: &'a [u8],
+    ballot: &[u8],
+    force: bool,
+    omitted: OmittedValues,
+) -> Result<UpdateRequest<'a>, ParseError> {
+    Ok(UpdateRequest::Prepare { key, ballot: parse_version(ballot)?, force, omitted })
+}
+
+fn parse_accept<'a>(
+    key: &'a [u8],
+    value: Option<&'a [u8]>,
+    ballot: &[u8],
+    base: &[u8],
+    expiry: &[u8],
+) -> Result<UpdateRequest<'a>, ParseError> {
+    let (ballot, base) = (parse_version(ballot)?, parse_version(base)?);
+    let (value, expires_at) = Payload::parse(expiry, value)?;
+    Ok(UpdateRequest::Accept { record: Record { key, value, expires_at }, ballot, base })
+}
+
+fn parse_base<'a>(
+    key: &'a [u8],
+    value: Option<&'a [u8]>,
+    ballot: &[u8],
+    version: &[u8],
+    expiry: &[u8],
+) -> Result<UpdateRequest<'a>, ParseError> {
+    let (ballot, version) = (parse_version(ballot)?, parse_version(version)?);
+    let (value, expires_at) = Payload::parse(expiry, value)?;
+    Ok(UpdateRequest::BaseRecord { record: Record { key, value, expires_at }, version, ballot })
+}
+
+fn parse_id(text: &[u8]) -> Result<u64, ParseError> {
+    parse_number(text).ok_or_else(|| wrong_argument("number of a call", text))
+}
+
+fn parse_retry(text: &[u8]) -> Result<Retry, ParseError> {
+    match text {
+        FINAL => Ok(Retry::Never),
+        ELSEWHERE => Ok(Retry::Elsewhere),
+        _ => parse_number(text)
+            .and_then(|number| Some(Retry::At(NodeNumber(number.try_into().ok()?))))
+            .ok_or_else(|| wrong_argument("proposer", text)),
+    }
+}
+
+fn protocol_word(protocol: Protocol) -> &'static [u8] {
+    match protocol {
+        Protocol::Resp2 => b"2",
+        Protocol::Resp3 => b"3",
+    }
+}
+
+fn parse_protocol(text: &[u8]) -> Option<Protocol> {
+    [Protocol::Resp2, Protocol::Resp3].into_iter().find(|protocol| protocol_word(*protocol) == text)
+}

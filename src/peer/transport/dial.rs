@@ -1,0 +1,130 @@
+//! Makes the connection of a link: TCP, TLS if it is configured, the proof of the secret, and the handshake.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_util::either::Either;
+
+use super::clock_probe::{ClockRequest, ClockSample};
+use super::link_status::LinkStatusCell;
+use crate::codec::ReplyFrame;
+use crate::peer::greeting::dialback::{DialbackAnswer, DialbackQuestion, KEY_FIELD};
+use crate::peer::greeting::secret_proof::Challenge;
+use crate::peer::messages::reply_reader::{ReadError, ReplyReader};
+use crate::peer::{HandshakeError, Hello, HelloReply, LinkOptions};
+use crate::tls::{ChannelBinding, ClientStream, channel_binding};
+
+/// Why an attempt to connect failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error("cannot connect: {0}")]
+    Unreachable(io::Error),
+    #[error("the TLS handshake failed: {0}")]
+    Tls(io::Error),
+    #[error("no welcome within {0:?}")]
+    TimedOut(Duration),
+    #[error("the connection broke before the welcome: {0}")]
+    Broken(#[from] io::Error),
+    #[error("{0}")]
+    Handshake(#[from] HandshakeError),
+    #[error("closed by the peer instead of an answer to the handshake")]
+    Closed,
+    #[error("instead of an answer to the handshake, {0}")]
+    InvalidReply(#[from] ReadError),
+    #[error(
+        "an earlier release answers; it is sent the secret once it has connected to this node with the same secret"
+    )]
+    SecretWithheld,
+}
+
+/// A connection to a peer, and what has arrived on it.
+pub(super) struct Connection {
+    pub(in crate::peer) stream: Either<TcpStream, Box<ClientStream>>,
+    pub(in crate::peer) reader: ReplyReader,
+    binding: Option<ChannelBinding>,
+}
+
+/// Connects to the peer of `link`. Each of the three phases ends within `request_timeout`.
+pub(in crate::peer) async fn dial(
+    link: &LinkStatusCell,
+    options: &LinkOptions,
+) -> Result<(Connection, HelloReply, ClockSample), ConnectError> {
+    let timeout = options.timeout(link);
+    let mut connection = within(timeout, Connection::open(link.address(), options)).await?;
+    let secret = within(timeout, connection.prove_secret(link)).await?;
+    let mut hello = Vec::new();
+    Hello { secret, ..link.node().hello() }.encode_with(&[[KEY_FIELD, &link.renew_dialback_key()]], &mut hello);
+    let request = ClockRequest::start();
+    let frame = within(timeout, connection.ask(&hello)).await?;
+    let changes = HelloReply::users_in(&frame);
+    let hello_reply =
+        HelloReply::from_frame(frame).inspect_err(|error| link.node().handshake_failed(link.peer(), error))?;
+    let clock = request.finish(hello_reply.wall_clock, &options.clock);
+    link.node().finish_handshake(link.peer(), &hello_reply)?;
+    if let Some(users) = &options.users {
+        users.merge(&changes).map_err(HandshakeError::Malformed)?;
+    }
+    Ok((connection, hello_reply, clock))
+}
+
+/// Puts a question to the peer of `link`, on a connection of its own.
+pub(in crate::peer) async fn dial_back(
+    link: &LinkStatusCell,
+    options: &LinkOptions,
+    question: &DialbackQuestion,
+) -> Result<DialbackAnswer, ConnectError> {
+    let reply = Connection::open(link.address(), options).await?.ask(&question.encode()).await?;
+    Ok(DialbackAnswer::from_frame(&reply)?)
+}
+
+async fn within<T>(timeout: Duration, phase: impl Future<Output = Result<T, ConnectError>>) -> Result<T, ConnectError> {
+    tokio::time::timeout(timeout, phase).await.map_err(|_| ConnectError::TimedOut(timeout))?
+}
+
+impl Connection {
+    async fn open(address: &str, options: &LinkOptions) -> Result<Self, ConnectError> {
+        let socket = TcpStream::connect(address).await.map_err(ConnectError::Unreachable)?;
+        socket.set_nodelay(true)?;
+        let reader = ReplyReader::new(options.limits);
+        let Some(connector) = options.tls.as_ref().and_then(|tls| tls.connector()) else {
+            return Ok(Self { stream: Either::Left(socket), reader, binding: None });
+        };
+        let stream = Box::pin(connector.connect(address, socket)).await.map_err(ConnectError::Tls)?;
+        let binding = Some(channel_binding(stream.get_ref().1)?);
+        Ok(Self { stream: Either::Right(Box::new(stream)), reader, binding })
+    }
+
+    /// Exchanges the proofs if there is a secret. Returns the secret if the peer has to get it instead.
+    async fn prove_secret(&mut self, link: &LinkStatusCell) -> Result<Option<Vec<u8>>, ConnectError> {
+        let Hello { secret: Some(secret), cluster, .. } = link.node().hello() else { return Ok(None) };
+        let (challenge, peer) = (Challenge::new(self.binding), link.node().name_of(link.peer()));
+        let reply = self.ask(&challenge.request()).await?;
+        match challenge.prove(&reply, &secret, &cluster, &peer)? {
+            Some(proof) => {
+                proof.verify(&self.ask(&proof.request()).await?)?;
+                link.set_needs_secret(false);
+                Ok(None)
+            }
+            None if link.needs_secret() => {
+                tracing::warn!(%peer, "sending the secret itself, because this peer's release knows no proof of it");
+                Ok(Some(secret))
+            }
+            None => Err(ConnectError::SecretWithheld),
+        }
+    }
+
+    async fn ask(&mut self, request: &[u8]) -> Result<ReplyFrame, ConnectError> {
+        self.stream.write_all(request).await?;
+        self.stream.flush().await?;
+        loop {
+            if let Some(frame) = self.reader.next_frame()? {
+                return Ok(frame);
+            }
+            if self.stream.read_buf(self.reader.buffer()).await? == 0 {
+                return Err(ConnectError::Closed);
+            }
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! The status of one link: whether it is up, to which process, and if not, why.
+//!
+//! A coordinator reads it before every write, so it is one atomic word. A reason for failure is logged as a warning
+//! only when it is new, not with every attempt: a node that is down for a day is dialled a hundred thousand times.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use subtle::ConstantTimeEq;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+
+use super::clock_probe::{ClockFilter, ClockSample};
+use super::health::Liveness;
+use crate::peer::greeting::dialback::{DialbackKey, new_key};
+use crate::peer::{Health, HelloReply, LinkState, LinkStatus, LocalNode};
+use crate::ring::NodeNumber;
+use crate::version::Incarnation;
+
+/// Set while the link is up. An incarnation has 48 bits.
+const UP: u64 = 1 << 63;
+/// Also set while the peer is suspect.
+const SUSPECT: u64 = 1 << 62;
+
+/// The status of the link to one peer.
+pub struct LinkStatusCell {
+    peer: NodeNumber,
+    address: String,
+    node: Arc<dyn LocalNode>,
+    /// 0 when down, otherwise the incarnation of the peer's process with [`UP`] and perhaps [`SUSPECT`]. Only the
+    /// link's task changes it.
+    packed_state: AtomicU64,
+    /// Locked for a few assignments, never during a wait.
+    history: Mutex<LinkHistory>,
+    /// Notified when the peer is known to run, so that it is dialled without further waiting.
+    redial: Notify,
+    /// Whether the latest handshake has shown the peer to be a release that has the secret but knows no proof of it.
+    needs_secret: AtomicBool,
+    /// The key of the latest connection, until that ends.
+    dialback_key: Mutex<Option<DialbackKey>>,
+}
+
+struct LinkHistory {
+    since: Instant,
+    last_error: String,
+    /// When the previous connection got its last reply.
+    last_reply_at: Option<Instant>,
+    clock: ClockFilter,
+}
+
+impl LinkStatusCell {
+    /// The status of a link that was never up.
+    pub(in crate::peer) fn new(peer: NodeNumber, address: String, node: Arc<dyn LocalNode>) -> Self {
+        let history = LinkHistory {
+            since: Instant::now(),
+            last_error: String::new(),
+            last_reply_at: None,
+            clock: ClockFilter::default(),
+        };
+        Self {
+            peer,
+            address,
+            node,
+            packed_state: AtomicU64::new(0),
+            history: Mutex::new(history),
+            redial: Notify::new(),
+            needs_secret: AtomicBool::new(false),
+            dialback_key: Mutex::default(),
+        }
+    }
+
+    pub(in crate::peer) fn peer(&self) -> NodeNumber {
+        self.peer
+    }
+
+    pub(in crate::peer) fn address(&self) -> &str {
+        &self.address
+    }
+
+    pub(in crate::peer) fn node(&self) -> &dyn LocalNode {
+        &*self.node
+    }
+
+    pub(in crate::peer) fn state(&self) -> LinkState {
+        if self.packed_state.load(Ordering::Acquire) == 0 { LinkState::Down } else { LinkState::Up }
+    }
+
+    pub(in crate::peer) fn health(&self) -> Health {
+        match self.packed_state.load(Ordering::Acquire) {
+            0 => Health::Down,
+            word if word & SUSPECT != 0 => Health::Suspect,
+            _ => Health::Alive,
+        }
+    }
+
+    pub(in crate::peer) fn incarnation(&self) -> Incarnation {
+        Incarnation::new(self.packed_state.load(Ordering::Acquire) & !(UP | SUSPECT))
+    }
+
+    pub(super) fn renew_dialback_key(&self) -> DialbackKey {
+        *self.dialback_key.lock().insert(new_key())
+    }
+
+    pub(super) fn forget_dialback_key(&self) {
+        *self.dialback_key.lock() = None;
+    }
+
+    pub(super) fn has_dialback_key(&self, key: &DialbackKey) -> bool {
+        self.dialback_key.lock().is_some_and(|own| own.ct_eq(key).into())
+    }
+
+    pub(in crate::peer) fn needs_secret(&self) -> bool {
+        self.needs_secret.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_needs_secret(&self, needs_secret: bool) {
+        self.needs_secret.store(needs_secret, Ordering::Release);
+    }
+
+    /// The peer is known to run: if the link is down, it is dialled at once.
+    pub(in crate::peer) fn dial_now(&self) {
+        if self.state() == LinkState::Down {
+            self.redial.notify_one();
+        }
+    }
+
+    /// Waits before the peer is dialled again. [`Self::dial_now`] ends the wait.
+    pub(in crate::peer) async fn wait_to_redial(&self, wait: Duration) {
+        let _is_wanted = tokio::time::timeout(wait, self.redial.notified()).await.is_ok();
+    }
+
+    /// The handshake has succeeded.
+    pub(in crate::peer) fn connected(&self, hello_reply: &HelloReply, clock: ClockSample) {
+        let clock_offset_ms = {
+            let mut history = self.history.lock();
+            history.since = Instant::now();
+            history.clock = ClockFilter::new(clock);
+            history.clock.offset_ms()
+        };
+        let previous = self.packed_state.swap(hello_reply.incarnation.get() | UP, Ordering::AcqRel);
+        debug_assert_eq!(previous, 0, "a link rises once");
+        let (node, start, catch_up) = (&hello_reply.node, hello_reply.incarnation.get(), hello_reply.sync_state);
+        info!(peer = %node, address = %self.address, start, clock_offset_ms, ?catch_up, "link is up");
+        self.node.link_changed(self.peer, LinkState::Up);
+        self.node.clock_measured(self.peer, clock_offset_ms);
+    }
+
+    /// Sets the health that a tick has found. The link must be up.
+    pub(in crate::peer) fn set_health(&self, health: Health) {
+        debug_assert_eq!(self.state(), LinkState::Up, "a link that is down is not judged");
+        match health {
+            Health::Suspect => drop(self.packed_state.fetch_or(SUSPECT, Ordering::AcqRel)),
+            Health::Alive | Health::Down => drop(self.packed_state.fetch_and(!SUSPECT, Ordering::AcqRel)),
+        }
+    }
+
+    pub(super) fn add_clock_sample(&self, sample: ClockSample) {
+        let offset_ms = {
+            let mut history = self.history.lock();
+            history.clock.add(sample);
+            history.clock.offset_ms()
+        };
+        self.node.clock_measured(self.peer, offset_ms);
+    }
+
+    /// The link broke. The last reply came `last_reply_age` ago.
+    pub(in crate::peer) fn disconnected(&self, reason: &impl Display, last_reply_age: Duration) {
+        let previous = self.packed_state.swap(0, Ordering::AcqRel);
+        debug_assert_ne!(previous, 0, "only a link that is up can fall");
+        {
+            let mut history = self.history.lock();
+            history.since = Instant::now();
+            history.last_reply_at = history.since.checked_sub(last_reply_age);
+            history.last_error = reason.to_string();
+        }
+        warn!(peer = %self.node.name_of(self.peer), address = %self.address, %reason, "link is down");
+        self.node.link_changed(self.peer, LinkState::Down);
+    }
+
+    pub(in crate::peer) fn connect_failed(&self, reason: &impl Display) {
+        let reason = reason.to_string();
+        let mut history = self.history.lock();
+        if history.last_error == reason {
+            drop(history);
+            debug!(peer = %self.node.name_of(self.peer), address = %self.address, %reason, "no link yet");
+            return;
+        }
+        history.last_error.clone_from(&reason);
+        drop(history);
+        warn!(peer = %self.node.name_of(self.peer), address = %self.address, %reason, "no link");
+    }
+
+    /// The status for INFO. `liveness` describes the queues if there is a connection, in ticks of the length `tick`.
+    pub(in crate::peer) fn status(&self, liveness: Option<Liveness>, tick: Duration) -> LinkStatus {
+        let (state, health) = (self.state(), self.health());
+        let lasting = |ticks: u64| tick * u32::try_from(ticks).unwrap_or(u32::MAX);
+        let history = self.history.lock();
+        let before = history.last_reply_at.map(|replied_at| replied_at.elapsed());
+        LinkStatus {
+            state,
+            health,
+            age: history.since.elapsed(),
+            address: self.address.clone(),
+            last_error: history.last_error.clone(),
+            requests_in_flight: liveness.map_or(0, |queues| queues.requests),
+            oldest_request_age: liveness.and_then(|queues| queues.oldest_request_ticks).map(lasting),
+            last_reply_age: liveness.map_or(before, |queues| Some(lasting(queues.last_reply_ticks))),
+            clock_offset_ms: history.clock.offset_ms(),
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! The links to other nodes: connections, their queues and timeouts, and whether a peer is alive.
+
+pub(super) mod backoff;
+pub(super) mod clock_probe;
+mod dial;
+pub(super) mod health;
+pub(super) mod link;
+pub(super) mod link_status;
+pub(super) mod links;
+pub(super) mod pipeline;
+pub(super) mod resp;
+pub(super) mod ticker;
+mod write_buffer;

@@ -1,0 +1,117 @@
+//! The capabilities that one peer has reported, and which report counts if it has restarted.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::peer::Capabilities;
+use crate::version::Incarnation;
+
+/// What one peer supports.
+#[derive(Debug, Default)]
+pub(in crate::replica) struct PeerCapabilities {
+    /// The features that both nodes have, as bits. Atomic, since requests check them.
+    pub(super) common: AtomicU64,
+    /// Whether there was a handshake.
+    pub(super) is_known: AtomicBool,
+    /// What the peer reported last; `None` before the first handshake. Locked only for an assignment.
+    reported: Mutex<Option<ReportedCapabilities>>,
+}
+
+/// What one incarnation of a peer reported.
+#[derive(Clone, Copy, Debug)]
+struct ReportedCapabilities {
+    incarnation: Incarnation,
+    pub(in crate::replica) capabilities: Capabilities,
+}
+
+/// The handshake message that carried the report.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::replica) enum HandshakeMessage {
+    /// The peer dialled. A late `Hello` of an earlier incarnation is ignored, since that process is gone.
+    Hello,
+    /// The peer answered, so the link that is about to come up leads to this very process. If its incarnation is below
+    /// one seen before, the process is either gone already or has a clock that was set back. Another handshake follows
+    /// at once; until then only what both incarnations support counts.
+    HelloReply,
+}
+
+impl PeerCapabilities {
+    /// Records what an incarnation of the peer reported. Returns its newest protocol before, if there was a handshake,
+    /// and now.
+    pub(in crate::replica) fn record(
+        &self,
+        source: HandshakeMessage,
+        incarnation: Incarnation,
+        theirs: Capabilities,
+        ours: Capabilities,
+    ) -> (Option<u32>, u32) {
+        let mut reported = self.reported.lock();
+        let before = *reported;
+        let now = match before {
+            Some(newer) if newer.incarnation > incarnation && source == HandshakeMessage::Hello => newer,
+            Some(newer) if newer.incarnation > incarnation => ReportedCapabilities {
+                incarnation: newer.incarnation,
+                capabilities: Capabilities {
+                    newest_protocol: newer.capabilities.newest_protocol.min(theirs.newest_protocol),
+                    features: newer.capabilities.features.and(theirs.features),
+                },
+            },
+            _ => ReportedCapabilities { incarnation, capabilities: theirs },
+        };
+        *reported = Some(now);
+        // Under the lock, so that both fields come from the same report.
+        self.common.store(now.capabilities.features.and(ours.features).bits(), Ordering::Release);
+        self.is_known.store(true, Ordering::Release);
+        (before.map(|before| before.capabilities.newest_protocol), now.capabilities.newest_protocol)
+    }
+
+    pub(super) fn newest_protocol(&self) -> Option<u32> {
+        self.reported.lock().map(|reported| reported.capabilities.newest_protocol)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::HandshakeMessage::{Hello, HelloReply};
+    use super::*;
+    use crate::peer::Features;
+
+    const NEW: u32 = 6;
+
+    /// The newest protocol known of a peer after each of these reports: message, incarnation, protocol.
+    fn known_after(reports: &[(HandshakeMessage, u64, u32)]) -> Vec<u32> {
+        let (peer, ours) = (PeerCapabilities::default(), Capabilities::of_this_release());
+        let record = |&(source, incarnation, newest_protocol): &(HandshakeMessage, u64, u32)| {
+            let theirs = Capabilities { newest_protocol, features: Features::NONE };
+            peer.record(source, Incarnation::new(incarnation), theirs, ours).1
+        };
+        reports.iter().map(record).collect()
+    }
+
+    #[test]
+    fn the_latest_incarnation_counts_whichever_side_dialled() {
+        for source in [Hello, HelloReply] {
+            assert_eq!(known_after(&[(Hello, 1, NEW), (source, 2, 5), (source, 3, NEW)]), [NEW, 5, NEW]);
+            assert_eq!(
+                known_after(&[(HelloReply, 1, NEW), (source, 1, 5)]),
+                [NEW, 5],
+                "started at one reading of the clock"
+            );
+        }
+    }
+
+    #[test]
+    fn a_late_report_of_an_earlier_incarnation_adds_no_capability() {
+        assert_eq!(known_after(&[(Hello, 2, 5), (Hello, 1, NEW)]), [5, 5]);
+        assert_eq!(known_after(&[(Hello, 2, 5), (HelloReply, 1, NEW)]), [5, 5]);
+        assert_eq!(known_after(&[(Hello, 2, NEW), (Hello, 1, 5)]), [NEW, NEW], "nor does it take anything");
+    }
+
+    #[test]
+    fn an_earlier_release_with_a_clock_that_was_set_back_is_not_sent_more_than_it_knows() {
+        // The peer answers, learns its earlier incarnation when it dials, and comes back with a higher one.
+        assert_eq!(known_after(&[(Hello, 9, NEW), (HelloReply, 1, 5), (Hello, 1, 5)]), [NEW, 5, 5]);
+        assert_eq!(known_after(&[(Hello, 9, NEW), (HelloReply, 1, 5), (Hello, 10, NEW)]), [NEW, 5, NEW]);
+    }
+}

@@ -1,0 +1,47 @@
+//! The little that a replica knows of databases: how many keys each has, and whether any but the default one is in use.
+
+use std::sync::atomic::{Ordering, fence};
+
+use crate::database::Database;
+use crate::peer::Feature;
+use crate::replica::Replica;
+use crate::ring::NodeNumber;
+use crate::time::UnixMs;
+use crate::version::Version;
+
+impl Replica {
+    /// As [`Self::count_keys`], for one database.
+    pub(crate) fn count_keys_in(&self, alive: &[NodeNumber], database: Database) -> u64 {
+        self.counted_slots(alive).map(|slot| self.store.live_keys_in(slot, database) as u64).sum()
+    }
+
+    /// Notes that keys of `database` are about to be written through this node.
+    ///
+    /// # Errors
+    /// The error for the client if a node of the cluster has only one database.
+    pub(crate) fn use_database(&self, database: Database) -> Result<(), String> {
+        if ![Database::DEFAULT, Database::INTERNAL].contains(&database) {
+            self.require(Feature::Databases)?;
+            self.has_selected_database.store(true, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+
+    /// Whether this node holds or may be writing keys of other databases than 0. If not, all that it stamps from now on
+    /// is above `marker`.
+    pub(crate) fn uses_databases(&self, marker: Version, now: UnixMs) -> bool {
+        let is_behind = self.observe_version(marker, None, now).is_err();
+        fence(Ordering::SeqCst);
+        is_behind
+            || self.has_selected_database.load(Ordering::SeqCst)
+            || self.features_in_use().any(|used| used == Feature::Databases)
+    }
+
+    /// The features without which a node could not store what this one holds.
+    pub(in crate::replica) fn features_in_use(&self) -> impl Iterator<Item = Feature> {
+        let counts = self.store.counts();
+        let databases = (counts.live_keys > counts.live_keys_by_database[0]).then_some(Feature::Databases);
+        let flushes = self.store.has_database_markers().then_some(Feature::DatabaseFlushes);
+        (counts.collections > 0).then_some(Feature::Collections).into_iter().chain(databases).chain(flushes)
+    }
+}

@@ -1,0 +1,9 @@
+//! What a replica does with the requests of coordinators.
+
+mod databases;
+mod flush;
+pub(super) mod payloads;
+mod publish;
+mod reads;
+mod scan;
+pub(super) mod serve;

@@ -1,0 +1,89 @@
+//! Replies of a replica to its peers' reads, of one key or of many.
+
+use super::payloads::{LargeRecord, Trees, encode_lookup};
+use crate::peer::{Payload, PayloadRef, PeerReply, ReadResults, ReadResultsWriter, Summary};
+use crate::replica::Replica;
+use crate::ring::{NodeNumber, Slot};
+use crate::store::{Lookup, PREFETCH_KEYS_MAX};
+use crate::time::UnixMs;
+use crate::version::Version;
+
+impl Replica {
+    /// Appends the reply to a read of one key by the peer `from` ([`PeerRequest::Read`](crate::peer::PeerRequest::Read)).
+    /// A large record is returned instead, for the caller to send.
+    ///
+    /// A record that depends on a transaction that may not be decided is withheld, unless the peer catches up and so gets all keys of
+    /// the transaction before it counts.
+    #[must_use = "the answer lacks it"]
+    pub fn read(
+        &self,
+        (from, slot): (NodeNumber, Slot),
+        key: &[u8],
+        trees: Trees,
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) -> Option<LargeRecord> {
+        if !self.may_serve_reads(slot) {
+            PeerReply::Syncing.encode(out);
+            return None;
+        }
+        if self.is_peer_syncing(from) {
+            return self.store.read(slot, key, now, |lookup| encode_lookup(lookup, trees, out));
+        }
+        let read = self.store.read_decided(slot, key, now, |lookup| encode_lookup(lookup, trees, out));
+        read.unwrap_or_else(|undecided| {
+            match self.store.is_transaction(undecided) {
+                true => self.settle_conflicts(key, Version::default(), now),
+                false => self.settle_for_plain_request(key, now),
+            }
+            PeerReply::Unstable(undecided).encode(out);
+            None
+        })
+    }
+
+    /// As [`Self::read`], for a peer that catches up, whether this node is in sync or not.
+    #[must_use = "the answer lacks it"]
+    pub fn read_held(&self, slot: Slot, key: &[u8], now: UnixMs, out: &mut Vec<u8>) -> Option<LargeRecord> {
+        self.store.read(slot, key, now, |lookup| encode_lookup(lookup, Trees::Whole, out))
+    }
+
+    /// Appends the reply to a read that is brief for the keys that `marks` names.
+    pub(super) fn read_brief(&self, from: NodeNumber, marks: &[u8], keys: &[&[u8]], now: UnixMs, out: &mut Vec<u8>) {
+        let [key] = keys else { return self.read_many(marks, keys, now, out) };
+        if let Some(large) = self.read((from, Slot::of_key(key)), key, Trees::SummarizedWithStrings, now, out) {
+            large.encode(out);
+        }
+    }
+
+    /// Appends the one reply to a read of several keys.
+    pub(super) fn read_many(&self, marks: &[u8], keys: &[&[u8]], now: UnixMs, out: &mut Vec<u8>) {
+        let mut results = ReadResultsWriter::new(keys.len(), out);
+        let mut slots = [Slot::FIRST; PREFETCH_KEYS_MAX];
+        for (chunk, keys) in keys.chunks(PREFETCH_KEYS_MAX).enumerate() {
+            self.store.prefetch(keys.iter().copied(), &mut slots);
+            for ((&slot, key), position) in slots.iter().zip(keys).zip(chunk * PREFETCH_KEYS_MAX..) {
+                if !self.may_serve_reads(slot) {
+                    results.push_syncing();
+                    continue;
+                }
+                let read = self.store.read_decided(slot, key, now, |lookup| match lookup {
+                    Lookup::Missing => results.push_missing(),
+                    Lookup::Tombstone { version } => results.push_record(version, None, None),
+                    Lookup::Live(record) => {
+                        let value = record.value().expect("a live record has a value");
+                        let mut push = |value: PayloadRef<'_>| {
+                            results.push_record(record.version(), record.expires_at(), Some(value));
+                        };
+                        match Summary::of_string(value).filter(|_| ReadResults::is_brief(position, marks)) {
+                            Some(summary) => push(summary.to_payload().as_ref()),
+                            None => Payload::with_brief(value, push),
+                        }
+                    }
+                });
+                if read.is_err() {
+                    results.push_omitted();
+                }
+            }
+        }
+    }
+}

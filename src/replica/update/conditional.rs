@@ -1,0 +1,60 @@
+//! A replica's part in updates of one round. `store/updates/conditional.rs` has the rules.
+
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{ConditionalWrite, PeerReply};
+use crate::record::Record;
+use crate::replica::Replica;
+use crate::replica::requests::payloads::{ReceivedValue, UnknownValue};
+use crate::ring::Slot;
+use crate::store::UpdateWrite;
+use crate::time::UnixMs;
+use crate::version::Version;
+
+impl Replica {
+    /// Whether this node may count toward the quorum of an update's write in one round.
+    pub(crate) fn may_vote(&self, slot: Slot, now: UnixMs) -> bool {
+        self.may_ack(slot) && self.check_promises_allowed(now).is_ok()
+    }
+
+    /// Serves one key of a peer's round. After any reply but `Ok` and `Syncing`, its write is not here.
+    pub(super) fn write_if(&self, slot: Slot, write: &ConditionalWrite<'_>, now: UnixMs) -> PeerReply {
+        let &ConditionalWrite { record, base, .. } = write;
+        let Record { key, expires_at, .. } = record;
+        let Some(ballot) = write.ballot else {
+            let is_confirmed = self.may_serve_reads(slot) && self.store.confirm_base(slot, key, base, now);
+            return if is_confirmed || is_on(Mutation::UnchangedIsNotChecked) { PeerReply::Ok } else { self.refusal() };
+        };
+        // The clock moves first, so that versions stamped here from now on are above the ballot.
+        let checked = self.observe_version(ballot, expires_at, now).and_then(|()| self.check_incarnation(ballot));
+        let value = record.value.map(|value| self.written_value((key, base.version), value, &[])).transpose();
+        let is_here = match value {
+            Err(UnknownValue::Malformed(refusal)) => return refusal,
+            Ok(value) if checked.is_ok() && self.may_vote(slot, now) => {
+                let value = value.as_ref().map(ReceivedValue::as_new);
+                self.store.write_if(
+                    &UpdateWrite { slot, record: record.with_value(value), base: base.version },
+                    base,
+                    ballot,
+                    now,
+                )
+            }
+            Ok(_) | Err(UnknownValue::NoBase) => self.store.refuse_conditional(slot, key, ballot, now),
+        };
+        match checked {
+            _ if is_here && self.may_ack(slot) => PeerReply::Ok,
+            _ if is_here => PeerReply::Syncing,
+            Err(refusal) => refusal,
+            Ok(()) => {
+                if write.is_large {
+                    self.request_repair(key, ballot, ballot.node());
+                }
+                self.refusal()
+            }
+        }
+    }
+
+    /// Tells the proposer this node's clock, so that its next ballot is above all that was promised here.
+    fn refusal(&self) -> PeerReply {
+        PeerReply::Promised(Version::new(self.clock.last(), self.number, self.incarnation()))
+    }
+}

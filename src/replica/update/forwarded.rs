@@ -1,0 +1,311 @@
+//! Updates that are forwarded between coordinators and proposers.
+//!
+//! A proposer accepts a forwarded update at once and runs it later; the reply comes back as a request of its own. Here
+//! updates wait for this node's proposer, and this node's own updates for their replies. Both are bounded, and what no
+//! session waits for any more is dropped.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use fnv::{FnvBuildHasher, FnvHashMap};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+use crate::codec::Protocol;
+use crate::peer::{PeerReply, Retry};
+use crate::ring::NodeNumber;
+use crate::version::Incarnation;
+
+/// Updates of all peers that can wait for the proposer, and their bytes. Further ones are refused.
+const WAITING_MAX: usize = 1 << 16;
+const WAITING_BYTES_MAX: usize = 256 << 20;
+/// Ids that are remembered, so that an update that arrives twice runs once.
+const SEEN_MAX: usize = 1 << 16;
+/// Keys that can wait for a refresh. Others come again when replicas compare.
+const REFRESHES_MAX: usize = 1024;
+/// Keys that can wait for a repair. Others come again with their next delta.
+const REPAIRS_MAX: usize = 4096;
+/// Values that are asked for at a time, beside those for which clients wait.
+const RUNNING_REPAIRS_MAX: usize = 16;
+/// Ids start at the incarnation shifted by this: 2^16 for each millisecond of a process's life.
+const IDS_PER_MS_BITS: u32 = 16;
+
+/// An update that a peer has forwarded to this node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ForwardedUpdate {
+    /// The coordinator, which gets the reply.
+    pub from: NodeNumber,
+    /// The coordinator's id for the update.
+    pub id: u64,
+    /// The RESP version of the reply.
+    pub protocol: Protocol,
+    /// The client's command.
+    pub command: Vec<Bytes>,
+}
+
+/// What a proposer has returned for an update.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ForwardResult {
+    /// The client's reply.
+    pub(crate) reply: Bytes,
+    /// `None` from a node of an earlier release, which does not say that.
+    pub(crate) retry: Option<Retry>,
+}
+
+#[derive(Default)]
+struct IncomingUpdates {
+    updates: Vec<ForwardedUpdate>,
+    bytes: usize,
+    seen: SeenUpdates,
+}
+
+/// The ids of the updates that arrived lately.
+#[derive(Default)]
+struct SeenUpdates {
+    known: HashSet<(NodeNumber, u64), FnvBuildHasher>,
+    /// In the order of arrival.
+    order: VecDeque<(NodeNumber, u64)>,
+}
+
+impl SeenUpdates {
+    /// Adds an id. False if it was known already.
+    fn insert(&mut self, id: (NodeNumber, u64)) -> bool {
+        if !self.known.insert(id) {
+            return false;
+        }
+        self.order.push_back(id);
+        if self.order.len() > SEEN_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.known.remove(&oldest);
+        }
+        true
+    }
+}
+
+/// The repair of a key whose deltas this node cannot apply.
+struct Repair {
+    /// The node to ask for the value; `None` while it is asked.
+    proposer: Option<NodeNumber>,
+    /// Whether a client waits for it.
+    is_awaited: bool,
+}
+
+/// Updates that peers have forwarded here, and those that this node has forwarded.
+pub struct ForwardedUpdates {
+    incoming: Mutex<IncomingUpdates>,
+    /// Keys that have to be written again: one of which this node has refused a copy, or all keys of a transaction that
+    /// its proposer has left. Sorted, since the simulation relies on the same order in every run.
+    needs_refresh: Mutex<BTreeSet<Vec<Bytes>>>,
+    needs_repair: Mutex<BTreeMap<Bytes, Repair>>,
+    repair_ended: Notify,
+    /// Notified when there is something to drain.
+    pub(crate) arrived: Notify,
+    /// This node's forwarded updates that wait for their replies, by id.
+    pending: Mutex<FnvHashMap<u64, oneshot::Sender<ForwardResult>>>,
+    next_id: AtomicU64,
+}
+
+impl ForwardedUpdates {
+    pub(in crate::replica) fn new(incarnation: Incarnation) -> Self {
+        let next_id = AtomicU64::new(incarnation.get() << IDS_PER_MS_BITS);
+        Self {
+            incoming: Mutex::default(),
+            needs_refresh: Mutex::default(),
+            needs_repair: Mutex::default(),
+            repair_ended: Notify::new(),
+            arrived: Notify::new(),
+            pending: Mutex::default(),
+            next_id,
+        }
+    }
+
+    /// Queues an update that a peer has forwarded.
+    pub(super) fn enqueue(
+        &self,
+        from: NodeNumber,
+        id: u64,
+        protocol: Protocol,
+        command: impl Iterator<Item = Bytes>,
+    ) -> PeerReply {
+        let mut incoming = self.incoming.lock();
+        if incoming.updates.len() >= WAITING_MAX || incoming.bytes > WAITING_BYTES_MAX {
+            return PeerReply::Refused("ERR too many updates wait at this node".to_owned());
+        }
+        if incoming.seen.insert((from, id)) {
+            let command: Vec<Bytes> = command.collect();
+            incoming.bytes += command.iter().map(Bytes::len).sum::<usize>();
+            incoming.updates.push(ForwardedUpdate { from, id, protocol, command });
+            self.arrived.notify_one();
+        }
+        PeerReply::Ok
+    }
+
+    /// Takes the updates that wait for the proposer.
+    pub(crate) fn drain(&self) -> Vec<ForwardedUpdate> {
+        let mut incoming = self.incoming.lock();
+        incoming.bytes = 0;
+        std::mem::take(&mut incoming.updates)
+    }
+
+    /// Has this node's coordinator write these keys again unchanged, all at once.
+    pub(crate) fn refresh(&self, mut keys: Vec<Bytes>) {
+        keys.sort_unstable();
+        keys.dedup();
+        let mut needs_refresh = self.needs_refresh.lock();
+        if needs_refresh.len() < REFRESHES_MAX && needs_refresh.insert(keys) {
+            self.arrived.notify_one();
+        }
+    }
+
+    pub(crate) fn drain_refreshes(&self) -> BTreeSet<Vec<Bytes>> {
+        std::mem::take(&mut self.needs_refresh.lock())
+    }
+
+    /// Has this node's coordinator ask `proposer` for the whole value of a key, unless that is under way.
+    pub(in crate::replica) fn repair(&self, key: &[u8], proposer: NodeNumber) {
+        let mut needs_repair = self.needs_repair.lock();
+        if needs_repair.len() < REPAIRS_MAX && !needs_repair.contains_key(key) {
+            needs_repair.insert(Bytes::copy_from_slice(key), Repair { proposer: Some(proposer), is_awaited: false });
+            self.arrived.notify_one();
+        }
+    }
+
+    /// Takes the repairs to begin. Each is under way until [`Self::end_repair`].
+    pub(crate) fn begin_repairs(&self) -> Vec<(Bytes, NodeNumber)> {
+        let mut needs_repair = self.needs_repair.lock();
+        let running = needs_repair.values().filter(|repair| repair.proposer.is_none()).count();
+        let mut begun = Vec::new();
+        for (key, repair) in &mut *needs_repair {
+            if repair.is_awaited || running + begun.len() < RUNNING_REPAIRS_MAX {
+                begun.extend(repair.proposer.take().map(|node| (key.clone(), node)));
+            }
+        }
+        begun
+    }
+
+    pub(crate) fn end_repair(&self, key: &[u8]) {
+        self.needs_repair.lock().remove(key);
+        self.repair_ended.notify_waiters();
+    }
+
+    /// Has the repairs of these keys begin at once, and waits for their end.
+    pub(crate) async fn until_repaired(&self, keys: &[&Bytes]) {
+        loop {
+            let ended = self.repair_ended.notified();
+            if !self.mark_awaited(keys) {
+                return;
+            }
+            ended.await;
+        }
+    }
+
+    /// Returns whether one of the keys needs a repair.
+    fn mark_awaited(&self, keys: &[&Bytes]) -> bool {
+        let (mut needs_repair, mut is_needed) = (self.needs_repair.lock(), false);
+        for &key in keys {
+            if let Some(repair) = needs_repair.get_mut(key) {
+                is_needed = true;
+                if !std::mem::replace(&mut repair.is_awaited, true) {
+                    self.arrived.notify_one();
+                }
+            }
+        }
+        is_needed
+    }
+
+    /// Begins forwarding an update of this node. The receiver gets the reply.
+    pub(crate) fn begin(&self) -> (PendingForward<'_>, oneshot::Receiver<ForwardResult>) {
+        let (sender, receiver) = oneshot::channel();
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        self.pending.lock().insert(id, sender);
+        (PendingForward { updates: self, id }, receiver)
+    }
+
+    /// Delivers the reply to an update that this node has forwarded.
+    pub(in crate::replica) fn complete(&self, id: u64, result: ForwardResult) {
+        let sender = self.pending.lock().remove(&id);
+        if let Some(sender) = sender {
+            // The session may have stopped waiting just now.
+            let _ = sender.send(result);
+        }
+    }
+}
+
+/// An update that this node has forwarded. Dropping it gives up the reply.
+pub(crate) struct PendingForward<'a> {
+    updates: &'a ForwardedUpdates,
+    /// The proposer returns it with the reply.
+    pub(crate) id: u64,
+}
+
+impl Drop for PendingForward<'_> {
+    fn drop(&mut self) {
+        self.updates.pending.lock().remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn enqueue(updates: &ForwardedUpdates, from: u16, id: u64, words: &[&[u8]]) -> PeerReply {
+        let words = words.iter().map(|word| Bytes::copy_from_slice(word));
+        updates.enqueue(NodeNumber(from), id, Protocol::Resp2, words)
+    }
+
+    #[test]
+    fn an_update_that_comes_twice_is_drained_once() {
+        let updates = ForwardedUpdates::new(Incarnation::FIRST);
+        for (from, id) in [(1, 7), (1, 8), (1, 7), (2, 7)] {
+            assert_eq!(enqueue(&updates, from, id, &[b"INCR", b"k"]), PeerReply::Ok);
+        }
+        let drained: Vec<_> = updates.drain().into_iter().map(|update| (update.from.0, update.id)).collect();
+        assert_eq!(drained, [(1, 7), (1, 8), (2, 7)]);
+        assert!(updates.drain().is_empty());
+    }
+
+    #[test]
+    fn a_repair_for_which_a_client_waits_does_not_wait_for_others() {
+        let updates = ForwardedUpdates::new(Incarnation::FIRST);
+        let keys: Vec<Bytes> = (0..RUNNING_REPAIRS_MAX + 3).map(|number| format!("{number:02}").into()).collect();
+        for key in &keys {
+            updates.repair(key, NodeNumber(1));
+        }
+        let begin = || updates.begin_repairs().into_iter().map(|(key, _)| key).collect::<Vec<_>>();
+        let (first, [next, _, awaited]) = keys.split_last_chunk().unwrap();
+        assert_eq!((begin(), begin()), (first.to_vec(), Vec::new()));
+        assert!(updates.mark_awaited(&[awaited]));
+        assert_eq!(begin(), [awaited]);
+        updates.end_repair(awaited);
+        assert!(!updates.mark_awaited(&[awaited]) && begin().is_empty());
+        updates.end_repair(&first[0]);
+        assert_eq!(begin(), [next]);
+    }
+
+    #[test]
+    fn updates_beyond_the_limit_are_refused_until_drained() {
+        let updates = ForwardedUpdates::new(Incarnation::FIRST);
+        let value = vec![b'x'; WAITING_BYTES_MAX / 2];
+        let words = [b"APPEND".as_slice(), b"k", &value];
+        let accepted: Vec<bool> = (0..4).map(|id| enqueue(&updates, 1, id, &words) == PeerReply::Ok).collect();
+        assert_eq!(accepted, [true, true, false, false]);
+        updates.drain();
+        assert_eq!(enqueue(&updates, 1, 9, &words), PeerReply::Ok);
+    }
+
+    #[tokio::test]
+    async fn a_reply_reaches_only_the_receiver_that_waits_for_it() {
+        let updates = ForwardedUpdates::new(Incarnation::FIRST);
+        let ((first, one), (second, other)) = (updates.begin(), updates.begin());
+        let (first_id, second_id) = (first.id, second.id);
+        drop(first);
+        let result = |number| ForwardResult { reply: format!(":{number}\r\n").into(), retry: None };
+        updates.complete(first_id, result(1));
+        updates.complete(second_id, result(2));
+        updates.complete(second_id, result(3));
+        assert!(one.await.is_err());
+        assert_eq!(other.await, Ok(result(2)));
+    }
+}

@@ -1,0 +1,9 @@
+//! A replica's part in updates, and what its node remembers of them.
+
+pub(super) mod adoptions;
+mod conditional;
+pub(super) mod forwarded;
+pub(super) mod lagging_keys;
+pub(super) mod promise_pauses;
+mod transactions;
+pub(super) mod updates;

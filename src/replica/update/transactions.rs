@@ -1,0 +1,230 @@
+//! A replica's part in transactions: it notes their keys, and accepts or reverts their writes all at once. See
+//! `store/updates/intents.rs` for the rules.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+use tokio::time::Instant;
+
+use super::updates::accept_reply;
+use crate::codec::LARGE_BULK_BYTES;
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{ArrivedValue, Feature, Intent, PeerReply, Question, TransactionRequest, TransactionWrite};
+use crate::record::Record;
+use crate::replica::Replica;
+use crate::replica::requests::payloads::{ReceivedValue, UnknownValue};
+use crate::ring::{NodeNumber, Slot};
+use crate::store::{Decided, RevertResult, UpdateWrite};
+use crate::time::UnixMs;
+use crate::version::Version;
+
+/// A transaction that keeps others waiting is settled once it has taken this fraction of `request_timeout`, or at once
+/// if its proposer has restarted. One that is merely slow starts again.
+const SETTLE_DIVISOR: u64 = 4;
+/// It has a millisecond more for each so many keys.
+const KEYS_PER_MS: u64 = 16;
+/// While its proposer can be reached, also for each so many bytes of large values, as long as promises last.
+const BYTES_PER_MS: u64 = 16 << 10;
+
+impl Replica {
+    /// Serves one request of a peer's transaction. Arguments that lie in `values` are stored without a copy.
+    pub fn serve_transaction(
+        &self,
+        request: TransactionRequest<'_>,
+        values: &[ArrivedValue],
+        now: UnixMs,
+    ) -> PeerReply {
+        match request {
+            TransactionRequest::Begin { ballot, settles, keys } => {
+                self.store.begin_transaction(ballot, keys.into_iter().map(Bytes::copy_from_slice), settles, now);
+                PeerReply::Ok
+            }
+            TransactionRequest::Accept { ballot, writes } => self.accept_received(&writes, ballot, values, now),
+            TransactionRequest::Revert { ballot, keys } => self.revert_all(keys.into_iter(), ballot, now),
+            TransactionRequest::List => {
+                let intent = |(ballot, settles, keys)| Intent { ballot, settles, keys };
+                PeerReply::Intents(self.store.undecided_transactions().into_iter().map(intent).collect())
+            }
+            TransactionRequest::Resolve { ballot, has_settled } => {
+                self.store.resolve_transaction(ballot, has_settled);
+                PeerReply::Ok
+            }
+            TransactionRequest::Settle { keys } => {
+                if !self.is_disk_well() || !self.reaches_quorums(keys.iter().copied()) {
+                    return PeerReply::Refused("ERR this node cannot settle transactions at present".to_owned());
+                }
+                self.forwarded.refresh(keys.into_iter().map(Bytes::copy_from_slice).collect());
+                PeerReply::Ok
+            }
+            TransactionRequest::Release { ballot, keys } => {
+                self.store.release_keys(ballot, keys.into_iter());
+                PeerReply::Ok
+            }
+            TransactionRequest::Ask { question, version, key } => self.answer(question, key, version, now),
+        }
+    }
+
+    /// Answers a coordinator's question about one of its writes.
+    pub(crate) fn answer(&self, question: Question, key: &[u8], version: Version, now: UnixMs) -> PeerReply {
+        let slot = Slot::of_key(key);
+        match question {
+            Question::Deferred | Question::Decide if !self.may_ack(slot) => PeerReply::Syncing,
+            Question::Deferred if self.defers_ack(key, version) => {
+                self.settle_for_plain_request(key, now);
+                PeerReply::Unstable(version)
+            }
+            Question::Deferred => PeerReply::Ok,
+            Question::Decide => match self.store.keep_or_refuse(slot, key, version, now) {
+                Decided::Kept if self.defers_ack(key, version) => PeerReply::Unstable(version),
+                Decided::Kept => PeerReply::Ok,
+                Decided::Refused => PeerReply::Aborted,
+                Decided::Unknown => PeerReply::NotReverted,
+            },
+            Question::Adopted => self.adoptions.report(version, Instant::now()),
+            Question::Abandon => self.adoptions.abandon(version, Instant::now()),
+        }
+    }
+
+    /// Whether the ack of a plain write that has been stored waits for a transaction.
+    #[inline]
+    pub(crate) fn defers_ack(&self, key: &[u8], version: Version) -> bool {
+        self.store.has_intents() && self.must_defer(key, version) && !is_on(Mutation::AckIsNotDeferred)
+    }
+
+    /// The same for a copy, which counts toward the quorum of a read.
+    pub(in crate::replica) fn defers_copy(&self, key: &[u8], version: Version) -> bool {
+        self.store.has_intents() && self.must_defer(key, version) && !is_on(Mutation::DeferredWriteIsRead)
+    }
+
+    /// A node of an earlier release would take a deferred ack for a refusal. If write quorums do not meet, nothing is gained.
+    #[cold]
+    fn must_defer(&self, key: &[u8], version: Version) -> bool {
+        let quorum = self.topology.quorum;
+        self.store.defers(key, version)
+            && 2 * quorum.write > quorum.replicas
+            && self.all_support(Feature::WriteQuestions)
+    }
+
+    /// Whether enough replicas of each key are reachable and in sync for an update, as far as known here.
+    pub(crate) fn reaches_quorums<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
+        let needed = usize::from(self.topology.quorum.update_quorum());
+        keys.map(Slot::of_key).all(|slot| {
+            let counts = |&&node: &&NodeNumber| match node == self.number {
+                true => self.may_ack(slot),
+                false => self.peers[node.as_usize()].is_linked.load(Ordering::Relaxed) && !self.is_peer_syncing(node),
+            };
+            self.topology.replicas(slot).iter().filter(counts).count() >= needed
+        })
+    }
+
+    /// As [`Self::accept_all`], for writes whose values may be deltas.
+    fn accept_received(
+        &self,
+        writes: &[TransactionWrite<'_>],
+        ballot: Version,
+        values: &[ArrivedValue],
+        now: UnixMs,
+    ) -> PeerReply {
+        let (mut received, mut refusal) = (SmallVec::<[Option<ReceivedValue<'_>>; 4]>::new(), None);
+        for &TransactionWrite { record: Record { key, value, .. }, base } in writes {
+            match value.map(|value| self.written_value((key, base), value, values)).transpose() {
+                Ok(value) => received.push(value),
+                Err(UnknownValue::NoBase) => refusal = Some(self.refuse_delta(key, (ballot, base), now)),
+                Err(UnknownValue::Malformed(refusal)) => return refusal,
+            }
+        }
+        if let Some(refusal) = refusal {
+            return refusal;
+        }
+        let mut resolved = SmallVec::<[UpdateWrite<'_>; 4]>::with_capacity(writes.len());
+        for (&TransactionWrite { record, base }, value) in writes.iter().zip(&received) {
+            let value = value.as_ref().map(ReceivedValue::as_new);
+            resolved.push(UpdateWrite { slot: Slot::of_key(record.key), record: record.with_value(value), base });
+        }
+        self.accept_all(&resolved, ballot, now)
+    }
+
+    /// Accepts all writes of a transaction, or none.
+    pub(crate) fn accept_all(&self, writes: &[UpdateWrite<'_>], ballot: Version, now: UnixMs) -> PeerReply {
+        let mut checks = writes.iter().map(|write| self.observe_version(ballot, write.record.expires_at, now));
+        if let Err(refusal) = checks.try_for_each(|check| check).and_then(|()| self.check_incarnation(ballot)) {
+            return refusal;
+        }
+        let may_ack = writes.iter().all(|write| self.may_ack(write.slot));
+        accept_reply(self.store.accept_all(writes, ballot, now), may_ack)
+    }
+
+    /// Reverts all writes of a transaction, or none.
+    pub(crate) fn revert_all<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k [u8]>,
+        ballot: Version,
+        now: UnixMs,
+    ) -> PeerReply {
+        let keys: SmallVec<[(Slot, &[u8]); 4]> = keys.map(|key| (Slot::of_key(key), key)).collect();
+        let is_syncing = keys.iter().any(|&(slot, _)| self.syncing.contains(slot));
+        match self.store.revert_all(&keys, ballot, now) {
+            // A restart may have made this node forget that a write was read.
+            _ if is_syncing && !is_on(Mutation::SyncingConfirmsRevert) => PeerReply::Syncing,
+            // The write may be on a disk that does not get its revert.
+            RevertResult::Confirmed if self.is_disk_well() => PeerReply::Ok,
+            RevertResult::Confirmed | RevertResult::Refused => PeerReply::NotReverted,
+        }
+    }
+
+    /// Has the transactions settled that keep an update under `ballot` from `key` and whose proposers have left them.
+    pub(in crate::replica) fn settle_conflicts(&self, key: &[u8], ballot: Version, now: UnixMs) {
+        let patience_ms = self.config.request_timeout_ms / SETTLE_DIVISOR;
+        if let Some(keys) = self.store.keys_to_settle(key, ballot, self.is_abandoned(patience_ms, 0, now)) {
+            self.settle(keys, patience_ms, now);
+        }
+    }
+
+    /// The same for a plain read or write. That does not wait in the queue of the transaction's proposer, as updates do, so
+    /// it would interrupt every slow script: a proposer that can be reached has all of `request_timeout`.
+    pub(in crate::replica) fn settle_for_plain_request(&self, key: &[u8], now: UnixMs) {
+        let patience_ms = self.config.request_timeout_ms / SETTLE_DIVISOR;
+        let is_abandoned = self.is_abandoned(patience_ms, self.config.request_timeout_ms - patience_ms, now);
+        if let Some(keys) = self.store.keys_to_settle(key, Version::default(), is_abandoned) {
+            self.settle(keys, patience_ms, now);
+        }
+    }
+
+    /// Has all transactions settled that their proposers have left.
+    pub(in crate::replica) fn settle_abandoned(&self, now: UnixMs) {
+        let patience_ms = self.config.request_timeout_ms;
+        for keys in self.store.abandoned_transactions(self.is_abandoned(patience_ms, 0, now)) {
+            self.settle(keys, patience_ms, now);
+        }
+    }
+
+    /// Has overdue transactions settled, unless they may be sending large values. Settling has to send these as well,
+    /// so each attempt would be interrupted by the next.
+    fn settle(&self, keys: Vec<Bytes>, patience_ms: u64, now: UnixMs) {
+        let size = |key: &[u8]| Some(self.store.peek(Slot::of_key(key), key, now)?.value()?.byte_len());
+        let large: Vec<_> =
+            keys.iter().filter_map(|key| Some((key, size(key).filter(|&bytes| bytes >= LARGE_BULK_BYTES)?))).collect();
+        let bytes: usize = large.iter().map(|(_, bytes)| bytes).sum();
+        let sending_ms = (bytes as u64 / BYTES_PER_MS).min(2 * self.config.request_timeout_ms - patience_ms);
+        let is_abandoned = self.is_abandoned(patience_ms, sending_ms, now);
+        if large
+            .first()
+            .is_none_or(|(key, _)| self.store.keys_to_settle(key, Version::default(), is_abandoned).is_some())
+        {
+            self.forwarded.refresh(keys);
+        }
+    }
+
+    /// Tells by ballot, beginning and number of keys whether the proposer of a transaction has restarted, or has used
+    /// up its time. One that can be reached has `sending_ms` more.
+    fn is_abandoned(&self, patience_ms: u64, sending_ms: u64, now: UnixMs) -> impl Fn(Version, UnixMs, usize) -> bool {
+        move |ballot, begun_at, keys| {
+            let proposer = ballot.node();
+            let is_reachable =
+                proposer == self.number || self.peers[proposer.as_usize()].is_linked.load(Ordering::Relaxed);
+            let allowed_ms = patience_ms + keys as u64 / KEYS_PER_MS + if is_reachable { sending_ms } else { 0 };
+            self.check_incarnation(ballot).is_err() || now.0.abs_diff(begun_at.0) >= allowed_ms
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! A replica's part in updates: what it promises, and which writes it accepts because of that.
+
+use std::sync::atomic::Ordering;
+
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{ArrivedValue, OmittedValues, Payload, PeerReply, UpdateRequest};
+use crate::record::Record;
+use crate::replica::requests::payloads::{LargeRecord, ReceivedValue, Trees, UnknownValue, encode_lookup, share};
+use crate::replica::{ForwardResult, Replica};
+use crate::ring::{NodeNumber, Slot};
+use crate::store::{AcceptResult, CopyResult, Lookup, NewRecord, PrepareResult, UpdateWrite, WriteResult};
+use crate::time::UnixMs;
+use crate::version::{Incarnation, Version};
+
+/// Up to this length, sending a value costs no more than leaving it out.
+const SMALL_VALUE_BYTES: usize = 1 << 10;
+
+impl Replica {
+    /// Serves one request of the peer `from` for an update.
+    ///
+    /// Arguments that lie in `values` are stored without a copy; all others are copied.
+    pub fn serve_update(
+        &self,
+        from: NodeNumber,
+        request: UpdateRequest<'_>,
+        values: &[ArrivedValue],
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) {
+        match request {
+            UpdateRequest::Prepare { key, ballot, force, omitted } => {
+                if let Some(large) = self.reply_to_prepare(key, (ballot, force), omitted, now, out) {
+                    large.encode(out);
+                }
+            }
+            UpdateRequest::Accept { record, ballot, base } => {
+                let reply =
+                    match record.value.map(|value| self.written_value((record.key, base), value, values)).transpose() {
+                        Ok(value) => self.accept(
+                            record.with_value(value.as_ref().map(ReceivedValue::as_new)),
+                            (ballot, base),
+                            now,
+                        ),
+                        Err(UnknownValue::NoBase) => self.refuse_delta(record.key, (ballot, base), now),
+                        Err(UnknownValue::Malformed(refusal)) => refusal,
+                    };
+                reply.encode(out);
+            }
+            UpdateRequest::BaseRecord { record, version, ballot } => {
+                let reply = match record.value.map(|value| ReceivedValue::of(value, values)).transpose() {
+                    Ok(value) => self.copy_base(
+                        record.with_value(value.as_ref().map(ReceivedValue::as_new)),
+                        (version, ballot),
+                        now,
+                    ),
+                    Err(refusal) => refusal,
+                };
+                reply.encode(out);
+            }
+            UpdateRequest::Conditional(writes) => {
+                self.write_each(&writes, |write| write.record.key, |slot, write| self.write_if(slot, write, now))
+                    .encode(out);
+            }
+            UpdateRequest::Forward { id, protocol, command } => {
+                let command = command.iter().map(|word| share(word, values));
+                self.forwarded.enqueue(from, id, protocol, command).encode(out);
+            }
+            UpdateRequest::ForwardReply { id, reply } => {
+                self.forwarded.complete(id, ForwardResult { reply: share(reply, values), retry: None });
+                PeerReply::Ok.encode(out);
+            }
+            UpdateRequest::ForwardResult { id, retry, versions, reply } => {
+                for (key, version) in versions {
+                    self.expect_version(key, version, now);
+                }
+                self.forwarded.complete(id, ForwardResult { reply: share(reply, values), retry: Some(retry) });
+                PeerReply::Ok.encode(out);
+            }
+        }
+    }
+
+    /// Notes that a client of this node is about to be told of an update that has left `key` with this version.
+    pub(crate) fn expect_version(&self, key: &[u8], version: Version, now: UnixMs) {
+        if !self.has_reached(key, version) && !is_on(Mutation::LaggingCopyIsRead) {
+            self.lagging_keys.insert(key, version, now);
+        }
+    }
+
+    /// Whether [`Self::is_lagging`] may be true of any key.
+    #[inline]
+    pub(crate) fn may_lag(&self) -> bool {
+        self.lagging_keys.may_exist()
+    }
+
+    /// Whether this node's copy of a key is behind an update that one of its clients was told of.
+    #[cold]
+    pub(crate) fn is_lagging(&self, key: &[u8]) -> bool {
+        self.lagging_keys.contains(key, |version| self.has_reached(key, version))
+    }
+
+    pub(in crate::replica) fn sweep_lagging_keys(&self, now: UnixMs) {
+        self.lagging_keys.sweep(self.config.request_timeout_ms, now, |key, version| self.has_reached(key, version));
+    }
+
+    /// Whether this node keeps no copy of the key, or one that will never be older than `version` again.
+    fn has_reached(&self, key: &[u8], version: Version) -> bool {
+        let slot = Slot::of_key(key);
+        !self.topology.replicas(slot).contains(self.number) || self.store.has_reached(slot, key, version)
+    }
+
+    /// Promises `ballot` for a key and lets `f` see what the key shows. Without `force` the record is withheld if
+    /// another node may still revert it.
+    ///
+    /// # Errors
+    /// The reply to send instead.
+    pub(crate) fn prepare<T>(
+        &self,
+        slot: Slot,
+        key: &[u8],
+        (ballot, force): (Version, bool),
+        now: UnixMs,
+        f: impl FnOnce(Lookup<'_>) -> T,
+    ) -> Result<T, PeerReply> {
+        if !self.may_serve_reads(slot) {
+            return Err(PeerReply::Syncing);
+        }
+        if !self.is_disk_well() && self.needs_acks_of_all_promises() && self.store.is_transaction(ballot) {
+            return Err(PeerReply::Syncing);
+        }
+        // The clock moves first, so that versions stamped here from now on are above what is promised.
+        self.observe_version(ballot, None, now)?;
+        self.check_incarnation(ballot)?;
+        self.check_promises_allowed(now)?;
+        match self.store.prepare(slot, key, (ballot, force), now, f) {
+            PrepareResult::Granted(shown) => Ok(shown),
+            PrepareResult::Unstable(unstable) => Err(PeerReply::Unstable(unstable)),
+            PrepareResult::Conflict(other) => {
+                self.settle_conflicts(key, ballot, now);
+                Err(PeerReply::Promised(other))
+            }
+        }
+    }
+
+    /// Whether an update needs as many acks as promises. Then a transaction that rests on the promise of a replica which
+    /// cannot ack only ends undecided, and so does each attempt to settle it.
+    fn needs_acks_of_all_promises(&self) -> bool {
+        let quorum = self.topology.quorum;
+        quorum.replicas > 1 && quorum.write == quorum.update_quorum()
+    }
+
+    /// The latest incarnation of `peer` that this node knows.
+    fn last_incarnation_of(&self, peer: NodeNumber) -> Incarnation {
+        Incarnation::new(self.peers[peer.as_usize()].latest_incarnation.load(Ordering::Acquire))
+    }
+
+    /// Refuses a late request of an update whose proposer has restarted. The new process does not know the ballot, so
+    /// the promises made for it protect nothing any more.
+    pub(super) fn check_incarnation(&self, ballot: Version) -> Result<(), PeerReply> {
+        let latest = match ballot.node() == self.number {
+            true => self.incarnation(),
+            false => self.last_incarnation_of(ballot.node()),
+        };
+        match ballot.incarnation() < latest && !is_on(Mutation::EarlierIncarnationIsHeard) {
+            true => Err(PeerReply::Refused(format!("ERR the update {ballot} is of an earlier run of its node"))),
+            false => Ok(()),
+        }
+    }
+
+    /// Appends the reply to an [`UpdateRequest::Prepare`]. A large record is returned instead, for the caller to send.
+    #[must_use = "the answer lacks it"]
+    pub fn reply_to_prepare(
+        &self,
+        key: &[u8],
+        ballot_and_force: (Version, bool),
+        omitted: OmittedValues,
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) -> Option<LargeRecord> {
+        let begin = out.len();
+        let prepared = self.prepare(Slot::of_key(key), key, ballot_and_force, now, |lookup| match (lookup, omitted) {
+            (Lookup::Live(record), OmittedValues::Known(known)) if record.version() == known => {
+                PeerReply::Ok.encode(out);
+                None
+            }
+            (Lookup::Live(record), OmittedValues::Known(known)) if record.version() < known => {
+                PeerReply::encode_record(record.version(), None, None, out);
+                None
+            }
+            (Lookup::Live(record), OmittedValues::Long)
+                if record.value().is_some_and(|value| value.byte_len() > SMALL_VALUE_BYTES) =>
+            {
+                PeerReply::encode_record(record.version(), record.expires_at(), Some(Payload::string(b"")), out);
+                None
+            }
+            (lookup, OmittedValues::Nothing) => encode_lookup(lookup, Trees::Whole, out),
+            (lookup, _) => encode_lookup(lookup, Trees::Summarized, out),
+        });
+        prepared.unwrap_or_else(|refusal| {
+            out.truncate(begin);
+            refusal.encode(out);
+            None
+        })
+    }
+
+    /// Accepts an update's write under its ballot, if nothing newer than its base came in between.
+    pub(crate) fn accept(&self, record: NewRecord<'_>, (ballot, base): (Version, Version), now: UnixMs) -> PeerReply {
+        if let Err(refusal) =
+            self.observe_version(ballot, record.expires_at, now).and_then(|()| self.check_incarnation(ballot))
+        {
+            return refusal;
+        }
+        let slot = Slot::of_key(record.key);
+        let write = UpdateWrite { slot, record, base };
+        accept_reply(self.store.accept(&write, ballot, now), self.may_ack(slot))
+    }
+
+    /// Refuses an update's write that came as a delta of a base whose value is not here.
+    pub(super) fn refuse_delta(&self, key: &[u8], (ballot, base): (Version, Version), now: UnixMs) -> PeerReply {
+        if let Err(refusal) = self.observe_version(ballot, None, now).and_then(|()| self.check_incarnation(ballot)) {
+            return refusal;
+        }
+        let slot = Slot::of_key(key);
+        self.request_repair(key, base, ballot.node());
+        let write = UpdateWrite { slot, record: Record::new(key, None, None), base };
+        accept_reply(self.store.refuse(&write, ballot, now), self.may_ack(slot))
+    }
+
+    /// Has `proposer` asked for the whole value of a key, unless this replica has something newer than `lacking`.
+    /// Fetching it would not do: the deltas that come meanwhile would be missing then.
+    pub(in crate::replica) fn request_repair(&self, key: &[u8], lacking: Version, proposer: NodeNumber) {
+        let slot = Slot::of_key(key);
+        if self.may_serve_reads(slot) && self.store.version_of(slot, key).is_none_or(|newest| newest <= lacking) {
+            self.forwarded.repair(key, proposer);
+        }
+    }
+
+    /// Stores the record that an update has seen, which this replica may lack.
+    pub(crate) fn copy_base(
+        &self,
+        record: NewRecord<'_>,
+        (version, ballot): (Version, Version),
+        now: UnixMs,
+    ) -> PeerReply {
+        if let Err(refusal) =
+            self.observe_version(version, record.expires_at, now).and_then(|()| self.check_incarnation(ballot))
+        {
+            return refusal;
+        }
+        let slot = Slot::of_key(record.key);
+        match self.store.copy_base(slot, record, (version, ballot), now) {
+            CopyResult::Conflict(other) | CopyResult::NeedsRefresh(other) => PeerReply::Promised(other),
+            _ if !self.may_ack(slot) => PeerReply::Syncing,
+            CopyResult::Newest => PeerReply::Ok,
+            CopyResult::Older(newer) => PeerReply::Stale(newer),
+        }
+    }
+}
+
+/// The reply of a replica to an update's write.
+pub(super) fn accept_reply(accepted: AcceptResult, may_ack: bool) -> PeerReply {
+    match accepted {
+        AcceptResult::Written(WriteResult::Applied { .. }) if !may_ack => PeerReply::Syncing,
+        AcceptResult::Written(WriteResult::Applied { .. }) => PeerReply::Ok,
+        AcceptResult::Written(WriteResult::Stale(newer)) => PeerReply::Stale(newer),
+        AcceptResult::Written(WriteResult::Aborted) => PeerReply::Aborted,
+        AcceptResult::Written(WriteResult::Conflict(other)) | AcceptResult::Refused(other) => {
+            PeerReply::Promised(other)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{ClusterConfig, NodeConfig};
+    use crate::ring::NodeId;
+    use crate::time::WallClock;
+    use crate::version::Hlc;
+
+    fn replica_of_three() -> Replica {
+        let node = |number| NodeConfig {
+            id: NodeId::from(format!("node-{number}").as_str()),
+            addr: format!("127.0.0.1:700{number}"),
+            announce: None,
+        };
+        let cluster = ClusterConfig {
+            nodes: [1, 2, 3].map(node).into(),
+            replication_factor: 3,
+            write_quorum: 2,
+            ..ClusterConfig::single_node()
+        };
+        Replica::new(cluster, NodeNumber(0), WallClock::System)
+    }
+
+    #[test]
+    fn a_clock_far_ahead_does_not_keep_a_restarted_node_from_accepting_writes() {
+        let replica = replica_of_three();
+        let (now, limit_ms) = (replica.wall.now(), replica.config.max_clock_drift_ms);
+        let version =
+            |after_ms| Version::new(Hlc::first_of(UnixMs(now.0 + after_ms)), NodeNumber(1), Incarnation::FIRST);
+        let write = |version, now| replica.write(Slot::of_key(b"k"), Record::new(b"k", Some(b"v"), None), version, now);
+
+        replica.clock.set_max_drift(Some(limit_ms));
+        replica.restore_promises(Hlc::first_of(UnixMs(now.0 + 3_600_000)), now);
+
+        assert!(
+            matches!(write(version(limit_ms - 1), now), PeerReply::Promised(_)),
+            "what may have been promised is kept"
+        );
+        let later = UnixMs(now.0 + limit_ms + 1);
+        assert!(!matches!(write(version(limit_ms + 1), later), PeerReply::Promised(_)), "and no more than that");
+    }
+}

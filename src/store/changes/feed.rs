@@ -1,0 +1,171 @@
+//! Feeds: what a store holds of some slots, and then what changes there, for a node that is about to keep them.
+//!
+//! A feed lists each slot once, and from that moment notes the keys that are written in it. A key is noted once however
+//! often it is written, so a feed never holds more keys than its slots have had. A slot that the reader has from another
+//! replica already is not listed, only followed.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use foldhash::fast::RandomState;
+use parking_lot::Mutex;
+
+use crate::mutation::{Mutation, is_on};
+use crate::prefetch::prefetch;
+use crate::ring::Slot;
+use crate::store::listing::digest::select_page;
+use crate::store::records::slot_table::SlotTable;
+use crate::store::{LocalKvStore, RecordMeta, StoredRecord};
+use crate::time::UnixMs;
+use crate::value::ValueRef;
+use crate::version::DigestKind;
+
+/// A batch ends after so many records, or bytes of keys.
+const BATCH_RECORDS: usize = 1024;
+const BATCH_KEY_BYTES: usize = 1 << 20;
+
+/// The keys that a feed has to list again.
+pub(super) struct ChangedKeys {
+    /// By slot, whether the feed has reached it.
+    is_followed: Box<[AtomicBool]>,
+    /// The keys in the order of their changes, and as a set.
+    keys: Mutex<(VecDeque<Bytes>, HashSet<Bytes, RandomState>)>,
+}
+
+impl ChangedKeys {
+    pub(in crate::store) fn note(&self, slot: Slot, key: &[u8]) {
+        if self.is_followed[slot.as_usize()].load(Ordering::Relaxed) {
+            let (queue, known) = &mut *self.keys.lock();
+            if !known.contains(key) {
+                let key = Bytes::copy_from_slice(key);
+                known.insert(key.clone());
+                queue.push_back(key);
+            }
+        }
+    }
+
+    fn pop(&self) -> Option<Bytes> {
+        let (queue, known) = &mut *self.keys.lock();
+        queue.pop_front().inspect(|key| _ = known.remove(key))
+    }
+}
+
+/// The position of one reader. It has to be passed to [`LocalKvStore::close_feed`].
+pub(crate) struct Feed {
+    changed: Arc<ChangedKeys>,
+    /// The slots that are not listed yet, each with the position of its next page.
+    unlisted: VecDeque<(Slot, u32)>,
+}
+
+/// Some records of a feed.
+#[derive(Default)]
+pub(crate) struct FeedBatch {
+    pub(crate) records: Vec<RecordMeta>,
+    /// Whether the next batch can follow at once.
+    pub(crate) has_more: bool,
+    visited: usize,
+    key_bytes: usize,
+    value_room: usize,
+}
+
+impl FeedBatch {
+    fn has_room(&self) -> bool {
+        self.visited < BATCH_RECORDS && self.key_bytes < BATCH_KEY_BYTES && self.value_room > 0
+    }
+}
+
+impl Feed {
+    /// How many slots are not listed yet.
+    pub(crate) fn slots_left(&self) -> usize {
+        self.unlisted.len()
+    }
+}
+
+impl LocalKvStore {
+    /// Keeps tombstones and uncommitted records from now on, even if keys have had one replica so far.
+    pub(crate) fn set_replicated(&self) {
+        self.commit_rules.replicated.store(true, Ordering::SeqCst);
+    }
+
+    /// Begins a feed of these slots. The store must keep its tombstones meanwhile.
+    pub(crate) fn open_feed(&self, slots: impl Iterator<Item = Slot>) -> Feed {
+        let is_followed = Slot::all().map(|_| AtomicBool::new(false)).collect();
+        let changed = Arc::new(ChangedKeys { is_followed, keys: Mutex::default() });
+        self.observers().change_feeds(|feeds| feeds.push(Arc::clone(&changed)));
+        Feed { changed, unlisted: slots.map(|slot| (slot, 0)).collect() }
+    }
+
+    /// Notes no more changes for a feed.
+    pub(crate) fn close_feed(&self, feed: &Feed) {
+        self.observers().change_feeds(|feeds| feeds.retain(|other| !Arc::ptr_eq(other, &feed.changed)));
+    }
+
+    /// The next records of a feed. Fetching a record keeps it from being reverted, so uncommitted ones are put off
+    /// unless the batch `is_final`. It ends early once its values have `value_bytes`. `digests` are the reader's,
+    /// by the number of the slot.
+    pub(crate) fn read_feed(
+        &self,
+        feed: &mut Feed,
+        is_final: bool,
+        value_bytes: usize,
+        digests: &BTreeMap<u16, u64>,
+        now: UnixMs,
+    ) -> FeedBatch {
+        let (mut batch, Feed { changed, unlisted }) =
+            (FeedBatch { value_room: value_bytes.max(1), ..FeedBatch::default() }, feed);
+        let add = |batch: &mut FeedBatch, (slot, table): (Slot, &SlotTable), record: &StoredRecord| {
+            (batch.visited, batch.key_bytes) = (batch.visited + 1, batch.key_bytes + record.key().len());
+            let entry = table.pending.position(self.hashed(record.key()).hash, record.version());
+            let is_uncommitted = entry.is_some_and(|at| table.pending.is_uncommitted(at, &self.context(slot, now)));
+            match is_uncommitted && (!is_final || is_on(Mutation::UncommittedStaysBehind)) {
+                true => changed.note(slot, record.key()),
+                false => {
+                    let meta = meta(record, now);
+                    batch.value_room = batch.value_room.saturating_sub(meta.value_bytes);
+                    batch.records.push(meta);
+                }
+            }
+        };
+        while batch.has_room()
+            && let Some((slot, from)) = unlisted.pop_front()
+        {
+            let table = self.slots[slot.as_usize()].lock();
+            changed.is_followed[slot.as_usize()].store(true, Ordering::Relaxed);
+            // A digest says nothing about tombstones, or about what a revert would bring back.
+            let is_summed_up = table.pending.is_empty() && table.stats.live as usize == table.records.len();
+            let is_copied = is_summed_up && digests.get(&slot.number()) == Some(&table.digest(slot, DigestKind::Keyed));
+            if table.records.len() > 0 && !is_copied {
+                table.records.iter().take(BATCH_RECORDS).for_each(|record| prefetch(record.address()));
+                let (records, next) = select_page(&table, from, &self.context(slot, now));
+                for record in records {
+                    add(&mut batch, (slot, &table), record);
+                }
+                if let Some(from) = next {
+                    unlisted.push_front((slot, from));
+                }
+            }
+        }
+        let mut waiting = changed.keys.lock().0.len();
+        while batch.has_room()
+            && waiting > 0
+            && let Some(key) = changed.pop()
+        {
+            let slot = Slot::of_key(&key);
+            let table = self.slots[slot.as_usize()].lock();
+            if let Some(record) = table.newest(self.hashed(&key)) {
+                add(&mut batch, (slot, &table), record);
+            }
+            waiting -= 1;
+        }
+        batch.has_more = waiting > 0 || !unlisted.is_empty();
+        batch
+    }
+}
+
+fn meta(record: &StoredRecord, now: UnixMs) -> RecordMeta {
+    let value = record.value().filter(|_| record.is_live(now));
+    let (is_gone, value_bytes) = (value.is_none(), value.map_or(0, ValueRef::byte_len));
+    RecordMeta { key: Bytes::copy_from_slice(record.key()), version: record.version(), is_gone, value_bytes }
+}

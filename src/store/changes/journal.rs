@@ -1,0 +1,218 @@
+//! The journal: the changes of a store in the order in which they happened, until the disk's thread takes them.
+//!
+//! A change is noted under the lock of its slot, so nothing that a client can see is missing, and nothing that was
+//! refused is here. All threads share one order. So every beginning of the log is a state that the store once had.
+//!
+//! Small records are copied. Of a large one the journal keeps a reference, and one to the record before it; the disk's
+//! thread finds the difference.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+
+use super::entry::{Body, Entry, encode_record};
+use crate::prefetch::prefetch;
+use crate::store::records::record::StoredRecord;
+use crate::value::{ValueRef, delta};
+
+/// From this size on a value is not copied, and a delta is tried.
+const REFERENCED_BYTES_MIN: usize = 512;
+/// About what a change of a large collection keeps alive of the version before it. They share the rest.
+const TREE_CHANGE_BYTES: usize = 8 << 10;
+/// One value counts for no more than this, so that the largest ones do not fill the journal alone.
+const COUNTED_BYTES_MAX: usize = 64 << 20;
+/// With more than this, the journal drops what it has. Sessions are slowed down long before.
+const BACKLOG_BYTES_MAX: usize = 1 << 30;
+/// The cache lines behind the last change that are loaded in advance.
+const PREFETCH_DISTANCES: [usize; 2] = [512, 576];
+/// Applying a delta copies its base. That is about this many times faster than loading as many bytes of small records.
+const COPY_SPEEDUP: usize = 32;
+
+/// The changes that are not written yet. Each has a *sequence number*, from 1 on in each process.
+#[derive(Default)]
+pub(crate) struct Journal {
+    /// `None` while changes are only counted.
+    changes: Mutex<Option<Changes>>,
+    /// Shared by all open groups, and held alone while changes are taken.
+    groups: RwLock<()>,
+    /// The number of the last change. Written under the lock, as `backlog_bytes` is.
+    appended: AtomicU64,
+    backlog_bytes: AtomicUsize,
+    /// The number of the last change that has to be on disk before the node replies, whatever `appendfsync` says.
+    required: AtomicU64,
+}
+
+/// While it lives, no changes are taken: those made meanwhile reach the disk all or not at all.
+pub(in crate::store) type Group<'a> = RwLockReadGuard<'a, ()>;
+
+/// Consecutive changes.
+#[derive(Default)]
+pub(crate) struct Changes {
+    encoded: Vec<u8>,
+    large: Vec<LargeChange>,
+    large_bytes: usize,
+}
+
+struct LargeChange {
+    /// Its place among the encoded changes.
+    at: usize,
+    before: Option<StoredRecord>,
+    record: StoredRecord,
+}
+
+impl Journal {
+    /// Notes that `record` has become the newest of its key, in place of `before`.
+    #[inline(never)]
+    pub(in crate::store) fn record(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
+        match record.string() {
+            Some(string) if string.len() < REFERENCED_BYTES_MIN => {
+                let (key, version, expires_at) = (record.key(), record.version(), record.expires_at());
+                self.change(|changes| {
+                    encode_record(key, version, expires_at, Body::String(string), &mut changes.encoded);
+                });
+            }
+            _ => self.record_other(before, record),
+        }
+    }
+
+    /// The same for all but short strings.
+    #[inline(never)]
+    fn record_other(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
+        let bytes = match record.value() {
+            Some(ValueRef::Tree(_)) if before.is_some() => TREE_CHANGE_BYTES,
+            value => value.map_or(0, ValueRef::byte_len),
+        };
+        self.change(|changes| {
+            if bytes < REFERENCED_BYTES_MIN {
+                return record.encode_entry(&mut changes.encoded);
+            }
+            changes.large_bytes += bytes.min(COUNTED_BYTES_MAX);
+            let at = changes.encoded.len();
+            changes.large.push(LargeChange { at, before: before.cloned(), record: record.clone() });
+        });
+    }
+
+    /// Notes any other change.
+    pub(crate) fn append(&self, entry: &Entry<'_>) {
+        self.change(|changes| entry.encode(&mut changes.encoded));
+    }
+
+    #[inline]
+    fn change(&self, add: impl FnOnce(&mut Changes)) {
+        let mut kept = self.changes.lock();
+        self.appended.store(self.appended.load(Ordering::Relaxed) + 1, Ordering::Release);
+        let Some(changes) = &mut *kept else { return };
+        add(changes);
+        // Releasing the lock waits for these writes, so later ones should find their memory in the cache.
+        for ahead in PREFETCH_DISTANCES {
+            prefetch(changes.encoded.as_ptr_range().end.wrapping_add(ahead));
+        }
+        let bytes = changes.encoded.len() + changes.large_bytes;
+        self.backlog_bytes.store(bytes, Ordering::Relaxed);
+        if bytes > BACKLOG_BYTES_MAX {
+            drop(kept);
+            self.stop();
+        }
+    }
+
+    /// Begins a group. A thread has one at a time, and takes it after the locks of its slots.
+    pub(in crate::store) fn group(&self) -> Group<'_> {
+        self.groups.read()
+    }
+
+    /// Makes replies wait until all changes so far are on disk.
+    pub(in crate::store) fn require_sync(&self) {
+        self.required.fetch_max(self.appended(), Ordering::SeqCst);
+    }
+
+    /// The number of the last change.
+    pub(crate) fn appended(&self) -> u64 {
+        self.appended.load(Ordering::Acquire)
+    }
+
+    /// The number of the last change for which replies wait in any case.
+    pub(crate) fn required(&self) -> u64 {
+        self.required.load(Ordering::SeqCst)
+    }
+
+    /// The memory of the changes that are kept.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.backlog_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Keeps changes from now on.
+    pub(crate) fn start(&self) {
+        self.changes.lock().get_or_insert_default();
+    }
+
+    /// Drops the changes, and only counts further ones.
+    pub(crate) fn stop(&self) {
+        let dropped = self.changes.lock().take();
+        self.backlog_bytes.store(0, Ordering::Relaxed);
+        drop(dropped);
+    }
+
+    /// Exchanges the changes for `empty`, and returns the number of the last one; `None` if changes were dropped.
+    pub(crate) fn take(&self, empty: &mut Changes) -> Option<u64> {
+        let _no_group = self.groups.write();
+        let mut kept = self.changes.lock();
+        std::mem::swap(kept.as_mut()?, empty);
+        self.backlog_bytes.store(0, Ordering::Relaxed);
+        Some(self.appended())
+    }
+}
+
+impl Changes {
+    /// Replaces `out` by the changes as entries, and keeps no more than `spare_bytes` of memory. Returns how much longer
+    /// than their size they take to load, in bytes of small records.
+    pub(crate) fn drain_into(&mut self, out: &mut Vec<u8>, spare_bytes: usize) -> usize {
+        out.clear();
+        if self.large.is_empty() {
+            std::mem::swap(out, &mut self.encoded);
+        }
+        let (mut from, mut copied_bytes) = (0, 0);
+        for LargeChange { at, before, record } in std::mem::take(&mut self.large) {
+            out.extend_from_slice(&self.encoded[from..at]);
+            from = at;
+            let difference =
+                |before: StoredRecord| Some((before.version(), delta::diff(before.value()?, record.value()?)?));
+            let Some((base, delta)) = before.and_then(difference) else {
+                record.encode_entry(out);
+                continue;
+            };
+            encode_record(
+                record.key(),
+                record.version(),
+                record.expires_at(),
+                Body::Delta { base, delta: &delta },
+                out,
+            );
+            copied_bytes += match record.value() {
+                Some(ValueRef::String(bytes) | ValueRef::Flat(bytes)) => bytes.len(),
+                _ => TREE_CHANGE_BYTES,
+            };
+        }
+        out.extend_from_slice(&self.encoded[from..]);
+        self.encoded.clear();
+        self.encoded.shrink_to(spare_bytes);
+        self.large_bytes = 0;
+        copied_bytes / COPY_SPEEDUP
+    }
+}
+
+impl StoredRecord {
+    /// Appends the entry that holds the whole record.
+    pub(super) fn encode_entry(&self, out: &mut Vec<u8>) {
+        let mut encoded = Vec::new();
+        let body = match self.value() {
+            None => Body::Tombstone,
+            Some(ValueRef::String(bytes)) => Body::String(bytes),
+            Some(ValueRef::Flat(bytes)) => Body::Collection(bytes),
+            Some(tree) => {
+                tree.encode(&mut encoded);
+                Body::Collection(&encoded)
+            }
+        };
+        encode_record(self.key(), self.version(), self.expires_at(), body, out);
+    }
+}

@@ -1,0 +1,8 @@
+//! Who learns of changes: the log, joining nodes, and clients that track keys or wait for them.
+
+pub(super) mod awaited_keys;
+pub(super) mod entry;
+pub(super) mod feed;
+pub(super) mod journal;
+pub(super) mod observers;
+pub(super) mod replay;

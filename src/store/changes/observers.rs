@@ -1,0 +1,167 @@
+//! The observers of changes of keys: the journal, feeds, clients that track keys, and subscribers to expiries and evictions.
+//!
+//! One word says whether there is any of them, so a write without observers costs one branch.
+
+mod removals;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
+
+use super::feed::ChangedKeys;
+use crate::pubsub::{KeyEvent, Tracker, Tracking};
+use crate::ring::Slot;
+use crate::store::writes::commit::CommitRules;
+use crate::store::{DroppedRecords, LocalKvStore, StoredRecord};
+
+use removals::Removals;
+
+/// The bits of [`Observers::present`]. The number of tracking clients is above the others.
+const JOURNAL: usize = 1;
+const REMOVALS: usize = 2;
+const FEEDS: usize = 4;
+const TRACKER: usize = 8;
+
+/// The observers of a store.
+#[derive(Default)]
+pub struct Observers {
+    present: AtomicUsize,
+    /// Where changes are noted for nodes that copy slots.
+    feeds: RwLock<Vec<Arc<ChangedKeys>>>,
+    /// The clients that track keys.
+    pub tracking: Tracking,
+    /// Keys that have expired or were evicted.
+    removals: Mutex<Removals>,
+    /// Notified when there is something for [`Self::take_removed`].
+    pub has_removed: Notify,
+    /// Notified when there is something for [`Self::take_doubtful`].
+    pub has_doubtful: Notify,
+}
+
+impl Observers {
+    #[inline]
+    pub(in crate::store) fn any(&self) -> bool {
+        self.present.load(Ordering::Relaxed) != 0
+    }
+
+    pub(super) fn add_journal(&self) {
+        self.present.fetch_or(JOURNAL, Ordering::Relaxed);
+    }
+
+    /// Adds or removes feeds. The lock of each slot that they list afterwards makes writers see this.
+    pub(super) fn change_feeds(&self, change: impl FnOnce(&mut Vec<Arc<ChangedKeys>>)) {
+        let mut feeds = self.feeds.write();
+        change(&mut feeds);
+        match feeds.is_empty() {
+            true => self.present.fetch_and(!FEEDS, Ordering::SeqCst),
+            false => self.present.fetch_or(FEEDS, Ordering::SeqCst),
+        };
+    }
+
+    #[cold]
+    fn note_for_feeds(&self, key: &[u8]) {
+        let slot = Slot::of_key(key);
+        self.feeds.read().iter().for_each(|feed| feed.note(slot, key));
+    }
+
+    /// Starts tracking for a client, or changes its options. The lock of each slot that it reads afterwards makes
+    /// writers see this.
+    pub fn add_tracker(&self, client: u64, tracker: Tracker) {
+        if self.tracking.insert(client, tracker) {
+            self.present.fetch_add(TRACKER, Ordering::SeqCst);
+        }
+    }
+
+    /// Ends tracking for a client.
+    pub fn remove_tracker(&self, client: u64) {
+        if self.tracking.remove(client) {
+            self.present.fetch_sub(TRACKER, Ordering::SeqCst);
+        }
+    }
+
+    /// How many clients track keys.
+    pub fn tracker_count(&self) -> usize {
+        self.present.load(Ordering::Relaxed) / TRACKER
+    }
+
+    /// Sets whether expired and evicted keys are kept for their events.
+    pub fn keep_removed(&self, is_wanted: bool) {
+        match is_wanted {
+            true => self.present.fetch_or(REMOVALS, Ordering::Relaxed),
+            false => self.present.fetch_and(!REMOVALS, Ordering::Relaxed),
+        };
+    }
+
+    #[inline]
+    fn keeps_removals(&self) -> bool {
+        self.present.load(Ordering::Relaxed) & REMOVALS != 0
+    }
+
+    /// Reports a change of a key, to `string` if it now holds one.
+    pub(in crate::store) fn note_change(&self, key: &[u8], string: Option<&[u8]>) {
+        if self.present.load(Ordering::Relaxed) >= TRACKER {
+            self.tracking.invalidate(key, string);
+        }
+    }
+}
+
+impl CommitRules {
+    /// Reports that a record has lost its value without a write.
+    pub(in crate::store) fn note_removal(&self, record: &StoredRecord, event: KeyEvent) {
+        let observers = &self.observers;
+        observers.note_change(record.key(), None);
+        if !observers.keeps_removals() {
+            return;
+        }
+        let expired_at = record.expires_at().filter(|_| event == KeyEvent::EXPIRED);
+        match self.is_replicated() {
+            true => observers.add_doubtful(record.key(), record.version(), expired_at),
+            false => observers.add_certain(record.key(), event),
+        }
+    }
+
+    /// Reports records that were dropped together, with `event` if subscribers are to learn of them.
+    pub(in crate::store) fn note_dropped(&self, dropped: &DroppedRecords, event: Option<KeyEvent>) {
+        if self.observers.present.load(Ordering::Relaxed) > JOURNAL {
+            for record in dropped.iter().filter(|record| !record.is_tombstone()) {
+                match event {
+                    Some(event) => self.note_removal(record, event),
+                    None => self.observers.note_change(record.key(), None),
+                }
+            }
+        }
+    }
+
+    /// Tells all observers that `record` becomes the newest of its key, in place of `before` if that is still there.
+    #[inline(never)]
+    pub(in crate::store) fn report(
+        &self,
+        before: Option<&StoredRecord>,
+        record: &StoredRecord,
+        replaces_expired: impl FnOnce() -> bool,
+    ) {
+        if let Some(journal) = &self.journal {
+            journal.record(before, record);
+        }
+        if self.observers.present.load(Ordering::Relaxed) > JOURNAL {
+            if self.observers.present.load(Ordering::Relaxed) & FEEDS != 0 {
+                self.observers.note_for_feeds(record.key());
+            }
+            match replaces_expired() {
+                // Only a store without replicas overwrites in place, and its removals need no version.
+                true => self.note_removal(before.unwrap_or(record), KeyEvent::EXPIRED),
+                false => self.observers.note_change(record.key(), record.string()),
+            }
+        }
+    }
+}
+
+impl LocalKvStore {
+    /// The observers of changes.
+    #[must_use]
+    pub fn observers(&self) -> &Observers {
+        &self.commit_rules.observers
+    }
+}

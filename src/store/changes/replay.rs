@@ -1,0 +1,196 @@
+//! Turns a store into entries for a snapshot, and entries back into a store.
+//!
+//! A snapshot is taken while the store changes, so it shows each key as of some moment after its log began. Replaying
+//! that log mends this. A whole record replaces whatever is there. A delta applies only to the version that it was made
+//! from; if the snapshot is ahead of it, it is passed over. So a key is right from the moment on at which the log
+//! reaches what the snapshot saw, or earlier, and stays right.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::entry::{Body, Entry};
+use super::journal::Journal;
+use crate::flush::FlushMarkers;
+use crate::prefetch::prefetch;
+use crate::record::Record;
+use crate::ring::Slot;
+use crate::store::listing::digest::local_page;
+use crate::store::records::external::{NewValue, build_record};
+use crate::store::records::prefetch::LAST_LINE_OFFSET;
+use crate::store::records::record::StoredRecord;
+use crate::store::records::slot_table::DroppedRecords;
+use crate::store::{LocalKvStore, Lookup};
+use crate::time::UnixMs;
+use crate::value::{DecodeError, Value, delta};
+use crate::version::Version;
+
+/// Fills an empty store from entries.
+pub(crate) struct Replay<'a> {
+    store: &'a LocalKvStore,
+    now: UnixMs,
+    /// They are applied last: a slot may have changed a record by a delta before the marker reached it.
+    flush_markers: FlushMarkers,
+    newest: Version,
+}
+
+impl<'a> Replay<'a> {
+    pub(crate) fn new(store: &'a LocalKvStore, now: UnixMs) -> Self {
+        Self { store, now, flush_markers: FlushMarkers::default(), newest: Version::default() }
+    }
+
+    /// Applies the next entry. If its value is invalid, nothing changes.
+    pub(crate) fn apply(&mut self, entry: Entry<'_>) -> Result<(), DecodeError> {
+        let (store, now) = (self.store, self.now);
+        match entry {
+            Entry::Record { key, version, expires_at, body } => self.apply_record(key, version, expires_at, body)?,
+            Entry::Removed { key } => self.replace(key, None),
+            Entry::Flushed(FlushMarkers { started, committed }) => {
+                self.flush_markers.started.extend(started.iter());
+                self.flush_markers.committed.extend(committed.iter());
+            }
+            Entry::Intent { ballot, settles, keys } => {
+                self.newest = self.newest.max(ballot);
+                store.restore_transaction(ballot, keys.into_iter().map(Bytes::copy_from_slice), settles, now);
+            }
+            Entry::Resolved { ballot, has_settled } => store.resolve_transaction(ballot, has_settled),
+            Entry::Discarded { slot, up_to } => drop(store.discard(slot, up_to, now)),
+            Entry::Collected { slot, up_to } => {
+                self.newest = self.newest.max(up_to);
+                store.slots[slot.as_usize()].lock().raise_gc_version(up_to);
+            }
+            Entry::Position { .. } | Entry::End { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn apply_record(
+        &mut self,
+        key: &[u8],
+        version: Version,
+        expires_at: Option<UnixMs>,
+        body: Body<'_>,
+    ) -> Result<(), DecodeError> {
+        self.newest = self.newest.max(version);
+        let decoded;
+        let value = match body {
+            Body::Tombstone => None,
+            Body::String(bytes) => Some(NewValue::Copied(bytes)),
+            Body::Collection(bytes) => {
+                decoded = Value::decode_collection(Bytes::copy_from_slice(bytes))?;
+                Some(NewValue::from(&decoded))
+            }
+            Body::Delta { base, delta } => {
+                let apply = |lookup: Lookup<'_>| {
+                    Some(delta::apply(lookup.live().filter(|record| record.version() == base)?.value()?, delta))
+                };
+                // The base may have expired by now, although the new record has not.
+                let Some(applied) = self.store.read(Slot::of_key(key), key, UnixMs(0), apply) else { return Ok(()) };
+                decoded = applied?;
+                Some(NewValue::from(&decoded))
+            }
+        };
+        let record = build_record(Record { key, value, expires_at }, self.now, |content| {
+            StoredRecord::committed(content, version)
+        });
+        self.replace(key, Some(record));
+        Ok(())
+    }
+
+    fn replace(&self, key: &[u8], record: Option<StoredRecord>) {
+        let hash = self.store.hashed(key).hash;
+        self.store.change(Slot::of_key(key), self.now, |table, context| {
+            let before = table.records.remove(hash, |record| record.key() == key);
+            let had_value =
+                before.is_some_and(|before| table.stats.remove(&before, before.version(), &mut table.extras));
+            let mut has_value = false;
+            if let Some(record) = record.filter(|record| context.keeps(record)) {
+                has_value = table.stats.add(&record, record.version(), &mut table.extras);
+                context.max_hlc.raise(record.version());
+                table.records.insert(hash, record, |record| context.hash(record.key()));
+            }
+            table.note_value(key, had_value, has_value);
+        });
+    }
+
+    /// Completes the store. Returns the largest version that it has seen.
+    pub(crate) fn finish(self) -> Version {
+        self.flush_markers.committed.iter().for_each(|marker| drop(self.store.flush_committed(marker)));
+        self.flush_markers.started.iter().for_each(|marker| drop(self.store.flush(marker)));
+        self.store.commit_rules.commit_locally(self.newest);
+        self.newest.max(self.flush_markers.started.newest())
+    }
+}
+
+/// How far a snapshot has come through a store.
+pub(crate) struct SnapshotCursor {
+    /// The next page; `None` after the last.
+    next: Option<(Slot, u32)>,
+    /// What is left of the page before.
+    records: Vec<StoredRecord>,
+}
+
+impl SnapshotCursor {
+    /// Appends what belongs to no slot, and returns the cursor for the rest.
+    pub(crate) fn begin(store: &LocalKvStore, out: &mut Vec<u8>) -> Self {
+        Entry::Flushed(store.flush_markers()).encode(out);
+        for (ballot, settles, keys) in store.undecided_transactions() {
+            Entry::Intent { ballot, settles, keys: keys.iter().map(|key| &key[..]).collect() }.encode(out);
+        }
+        Self { next: Some((Slot::FIRST, 0)), records: Vec::new() }
+    }
+
+    /// The next slot, if all before it are written and nothing of it.
+    pub(crate) fn next_whole_slot(&self) -> Option<Slot> {
+        self.next.filter(|&(_, from)| from == 0 && self.records.is_empty()).map(|(slot, _)| slot)
+    }
+
+    /// Appends one more record, or turns to the next page. False at the end. A slot is locked only while references to
+    /// about a thousand records are taken, and these do not count as read.
+    pub(crate) fn advance(&mut self, store: &LocalKvStore, out: &mut Vec<u8>) -> bool {
+        if let Some(record) = self.records.pop() {
+            record.encode_entry(out);
+            return true;
+        }
+        let Some((slot, from)) = self.next else { return false };
+        self.next = Slot::new(slot.number() + 1).map(|next| (next, 0));
+        let table = store.slots[slot.as_usize()].lock();
+        if table.gc_version() != Version::default() {
+            Entry::Collected { slot, up_to: table.gc_version() }.encode(out);
+        }
+        if table.records.len() > 0 {
+            let (records, next) = local_page(&table, from, &store.context(slot, UnixMs::default()));
+            // The page has the heads of the records in the cache, but their values are needed, too.
+            let prefetch_value = |record: &&StoredRecord| prefetch(record.address().wrapping_add(LAST_LINE_OFFSET));
+            records.iter().for_each(prefetch_value);
+            self.records.extend(records.into_iter().cloned());
+            self.next = next.map(|from| (slot, from)).or(self.next);
+        }
+        true
+    }
+}
+
+impl LocalKvStore {
+    /// Notes all changes in `journal` from now on.
+    pub(crate) fn set_journal(&mut self, journal: Arc<Journal>) {
+        self.commit_rules.journal = Some(journal);
+        self.observers().add_journal();
+    }
+
+    pub(in crate::store) fn journal(&self) -> Option<&Journal> {
+        self.commit_rules.journal.as_deref()
+    }
+
+    /// Forgets the records of a slot up to a version. Unlike after a flush, they may be fetched again.
+    pub(crate) fn discard(&self, slot: Slot, up_to: Version, now: UnixMs) -> DroppedRecords {
+        let mut dropped = DroppedRecords::default();
+        self.change(slot, now, |table, context| {
+            if let Some(journal) = self.journal().filter(|_| table.records.len() > 0) {
+                journal.append(&Entry::Discarded { slot, up_to });
+            }
+            table.drop_up_to(up_to, context.max_hlc, context.hash_state, &mut dropped);
+        });
+        self.commit_rules.note_dropped(&dropped, None);
+        dropped
+    }
+}

@@ -1,0 +1,128 @@
+//! What only some slots need. It is behind a pointer, since a slot has to fit into a cache line.
+
+use std::cell::RefCell;
+
+use super::record::StoredRecord;
+use crate::database::Database;
+use crate::flush::MarkerSet;
+use crate::prefetch::prefetch;
+use crate::store::removal::eviction::SlotUsage;
+use crate::store::removal::frequency::FrequencySketch;
+use crate::version::Version;
+
+/// Versions up to which a slot refuses records.
+#[derive(Default)]
+pub(super) struct MinVersions {
+    /// Everything up to these is deleted and refused.
+    pub(in crate::store) flush_markers: MarkerSet,
+    /// The newest tombstone that was deleted as obsolete.
+    pub(in crate::store) gc_version: Version,
+}
+
+/// The live records of a slot that are no strings of the default database.
+#[derive(Clone, Copy, Default)]
+#[repr(C)]
+pub(in crate::store) struct ExtraCounts {
+    pub(in crate::store) collections: u32,
+    /// By the number of the database; 0 for the default one, which has all other keys.
+    pub(in crate::store) keys: [u32; Database::NUMBERS],
+    /// A bit for each other database that may have a record here, live or not.
+    pub(in crate::store) databases: u32,
+}
+
+/// Nothing, until a slot is flushed, loses a tombstone, or gets a collection or a key of another database, or
+/// until memory or reads are counted.
+#[derive(Default)]
+pub(in crate::store) struct Extras(Option<Box<Fields>>);
+
+/// What most requests look at comes first.
+#[derive(Default)]
+#[repr(C, align(64))]
+struct Fields {
+    usage: Option<SlotUsage>,
+    /// A lookup changes it, and only borrows its slot.
+    frequencies: Option<RefCell<FrequencySketch>>,
+    min_versions: MinVersions,
+    counts: ExtraCounts,
+}
+
+impl Extras {
+    #[inline]
+    pub(super) fn min_versions(&self) -> Option<&MinVersions> {
+        self.0.as_ref().map(|extras| &extras.min_versions)
+    }
+
+    pub(super) fn min_versions_mut(&mut self) -> &mut MinVersions {
+        &mut self.0.get_or_insert_default().min_versions
+    }
+
+    pub(in crate::store) fn counts(&self) -> ExtraCounts {
+        self.0.as_ref().map(|extras| extras.counts).unwrap_or_default()
+    }
+
+    /// Begins to load what a request is going to look at.
+    #[inline]
+    pub(in crate::store) fn prefetch(&self) {
+        if let Some(extras) = &self.0 {
+            prefetch(std::ptr::from_ref(&extras.usage).cast());
+            prefetch(std::ptr::from_ref(&extras.counts.collections).cast());
+        }
+    }
+
+    /// Notes that no record of a database is left.
+    pub(super) fn forget_database(&mut self, database: Database) {
+        self.0.get_or_insert_default().counts.databases &= !(1 << database.number());
+    }
+
+    pub(super) fn reset_counts(&mut self) {
+        self.0.get_or_insert_default().counts = ExtraCounts::default();
+        if let Some(usage) = self.usage() {
+            usage.clear();
+        }
+        if let Some(sketch) = self.frequencies() {
+            sketch.borrow_mut().clear();
+        }
+    }
+
+    #[inline]
+    pub(in crate::store) fn frequencies(&self) -> Option<&RefCell<FrequencySketch>> {
+        self.0.as_ref()?.frequencies.as_ref()
+    }
+
+    pub(in crate::store) fn set_frequencies(&mut self, sketch: Option<FrequencySketch>) {
+        self.0.get_or_insert_default().frequencies = sketch.map(RefCell::new);
+    }
+
+    #[inline]
+    pub(in crate::store) fn usage(&mut self) -> Option<&mut SlotUsage> {
+        self.0.as_mut()?.usage.as_mut()
+    }
+
+    pub(in crate::store) fn set_usage(&mut self, usage: SlotUsage) {
+        self.0.get_or_insert_default().usage = Some(usage);
+    }
+
+    /// Counts a record that comes (1) or goes (-1). Returns whether it has a value.
+    #[inline(never)]
+    pub(in crate::store) fn count(&mut self, record: &StoredRecord, change: i32) -> bool {
+        let database = Database::of(record.key());
+        if database != Database::DEFAULT {
+            self.0.get_or_insert_default().counts.databases |= 1 << database.number();
+        }
+        if record.is_tombstone() {
+            if let Some(usage) = self.usage() {
+                usage.count_tombstone(record, change);
+            }
+            return false;
+        }
+        let counts = &mut self.0.get_or_insert_default().counts;
+        if record.is_collection() {
+            counts.collections = counts.collections.strict_add_signed(change);
+        }
+        if database != Database::DEFAULT {
+            let keys = &mut counts.keys[usize::from(database.number())];
+            *keys = keys.strict_add_signed(change);
+        }
+        true
+    }
+}

@@ -1,0 +1,12 @@
+//! A record, and the table that finds it in its slot.
+
+pub(super) mod external;
+mod extras;
+mod header;
+pub(super) mod max_hlc;
+pub(super) mod prefetch;
+pub(super) mod record;
+pub(super) mod slot_table;
+pub(super) mod stats;
+pub(super) mod table;
+mod writer_ids;

@@ -1,0 +1,330 @@
+//! The records of a slot, and the operations on them.
+//!
+//! The table holds the newest record of each key; the pending writes own the records below newer uncommitted ones.
+//! Writing is in `write.rs`, copying in `copy.rs`, reverting in `revert.rs`, statistics in `stats.rs`.
+
+use foldhash::fast::RandomState;
+
+use super::extras::Extras;
+use super::max_hlc::MaxHlc;
+use super::record::StoredRecord;
+use super::stats::SlotStats;
+use super::table::HashTable;
+use crate::database::Database;
+use crate::flush::FlushMarker;
+use crate::pubsub::KeyEvent;
+use crate::store::outcome::{Lookup, Prior};
+use crate::store::writes::commit::{SlotContext, hash};
+use crate::store::writes::pending::{NewEntry, PendingWrites};
+use crate::time::UnixMs;
+use crate::version::Version;
+
+/// The contents of one slot.
+#[derive(Default)]
+pub(in crate::store) struct SlotTable {
+    /// The newest record of each key. Invariant: each is newer than the flush marker of its key.
+    pub(in crate::store) records: HashTable<StoredRecord>,
+    pub(in crate::store) pending: PendingWrites,
+    pub(in crate::store) stats: SlotStats,
+    pub(in crate::store) extras: Extras,
+}
+
+/// A key and its hash.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct HashedKey<'a> {
+    pub(in crate::store) hash: u64,
+    pub(in crate::store) bytes: &'a [u8],
+}
+
+impl SlotTable {
+    /// Looks up a key. Its record counts as read from now on.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "once per request, and the call costs a tenth of it or more")]
+    pub(in crate::store) fn look_up(&self, key: HashedKey<'_>, now: UnixMs) -> Lookup<'_> {
+        let Some(record) = self.newest(key) else { return self.missing(key.bytes) };
+        if !record.was_read() {
+            if self.extras.frequencies().is_some() {
+                return self.count_read(record, now);
+            }
+            record.mark_read();
+        }
+        found(record, now)
+    }
+
+    /// Counts an update of a key under LFU, if the slot has such counts.
+    pub(in crate::store) fn count_update(&self, key: HashedKey<'_>, now: UnixMs) {
+        if let Some(sketch) = self.extras.frequencies()
+            && let Some(record) = self.newest(key)
+        {
+            sketch.borrow_mut().count(key.bytes, record.version().hlc().wall(), now, self.records.len());
+        }
+    }
+
+    /// Ends a lookup under LFU. The record is not marked as read, so that the next read comes here, too. It needs
+    /// nothing that other lookups would have to keep in registers for it.
+    #[cold]
+    #[inline(never)]
+    fn count_read<'a>(&self, record: &'a StoredRecord, now: UnixMs) -> Lookup<'a> {
+        record.mark_observed();
+        if let Some(sketch) = self.extras.frequencies() {
+            sketch.borrow_mut().count(record.key(), record.version().hlc().wall(), now, self.records.len());
+        }
+        found(record, now)
+    }
+
+    /// How many keys of a database have a value, expired or not.
+    pub(in crate::store) fn live_keys_in(&self, database: Database) -> u32 {
+        let keys = self.extras.counts().keys;
+        match database {
+            Database::DEFAULT => self.stats.live - keys.iter().sum::<u32>(),
+            _ => keys[usize::from(database.number())],
+        }
+    }
+
+    /// The newest record of a key.
+    #[inline]
+    pub(in crate::store) fn newest(&self, key: HashedKey<'_>) -> Option<&StoredRecord> {
+        self.records.find(key.hash, |record| record.key() == key.bytes)
+    }
+
+    /// The version of a key's newest record, or the flush marker. This does not count as a read.
+    pub(in crate::store) fn version_of(&self, key: HashedKey<'_>) -> Version {
+        self.newest(key).map_or_else(|| self.flush_marker(key.bytes), StoredRecord::version)
+    }
+
+    /// Whether a key's newest record is `version` or newer.
+    pub(in crate::store) fn has_at_least(&self, key: HashedKey<'_>, version: Version) -> bool {
+        self.version_of(key) >= version
+    }
+
+    /// The version up to which a key is deleted and refused.
+    #[inline]
+    pub(in crate::store) fn flush_marker(&self, key: &[u8]) -> Version {
+        self.extras.min_versions().map(|versions| versions.flush_markers.of_key(key)).unwrap_or_default()
+    }
+
+    /// Whether the slot has applied this marker, or a larger one.
+    pub(in crate::store) fn has_applied(&self, marker: FlushMarker) -> bool {
+        let applied = self.extras.min_versions();
+        applied.map_or(marker.version == Version::default(), |versions| versions.flush_markers.includes(marker))
+    }
+
+    /// The newest tombstone that was deleted. If a key has no record, versions up to this one arrive too late to be
+    /// valid, unless another replica still has them.
+    pub(in crate::store) fn gc_version(&self) -> Version {
+        self.extras.min_versions().map(|versions| versions.gc_version).unwrap_or_default()
+    }
+
+    /// Notes that tombstones up to `version` were deleted.
+    pub(in crate::store) fn raise_gc_version(&mut self, version: Version) {
+        if version > self.gc_version() {
+            self.extras.min_versions_mut().gc_version = version;
+        }
+    }
+
+    fn missing(&self, key: &[u8]) -> Lookup<'_> {
+        match self.flush_marker(key) {
+            version if version == Version::default() => Lookup::Missing,
+            version => Lookup::Tombstone { version },
+        }
+    }
+
+    /// Replaces the newest record of a key and returns what it was. `make` gets that record and its version (without a
+    /// record, the version up to which everything is refused) and returns a newer record, or `None` to change nothing.
+    #[inline]
+    pub(in crate::store) fn put(
+        &mut self,
+        key: HashedKey<'_>,
+        context: &SlotContext<'_>,
+        make: impl FnOnce(Version, Option<&StoredRecord>) -> Option<StoredRecord>,
+    ) -> Option<Prior> {
+        let is_key = |record: &StoredRecord| record.key() == key.bytes;
+        match self.records.find_mut(key.hash, is_key) {
+            Some(newest) => {
+                let version = newest.version();
+                let record = make(version, Some(newest))?;
+                context.note_change(Some(newest), &record);
+                let prior = Prior { version, live: newest.is_live(context.now) };
+                let had_value = self.stats.remove(newest, version, &mut self.extras);
+                if context.keeps(&record) {
+                    let entry = NewEntry::of_newest(&record);
+                    let has_value = self.stats.add(&record, entry.version, &mut self.extras);
+                    context.max_hlc.raise(entry.version);
+                    let replaced = std::mem::replace(newest, record);
+                    self.note_value(key.bytes, had_value, has_value);
+                    self.pending.log(key.hash, entry, Some(replaced), context);
+                } else {
+                    self.records.remove(key.hash, is_key);
+                    self.note_value(key.bytes, had_value, false);
+                }
+                Some(prior)
+            }
+            None => {
+                let flush_marker = self.flush_marker(key.bytes);
+                let record = make(flush_marker.max(self.gc_version()), None)?;
+                if context.keeps(&record) {
+                    context.note_change(None, &record);
+                    let entry = NewEntry::of_newest(&record);
+                    let has_value = self.stats.add(&record, entry.version, &mut self.extras);
+                    self.note_value(key.bytes, false, has_value);
+                    context.max_hlc.raise(entry.version);
+                    self.pending.log(key.hash, entry, None, context);
+                    self.records.insert(key.hash, record, |record| context.hash(record.key()));
+                }
+                Some(Prior { version: flush_marker, live: false })
+            }
+        }
+    }
+
+    /// Keeps the digest of the keys up to date after a change of one.
+    #[inline]
+    pub(in crate::store) fn note_value(&mut self, key: &[u8], had_value: bool, has_value: bool) {
+        if had_value != has_value {
+            self.records.live_keys.toggle(key);
+        }
+    }
+
+    /// Whether `version` is, or once was, the newest of its key, as far as that is remembered.
+    pub(in crate::store) fn was_newest(&self, key: HashedKey<'_>, version: Version, newest: Version) -> bool {
+        if version == newest {
+            return true;
+        }
+        match self.pending.entry(key.hash, version) {
+            Some(entry) => entry.was_newest,
+            None => self.pending.undo_of(key.bytes, version).is_some_and(|record| !record.was_never_newest()),
+        }
+    }
+
+    /// Applies a flush marker, and moves the records that it covers to `dropped`.
+    pub(in crate::store) fn flush(
+        &mut self,
+        marker: FlushMarker,
+        max_hlc: &MaxHlc,
+        hash_state: &RandomState,
+        dropped: &mut DroppedRecords,
+    ) {
+        if self.has_applied(marker) {
+            return;
+        }
+        self.extras.min_versions_mut().flush_markers.insert(marker);
+        self.pending.flush(marker, &mut dropped.records);
+        let others = self.extras.counts().databases;
+        match marker.database {
+            None => self.drop_records(marker.version, max_hlc, hash_state, dropped),
+            Some(Database::DEFAULT) if others == 0 => self.drop_records(marker.version, max_hlc, hash_state, dropped),
+            Some(database) if database == Database::DEFAULT || others & (1 << database.number()) != 0 => {
+                self.drop_covered(marker, hash_state, dropped);
+                if max_hlc.is_before(marker.version) {
+                    self.extras.forget_database(database);
+                }
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Moves all records up to a version to `dropped`.
+    pub(in crate::store) fn drop_up_to(
+        &mut self,
+        up_to: Version,
+        max_hlc: &MaxHlc,
+        hash_state: &RandomState,
+        dropped: &mut DroppedRecords,
+    ) {
+        self.pending.flush(up_to.into(), &mut dropped.records);
+        self.drop_records(up_to, max_hlc, hash_state, dropped);
+    }
+
+    /// The same for the newest records alone. Mostly that is all of them, and none has to be looked at.
+    fn drop_records(
+        &mut self,
+        up_to: Version,
+        max_hlc: &MaxHlc,
+        hash_state: &RandomState,
+        dropped: &mut DroppedRecords,
+    ) {
+        let are_all_older = || self.records.iter().all(|record| record.version() <= up_to);
+        debug_assert!(!max_hlc.is_before(up_to) || are_all_older(), "a newer record was not noted");
+        if max_hlc.is_before(up_to) || are_all_older() {
+            dropped.tables.push(std::mem::take(&mut self.records));
+            self.stats = SlotStats::default();
+            self.extras.reset_counts();
+            max_hlc.reset();
+            return;
+        }
+        self.drop_covered(up_to.into(), hash_state, dropped);
+    }
+
+    fn drop_covered(&mut self, marker: FlushMarker, hash_state: &RandomState, dropped: &mut DroppedRecords) {
+        let (stats, mut live_keys) = (&mut self.stats, self.records.live_keys);
+        self.records.extract(
+            |record| hash(hash_state, record.key()),
+            |record| marker.covers(record.key(), record.version()),
+            |record| {
+                if stats.remove(&record, record.version(), &mut self.extras) {
+                    live_keys.toggle(record.key());
+                }
+                dropped.records.push(record);
+            },
+        );
+        self.records.live_keys = live_keys;
+    }
+
+    /// Turns expired records into tombstones, or removes them where tombstones are not kept.
+    pub(in crate::store) fn expire(&mut self, context: &SlotContext<'_>) {
+        let (mut stats, mut extras) = (self.stats, std::mem::take(&mut self.extras));
+        let mut live_keys = self.records.live_keys;
+        self.retain(context, |record| {
+            if record.is_tombstone() || !record.is_expired(context.now) {
+                return true;
+            }
+            context.commit_rules.note_removal(record, KeyEvent::EXPIRED);
+            stats.remove(record, record.version(), &mut extras);
+            live_keys.toggle(record.key());
+            if context.commit_rules.is_replicated() {
+                *record = record.to_tombstone(context.now);
+                extras.count(record, 1);
+            }
+            context.commit_rules.is_replicated()
+        });
+        stats.set_earliest_expiry(self.records.iter().filter_map(StoredRecord::expires_at));
+        (self.stats, self.extras, self.records.live_keys) = (stats, extras, live_keys);
+    }
+
+    /// Removes the records for which `keep` is false, and returns unused memory.
+    pub(in crate::store) fn retain(&mut self, context: &SlotContext<'_>, keep: impl FnMut(&mut StoredRecord) -> bool) {
+        let hash_of = |record: &StoredRecord| context.hash(record.key());
+        self.records.retain(hash_of, keep);
+        self.records.shrink(hash_of);
+    }
+}
+
+#[inline]
+fn found(record: &StoredRecord, now: UnixMs) -> Lookup<'_> {
+    if record.is_live(now) { Lookup::Live(record) } else { Lookup::Tombstone { version: record.version() } }
+}
+
+impl NewEntry {
+    fn of_newest(record: &StoredRecord) -> Self {
+        Self { version: record.version(), is_uncommitted: record.arrived_uncommitted(), is_newest: true }
+    }
+}
+
+/// The records that a flush removed. Freeing them takes a while, so drop this where no request waits.
+#[derive(Default)]
+#[must_use = "dropping it here and now frees all the memory on this thread"]
+pub struct DroppedRecords {
+    tables: Vec<HashTable<StoredRecord>>,
+    records: Vec<StoredRecord>,
+}
+
+impl DroppedRecords {
+    pub(in crate::store) fn iter(&self) -> impl Iterator<Item = &StoredRecord> {
+        self.tables.iter().flat_map(HashTable::iter).chain(&self.records)
+    }
+
+    /// How many records it holds.
+    #[must_use]
+    pub fn records(&self) -> usize {
+        self.records.len() + self.tables.iter().map(HashTable::len).sum::<usize>()
+    }
+}

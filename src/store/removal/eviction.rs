@@ -1,0 +1,239 @@
+//! What eviction needs of the store: how much memory the keys take, and candidates.
+//!
+//! Memory is counted only once there is a limit. The count follows the newest records that have values, so buffers,
+//! hints and what may still be reverted never push keys out. Tombstones have a count of their own.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::frequency::FrequencySketch;
+use crate::database::Database;
+use crate::ring::Slot;
+use crate::store::LocalKvStore;
+use crate::store::listing::digest::local_page;
+use crate::store::records::record::StoredRecord;
+use crate::store::records::slot_table::SlotTable;
+use crate::store::records::table::ITEM_BYTES;
+use crate::time::UnixMs;
+use crate::value::ValueRef;
+use crate::version::Version;
+
+/// A key's share of its slot's table. A table keeps the size of its fullest moment, so where keys come and go that is a
+/// third more than on average.
+const TABLE_BYTES: usize = ITEM_BYTES * 4 / 3;
+
+/// A slot's share of the memory of all keys.
+pub(in crate::store) struct SlotUsage {
+    bytes: usize,
+    total: Arc<AtomicUsize>,
+    tombstone_bytes: usize,
+    tombstones_total: Arc<AtomicUsize>,
+}
+
+impl SlotUsage {
+    #[inline(never)]
+    pub(in crate::store) fn add(&mut self, record: &StoredRecord) {
+        let bytes = used_bytes(record);
+        self.bytes += bytes;
+        self.total.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    #[inline(never)]
+    pub(in crate::store) fn remove(&mut self, record: &StoredRecord) {
+        let bytes = used_bytes(record);
+        self.bytes -= bytes;
+        self.total.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Counts a tombstone that comes (1) or goes (-1).
+    pub(in crate::store) fn count_tombstone(&mut self, tombstone: &StoredRecord, change: i32) {
+        let bytes = tombstone_bytes(tombstone);
+        if change > 0 {
+            self.tombstone_bytes += bytes;
+            self.tombstones_total.fetch_add(bytes, Ordering::Relaxed);
+        } else {
+            self.tombstone_bytes -= bytes;
+            self.tombstones_total.fetch_sub(bytes, Ordering::Relaxed);
+        }
+    }
+
+    pub(in crate::store) fn clear(&mut self) {
+        self.tombstones_total.fetch_sub(std::mem::take(&mut self.tombstone_bytes), Ordering::Relaxed);
+        self.total.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
+    }
+}
+
+/// The memory of a record with a value.
+fn used_bytes(record: &StoredRecord) -> usize {
+    let Some(value) = record.value() else { return 0 };
+    let bytes = StoredRecord::footprint(record.key().len(), value.memory_len(), record.expires_at().is_some());
+    if matches!(value, ValueRef::Tree(_)) {
+        return bytes;
+    }
+    allocated(bytes)
+}
+
+fn tombstone_bytes(tombstone: &StoredRecord) -> usize {
+    allocated(StoredRecord::footprint(tombstone.key().len(), 0, true))
+}
+
+/// A record's footprint, rounded as the allocator does: to one of four sizes between two powers of two.
+#[inline]
+fn allocated(footprint: usize) -> usize {
+    let block = footprint - ITEM_BYTES;
+    block.next_multiple_of((block.next_power_of_two() / 8).max(16)) + TABLE_BYTES
+}
+
+/// A key that may be evicted.
+#[derive(Clone, Debug)]
+pub(crate) struct Candidate {
+    pub(crate) slot: Slot,
+    pub(crate) record: StoredRecord,
+    pub(crate) version: Version,
+    pub(crate) bytes: usize,
+    /// How much it is read here. For LFU that is its counter. Otherwise it is 1 if the key was read since it was
+    /// written, or since that was last forgotten.
+    pub(crate) reads: u8,
+}
+
+/// Which keys are candidates.
+#[derive(Clone, Copy)]
+pub(crate) enum Selection {
+    All,
+    /// All keys, and tombstones, too.
+    WithTombstones,
+    /// Those with an expiry.
+    Volatile,
+    /// Those up to a version whose [`Candidate::reads`] are above a number.
+    ReadUpTo {
+        up_to: Version,
+        reads: u8,
+        /// Only those with an expiry.
+        is_volatile: bool,
+    },
+}
+
+/// Goes round and round through the pages of all slots.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct EvictionCursor {
+    pub(crate) slot: Slot,
+    position: u32,
+}
+
+impl EvictionCursor {
+    pub(crate) fn at(slot: Slot) -> Self {
+        Self { slot, position: 0 }
+    }
+}
+
+impl LocalKvStore {
+    /// Counts the memory of keys from now on. The first call looks at every record.
+    pub(crate) fn count_memory(&self) {
+        for cell in self.slots.iter() {
+            let table = &mut *cell.lock();
+            if table.extras.usage().is_none() {
+                let (total, tombstones_total) =
+                    (Arc::clone(&self.used_bytes), Arc::clone(&self.commit_rules.tombstone_bytes));
+                let mut usage = SlotUsage { bytes: 0, total, tombstone_bytes: 0, tombstones_total };
+                for record in table.records.iter() {
+                    match record.is_tombstone() {
+                        true => usage.count_tombstone(record, 1),
+                        false => usage.add(record),
+                    }
+                }
+                table.extras.set_usage(usage);
+            }
+        }
+    }
+
+    /// Begins or ends counting how often keys are read. A change looks at every record.
+    pub(crate) fn count_reads(&self, counts: bool) {
+        for (cell, seed) in self.slots.iter().zip(0..) {
+            let mut table = cell.lock();
+            if table.extras.frequencies().is_some() != counts {
+                table.records.iter().for_each(StoredRecord::forget_read);
+                table.extras.set_frequencies(counts.then(|| FrequencySketch::new(seed)));
+            }
+        }
+    }
+
+    /// The [`Candidate::reads`] of a key that is live here. They stay as they are, but the record is not reverted.
+    pub(crate) fn frequency(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<u8> {
+        let table = self.slots[slot.as_usize()].lock();
+        let record = table.newest(self.hashed(key)).filter(|record| record.is_live(now))?;
+        record.mark_observed();
+        Some(Self::reads(&table, record, now))
+    }
+
+    fn reads(table: &SlotTable, record: &StoredRecord, now: UnixMs) -> u8 {
+        match table.extras.frequencies() {
+            Some(sketch) => sketch.borrow().estimate(record.key(), record.version().hlc().wall(), now),
+            None => record.was_read().into(),
+        }
+    }
+
+    /// The memory of all keys that have values; 0 if the node has never had a limit.
+    #[must_use]
+    pub fn used_bytes(&self) -> usize {
+        self.used_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The memory of all tombstones; 0 if the node has never had a limit.
+    #[must_use]
+    pub fn tombstone_bytes(&self) -> usize {
+        self.commit_rules.tombstone_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The memory of the keys of a slot. A node that has never had a limit estimates it from a few of them.
+    pub fn slot_bytes(&self, slot: Slot) -> usize {
+        const SAMPLES: usize = 8;
+        let table = &mut *self.slots[slot.as_usize()].lock();
+        let (counted, records) = (table.extras.usage().map(|usage| usage.bytes), &table.records);
+        let sampled = || records.iter().take(SAMPLES).map(used_bytes).sum::<usize>();
+        counted.unwrap_or_else(|| sampled() * records.len() / records.len().clamp(1, SAMPLES))
+    }
+
+    /// Adds the candidates of the next page to `found`. Returns how many records it has looked at.
+    pub(crate) fn find_candidates(
+        &self,
+        cursor: &mut EvictionCursor,
+        (selection, forgets_reads): (Selection, bool),
+        now: UnixMs,
+        found: &mut Vec<Candidate>,
+    ) -> usize {
+        let EvictionCursor { slot, position } = *cursor;
+        *cursor = EvictionCursor::at(Slot::new(slot.number() + 1).unwrap_or(Slot::FIRST));
+        let table = self.slots[slot.as_usize()].lock();
+        let takes_tombstones = matches!(selection, Selection::WithTombstones);
+        let has_candidates = table.stats.live > 0 || takes_tombstones && table.records.len() > 0;
+        if !has_candidates || matches!(selection, Selection::Volatile) && !table.stats.has_expiries() {
+            return 0;
+        }
+        let visit = |record: &StoredRecord| {
+            let is_selected = match selection {
+                Selection::All | Selection::WithTombstones => true,
+                Selection::Volatile => record.expires_at().is_some(),
+                Selection::ReadUpTo { up_to, reads, is_volatile } => {
+                    record.version() <= up_to
+                        && (!is_volatile || record.expires_at().is_some())
+                        && Self::reads(&table, record, now) > reads
+                }
+            };
+            if is_selected
+                && (takes_tombstones || !record.is_tombstone())
+                && Database::of(record.key()) != Database::INTERNAL
+            {
+                let bytes = if record.is_tombstone() { tombstone_bytes(record) } else { used_bytes(record) };
+                let (version, reads) = (record.version(), Self::reads(&table, record, now));
+                found.push(Candidate { slot, record: record.clone(), version, bytes, reads });
+            }
+            if forgets_reads {
+                record.forget_read();
+            }
+        };
+        let (records, next) = local_page(&table, position, &self.context(slot, now));
+        *cursor = next.map_or(*cursor, |position| EvictionCursor { slot, position });
+        records.iter().copied().for_each(visit);
+        records.len()
+    }
+}

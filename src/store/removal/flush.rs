@@ -1,0 +1,172 @@
+//! FLUSHALL and FLUSHDB, slot by slot, while requests continue.
+//!
+//! A slot applies the newest committed flush marker, and a newer one that has only started if no larger ballot was ever
+//! promised in the slot.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::flush::{FlushMarker, FlushMarkers, MarkerSet};
+use crate::mutation::{Mutation, is_on};
+use crate::pubsub::KeyEvent;
+use crate::ring::Slot;
+use crate::store::LocalKvStore;
+use crate::store::changes::entry::Entry;
+use crate::store::records::slot_table::{DroppedRecords, SlotTable};
+use crate::version::{Hlc, Version};
+
+/// Slots that one call searches for keys that a flush skipped.
+const SLOTS_PER_CALL: usize = 1024;
+
+/// The flush markers that a store knows, and its progress in applying them.
+#[derive(Default)]
+pub(in crate::store) struct FlushTracker {
+    state: Mutex<FlushState>,
+    /// The slot where the next search for skipped keys begins.
+    next_slot: AtomicUsize,
+}
+
+#[derive(Clone, Default)]
+struct FlushState {
+    markers: FlushMarkers,
+    /// The markers that all slots have applied.
+    complete: MarkerSet,
+}
+
+/// The result of a flush.
+#[must_use = "dropping the records here and now frees all the memory on this thread"]
+pub struct FlushResult {
+    /// The records that were removed.
+    pub dropped: DroppedRecords,
+    /// The time of a ballot that keeps some slots from applying the marker; `None` if all have applied it.
+    pub conflicting_ballot: Option<Hlc>,
+}
+
+impl LocalKvStore {
+    /// Removes the records that a flush marker covers, committed or not, and refuses such versions from now on, except in
+    /// slots where a larger ballot was promised. When this returns, no other slot has any of them.
+    pub fn flush(&self, marker: impl Into<FlushMarker>) -> FlushResult {
+        self.flush_slots(marker.into(), false)
+    }
+
+    /// As [`Self::flush`], for a committed marker: all slots apply it. Returns the removed records, to be freed where
+    /// no request waits.
+    pub fn flush_committed(&self, marker: FlushMarker) -> DroppedRecords {
+        self.flush_slots(marker, true).dropped
+    }
+
+    /// The newest flush markers that this store knows.
+    #[must_use]
+    pub fn flush_markers(&self) -> FlushMarkers {
+        self.flushes.state.lock().markers.clone()
+    }
+
+    /// The markers that all slots have applied.
+    #[must_use]
+    pub fn applied_markers(&self) -> MarkerSet {
+        self.flushes.state.lock().complete.clone()
+    }
+
+    /// Whether any marker that this store tells its peers is that of a single database.
+    #[must_use]
+    pub fn has_database_markers(&self) -> bool {
+        let FlushState { markers, complete } = &*self.flushes.state.lock();
+        [&markers.started, &markers.committed, complete].into_iter().any(MarkerSet::has_databases)
+    }
+
+    /// The newest marker of all keys that all slots have applied, or the default version.
+    #[must_use]
+    pub fn flush_marker(&self) -> Version {
+        self.flushes.state.lock().complete.of_all()
+    }
+
+    /// Up to `count` keys that a flush has skipped because of promises in their slots, although other nodes may have
+    /// removed them. Each call searches some of the slots, and the next one continues there.
+    #[must_use]
+    pub fn skipped_by_flush(&self, count: usize) -> Vec<Bytes> {
+        let FlushState { markers: FlushMarkers { started, committed }, complete } = self.flushes.state.lock().clone();
+        let unfinished: Vec<_> =
+            started.iter().filter(|&marker| !complete.includes(marker) && !committed.includes(marker)).collect();
+        if unfinished.is_empty() {
+            return Vec::new();
+        }
+        let mut keys = Vec::new();
+        let from = self.flushes.next_slot.fetch_add(SLOTS_PER_CALL, Ordering::Relaxed);
+        for slot in (from..from + SLOTS_PER_CALL).map(|number| number % self.slots.len()) {
+            let table = self.slots[slot].lock();
+            for marker in unfinished.iter().filter(|&&marker| !table.has_applied(marker)) {
+                let older = table.records.iter().filter(|record| marker.covers(record.key(), record.version()));
+                keys.extend(older.take(count - keys.len()).map(|record| Bytes::copy_from_slice(record.key())));
+            }
+        }
+        keys
+    }
+
+    /// Notes a marker, which no slot applies yet.
+    pub(crate) fn announce_flush(&self, marker: impl Into<FlushMarker>, is_committed: bool) {
+        let mut state = self.flushes.state.lock();
+        let is_new = state.markers.advance(marker.into(), is_committed);
+        let Some(journal) = self.journal() else { return };
+        if is_new {
+            journal.append(&Entry::Flushed(state.markers.clone()));
+        }
+        // No client's reply rests on the news that a flush is committed.
+        if !is_committed && !is_on(Mutation::FlushMarkerNotSynced) {
+            journal.require_sync();
+        }
+    }
+
+    /// Lets one slot apply the markers. Returns how many records it had, and how many values it has lost.
+    pub(crate) fn flush_slot(&self, slot: Slot) -> (usize, u32) {
+        let mut dropped = DroppedRecords::default();
+        let mut table = self.slots[slot.as_usize()].lock();
+        let (records, live) = (table.records.len(), table.stats.live);
+        self.apply_markers(&self.flush_markers(), slot, &mut table, &mut dropped);
+        self.commit_rules.note_dropped(&dropped, Some(KeyEvent::EVICTED));
+        (records, live - table.stats.live)
+    }
+
+    fn flush_slots(&self, marker: FlushMarker, is_committed: bool) -> FlushResult {
+        let mut flushed = FlushResult { dropped: DroppedRecords::default(), conflicting_ballot: None };
+        self.announce_flush(marker, is_committed);
+        let FlushState { markers, complete } = self.flushes.state.lock().clone();
+        if complete.includes(marker) {
+            return flushed;
+        }
+        for slot in Slot::all() {
+            let mut table = self.slots[slot.as_usize()].lock();
+            self.apply_markers(&markers, slot, &mut table, &mut flushed.dropped);
+            if !table.has_applied(marker) {
+                let ballot = self.promises.promised_above(slot, marker.version);
+                flushed.conflicting_ballot = flushed.conflicting_ballot.max(ballot);
+            }
+        }
+        self.observers().tracking.invalidate_all();
+        if flushed.conflicting_ballot.is_none() {
+            self.flushes.state.lock().complete.insert(marker);
+        }
+        flushed
+    }
+
+    /// Applies to a slot the markers that it may apply.
+    fn apply_markers(&self, markers: &FlushMarkers, slot: Slot, table: &mut SlotTable, dropped: &mut DroppedRecords) {
+        markers.started.iter().for_each(|marker| self.apply_started(marker, slot, table, dropped));
+        markers.committed.iter().for_each(|marker| self.apply_marker(marker, slot, table, dropped));
+    }
+
+    fn apply_started(&self, marker: FlushMarker, slot: Slot, table: &mut SlotTable, dropped: &mut DroppedRecords) {
+        if self.promises.promised_above(slot, marker.version).is_none() || is_on(Mutation::FlushIgnoresPromises) {
+            self.apply_marker(marker, slot, table, dropped);
+        }
+    }
+
+    fn apply_marker(&self, marker: FlushMarker, slot: Slot, table: &mut SlotTable, dropped: &mut DroppedRecords) {
+        if !table.has_applied(marker) {
+            let pending_before = table.pending.bytes();
+            table.flush(marker, self.max_hlcs.of(slot), &self.hash_state, dropped);
+            self.uncommitted_bytes.fetch_sub(pending_before - table.pending.bytes(), Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! How keys and their tombstones go: by expiry, eviction and flushes.
+
+pub(super) mod eviction;
+pub(super) mod expiry_index;
+pub(super) mod expiry_stats;
+pub(super) mod flush;
+pub(super) mod frequency;
+pub(super) mod tombstones;

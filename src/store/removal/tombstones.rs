@@ -1,0 +1,144 @@
+//! Tombstone GC in a slot.
+//!
+//! `replica/repair/tombstone_gc.rs` proves that tombstones are obsolete. The slot remembers the newest version that it has
+//! deleted, and a key without a record refuses whatever a peer sends that is not newer. So even a message that is later
+//! than any message should be cannot bring a deleted key back.
+
+use std::time::Duration;
+
+use fnv::FnvHashSet;
+
+use crate::ring::Slot;
+use crate::store::LocalKvStore;
+use crate::store::listing::digest::local_page;
+use crate::store::records::record::StoredRecord;
+use crate::store::writes::commit::SlotContext;
+use crate::time::UnixMs;
+use crate::version::Version;
+
+/// Which tombstones may be deleted.
+#[derive(Clone, Copy, Debug)]
+pub struct GcPolicy {
+    /// How long a tombstone is kept in any case, in milliseconds from its arrival here: its version may lie years
+    /// ahead.
+    pub grace_ms: u64,
+    /// Tombstones whose grace period was over then may be deleted.
+    pub gc_before: UnixMs,
+}
+
+impl GcPolicy {
+    /// When the tombstone's grace period ends.
+    fn grace_end(&self, tombstone: &StoredRecord, context: &SlotContext<'_>) -> UnixMs {
+        let last_step = &context.commit_rules.monotonic_since;
+        let received_at = last_step.started_at(tombstone.received_at(), context.now);
+        UnixMs(received_at.0.saturating_add(last_step.with_margin(self.grace_ms)))
+    }
+}
+
+/// The result of tombstone GC in one slot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct GcResult {
+    /// How many tombstones were deleted.
+    pub tombstones: usize,
+    /// When the first grace period of those that stay ends.
+    pub next: Option<UnixMs>,
+    /// A write in the slot may still be reverted, so no tombstone was checked.
+    pub is_busy: bool,
+    /// How many records were checked.
+    pub scanned: usize,
+}
+
+impl LocalKvStore {
+    /// Deletes the tombstones of a slot that `policy` allows to go. Deletes none while a write in the slot may still be
+    /// reverted.
+    #[must_use = "it says when to come again"]
+    pub fn gc_tombstones(&self, slot: Slot, policy: GcPolicy, now: UnixMs) -> GcResult {
+        if self.tombstones_and_records(slot).0 == 0 {
+            return GcResult::default();
+        }
+        self.change(slot, now, |table, context| {
+            let is_busy = !table.pending.is_empty();
+            if is_busy {
+                return GcResult { is_busy, ..GcResult::default() };
+            }
+            let mut dropped = GcResult { scanned: table.records.len(), ..GcResult::default() };
+            let (mut gc_version, mut extras) = (table.gc_version(), std::mem::take(&mut table.extras));
+            table.retain(context, |record| {
+                if !record.is_tombstone() {
+                    return true;
+                }
+                let end = policy.grace_end(record, context);
+                // A `gc_before` in the future was determined before the clock was set back.
+                if end > policy.gc_before || policy.gc_before > context.now {
+                    dropped.next = Some(dropped.next.map_or(end, |next| next.min(end)));
+                    return true;
+                }
+                dropped.tombstones += 1;
+                extras.count(record, -1);
+                gc_version = gc_version.max(record.version());
+                false
+            });
+            table.extras = extras;
+            table.raise_gc_version(gc_version);
+            dropped
+        })
+    }
+
+    /// How many tombstones a slot has, and how many records in all.
+    pub(crate) fn tombstones_and_records(&self, slot: Slot) -> (usize, usize) {
+        let table = self.slots[slot.as_usize()].lock();
+        (table.records.len() - table.stats.live as usize, table.records.len())
+    }
+
+    /// The tombstones of a page that have been here for `age`, and whose keys have no write that may be reverted. Also
+    /// returns how many records the page has, and where the next one begins.
+    pub(crate) fn committed_tombstones(
+        &self,
+        (slot, from): (Slot, u32),
+        age: Duration,
+        now: UnixMs,
+    ) -> (Vec<StoredRecord>, usize, Option<u32>) {
+        self.change(slot, now, |table, context| {
+            let pending: FnvHashSet<u64> = table.pending.hashes().collect();
+            let is_due = |record: &&StoredRecord| {
+                record.is_tombstone()
+                    && Duration::from_millis(now.0.abs_diff(record.received_at().0)) >= age
+                    && (pending.is_empty() || !pending.contains(&context.hash(record.key())))
+            };
+            let (records, next) = local_page(table, from, context);
+            (records.iter().copied().filter(is_due).cloned().collect(), records.len(), next)
+        })
+    }
+
+    /// Keeps the tombstone of `version` from being reverted, if it is the key's newest record.
+    ///
+    /// # Errors
+    /// The version that the key has instead; `None` if it is in a transaction that may not be decided.
+    pub(crate) fn pin_tombstone(&self, slot: Slot, key: &[u8], version: Version) -> Result<(), Option<Version>> {
+        let (key, table) = (self.hashed(key), self.slots[slot.as_usize()].lock());
+        if self.intents.conflict(key.hash, Version::default()).is_some() {
+            return Err(None);
+        }
+        table.expiry_tombstone(key, version).map(StoredRecord::mark_observed).ok_or_else(|| Some(table.version_of(key)))
+    }
+
+    /// Deletes these tombstones of a slot, as far as they are still the newest records of their keys, and no undo entry
+    /// refers to them.
+    pub(crate) fn drop_tombstones<'k>(&self, slot: Slot, keys: impl Iterator<Item = (&'k [u8], Version)>, now: UnixMs) {
+        self.change(slot, now, |table, context| {
+            let pending: FnvHashSet<u64> = table.pending.hashes().collect();
+            for (key, version) in keys {
+                let hash = context.hash(key);
+                let is_it =
+                    |record: &StoredRecord| record.is_tombstone() && record.version() == version && record.key() == key;
+                if !pending.contains(&hash)
+                    && let Some(tombstone) = table.records.remove(hash, is_it)
+                {
+                    table.extras.count(&tombstone, -1);
+                    table.raise_gc_version(version);
+                }
+            }
+            table.records.shrink(|record| context.hash(record.key()));
+        });
+    }
+}

@@ -1,0 +1,192 @@
+//! Reads and writes keys in one atomic step, under the locks of their slots.
+
+use std::sync::Arc;
+
+use parking_lot::MutexGuard;
+use smallvec::SmallVec;
+
+use crate::ring::Slot;
+use crate::store::changes::journal::Journal;
+use crate::store::records::external::{NewRecord, NewValue, build_record};
+use crate::store::records::record::StoredRecord;
+use crate::store::records::slot_table::{HashedKey, SlotTable};
+use crate::store::writes::commit::SlotContext;
+use crate::store::{LocalKvStore, Lookup};
+use crate::time::UnixMs;
+use crate::value::TreeValue;
+use crate::version::Version;
+
+/// Keys that are locked for reading and writing.
+pub trait KeyEditor {
+    /// Makes the writes in `act` reach the disk all or not at all.
+    fn atomically(&mut self, act: impl FnOnce(&mut Self));
+
+    /// Looks up a key. Its record counts as read.
+    #[must_use]
+    fn look_up(&self, key: &[u8]) -> Lookup<'_>;
+
+    /// Writes, or deletes if there is no `value`, under a version that `clock` returns for the key's newest one.
+    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl Fn(Version) -> Version);
+}
+
+/// A slot that is locked for reading and writing.
+pub struct SlotEditor<'a> {
+    store: &'a LocalKvStore,
+    table: &'a mut SlotTable,
+    context: &'a SlotContext<'a>,
+}
+
+/// Several slots that are locked together.
+pub struct SlotsEditor<'a, 'store> {
+    pub(in crate::store) store: &'store LocalKvStore,
+    pub(in crate::store) slots: &'a mut [LockedSlot<'store>],
+}
+
+/// A slot of several that are locked together.
+pub(in crate::store) struct LockedSlot<'a> {
+    pub(in crate::store) slot: Slot,
+    pub(in crate::store) table: MutexGuard<'a, SlotTable>,
+    pub(in crate::store) context: SlotContext<'a>,
+    /// Memory of its pending writes when it was locked.
+    bytes_before: usize,
+}
+
+impl<'a> LockedSlot<'a> {
+    /// Purges a slot that has just been locked.
+    pub(in crate::store) fn new(slot: Slot, mut table: MutexGuard<'a, SlotTable>, context: SlotContext<'a>) -> Self {
+        let bytes_before = table.pending.bytes();
+        table.pending.purge(&context);
+        Self { slot, table, context, bytes_before }
+    }
+}
+
+impl LocalKvStore {
+    /// Lets `act` read and write keys of `slot` under its lock. Only for keys with a single replica: writes are
+    /// committed at once.
+    pub fn edit<T>(&self, slot: Slot, now: UnixMs, act: impl FnOnce(&mut SlotEditor<'_>) -> T) -> T {
+        self.change(slot, now, |table, context| {
+            table.extras.prefetch();
+            act(&mut SlotEditor { store: self, table, context })
+        })
+    }
+
+    /// As [`Self::edit`], for keys of several slots, which have to be in ascending order.
+    pub fn edit_all<T>(&self, slots: &[Slot], now: UnixMs, act: impl FnOnce(&mut SlotsEditor<'_, '_>) -> T) -> T {
+        let mut locked = self.lock_all(slots, now);
+        let outcome = act(&mut SlotsEditor { store: self, slots: &mut locked });
+        self.unlock_all(locked);
+        outcome
+    }
+
+    /// Locks several slots, which have to be in ascending order, so that two callers never wait for each other. Nothing
+    /// else in the store waits for a second lock without a time limit.
+    pub(super) fn lock_all(&self, slots: &[Slot], now: UnixMs) -> SmallVec<[LockedSlot<'_>; 4]> {
+        assert!(slots.is_sorted_by(|one, next| one < next), "slots are locked in ascending order");
+        let lock = |&slot: &Slot| {
+            let context = self.context(slot, now);
+            LockedSlot::new(slot, self.slots[slot.as_usize()].lock(), context)
+        };
+        slots.iter().map(lock).collect()
+    }
+
+    /// Unlocks slots and updates the counters of pending memory and expiries.
+    pub(super) fn unlock_all<'a>(&self, locked: impl IntoIterator<Item = LockedSlot<'a>>) {
+        for LockedSlot { slot, mut table, context, bytes_before } in locked {
+            self.expiry_index.update(slot, &table.stats);
+            self.account_bytes(slot, &mut table, bytes_before, &context);
+        }
+    }
+}
+
+impl SlotEditor<'_> {
+    /// Lets `act` change the trees of a key in place; if it does, the caller has to write the key next. `None` if the
+    /// old value is needed: by a reader, for a revert, or for the delta in the log.
+    pub fn edit_trees<T>(&mut self, key: &[u8], act: impl FnOnce(&mut Arc<TreeValue>) -> T) -> Option<T> {
+        if self.context.commit_rules.is_replicated() || self.store.journal().is_some() {
+            return None;
+        }
+        let SlotTable { records, stats, extras, .. } = &mut *self.table;
+        let record = records.find_mut(self.store.hashed(key).hash, |record| record.key() == key)?;
+        // Its memory is counted by its size.
+        stats.remove(record, record.version(), extras);
+        let result = record.edit_trees(act);
+        stats.add(record, record.version(), extras);
+        result
+    }
+
+    /// Writes a value into the key's record, under a version from `clock`. False, and nothing has changed, if the value
+    /// or the expiry does not fit there, or if something needs the old record.
+    fn rewrite(
+        &mut self,
+        key: HashedKey<'_>,
+        value: NewValue<'_>,
+        expires_at: Option<UnixMs>,
+        clock: impl FnOnce(Version) -> Version,
+    ) -> bool {
+        let rules = self.context.commit_rules;
+        if rules.is_replicated() || rules.observers.any() {
+            return false;
+        }
+        let record = self.table.records.find_mut(key.hash, |record| record.key() == key.bytes);
+        let Some(record) = record.filter(|record| record.expires_at() == expires_at) else { return false };
+        let before = record.version();
+        let Some(version) = record.rewrite(value, || clock(before)) else { return false };
+        record.forget_read();
+        self.table.stats.overwrite(before, version, expires_at);
+        self.context.max_hlc.raise(version);
+        true
+    }
+}
+
+impl KeyEditor for SlotEditor<'_> {
+    fn atomically(&mut self, act: impl FnOnce(&mut Self)) {
+        let _group = self.store.journal().map(Journal::group);
+        act(self);
+    }
+
+    fn look_up(&self, key: &[u8]) -> Lookup<'_> {
+        self.table.look_up(self.store.hashed(key), self.context.now)
+    }
+
+    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl Fn(Version) -> Version) {
+        let hashed = self.store.hashed(record.key);
+        self.store.awaited_keys.note_change(record.key);
+        if record.value.is_some_and(|value| self.rewrite(hashed, value, record.expires_at, &clock)) {
+            return;
+        }
+        let stored = build_record(record, self.context.now, |content| StoredRecord::unstamped(content, false));
+        self.table.stamp_and_write(hashed, stored, self.context, clock);
+    }
+}
+
+/// The slots of some keys as they have to be locked: in ascending order, each once.
+#[must_use]
+pub fn ascending_slots(slots: impl Iterator<Item = Slot>) -> SmallVec<[Slot; 4]> {
+    let mut slots: SmallVec<[Slot; 4]> = slots.collect();
+    slots.sort_unstable();
+    slots.dedup();
+    slots
+}
+
+/// The position of a slot among the locked ones.
+pub(super) fn find_slot(locked: &[LockedSlot<'_>], slot: Slot) -> usize {
+    locked.binary_search_by_key(&slot, |locked| locked.slot).expect("the key's slot is locked")
+}
+
+impl KeyEditor for SlotsEditor<'_, '_> {
+    fn atomically(&mut self, act: impl FnOnce(&mut Self)) {
+        let _group = self.store.journal().map(Journal::group);
+        act(self);
+    }
+
+    fn look_up(&self, key: &[u8]) -> Lookup<'_> {
+        let LockedSlot { table, context, .. } = &self.slots[find_slot(self.slots, Slot::of_key(key))];
+        table.look_up(self.store.hashed(key), context.now)
+    }
+
+    fn stamp_and_write(&mut self, record: NewRecord<'_>, clock: impl Fn(Version) -> Version) {
+        let position = find_slot(self.slots, Slot::of_key(record.key));
+        let LockedSlot { table, context, .. } = &mut self.slots[position];
+        SlotEditor { store: self.store, table, context }.stamp_and_write(record, clock);
+    }
+}

@@ -1,0 +1,389 @@
+//! Intents: the keys of transactions that may not be decided yet.
+//!
+//! A transaction is an update that writes several keys, and all or none of these writes must take effect, even if its
+//! proposer dies when only some replicas have them. Each replica stores them in one step (`accept.rs`), but that is not
+//! enough: a later update of one key might ask replicas that have the write and so complete it, and an update of
+//! another key ask replicas that lack it, and overwrite it.
+//!
+//! So a replica notes all keys of a transaction before it promises anything to it: the *intent*. Until the intent is
+//! resolved,
+//!
+//! * the replica promises nothing for these keys to another update. Two quorums of promises meet, so no update misses
+//!   the intent.
+//! * it gives no other node a record that the transaction has written, since a copy would spread one key alone.
+//! * it stores a newer plain write of these keys, but *defers* its ack, and gives that record to no other node either. The
+//!   write comes after the transaction, so it must not take effect while the transaction's own writes may still be missing.
+//!   Every quorum meets that of the promises. Refusing the write would do as well, but it would have to be reverted where it
+//!   was stored, which a read prevents; and it could be refused again and again.
+//!
+//! A transaction that meets another one's intent gets no promise from that replica for any key. So its own intent need not be
+//! in anybody's way there, and clients that try again and again do not keep the other one from being settled.
+//!
+//! A node that catches up gets such records all the same, and the intents with them: it counts only when it has both.
+//!
+//! The proposer resolves the intent once all or none of the writes are certain to stay. If it does not, because it is
+//! dead or does not know, the transaction is *settled*: a transaction of the same keys writes each of them again as a
+//! quorum shows it, under a larger ballot. As a replica has all writes or none, and promises the new ballot for all
+//! keys, the result is complete or as it was before. Only a settling transaction may override an intent, and only if it
+//! has all of its keys.
+//!
+//! If some keys of a distributed transaction have no quorum, but its commit record has, the others are settled and
+//! *released* from its intents. The keys that are left may then be behind a transaction that has taken effect, so no
+//! record of them is given away once such an intent is *overdue*.
+//!
+//! There are no more intents than transactions that their proposers have in flight, and those that are about to be
+//! settled. An attempt to settle that gets its promises and then misses its acks leaves one more; the next one waits for it
+//! to be abandoned.
+
+use std::cell::RefCell;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use fnv::{FnvHashMap, FnvHashSet};
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+
+use crate::database::Database;
+use crate::mutation::{Mutation, is_on};
+use crate::ring::Slot;
+use crate::store::changes::entry::Entry;
+use crate::store::records::record::StoredRecord;
+use crate::store::records::slot_table::HashedKey;
+use crate::store::{LocalKvStore, Lookup};
+use crate::time::UnixMs;
+use crate::version::Version;
+
+/// The intents of one node.
+#[derive(Default)]
+pub(in crate::store) struct Intents {
+    /// How many there are, so that without transactions nothing is locked.
+    count: AtomicUsize,
+    lists: Mutex<IntentLists>,
+}
+
+#[derive(Default)]
+struct IntentLists {
+    by_ballot: FnvHashMap<Version, Intent>,
+    /// By the hash of the key, the ballots of all intents that have it.
+    by_key: FnvHashMap<u64, SmallVec<[Version; 1]>>,
+}
+
+struct Intent {
+    /// The keys, each with its hash, in the order of these.
+    keys: Vec<(u64, Bytes)>,
+    /// Whether the transaction settles others.
+    settles: bool,
+    begun_at: UnixMs,
+    /// Whether it is from the disk or another replica, and so may have begun at any time before.
+    is_restored: bool,
+    /// Whether a commit record is among its keys.
+    is_distributed: bool,
+    /// The transaction that was in its way when it began. Then it gets no promise here, and is in nobody's way.
+    refused_for: Option<Version>,
+    /// Whether it covers the intents that it has met. Each of its keys asks, and an answer takes a look at all of theirs.
+    covered: RefCell<FnvHashMap<Version, bool>>,
+    /// The sets of intents in its way whose keys were returned to be settled, which for the same reason happens once.
+    reported: RefCell<FnvHashSet<Vec<Version>>>,
+}
+
+impl Intent {
+    fn has(&self, hash: u64) -> bool {
+        self.keys.binary_search_by_key(&hash, |(known, _)| *known).is_ok()
+    }
+
+    /// Whether it may have been settled for other keys, which happens after two `request_timeout`s at the earliest.
+    fn is_overdue(&self, request_timeout_ms: u64, now: UnixMs) -> bool {
+        self.is_distributed && (self.is_restored || now.0.abs_diff(self.begun_at.0) >= request_timeout_ms)
+    }
+
+    /// Whether this transaction may override `other`.
+    fn covers(&self, other: &Self) -> bool {
+        self.settles && other.keys.iter().all(|(hash, _)| self.has(*hash))
+    }
+
+    /// The same, remembered by the ballot of `other`.
+    fn covers_cached(&self, ballot: Version, other: &Self) -> bool {
+        *self.covered.borrow_mut().entry(ballot).or_insert_with(|| self.covers(other))
+    }
+}
+
+/// Whether this is the key of a commit record.
+#[must_use]
+pub fn is_commit_record(key: &[u8]) -> bool {
+    Database::of(key) == Database::INTERNAL
+}
+
+impl IntentLists {
+    /// The intents of a key that may have got promises here.
+    fn standing(&self, hash: u64) -> impl Iterator<Item = (Version, &Intent)> {
+        self.blocking(hash, Version::default())
+    }
+
+    /// The other intents of a key that the transaction under `ballot` may not override, if it is one.
+    fn blocking(&self, hash: u64, ballot: Version) -> impl Iterator<Item = (Version, &Intent)> {
+        let own = self.by_ballot.get(&ballot);
+        let others = self.by_key.get(&hash).into_iter().flatten().filter(move |&&other| other != ballot);
+        others.filter_map(|other| Some((*other, self.by_ballot.get(other)?))).filter(move |(other, intent)| {
+            intent.refused_for.is_none() && !own.is_some_and(|own| own.covers_cached(*other, intent))
+        })
+    }
+
+    /// Whether a transaction is abandoned, and so are all that have begun to settle it. A further one would only
+    /// interrupt these.
+    fn needs_settling(&self, ballot: Version, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) -> bool {
+        let intent = &self.by_ballot[&ballot];
+        let is_left = |ballot, intent: &Intent| is_abandoned(ballot, intent.begun_at, intent.keys.len());
+        let others = intent.keys.first().and_then(|(hash, _)| self.by_key.get(hash)).into_iter().flatten();
+        let mut later = others.filter(|&&other| other > ballot).filter_map(|other| self.by_ballot.get_key_value(other));
+        is_left(ballot, intent)
+            && later.all(|(&later, other)| is_left(later, other) || !other.covers_cached(ballot, intent))
+    }
+
+    fn remove(&mut self, ballot: Version) -> Option<Intent> {
+        let intent = self.by_ballot.remove(&ballot)?;
+        for (hash, _) in &intent.keys {
+            if let Some(ballots) = self.by_key.get_mut(hash) {
+                ballots.retain(|known| *known != ballot);
+                if ballots.is_empty() {
+                    self.by_key.remove(hash);
+                }
+            }
+        }
+        Some(intent)
+    }
+}
+
+impl Intents {
+    /// Whether there may be any.
+    #[inline]
+    fn may_exist(&self) -> bool {
+        self.count.load(Ordering::Acquire) > 0
+    }
+
+    fn change<T>(&self, act: impl FnOnce(&mut IntentLists) -> T) -> T {
+        let mut lists = self.lists.lock();
+        let result = act(&mut lists);
+        self.count.store(lists.by_ballot.len(), Ordering::Release);
+        result
+    }
+
+    /// The ballot of a transaction that keeps an update under `ballot` from this key.
+    pub(in crate::store) fn conflict(&self, hash: u64, ballot: Version) -> Option<Version> {
+        if !self.may_exist() || is_on(Mutation::IntentIsIgnored) {
+            return None;
+        }
+        let lists = self.lists.lock();
+        let refused_for = lists.by_ballot.get(&ballot).and_then(|own| own.refused_for);
+        lists.blocking(hash, ballot).map(|(other, _)| other).max().or(refused_for)
+    }
+
+    /// Whether the record of `version` must not be given to other nodes.
+    #[cold]
+    fn withhold(&self, key: HashedKey<'_>, version: Version, request_timeout_ms: u64, now: UnixMs) -> bool {
+        let lists = self.lists.lock();
+        let Some(ballots) = lists.by_key.get(&key.hash) else { return false };
+        let is_in_doubt = |(ballot, intent): (Version, &Intent)| {
+            ballot < version && !is_on(Mutation::DeferredWriteIsRead)
+                || intent.is_overdue(request_timeout_ms, now) && !is_on(Mutation::OverdueKeyIsRead)
+        };
+        ballots.contains(&version) && !is_on(Mutation::UndecidedIsCopied)
+            || lists.standing(key.hash).any(is_in_doubt) && !is_commit_record(key.bytes)
+    }
+}
+
+impl LocalKvStore {
+    /// Notes the keys of a transaction, before anything is promised to it.
+    pub fn begin_transaction(&self, ballot: Version, keys: impl Iterator<Item = Bytes>, settles: bool, now: UnixMs) {
+        self.add_intent((ballot, settles), keys, false, now);
+    }
+
+    /// Notes a transaction from the disk or from another replica, which may have promises already.
+    pub fn restore_transaction(&self, ballot: Version, keys: impl Iterator<Item = Bytes>, settles: bool, now: UnixMs) {
+        self.add_intent((ballot, settles), keys, true, now);
+    }
+
+    fn add_intent(
+        &self,
+        (ballot, settles): (Version, bool),
+        keys: impl Iterator<Item = Bytes>,
+        is_restored: bool,
+        now: UnixMs,
+    ) {
+        let mut keys: Vec<(u64, Bytes)> = keys.map(|key| (self.hashed(&key).hash, key)).collect();
+        keys.sort_unstable();
+        self.transaction_slots.note(keys.iter().map(|(_, key)| Slot::of_key(key)), now);
+        self.intents.change(|lists| {
+            let refused_for = match lists.remove(ballot) {
+                _ if settles || is_restored => None,
+                Some(known) => known.refused_for,
+                None => keys.iter().find_map(|(hash, _)| Some(lists.blocking(*hash, ballot).next()?.0)),
+            };
+            let is_distributed = keys.iter().any(|(_, key)| is_commit_record(key));
+            let (covered, reported) = Default::default();
+            let intent =
+                Intent { keys, settles, begun_at: now, is_restored, is_distributed, refused_for, covered, reported };
+            self.insert_intent(lists, ballot, intent);
+        });
+    }
+
+    fn insert_intent(&self, lists: &mut IntentLists, ballot: Version, intent: Intent) {
+        for (hash, _) in &intent.keys {
+            let ballots = lists.by_key.entry(*hash).or_default();
+            if !ballots.contains(&ballot) {
+                ballots.push(ballot);
+            }
+        }
+        if let Some(journal) = self.journal() {
+            let keys = intent.keys.iter().map(|(_, key)| &key[..]).collect();
+            journal.append(&Entry::Intent { ballot, settles: intent.settles, keys });
+        }
+        lists.by_ballot.insert(ballot, intent);
+    }
+
+    /// Whether any transaction may be undecided here.
+    #[inline]
+    #[must_use]
+    pub fn has_intents(&self) -> bool {
+        self.intents.may_exist()
+    }
+
+    /// Whether the ack of a plain write or a copy, which has been stored, waits for an older transaction of its key. A
+    /// transaction deletes its own commit record by a plain write.
+    #[must_use]
+    pub fn defers(&self, key: &[u8], version: Version) -> bool {
+        let hash = self.hashed(key).hash;
+        !is_commit_record(key) && self.intents.lists.lock().standing(hash).any(|(ballot, _)| ballot < version)
+    }
+
+    /// Whether a transaction of this key has begun at least `age_ms` ago.
+    #[must_use]
+    pub fn has_old_intent(&self, key: &[u8], age_ms: u64, now: UnixMs) -> bool {
+        let (hash, lists) = (self.hashed(key).hash, self.intents.lists.lock());
+        let mut ballots = lists.by_key.get(&hash).into_iter().flatten();
+        ballots.any(|ballot| now.0.abs_diff(lists.by_ballot[ballot].begun_at.0) >= age_ms)
+    }
+
+    /// Whether a transaction has begun under this ballot.
+    #[must_use]
+    pub fn is_transaction(&self, ballot: Version) -> bool {
+        self.intents.lists.lock().by_ballot.contains_key(&ballot)
+    }
+
+    /// Forgets a transaction of which all or no writes are certain to stay. If `has_settled`, they stay and are newer
+    /// than those of the transactions that it was to settle, so that these are forgotten as well. Before that is certain
+    /// they are not: it might be reverted.
+    pub fn resolve_transaction(&self, ballot: Version, has_settled: bool) {
+        if !self.intents.may_exist() {
+            return;
+        }
+        self.intents.change(|lists| {
+            if let Some(journal) = self.journal() {
+                journal.append(&Entry::Resolved { ballot, has_settled });
+            }
+            let Some(intent) = lists.remove(ballot).filter(|_| has_settled) else { return };
+            let others = lists.by_ballot.iter().filter(|(other, of_other)| **other < ballot && intent.covers(of_other));
+            let settled: Vec<Version> = others.map(|(other, _)| *other).collect();
+            for other in settled {
+                lists.remove(other);
+            }
+        });
+    }
+
+    /// Forgets a transaction that has settled others for these of their keys, and takes the keys out of their intents.
+    pub fn release_keys<'k>(&self, ballot: Version, keys: impl Iterator<Item = &'k [u8]>) {
+        let released: FnvHashSet<u64> = keys.map(|key| self.hashed(key).hash).collect();
+        let log_resolved =
+            |ballot| self.journal().map(|log| log.append(&Entry::Resolved { ballot, has_settled: false }));
+        self.intents.change(|lists| {
+            let Some(settling) = lists.remove(ballot) else { return };
+            let others = lists.by_ballot.iter().filter(|(other, intent)| **other < ballot && settling.covers(intent));
+            let mut settled: Vec<Version> = others.map(|(other, _)| *other).collect();
+            settled.sort_unstable();
+            for other in settled {
+                let Some(mut intent) = lists.remove(other) else { continue };
+                intent.keys.retain(|(hash, _)| !released.contains(hash));
+                match intent.keys.iter().all(|(_, key)| is_commit_record(key)) {
+                    true => drop(log_resolved(other)),
+                    false => self.insert_intent(lists, other, intent),
+                }
+            }
+            // What one intent knows of another may be out of date.
+            for intent in lists.by_ballot.values_mut() {
+                (intent.covered, intent.reported) = Default::default();
+            }
+            log_resolved(ballot);
+        });
+    }
+
+    /// The keys that have to be settled before an update under `ballot` may have this one: those of all transactions in
+    /// its way that `is_abandoned` names, by ballot, beginning and number of keys.
+    #[must_use]
+    pub fn keys_to_settle(
+        &self,
+        key: &[u8],
+        ballot: Version,
+        is_abandoned: impl Fn(Version, UnixMs, usize) -> bool,
+    ) -> Option<Vec<Bytes>> {
+        if !self.intents.may_exist() {
+            return None;
+        }
+        let lists = self.intents.lists.lock();
+        let own = lists.by_ballot.get(&ballot).filter(|own| own.settles);
+        let abandoned = lists.blocking(self.hashed(key).hash, ballot);
+        // Two that settle others would keep each other from it.
+        let abandoned: Vec<_> = abandoned
+            .filter(|(other, intent)| own.is_some() && intent.settles || lists.needs_settling(*other, &is_abandoned))
+            .collect();
+        let is_new =
+            |asking: &Intent| asking.reported.borrow_mut().insert(abandoned.iter().map(|(other, _)| *other).collect());
+        if abandoned.is_empty() || !lists.by_ballot.get(&ballot).is_none_or(is_new) {
+            return None;
+        }
+        let mut keys: Vec<Bytes> =
+            abandoned.iter().flat_map(|(_, intent)| &intent.keys).map(|(_, key)| key.clone()).collect();
+        // A transaction that settles others has met one that has more keys: both are settled together.
+        keys.extend(own.into_iter().flat_map(|own| &own.keys).map(|(_, key)| key.clone()));
+        Some(keys)
+    }
+
+    /// All transactions that may not be decided: the ballot, whether it settles others, and the keys.
+    #[must_use]
+    pub fn undecided_transactions(&self) -> Vec<(Version, bool, Vec<Bytes>)> {
+        let lists = self.intents.lists.lock();
+        let keys = |intent: &Intent| intent.keys.iter().map(|(_, key)| key.clone()).collect();
+        lists.by_ballot.iter().map(|(ballot, intent)| (*ballot, intent.settles, keys(intent))).collect()
+    }
+
+    /// The keys of all transactions that `is_abandoned` names, by ballot, beginning and number of keys.
+    #[must_use]
+    pub fn abandoned_transactions(&self, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) -> Vec<Vec<Bytes>> {
+        if !self.intents.may_exist() {
+            return Vec::new();
+        }
+        let lists = self.intents.lists.lock();
+        let abandoned = lists.by_ballot.iter().filter(|(ballot, _)| lists.needs_settling(**ballot, &is_abandoned));
+        abandoned.map(|(_, intent)| intent.keys.iter().map(|(_, key)| key.clone()).collect()).collect()
+    }
+
+    /// As [`Self::read`], for a caller that may copy the record to other nodes.
+    ///
+    /// # Errors
+    /// The version of the record, if it depends on a transaction that may not be decided.
+    pub fn read_decided<T>(
+        &self,
+        slot: Slot,
+        key: &[u8],
+        now: UnixMs,
+        f: impl FnOnce(Lookup<'_>) -> T,
+    ) -> Result<T, Version> {
+        let key = self.hashed(key);
+        let table = self.slots[slot.as_usize()].lock();
+        if self.intents.may_exist() {
+            let version = table.newest(key).map(StoredRecord::version).unwrap_or_default();
+            if self.intents.withhold(key, version, self.commit_rules.commit_timeout_ms() / 2, now) {
+                return Err(version);
+            }
+        }
+        Ok(f(table.look_up(key, now)))
+    }
+}

@@ -1,0 +1,11 @@
+//! What updates need of a store: promises, intents, and changes under the locks of their slots.
+
+pub(super) mod accept;
+mod conditional;
+pub(super) mod edit;
+pub(super) mod further_slots;
+pub(super) mod intents;
+mod peek;
+pub(super) mod promise;
+mod reservations;
+pub(super) mod transaction_slots;

@@ -1,0 +1,405 @@
+//! Promises: how an update stays atomic without a leader.
+//!
+//! An update reads its key from a quorum (*prepare*) and writes the result to another (*accept*), under a *ballot*: a
+//! version drawn before the read. A replica's reply to a prepare is a promise: for that key it accepts nothing new
+//! below the ballot, neither a new write, nor a copy, nor the write of an update with a smaller ballot. It accepts the
+//! update's own write only while the promise is active and the update has seen all that was here when it was made.
+//! Writes that have come since then are newer than the ballot, and the update goes right below them. So of two updates
+//! one sees the other, and none overwrites a write that it has not seen. This is `CASPaxos` (Rystsov, "`CASPaxos`:
+//! Replicated State Machines without logs", 2018) with versions for ballots.
+//!
+//! A prepare counts as a read, so the record that it returns can no longer be reverted. A plain write should not suffer
+//! that without need: one that reached a single replica before the prepare, and the others after it, is refused there
+//! and has to be reverted and stamped again. So the first prepare is *tentative*. If a replica's newest record is
+//! uncommitted, unread and from another node than the proposer, the replica promises as usual but withholds the record,
+//! and its reply does not count. This is safe: it is like a lost reply, and a promise only restricts. If enough others
+//! reply, every acknowledged write is among their records, and the withheld one will never be acknowledged under this
+//! version, because they did not have it and accept it no more. If not, the proposer repeats the prepare with *force*:
+//! at once if that record is on a write quorum, else after a moment, in which writes that lost a race are reverted.
+//!
+//! A tentative prepare also leaves alone another node's update that has just got a promise: the reply is that update's
+//! ballot. Otherwise two simultaneous updates would take the promises from each other, and leave behind a write that no
+//! other replica accepts.
+//!
+//! A promise is active until the update's write comes, or a larger ballot, or it times out: the update may never come
+//! back, and copies must not wait for ever. Whether it is active is judged under the lock of the key's slot.
+//!
+//! A ballot matters even after that, because a replica that could not be reached may hold the write of a failed update.
+//! If that takes effect after all, it supersedes what is older, so nothing older that the update has not seen may be
+//! acknowledged or read. The ballot was promised by so many replicas that every write quorum meets one of them, and
+//! each of those either
+//!
+//! * has the update's write, or something newer: then what is older is `STALE`; or
+//! * has reverted it, refused it, or never got it: then its ballot is a *minimum ballot* of the slot, which only rises.
+//!   New writes and ballots below it are refused, and so are copies of what is not here; or
+//! * has lost its memory: before a slot counts again, the node has asked so many others for their clocks that one of
+//!   those that promised is among them, and no promise is above the clock of the node that gave it. These clocks become
+//!   a minimum ballot of all slots for new writes.
+//!
+//! A refused writer is told the minimum ballot and continues above it, so a coordinator whose clock is behind needs one
+//! more round. A copy that is refused was either missed here, or its write is unfinished and must not be finished below
+//! the minimum ballot; so the key is *refreshed* by an update that changes nothing, with a ballot above all that
+//! (`coordinator/update`). Where clocks agree and no write was missed, nothing meets a minimum ballot: an unused
+//! promise becomes one only after 2 × `request_timeout_ms`. A plain write pays with a comparison: most are above every
+//! ballot that was ever promised here.
+//!
+//! One limit is left: what an update has read is copied to replicas whatever their minimum ballots, since the update is
+//! above them; if this update fails as well, the copy stays. So does what a node fetches during catch-up from some of
+//! many replicas (W > 2). An unfinished write that is finished in this way may be superseded when the first update's
+//! write comes back.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use fnv::FnvHashMap;
+use parking_lot::Mutex;
+
+use super::reservations::Reservations;
+use crate::mutation::{Mutation, is_on};
+use crate::prefetch::prefetch;
+use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
+use crate::store::outcome::{CopyResult, Lookup, PrepareResult};
+use crate::store::records::slot_table::{HashedKey, SlotTable};
+use crate::store::writes::copy::CopyOrigin;
+use crate::store::{LocalKvStore, SlotContext};
+use crate::time::UnixMs;
+use crate::version::{Hlc, Incarnation, Version};
+
+/// How many locks the promises are spread over, a power of two.
+const SHARDS: usize = 64;
+/// Promises per shard: far more than the updates that a node can have under way. Beyond that the oldest end early.
+const SHARD_PROMISES_MAX: usize = 4096;
+/// How many promises are evicted at once, because an eviction looks at all of them.
+const EVICTION_BATCH: usize = SHARD_PROMISES_MAX / 8;
+/// A promise is recent, and respected by tentative prepares, for this fraction of its timeout.
+const RECENT_DIVISOR: u64 = 200;
+
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Promise {
+    pub(in crate::store) ballot: Version,
+    /// The key's newest version at that time.
+    pub(in crate::store) newest: Version,
+    slot: Slot,
+    made_at: UnixMs,
+    timeout_ms: u64,
+}
+
+impl Promise {
+    /// Whether the promise is active at `now`. If the clock was set back, that does not extend it for hours.
+    fn is_active(&self, now: UnixMs) -> bool {
+        now.0.abs_diff(self.made_at.0) < self.timeout_ms
+    }
+}
+
+/// The promises of one node, by the hash of the key. Each is used under the lock of its key's slot, unless it expires
+/// or is evicted: then it first raises the slot's minimum ballot.
+pub(in crate::store) struct Promises {
+    shards: Box<[Mutex<FnvHashMap<u64, Promise>>]>,
+    pub(in crate::store) count: AtomicUsize,
+    pub(in crate::store) reservations: Reservations,
+    /// By slot, the time of the largest ballot ever promised.
+    max_promised: Box<[AtomicU64]>,
+    /// By slot, the time of the largest ballot whose update may have failed.
+    min_ballots: Box<[AtomicU64]>,
+    /// The minimum ballot of all slots: what an earlier incarnation of this node may have promised.
+    global_min_ballot: AtomicU64,
+    /// No promise and no minimum ballot is above this.
+    max_ballot: AtomicU64,
+}
+
+impl Promises {
+    pub(in crate::store) fn new() -> Self {
+        let by_slot = || (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect();
+        Self {
+            shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
+            count: AtomicUsize::new(0),
+            reservations: Reservations::default(),
+            max_promised: by_slot(),
+            min_ballots: by_slot(),
+            global_min_ballot: AtomicU64::new(0),
+            max_ballot: AtomicU64::new(0),
+        }
+    }
+
+    /// The version below which new writes to a key are refused, if it is above `version`.
+    #[inline]
+    fn conflict_with(&self, slot: Slot, hash: u64, version: Version, now: UnixMs) -> Option<Version> {
+        match self.is_above_all(version) {
+            true => None,
+            false => self
+                .key_min_ballot(slot, hash, now)
+                .max(self.reservations.ballot(hash))
+                .max(min_ballot(&self.global_min_ballot))
+                .filter(|&limit| version < limit),
+        }
+    }
+
+    /// Ends the promise for a key if its proposer has gone on to `ballot`. An update that writes nothing leaves one.
+    pub(super) fn end_superseded(&self, hash: u64, ballot: Version, now: UnixMs) {
+        if let Some(promise) =
+            self.active(hash, now).filter(|promise| promise.ballot.node() == ballot.node() && promise.ballot < ballot)
+        {
+            self.raise_min_ballot(promise.slot, promise.ballot);
+            self.remove(hash, promise.ballot);
+        }
+    }
+
+    /// Whether no update of a key is under way, and `ballot` is above those that were.
+    pub(super) fn is_free_for(&self, ballot: Version, slot: Slot, hash: u64, now: UnixMs) -> bool {
+        if self.count.load(Ordering::Relaxed) > 0 {
+            let promise = self.shard(hash).lock().get(&hash).copied();
+            if let Some(promise) = promise {
+                if promise.is_active(now) {
+                    return false;
+                }
+                // A clock that is set back would make it active again.
+                self.raise_min_ballot(slot, promise.ballot);
+                self.remove(hash, promise.ballot);
+            }
+        }
+        self.reservations.ballot(hash).is_none() && self.conflict_with(slot, hash, ballot, now).is_none()
+    }
+
+    /// Whether `version` is above all that was ever promised.
+    #[inline]
+    fn is_above_all(&self, version: Version) -> bool {
+        version.hlc().0 > self.max_ballot.load(Ordering::Relaxed)
+    }
+
+    /// The ballot promised for a key, active or not, or the slot's minimum ballot, whichever is larger.
+    #[cold]
+    fn key_min_ballot(&self, slot: Slot, hash: u64, now: UnixMs) -> Option<Version> {
+        if is_on(Mutation::PromiseIsForgotten) {
+            return self.active_ballot(hash, now);
+        }
+        // A promise that the sweep has removed is in `min_ballots` by then.
+        let promised = self.shard(hash).lock().get(&hash).map(|promise| promise.ballot);
+        promised.max(min_ballot(&self.min_ballots[slot.as_usize()]))
+    }
+
+    /// Refuses, from now on, new writes in a slot that are not above `ballot`.
+    pub(in crate::store) fn raise_min_ballot(&self, slot: Slot, ballot: Version) {
+        self.raise_max_promised(slot, ballot);
+        self.min_ballots[slot.as_usize()].fetch_max(ballot.hlc().0, Ordering::AcqRel);
+    }
+
+    pub(super) fn raise_max_promised(&self, slot: Slot, ballot: Version) {
+        self.max_ballot.fetch_max(ballot.hlc().0, Ordering::AcqRel);
+        self.max_promised[slot.as_usize()].fetch_max(ballot.hlc().0, Ordering::AcqRel);
+    }
+
+    /// Begins to load what [`Self::raise_max_promised`] changes.
+    pub(in crate::store) fn prefetch(&self, slot: Slot) {
+        prefetch(self.max_promised[slot.as_usize()].as_ptr().cast());
+    }
+
+    /// The time of the largest ballot ever promised in a slot, unless the given version is above it.
+    pub(in crate::store) fn promised_above(&self, slot: Slot, version: Version) -> Option<Hlc> {
+        let promised = Hlc(self.max_promised[slot.as_usize()].load(Ordering::Acquire));
+        (promised >= version.hlc() && promised > Hlc::default()).then_some(promised)
+    }
+
+    /// Whether this node, in this incarnation or an earlier one, may have promised a ballot of at least `version` in a
+    /// slot.
+    pub(in crate::store) fn may_have_promised_above(&self, slot: Slot, version: Version) -> bool {
+        let earlier = Hlc(self.global_min_ballot.load(Ordering::Acquire));
+        self.promised_above(slot, version).is_some() || earlier >= version.hlc() && earlier > Hlc::default()
+    }
+
+    /// Refuses, from now on, new writes in any slot that are not above this time.
+    fn raise_global_min_ballot(&self, min_ballot: Hlc) {
+        self.max_ballot.fetch_max(min_ballot.0, Ordering::AcqRel);
+        self.global_min_ballot.fetch_max(min_ballot.0, Ordering::AcqRel);
+    }
+
+    /// The ballot below which nothing new is accepted for a key, not even a copy.
+    #[inline]
+    pub(in crate::store) fn active_ballot(&self, hash: u64, now: UnixMs) -> Option<Version> {
+        self.active(hash, now).map(|promise| promise.ballot)
+    }
+
+    /// The active promise for a key.
+    #[inline]
+    pub(in crate::store) fn active(&self, hash: u64, now: UnixMs) -> Option<Promise> {
+        match self.count.load(Ordering::Relaxed) {
+            0 => None,
+            _ => self.find_active(hash, now),
+        }
+    }
+
+    /// The ballot that was promised for a key just now, if it is of another node than the proposer.
+    fn recent_ballot(&self, hash: u64, proposer: NodeNumber, now: UnixMs) -> Option<Version> {
+        if self.count.load(Ordering::Relaxed) == 0 {
+            return None;
+        }
+        let shard = self.shard(hash).lock();
+        let promise = shard.get(&hash).filter(|promise| promise.ballot.node() != proposer)?;
+        (now.0.abs_diff(promise.made_at.0) < promise.timeout_ms / RECENT_DIVISOR).then_some(promise.ballot)
+    }
+
+    #[cold]
+    fn find_active(&self, hash: u64, now: UnixMs) -> Option<Promise> {
+        self.shard(hash).lock().get(&hash).filter(|promise| promise.is_active(now)).copied()
+    }
+
+    /// Adds a promise, whose ballot is larger than any promised before.
+    fn insert(&self, hash: u64, promise: Promise, now: UnixMs) {
+        let mut shard = self.shard(hash).lock();
+        if shard.len() >= SHARD_PROMISES_MAX && !shard.contains_key(&hash) {
+            self.expire(&mut shard, now);
+            if shard.len() >= SHARD_PROMISES_MAX {
+                self.evict_oldest(&mut shard);
+            }
+        }
+        self.raise_max_promised(promise.slot, promise.ballot);
+        let is_new = shard.insert(hash, promise).is_none();
+        self.count.fetch_add(usize::from(is_new), Ordering::Relaxed);
+    }
+
+    /// Ends the promise to the update under `ballot`: its write is here, or the minimum ballot was raised.
+    pub(in crate::store) fn remove(&self, hash: u64, ballot: Version) {
+        let mut shard = self.shard(hash).lock();
+        if shard.get(&hash).is_some_and(|promise| promise.ballot == ballot) {
+            shard.remove(&hash);
+            self.count.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Turns promises that have timed out into minimum ballots.
+    pub(in crate::store) fn sweep(&self, now: UnixMs) {
+        if self.count.load(Ordering::Relaxed) > 0 {
+            self.shards.iter().for_each(|shard| self.expire(&mut shard.lock(), now));
+        }
+    }
+
+    fn expire(&self, shard: &mut FnvHashMap<u64, Promise>, now: UnixMs) {
+        self.retain(shard, |promise| promise.is_active(now));
+    }
+
+    /// Ends the oldest promises. An update that is still under way begins again. Most promises of that age were not
+    /// used: a DEL of a missing key gets a promise and writes nothing.
+    #[cold]
+    fn evict_oldest(&self, shard: &mut FnvHashMap<u64, Promise>) {
+        let age = |promise: &Promise| (promise.made_at, promise.ballot);
+        let mut ages: Vec<_> = shard.values().map(age).collect();
+        let (_, &mut first_kept, _) = ages.select_nth_unstable(EVICTION_BATCH);
+        self.retain(shard, |promise| age(promise) >= first_kept);
+    }
+
+    /// Turns all other promises into minimum ballots.
+    fn retain(&self, shard: &mut FnvHashMap<u64, Promise>, is_kept: impl Fn(&Promise) -> bool) {
+        let before = shard.len();
+        shard.retain(|_, promise| {
+            let is_kept = is_kept(promise);
+            if !is_kept {
+                self.raise_min_ballot(promise.slot, promise.ballot);
+            }
+            is_kept
+        });
+        self.count.fetch_sub(before - shard.len(), Ordering::Relaxed);
+    }
+
+    fn shard(&self, hash: u64) -> &Mutex<FnvHashMap<u64, Promise>> {
+        &self.shards[usize::from(hash.to_le_bytes()[7]) % SHARDS]
+    }
+}
+
+/// The smallest version above this time; `None` if it is 0.
+fn min_ballot(time: &AtomicU64) -> Option<Version> {
+    match time.load(Ordering::Acquire) {
+        0 => None,
+        time => Some(Version::new(Hlc(time).next(), NodeNumber(0), Incarnation::default())),
+    }
+}
+
+impl SlotTable {
+    /// The version of a key's newest record if that is unread and a node other than the proposer may still revert it.
+    fn unstable_version(&self, key: HashedKey<'_>, proposer: NodeNumber, context: &SlotContext<'_>) -> Option<Version> {
+        let newest = self.newest(key).filter(|shown| !shown.is_observed() && shown.version().node() != proposer)?;
+        let at = self.pending.position(key.hash, newest.version())?;
+        self.pending.is_uncommitted(at, context).then(|| newest.version())
+    }
+
+    /// Whether `version` is here, or was and has not been reverted, as far as that is remembered.
+    pub(in crate::store) fn has_accepted(&self, key: HashedKey<'_>, version: Version) -> bool {
+        self.version_of(key) == version || self.pending.entry(key.hash, version).is_some()
+    }
+}
+
+impl LocalKvStore {
+    /// Promises to accept nothing new below `ballot` for `key`, and lets `f` see what the key holds, which counts as
+    /// read. Without `force`, an unread record that another node may still revert is withheld.
+    pub fn prepare<T>(
+        &self,
+        slot: Slot,
+        key: &[u8],
+        (ballot, force): (Version, bool),
+        now: UnixMs,
+        f: impl FnOnce(Lookup<'_>) -> T,
+    ) -> PrepareResult<T> {
+        let key = self.hashed(key);
+        let table = self.slots[slot.as_usize()].lock();
+        if let Some(promised) = self.promises.conflict_with(slot, key.hash, ballot, now) {
+            return PrepareResult::Conflict(promised);
+        }
+        if !force && let Some(other) = self.promises.recent_ballot(key.hash, ballot.node(), now) {
+            return PrepareResult::Conflict(other);
+        }
+        if let Some(transaction) = self.intents.conflict(key.hash, ballot) {
+            return PrepareResult::Conflict(transaction);
+        }
+        let newest = table.version_of(key);
+        let promise = Promise { ballot, newest, slot, made_at: now, timeout_ms: self.commit_rules.commit_timeout_ms() };
+        self.promises.insert(key.hash, promise, now);
+        // The record is about to change, so it is withheld. The promise lets this replica accept what the others decide.
+        if let Some(reserved) = self.promises.reservations.ballot(key.hash) {
+            return PrepareResult::Conflict(reserved);
+        }
+        match table.unstable_version(key, ballot.node(), &self.context(slot, now)) {
+            Some(unstable) if !force => PrepareResult::Unstable(unstable),
+            _ => PrepareResult::Granted(f(table.look_up(key, now))),
+        }
+    }
+
+    /// Refuses, from now on, new writes in any slot that are not above this time: an earlier incarnation of this node
+    /// may have promised that.
+    pub fn raise_min_ballot(&self, min_ballot: Hlc) {
+        self.promises.raise_global_min_ballot(min_ballot);
+    }
+
+    /// The ballot for which a new write of `version`, which is not here yet, has to be refused.
+    #[inline]
+    pub(in crate::store) fn write_conflict(
+        &self,
+        slot: Slot,
+        hash: u64,
+        version: Version,
+        context: &SlotContext<'_>,
+    ) -> Option<Version> {
+        let limit = self.promises.conflict_with(slot, hash, version, context.now)?;
+        (!is_on(Mutation::PromiseIsIgnored)).then_some(limit)
+    }
+
+    /// Why a copy of `version`, which is not here yet, has to be refused, if it has.
+    pub(in crate::store) fn copy_conflict(
+        &self,
+        (slot, hash): (Slot, u64),
+        version: Version,
+        origin: CopyOrigin,
+        context: &SlotContext<'_>,
+    ) -> Option<CopyResult> {
+        if self.promises.is_above_all(version) || is_on(Mutation::PromiseIsIgnored) {
+            return None;
+        }
+        if let Some(reserved) = self.promises.reservations.ballot(hash).filter(|&reserved| version < reserved) {
+            return Some(CopyResult::Conflict(reserved));
+        }
+        match self.promises.active_ballot(hash, context.now) {
+            Some(ballot) if origin == CopyOrigin::Base(ballot) => None,
+            Some(ballot) if version < ballot => Some(CopyResult::Conflict(ballot)),
+            _ => {
+                let limit = self.promises.key_min_ballot(slot, hash, context.now);
+                limit.filter(|&limit| version < limit).map(CopyResult::NeedsRefresh)
+            }
+        }
+    }
+}

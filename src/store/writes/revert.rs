@@ -1,0 +1,137 @@
+//! Reverts: a coordinator undoes a write that did not reach its quorum.
+//!
+//! A confirmation guarantees that the version was never read here and never will be. In any doubt the revert is
+//! refused, and the coordinator tells its client that the outcome is unknown.
+
+use super::commit::SlotContext;
+use super::pending::RevertEffect;
+use super::undo::UndoPosition;
+use crate::mutation::{Mutation, is_on};
+use crate::ring::Slot;
+use crate::store::LocalKvStore;
+use crate::store::changes::entry::Entry;
+use crate::store::outcome::Decided;
+use crate::store::records::max_hlc::MaxHlc;
+use crate::store::records::record::StoredRecord;
+use crate::store::records::slot_table::{HashedKey, SlotTable};
+use crate::time::UnixMs;
+use crate::version::Version;
+
+impl LocalKvStore {
+    /// Decides whether a write counts here. If it was never the newest record of its key, it never will be, unless an update
+    /// brings it as its base.
+    pub fn keep_or_refuse(&self, slot: Slot, key: &[u8], version: Version, now: UnixMs) -> Decided {
+        let key = self.hashed(key);
+        self.change(slot, now, |table, context| {
+            let newest = table.newest(key).filter(|newest| newest.version() >= version);
+            let was_newest = newest.is_some_and(|newest| table.was_newest(key, version, newest.version()));
+            if !was_newest && !table.has_accepted(key, version) && !table.may_revert(key, version, context) {
+                return Decided::Unknown;
+            }
+            // The write itself must not be reverted any more, nor a newer record that hides it.
+            newest.inspect(|newest| newest.mark_observed());
+            if was_newest {
+                table.pending.undo_of(key.bytes, version).inspect(|below| below.mark_observed());
+                return Decided::Kept;
+            }
+            self.promises.raise_min_ballot(slot, version);
+            Decided::Refused
+        })
+    }
+
+    /// Whether a key holds `version`, which is decided, or something newer. No revert takes it back below that then.
+    #[must_use]
+    pub fn has_reached(&self, slot: Slot, key: &[u8], version: Version) -> bool {
+        let (key, table) = (self.hashed(key), self.slots[slot.as_usize()].lock());
+        if let Some(newer) = table.newest(key).filter(|newest| newest.version() > version)
+            && !table.has_accepted(key, version)
+        {
+            newer.mark_observed();
+        }
+        table.superseding_version(key) >= version
+    }
+}
+
+impl SlotTable {
+    /// Reverts `version`, or makes sure that it never takes effect, after [`Self::may_revert`].
+    pub(in crate::store) fn revert(&mut self, key: HashedKey<'_>, version: Version, context: &SlotContext<'_>) {
+        if let Some(at) = self.pending.position(key.hash, version) {
+            let journal = context.commit_rules.journal.as_deref();
+            if let RevertEffect::Restored(below) = self.pending.revert(key.bytes, at) {
+                match (journal, &below) {
+                    (Some(journal), Some(below)) => journal.record(self.newest(key), below),
+                    (Some(journal), None) => journal.append(&Entry::Removed { key: key.bytes }),
+                    (None, _) => {}
+                }
+                context.commit_rules.observers.note_change(key.bytes, None);
+                self.restore(key, below, context.max_hlc);
+            }
+            // Even if a newer record covers the version, the log may be synced only up to between the two.
+            if let Some(journal) = journal.filter(|_| !is_on(Mutation::RevertNotSynced)) {
+                journal.require_sync();
+            }
+        }
+        self.pending.add_abort_marker(key.hash, version, context);
+    }
+
+    /// Whether `version` was certainly never read here, and can be kept from ever being read.
+    pub(in crate::store) fn may_revert(&self, key: HashedKey<'_>, version: Version, context: &SlotContext<'_>) -> bool {
+        let min_version = self.flush_marker(key.bytes).max(self.gc_version());
+        if version <= min_version || !self.pending.can_add_abort_marker(key.hash, version, context) {
+            return false;
+        }
+        match self.pending.position(key.hash, version) {
+            Some(at) => self.is_unread(key, version, at, context),
+            None => self.was_never_observed(key, version, context),
+        }
+    }
+
+    /// Whether the version with the undo entry at `at` is uncommitted and was never read.
+    fn is_unread(&self, key: HashedKey<'_>, version: Version, at: usize, context: &SlotContext<'_>) -> bool {
+        let newest = self.newest(key).filter(|shown| shown.version() == version);
+        let record = newest.or_else(|| self.pending.undo_of(key.bytes, version));
+        let is_read = |record: &StoredRecord| record.is_observed() && !is_on(Mutation::RevertAfterRead);
+        self.pending.is_uncommitted(at, context) && !record.is_none_or(is_read)
+    }
+
+    /// Makes the record below the reverted version the newest again.
+    fn restore(&mut self, key: HashedKey<'_>, below: Option<StoredRecord>, max_hlc: &MaxHlc) {
+        let is_key = |record: &StoredRecord| record.key() == key.bytes;
+        let Some(current) = self.records.find_mut(key.hash, is_key) else { return };
+        let had_value = self.stats.remove(current, current.version(), &mut self.extras);
+        let Some(below) = below else {
+            self.records.remove(key.hash, is_key);
+            return self.note_value(key.bytes, had_value, false);
+        };
+        below.mark_restored();
+        if let Some(entry) = self.pending.entry_mut(key.hash, below.version()) {
+            entry.was_newest = true;
+        }
+        let has_value = self.stats.add(&below, below.version(), &mut self.extras);
+        max_hlc.raise(below.version());
+        *current = below;
+        self.note_value(key.bytes, had_value, has_value);
+    }
+
+    /// Whether a version without an undo entry was certainly never read here.
+    fn was_never_observed(&self, key: HashedKey<'_>, version: Version, context: &SlotContext<'_>) -> bool {
+        if self.pending.is_aborted(key.hash, version, context) {
+            return true;
+        }
+        if !context.commit_rules.is_replicated() || self.pending.undo_of(key.bytes, version).is_some() {
+            return false;
+        }
+        let Some(newest) = self.newest(key).map(StoredRecord::version) else { return !context.is_committed(version) };
+        if newest == version {
+            return false;
+        }
+        if newest > version
+            && self.pending.undo_position(key.hash, newest, version, context) == UndoPosition::Superseded
+        {
+            // The version may have been here and been superseded, unless nothing this recent was ever forgotten.
+            return !context.commit_rules.may_have_forgotten(version);
+        }
+        // No committed record is newer. If the version had been committed here, it would still be here.
+        !context.is_committed(version)
+    }
+}
