@@ -146,11 +146,11 @@ fn stamp(clock: &HybridClock, shown: Version) -> Version {
 #[divan::bench(sample_size = 1000)]
 fn local_get(bencher: Bencher<'_, '_>) {
     let (mut keys, clock) = (Keys::new(), HybridClock::default());
-    let store = filled(false, &mut keys, &clock);
+    let coordinator = filled(false, &mut keys, &clock);
     let bytes = |found: Lookup<'_>| found.live().and_then(StoredRecord::string).map(<[u8]>::len);
     bencher.bench_local(|| {
         let (slot, key) = keys.next();
-        store.read(slot, key, NOW, bytes)
+        coordinator.read(slot, key, NOW, bytes)
     });
 }
 
@@ -158,19 +158,19 @@ fn local_get(bencher: Bencher<'_, '_>) {
 #[divan::bench(sample_size = 1000)]
 fn local_set(bencher: Bencher<'_, '_>) {
     let (mut keys, clock) = (Keys::new(), HybridClock::default());
-    let store = filled(false, &mut keys, &clock);
-    bencher.bench_local(|| write(&store, &mut keys, &clock));
+    let coordinator = filled(false, &mut keys, &clock);
+    bencher.bench_local(|| write(&coordinator, &mut keys, &clock));
 }
 
 /// A SET on one of three copies: until the watermark passes it, the write can be reverted.
 #[divan::bench(sample_size = 1000)]
 fn replicated_set(bencher: Bencher<'_, '_>) {
     let (mut keys, clock) = (Keys::new(), HybridClock::default());
-    let store = filled(true, &mut keys, &clock);
-    let pass = || store.advance_watermark(NodeNumber(0), Incarnation::new(1), clock.last().next(), NOW);
+    let coordinator = filled(true, &mut keys, &clock);
+    let pass = || coordinator.advance_watermark(NodeNumber(0), Incarnation::new(1), clock.last().next(), NOW);
     pass();
     bencher.bench_local(|| {
-        write(&store, &mut keys, &clock);
+        write(&coordinator, &mut keys, &clock);
         pass();
     });
 }

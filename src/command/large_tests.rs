@@ -12,7 +12,7 @@ fn array(words: &[&str]) -> Requests {
 
 /// The address of a key's value in the store.
 fn address_of(bench: &TestBench, key: &str) -> Option<*const u8> {
-    let (slot, store) = (Slot::of_key(key.as_bytes()), &bench.server.store.replica.store);
+    let (slot, store) = (Slot::of_key(key.as_bytes()), &bench.server.replica.store);
     store.read(slot, key.as_bytes(), NOW, |lookup| Some(lookup.live()?.string()?.as_ptr()))
 }
 

@@ -22,7 +22,7 @@ use super::server::Server;
 impl Server {
     /// Lets the scripts that run on this node use the commands about it.
     pub fn serve_node_commands(self: &Arc<Self>) {
-        self.store.node_commands.get_or_init(|| Arc::<Self>::downgrade(self));
+        self.coordinator.node_commands.get_or_init(|| Arc::<Self>::downgrade(self));
     }
 }
 
@@ -50,7 +50,7 @@ async fn serve(
         return Err(CommandError::TooLong(spec.name));
     }
     let requests = Requests::of_pieces(words.iter().map(|&word| [&[][..], word]), bytes);
-    let (request, now) = (&requests.first(), server.store.replica.wall.now());
+    let (request, now) = (&requests.first(), server.replica.wall.now());
     let (client, mut resume_at) = (&Arc::new(Client::unlisted(now)), 0);
     loop {
         match (Context { server, client, state, request, slot: Slot::FIRST, resume_at, now, batch }).run(spec)? {

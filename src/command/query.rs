@@ -26,10 +26,10 @@ impl Context<'_> {
         if reads_any_key && self.batch.has_pending() || slots.iter().any(|&slot| self.batch.has_write_of(slot)) {
             return Flow::Barrier;
         }
-        let (store, protocol) = (&self.server.store, self.state.protocol);
-        if reads_any_key && store.replica.topology.is_single_node() {
+        let (coordinator, protocol) = (&self.server.coordinator, self.state.protocol);
+        if reads_any_key && coordinator.replica.topology.is_single_node() {
             let query = UpdateRef { slot, keys: &keys, args, protocol, update_fn: apply_update };
-            if store.update_local(&query, self.now, &mut self.batch.out) {
+            if coordinator.update_local(&query, self.now, &mut self.batch.out) {
                 return Flow::Next;
             }
             self.batch.push_update_with_reply(self.to_update(slot, positions));
@@ -50,23 +50,23 @@ impl Context<'_> {
 
     /// Whether a query of a long string in this slot is forwarded to a node that has the string.
     pub(super) fn may_forward_query(&self, slot: Slot) -> bool {
-        let replica = &self.server.store.replica;
+        let replica = &self.server.replica;
         !replica.topology.replicas(slot).contains(replica.number) && replica.all_support(Feature::VersionReads)
     }
 
     /// This node's own copies of the keys; `None` if it may not read one of them alone.
     fn own_records(&self, keys: &[&[u8]], slots: &[Slot]) -> Option<SmallVec<[Option<StoredRecord>; 4]>> {
-        let (store, quorum) = (&self.server.store, self.state.quorum);
-        if keys.len() > 1 && store.replica.topology.is_single_node() {
+        let (coordinator, quorum) = (&self.server.coordinator, self.state.quorum);
+        if keys.len() > 1 && coordinator.replica.topology.is_single_node() {
             // A single node shows all keys as they are at one moment.
-            return store.replica.store.edit_all(&ascending_slots(slots.iter().copied()), self.now, |editor| {
+            return coordinator.replica.store.edit_all(&ascending_slots(slots.iter().copied()), self.now, |editor| {
                 let records = keys.iter().map(|key| editor.look_up(key).live().cloned());
-                store.replica.topology.is_unreplicated().then(|| records.collect())
+                coordinator.replica.topology.is_unreplicated().then(|| records.collect())
             });
         }
         let mut records = SmallVec::new();
         for (key, &slot) in keys.iter().zip(slots) {
-            records.push(store.read_local_with(quorum, slot, key, self.now, |lookup| lookup.live().cloned())?);
+            records.push(coordinator.read_local_with(quorum, slot, key, self.now, |lookup| lookup.live().cloned())?);
         }
         Some(records)
     }

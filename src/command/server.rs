@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{NodeConfig, ServerConfig};
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::replica::Replica;
 use crate::script::ScriptCache;
 use crate::time::UnixMs;
 use crate::tls::Tls;
@@ -21,7 +22,9 @@ use super::metrics::{Metrics, Statistics};
 /// One node, from a command's point of view.
 pub struct Server {
     /// Reads and writes the keys of the whole cluster.
-    pub store: Arc<ConsistentHashingKvStore>,
+    pub coordinator: Arc<ConsistentHashingKvStore>,
+    /// This node's own copies of keys.
+    pub replica: Arc<Replica>,
     /// Its name and addresses.
     pub node: NodeConfig,
     /// The settings that each node has for itself.

@@ -110,7 +110,8 @@ impl TestBench {
         let node = cluster.nodes[0].clone();
         let replica = Arc::new(Replica::new(cluster, NodeNumber(0), WallClock::System));
         let server = Server {
-            store: Arc::new(ConsistentHashingKvStore::new(replica, Arc::<Links>::clone(&peers))),
+            replica: Arc::clone(&replica),
+            coordinator: Arc::new(ConsistentHashingKvStore::new(replica, Arc::<Links>::clone(&peers))),
             settings: ServerConfig::default(),
             runtime_config: RuntimeConfig::new(&ServerConfig::default()),
             config_file: None,

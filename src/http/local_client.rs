@@ -30,7 +30,7 @@ impl LocalClient {
         let permit = permit.ok().and_then(Result::ok).ok_or_else(busy)?;
         let (stream, socket) = socket_pair().map_err(HttpError::internal)?;
         let (server, Endpoints { remote, local, .. }) = (&service.server, endpoints);
-        let now = server.store.replica.wall.now();
+        let now = server.replica.wall.now();
         // The permits are the limit, so a node that has reached `maxclients` can still be monitored.
         let client = server.clients.connect(remote.to_string(), local.to_string(), now, usize::MAX, &service.stop);
         service.tasks.spawn(session::serve(Arc::clone(server), client.ok_or_else(busy)?, socket, Admission::Open));

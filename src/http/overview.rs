@@ -82,20 +82,20 @@ pub(super) async fn get(service: &Service, mut client: LocalClient) -> Result<Va
 
 /// The line of CLUSTER PROGRESS, if a change is under way.
 async fn describe_change(server: &Server) -> Option<String> {
-    let (replica, peers) = (&server.store.replica, &*server.store.peers);
+    let (replica, peers) = (&server.replica, &*server.coordinator.peers);
     if replica.membership.state().is_stable() { None } else { Some(Proposer { replica, peers }.describe().await) }
 }
 
 /// The INFO of each node in the order of their numbers, or why there is none.
 async fn ask_peers(server: &Server, own_info: &str) -> Vec<Result<String, String>> {
-    let (replica, mut message) = (&server.store.replica, PeerMessage::new());
+    let (replica, mut message) = (&server.replica, PeerMessage::new());
     message.push_with(|out| {
         reply::array(out, 1 + SECTIONS.len());
         for word in ["INFO"].into_iter().chain(SECTIONS) {
             reply::bulk(out, word.as_bytes());
         }
     });
-    let ask = |node| (node != replica.number).then(|| server.store.peers.exchange(node, message.clone()));
+    let ask = |node| (node != replica.number).then(|| server.coordinator.peers.exchange(node, message.clone()));
     let exchanges: Vec<_> = replica.topology.numbers().map(ask).collect();
     let mut infos = Vec::new();
     for exchange in exchanges {
@@ -112,7 +112,7 @@ async fn ask_peers(server: &Server, own_info: &str) -> Vec<Result<String, String
 }
 
 fn describe(server: &Server, infos: &[Result<String, String>]) -> Result<Value, HttpError> {
-    let replica = &server.store.replica;
+    let replica = &server.replica;
     let (mut survey, mut fields) = (Survey::default(), BTreeMap::new());
     let topology = &*replica.topology;
     for (node, info) in topology.members().iter().map(|member| &member.node).zip(infos) {

@@ -41,7 +41,7 @@ const TLS_REFUSALS_MAX: usize = 8;
 
 /// Accepts connections until `stop`.
 pub(super) async fn run(server: Arc<Server>, listeners: Listeners, sessions: TaskTracker, stop: KillToken) {
-    let peers = server.store.replica.topology.members().len() - 1;
+    let peers = server.coordinator.replica.topology.members().len() - 1;
     let peer_candidates = PeerCandidates::new(peers);
     let mut acceptor = Acceptor {
         server,
@@ -68,7 +68,7 @@ struct Acceptor {
 impl Acceptor {
     /// How many other nodes there are.
     fn peers(&self) -> usize {
-        self.server.store.replica.topology.members().len() - 1
+        self.server.coordinator.replica.topology.members().len() - 1
     }
 
     async fn run(&mut self, mut listeners: Listeners) {
@@ -115,7 +115,7 @@ impl Acceptor {
     fn admit(&mut self, socket: TcpStream, remote_addr: SocketAddr) {
         let Ok(local_addr) = socket.local_addr() else { return }; // the client is gone already
         self.set_socket_options(&socket);
-        let Server { runtime_config, clients, statistics, store, .. } = &*self.server;
+        let Server { runtime_config, clients, statistics, coordinator, .. } = &*self.server;
         Statistics::add(&statistics.connections, 1);
         let is_denied = runtime_config.is_protected() && !is_local(remote_addr);
         let refusal = if is_denied { PROTECTED_MODE_REPLY } else { MAX_CLIENTS_REPLY };
@@ -125,7 +125,7 @@ impl Acceptor {
             return self.serve(connection, runtime_config.max_clients(), Admission::Open);
         }
         // Without a secret any client could claim to be a node, so a protected node does not wait for an `RHELLO`.
-        let may_be_peer = self.peers() > 0 && (!is_denied || store.replica.config.secret.is_some());
+        let may_be_peer = self.peers() > 0 && (!is_denied || coordinator.replica.config.secret.is_some());
         let refused = if may_be_peer { self.peer_candidates.add(connection) } else { Some(connection) };
         if let Some(refused) = refused {
             self.reject(refused);
@@ -135,7 +135,7 @@ impl Acceptor {
     /// Starts a session, if there are fewer than `max` clients.
     fn serve(&self, connection: NewConnection, max: usize, admission: Admission) {
         let (theirs, ours) = (connection.remote_addr.to_string(), connection.local_addr.to_string());
-        let now = self.server.store.replica.wall.now();
+        let now = self.server.coordinator.replica.wall.now();
         match self.server.clients.connect(theirs, ours, now, max, &self.stop) {
             Some(client) => {
                 let (server, socket) = (Arc::clone(&self.server), connection.socket);
@@ -249,7 +249,7 @@ pub(super) async fn close_idle(server: Arc<Server>) {
     loop {
         rounds.tick().await;
         if let Some(timeout) = server.runtime_config.idle_timeout() {
-            let replica = &server.store.replica;
+            let replica = &server.coordinator.replica;
             server.clients.close_idle(timeout, replica.wall.now(), replica.last_clock_step());
         }
     }

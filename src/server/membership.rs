@@ -33,7 +33,7 @@ pub(super) fn saved_topology(
 
 /// Returns when the node has left the cluster, and its clients have gone or have had their time. Blocked ones get nil.
 pub(super) async fn until_left(server: &Server) {
-    let replica = &server.store.replica;
+    let replica = &server.coordinator.replica;
     replica.membership.until(|state| state.has_left(replica.number)).await;
     // A repeated request may change it.
     let seconds = || {
@@ -62,7 +62,7 @@ pub(super) async fn until_left(server: &Server) {
 /// Closes the connections that track keys when this node no longer keeps all keys. They would miss invalidations, and
 /// clients empty their caches when such a connection breaks. Runs until it is dropped.
 pub(super) async fn close_trackers(server: Arc<Server>) {
-    let replica = &server.store.replica;
+    let replica = &server.coordinator.replica;
     loop {
         let epoch = replica.membership.state().epoch;
         if !replica.topology.is_fully_replicated() {

@@ -180,7 +180,8 @@ impl Node {
         let peers = Arc::new(communicator(&replica, link_tls, Arc::clone(&runtime_config.users)));
         let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&replica), writer)).transpose()?;
         let server = Arc::new(Server {
-            store: Arc::new(ConsistentHashingKvStore::new(Arc::clone(&replica), peers.clone())),
+            replica: Arc::clone(&replica),
+            coordinator: Arc::new(ConsistentHashingKvStore::new(Arc::clone(&replica), peers.clone())),
             node: own,
             started_at: wall.now(),
             run_id: run_id(&replica),
@@ -197,7 +198,7 @@ impl Node {
             scripts: ScriptCache::default(),
             metrics: Metrics::default(),
         });
-        server.runtime_config.reserve_open_files(server.store.replica.topology.members().len() - 1)?;
+        server.runtime_config.reserve_open_files(server.coordinator.replica.topology.members().len() - 1)?;
         configure_slow_log(&server);
         server.serve_node_commands();
         log_startup(&server, address);
@@ -226,19 +227,19 @@ impl Node {
         let server = Arc::clone(&self.server);
         let stop = self.stop_sessions.clone();
         self.sessions.spawn(accept::run(server, listeners, self.sessions.clone(), stop));
-        let store = &self.server.store;
+        let coordinator = &self.server.coordinator;
 
-        self.spawn_background(janitor::run(Arc::clone(&store.replica)));
-        self.spawn_background(cluster_id::run(Arc::clone(&store.replica), Arc::clone(&store.peers)));
+        self.spawn_background(janitor::run(Arc::clone(&coordinator.replica)));
+        self.spawn_background(cluster_id::run(Arc::clone(&coordinator.replica), Arc::clone(&coordinator.peers)));
         self.spawn_background(wake_clients(Arc::clone(&self.server)));
-        self.spawn_background(run_updates(Arc::clone(store), parse_update));
+        self.spawn_background(run_updates(Arc::clone(coordinator), parse_update));
         let server = Arc::clone(&self.server);
-        self.spawn_background(async move { server.store.run_read_repair().await });
+        self.spawn_background(async move { server.coordinator.run_read_repair().await });
         let interval = self.server.settings.anti_entropy_interval();
         let directory = self.server.settings.disk().map(|disk| disk.dir);
         self.spawn_background(replica::membership::run(
-            Arc::clone(&store.replica),
-            Arc::clone(&store.peers),
+            Arc::clone(&coordinator.replica),
+            Arc::clone(&coordinator.peers),
             interval,
             directory,
         ));
@@ -285,7 +286,7 @@ impl Node {
     /// Returns when the reachable peers have answered all requests: a write is acknowledged before its last copies have
     /// arrived.
     async fn drain_links(&self) {
-        let (peers, nodes) = (&self.server.store.peers, self.server.store.replica.topology.numbers());
+        let (peers, nodes) = (&self.server.coordinator.peers, self.server.coordinator.replica.topology.numbers());
         for node in nodes {
             while peers.status(node).is_some_and(|link| link.requests_in_flight > 0) {
                 tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
@@ -347,7 +348,7 @@ fn run_id(replica: &Replica) -> String {
 
 /// Logs in one line what has started.
 fn log_startup(server: &Server, address: SocketAddr) {
-    let replica = &server.store.replica;
+    let replica = &server.coordinator.replica;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         node = %replica.topology.name(replica.number),

@@ -238,7 +238,7 @@ impl Session {
 
     /// Dispatches what has arrived, waits for the operations that this starts, and sends the replies.
     async fn serve_batch(&mut self, killed: &KillToken) -> std::io::Result<BatchEnd> {
-        let store = &self.server.store.replica.store;
+        let store = &self.server.replica.store;
         if self.requests.refill(self.connection.input(), store) == 1 && self.is_likely_served_here() {
             self.prefetch_single().await;
             if killed.is_killed() {
@@ -250,15 +250,15 @@ impl Session {
         }
         // The time in which other sessions ran does not count for this batch.
         let began = Instant::now();
-        let now = self.server.store.replica.wall.now_at(began);
+        let now = self.server.replica.wall.now_at(began);
         self.batch.out = buffers::acquire_output();
-        let replica = &self.server.store.replica;
+        let replica = &self.server.replica;
         self.batch.checks_writes = replica.refuses_writes() | replica.subscriptions.events.active().is_some();
         if replica.topology.has_changed() {
             self.state.follow_quorum(replica.topology.quorum);
         }
         let mut end = self.dispatch_batch(now);
-        let quorum = self.batch.quorum(self.state.quorum, self.server.store.quorum(), now);
+        let quorum = self.batch.quorum(self.state.quorum, self.server.coordinator.quorum(), now);
         if let Some(operation) = self.batch.take_single() {
             self.await_single(operation, quorum, began, now).await;
         } else if self.batch.has_pending() {
@@ -272,7 +272,7 @@ impl Session {
             BatchEnd::Wait(request) => end = Box::pin(self.wait(*request, killed)).await,
             BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close => {}
         }
-        if let Some(hold) = self.server.store.replica.hold_replies(began)
+        if let Some(hold) = self.server.replica.hold_replies(began)
             && !hold.await
         {
             return Err(std::io::Error::other("the disk has failed before the replies were durable"));
@@ -350,7 +350,7 @@ impl Session {
     /// compiled separately from the state machine around it, with [`command::dispatch`] inlined.
     #[inline(never)]
     fn dispatch_batch(&mut self, now: UnixMs) -> BatchEnd {
-        let store = &self.server.store.replica.store;
+        let store = &self.server.replica.store;
         self.state.begin_batch(|| self.requests.may_contain_prefix());
         let (mut served, pause) = (0, self.server.pause.scope());
         let end = loop {

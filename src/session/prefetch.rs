@@ -46,8 +46,10 @@ pub(super) fn disable_briefly() {
 }
 
 /// Whether a batch's only operation may be sent with those of other clients, and no session had a long batch just now.
-fn decide_to_coalesce(store: &ConsistentHashingKvStore, quorum: Quorum, operation: &Operation) -> bool {
-    quorum == store.quorum() && store.may_coalesce(operation) && !PREFETCH_QUEUE.with(PrefetchQueue::take_skip)
+fn decide_to_coalesce(coordinator: &ConsistentHashingKvStore, quorum: Quorum, operation: &Operation) -> bool {
+    quorum == coordinator.quorum()
+        && coordinator.may_coalesce(operation)
+        && !PREFETCH_QUEUE.with(PrefetchQueue::take_skip)
 }
 
 /// The sessions of a thread that wait for a prefetch.
@@ -117,7 +119,7 @@ impl Drop for PrefetchSlot {
 impl Session {
     /// Prefetches what the only request of a batch needs, and lets other sessions run in the meantime.
     pub(super) async fn prefetch_single(&self) {
-        let (Some((request, slot)), store) = (self.requests.current(), &self.server.store.replica.store) else {
+        let (Some((request, slot)), store) = (self.requests.current(), &self.server.replica.store) else {
             return;
         };
         if PREFETCH_QUEUE.with(|queue| queue.try_enter(|| store.start_prefetch(slot, first_argument(&request)))) {
@@ -130,12 +132,12 @@ impl Session {
     /// Runs the only operation of a batch, and makes its only reply.
     pub(super) async fn await_single(&mut self, operation: Operation, quorum: Quorum, began: Instant, now: UnixMs) {
         let Self { server, batch, speculative_retry, .. } = self;
-        let store = &server.store;
-        let outcome = if decide_to_coalesce(store, quorum, &operation) {
-            store.submit(operation).await
+        let coordinator = &server.coordinator;
+        let outcome = if decide_to_coalesce(coordinator, quorum, &operation) {
+            coordinator.submit(operation).await
         } else {
             speculative_retry.set_start(began);
-            store.start_with(quorum, smallvec![operation], now).wait_one(speculative_retry).await
+            coordinator.start_with(quorum, smallvec![operation], now).wait_one(speculative_retry).await
         };
         batch.finish_single(&outcome);
     }
@@ -143,10 +145,10 @@ impl Session {
     /// Whether this node can most likely serve the next request alone, if the client repeats its last command.
     #[inline]
     pub(super) fn is_likely_served_here(&self) -> bool {
-        let (store, last) = (&self.server.store, self.batch.timer.current());
+        let (coordinator, last) = (&self.server.coordinator, self.batch.timer.current());
         let may_serve = |slot| {
-            store.may_read_local(self.state.quorum, slot)
-                && (!last.flags.contains(Flags::WRITE) || store.is_only_replica(slot))
+            coordinator.may_read_local(self.state.quorum, slot)
+                && (!last.flags.contains(Flags::WRITE) || coordinator.is_only_replica(slot))
         };
         self.state.peer.is_none()
             && self.state.authenticated

@@ -17,9 +17,9 @@ impl Session {
     /// Runs the operations and updates of the batch, and completes its replies.
     pub(super) async fn await_batch(&mut self, quorum: Quorum, began: Instant, now: UnixMs) {
         let Self { server, batch, speculative_retry, .. } = self;
-        let store = &server.store;
+        let coordinator = &server.coordinator;
         let (operations, (updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
-        let pending = (!operations.is_empty()).then(|| store.start_with(quorum, operations, now));
+        let pending = (!operations.is_empty()).then(|| coordinator.start_with(quorum, operations, now));
         speculative_retry.set_start(began);
         let operation_outcomes = async {
             match pending {
@@ -30,36 +30,37 @@ impl Session {
         let (outcomes, updated) = match updates.is_empty() {
             true => (operation_outcomes.await, Vec::new()),
             false => {
-                Box::pin(async { tokio::join!(operation_outcomes, command::update_in_series(store, updates)) }).await
+                Box::pin(async { tokio::join!(operation_outcomes, command::update_in_series(coordinator, updates)) })
+                    .await
             }
         };
         if !updated_slots.is_empty() {
-            batch.record_updates(store, &updated_slots);
+            batch.record_updates(coordinator, &updated_slots);
         }
         let to_retry = batch.reads_to_retry(&outcomes);
         let retried = match to_retry.is_empty() {
             true => Outcomes::new(),
             false => {
                 speculative_retry.set_start(Instant::now());
-                let now = store.replica.wall.now();
-                Box::pin(store.start_with(quorum, to_retry, now).wait_with(speculative_retry)).await
+                let now = coordinator.replica.wall.now();
+                Box::pin(coordinator.start_with(quorum, to_retry, now).wait_with(speculative_retry)).await
             }
         };
         let outcomes = batch.merge_own_reads(outcomes, retried);
         if batch.has_queries() {
-            Box::pin(batch.answer_queries(store, quorum, &outcomes)).await;
+            Box::pin(batch.answer_queries(coordinator, quorum, &outcomes)).await;
         }
         if batch.has_publishes() {
-            Box::pin(batch.count_receivers(store)).await;
+            Box::pin(batch.count_receivers(coordinator)).await;
         }
         batch.finish(outcomes, updated);
     }
 
     /// The quorum with which a read of any key sees the connection's own updates.
     fn read_quorum(&self) -> Quorum {
-        let store = &self.server.store;
-        match self.batch.recent_updates.is_recent(store.replica.wall.now()) {
-            true => self.state.quorum.after_updates(store.quorum()),
+        let coordinator = &self.server.coordinator;
+        match self.batch.recent_updates.is_recent(coordinator.replica.wall.now()) {
+            true => self.state.quorum.after_updates(coordinator.quorum()),
             false => self.state.quorum,
         }
     }
@@ -75,7 +76,7 @@ impl Session {
         if let Some((request, _)) = self.requests.current() {
             command::log_if_slow(&self.server, &self.client, (spec, &request), 0, elapsed);
         }
-        self.requests.advance(&self.server.store.replica.store);
+        self.requests.advance(&self.server.replica.store);
         BatchEnd::Continue
     }
 
@@ -92,21 +93,21 @@ impl Session {
         let Some(reply) = command::serve_blocking(&self.server, &self.client, quorum, command, left).await else {
             return BatchEnd::Close;
         };
-        self.batch.record_updates(&self.server.store, &slots);
+        self.batch.record_updates(&self.server.coordinator, &slots);
         self.server.metrics.add_deferred(self.batch.timer.current().id, Duration::ZERO, &reply);
-        self.client.record_command(self.state.last_command, self.server.store.replica.wall.now());
+        self.client.record_command(self.state.last_command, self.server.replica.wall.now());
         self.batch.out.extend_from_slice(&reply);
-        self.requests.advance(&self.server.store.replica.store);
+        self.requests.advance(&self.server.replica.store);
         BatchEnd::Continue
     }
 
     /// Serves SYNC, no faster than the client reads. A file that cannot be completed lacks its end.
     pub(super) async fn sync(&mut self, killed: &KillToken) -> BatchEnd {
-        let (store, began) = (Arc::clone(&self.server.store), Instant::now());
-        let (mut file, mut has_begun) = (RdbStream::new(store.replica.wall.now()), false);
+        let (coordinator, began) = (Arc::clone(&self.server.coordinator), Instant::now());
+        let (mut file, mut has_begun) = (RdbStream::new(coordinator.replica.wall.now()), false);
         let sent = async {
-            while let Some(piece) = file.next(&store).await? {
-                if let Some(hold) = store.replica.hold_replies(began)
+            while let Some(piece) = file.next(&coordinator).await? {
+                if let Some(hold) = coordinator.replica.hold_replies(began)
                     && !hold.await
                 {
                     return Err(io::Error::other("ERR the disk has failed"));

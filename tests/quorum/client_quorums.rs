@@ -15,7 +15,7 @@ async fn send_with_quorum(
 ) -> ClientReply {
     let node = cluster.node(node);
     let quorum = Quorum { replicas: cluster.config.replication_factor, write, read };
-    let batch = node.store.start_with(quorum, vec![operation].into(), node.replica().wall.now());
+    let batch = node.coordinator.start_with(quorum, vec![operation].into(), node.replica().wall.now());
     ClientReply::from(batch.wait().await.remove(0))
 }
 

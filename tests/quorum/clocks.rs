@@ -145,7 +145,7 @@ async fn a_node_without_peers_goes_by_its_own_clock_again() {
     cluster.crash(2);
     cluster.set_skew_ms(0, 0);
     let behind_ms = || {
-        let replica = &cluster.node(0).store.replica;
+        let replica = &cluster.node(0).coordinator.replica;
         replica.wall.system_now().0 - replica.wall.now().0
     };
     cluster.sleep_ms(50_000).await;
@@ -255,7 +255,7 @@ async fn a_process_that_starts_with_an_older_clock_gets_an_incarnation_above_the
 async fn a_process_keeps_its_incarnation_when_no_peer_remembers_another() {
     let cluster = three().start().await;
     for node in cluster.indices() {
-        let replica = cluster.node(node).store.replica.clone();
+        let replica = cluster.node(node).coordinator.replica.clone();
         assert_eq!(replica.incarnation().get(), replica.wall.now().0 - cluster.elapsed_ms());
     }
 }

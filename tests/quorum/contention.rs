@@ -122,7 +122,7 @@ async fn a_script_runs_once_whatever_its_own_error_says() {
                 format!("redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2]) return redis.error_reply('{error}')");
             let words = ["REVAL", "RW", "0", &source, "2 0", "{t}a", "{t}b"].map(|word| Bytes::from(word.to_owned()));
             let script = parse_update(words.into(), Protocol::Resp2).unwrap();
-            assert_eq!(cluster.node(node).store.update(vec![script]).await, [format!("-{error}\r\n")]);
+            assert_eq!(cluster.node(node).coordinator.update(vec![script]).await, [format!("-{error}\r\n")]);
             runs += 1;
             assert_eq!(cluster.update(0, "INCRBY {t}a 0").await, ClientReply::value(&format!(":{runs}")));
         }

@@ -147,10 +147,10 @@ async fn equal_replicas_exchange_one_message_per_peer_and_round() {
     let keys = keys(500);
     set_all(&cluster, 0, &keys, "v").await;
     cluster.sleep_ms(1_000).await;
-    let store = cluster.node(0).store;
-    let counting = CountingPeers::around(&store.peers);
+    let coordinator = cluster.node(0).coordinator;
+    let counting = CountingPeers::around(&coordinator.peers);
     let peers: Arc<dyn NodeCommunicator> = counting.clone();
-    let comparing = anti_entropy::run(Arc::clone(&store.replica), peers, Some(Duration::from_secs(1)));
+    let comparing = anti_entropy::run(Arc::clone(&coordinator.replica), peers, Some(Duration::from_secs(1)));
 
     let _ = tokio::time::timeout(Duration::from_millis(9_500), comparing).await;
 

@@ -5,7 +5,7 @@ use ringkv::peer::Health;
 use super::*;
 
 fn health(cluster: &TestCluster, from: usize, to: usize) -> Health {
-    cluster.node(from).store.peers.health(index(to))
+    cluster.node(from).coordinator.peers.health(index(to))
 }
 
 /// A node that hangs keeps its connections. No request is sent to it, so only heartbeats can tell.
@@ -57,6 +57,6 @@ async fn a_clock_is_measured_again_and_the_quickest_sample_believed() {
     cluster.sleep_ms(1_500).await;
 
     assert_eq!([offset(&cluster, 0, 1), offset(&cluster, 0, 2), offset(&cluster, 2, 1)], [5_000, -5_000, 10_000]);
-    let status = cluster.node(0).store.peers.status(index(1)).unwrap();
+    let status = cluster.node(0).coordinator.peers.status(index(1)).unwrap();
     assert_eq!(status.clock_offset_ms, 5_000, "INFO shows the same");
 }

@@ -28,14 +28,14 @@ async fn concurrent_reads_go_to_few_nodes() {
         assert!(cluster.set(4, key, key).await.is_done());
     }
     cluster.sleep_ms(1_000).await;
-    let store = cluster.node(4).store;
-    let now = store.replica.wall.now();
+    let coordinator = cluster.node(4).coordinator;
+    let now = coordinator.replica.wall.now();
     let in_one = vec![keys.iter().map(|key| read(key)).collect::<Vec<_>>()];
     let apart = keys.iter().map(|key| vec![read(key)]).collect();
     for batches in [in_one, apart] {
-        let pending: Vec<_> = batches.into_iter().map(|batch| store.start(batch, now)).collect();
+        let pending: Vec<_> = batches.into_iter().map(|batch| coordinator.start(batch, now)).collect();
 
-        let asked = (0..4).map(|peer| store.peers.status(index(peer)).unwrap().requests_in_flight);
+        let asked = (0..4).map(|peer| coordinator.peers.status(index(peer)).unwrap().requests_in_flight);
         assert_eq!(asked.filter(|requests| *requests > 0).count(), 2);
         let mut found = Vec::new();
         for batch in pending {

@@ -117,7 +117,7 @@ async fn all_keys(cluster: &TestCluster, node: usize) -> Vec<String> {
         found.push(String::from_utf8(key.to_vec()).expect("text"));
         true
     };
-    cluster.node(node).store.walk(ScanRange::ALL, collect).await.expect("enough replicas are there");
+    cluster.node(node).coordinator.walk(ScanRange::ALL, collect).await.expect("enough replicas are there");
     found
 }
 

@@ -11,7 +11,7 @@ use super::*;
 
 /// One call of SCAN.
 async fn scan(cluster: &TestCluster, node: usize, from: ScanPosition, count: usize) -> ScannedKeys {
-    cluster.node(node).store.scan(ScanRange::ALL.from(from), count).await.expect("enough replicas are there")
+    cluster.node(node).coordinator.scan(ScanRange::ALL.from(from), count).await.expect("enough replicas are there")
 }
 
 /// A whole iteration, with each call at the next of `nodes`. `between` runs before each call.
@@ -43,7 +43,7 @@ async fn all_keys(cluster: &TestCluster, node: usize) -> Vec<String> {
         found.push(String::from_utf8(key.to_vec()).expect("text"));
         true
     };
-    cluster.node(node).store.walk(ScanRange::ALL, collect).await.expect("enough replicas are there");
+    cluster.node(node).coordinator.walk(ScanRange::ALL, collect).await.expect("enough replicas are there");
     found
 }
 
@@ -101,7 +101,7 @@ async fn empty_and_small_clusters_are_walked_through_in_one_call() {
     for (nodes, quorum) in [(1, (1, 1, 1)), (3, (3, 2, 1)), (5, (3, 2, 1))] {
         let cluster = Setup::new(nodes, quorum).start().await;
         assert_eq!(scan(&cluster, 0, ScanPosition::FIRST, 10).await, ScannedKeys::default());
-        assert_eq!(cluster.node(0).store.random_key(ringkv::database::Database::DEFAULT, || 7).await, Ok(None));
+        assert_eq!(cluster.node(0).coordinator.random_key(ringkv::database::Database::DEFAULT, || 7).await, Ok(None));
         set_each(&cluster, 0, &names("k", 5)).await;
         let scanned = scan(&cluster, 0, ScanPosition::FIRST, 10).await;
         assert_eq!((scanned.keys.len(), scanned.next), (5, None));
@@ -215,15 +215,15 @@ async fn a_scan_fails_with_too_few_replicas() {
     assert_eq!(all_keys(&cluster, 0).await.len(), 10);
     cluster.crash(2);
     cluster.wait_until("2 is missed", |cluster| !cluster.is_linked(0, 2)).await;
-    let store = cluster.node(0).store;
-    let error = store.scan(ScanRange::ALL, 10).await.expect_err("one replica is not enough").to_string();
+    let coordinator = cluster.node(0).coordinator;
+    let error = coordinator.scan(ScanRange::ALL, 10).await.expect_err("one replica is not enough").to_string();
     assert_eq!(error, "NOQUORUM 1 of 2 replicas answered (too few replicas of slot 0 can be reached)");
     assert_eq!(
-        store.random_key(ringkv::database::Database::DEFAULT, || 7).await.map(|key| key.is_some()),
+        coordinator.random_key(ringkv::database::Database::DEFAULT, || 7).await.map(|key| key.is_some()),
         Ok(true),
         "a read asks R replicas"
     );
-    assert!(store.walk(ScanRange::ALL, |_| true).await.is_err());
+    assert!(coordinator.walk(ScanRange::ALL, |_| true).await.is_err());
 }
 
 /// A restarted node is empty for a while, and does not count meanwhile.
@@ -303,7 +303,7 @@ async fn random_keys_are_chosen_evenly() {
         for draw in 0..5_000 {
             let node = cluster.node(draw % usize::from(nodes));
             let key = node
-                .store
+                .coordinator
                 .random_key(ringkv::database::Database::DEFAULT, || rng.next())
                 .await
                 .expect("a quorum")
@@ -334,7 +334,7 @@ async fn a_random_key_is_found_among_tombstones_and_never_a_deleted_one() {
         for node in cluster.indices() {
             let found = cluster
                 .node(node)
-                .store
+                .coordinator
                 .random_key(ringkv::database::Database::DEFAULT, || rng.next())
                 .await
                 .expect("a quorum");

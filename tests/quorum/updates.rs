@@ -180,7 +180,7 @@ async fn a_write_that_an_update_has_seen_takes_effect_once() {
         cluster.network.set_delay(index(2), index(other), Duration::from_millis(50));
     }
     let (node, now) = (cluster.node(2), cluster.node(2).replica().wall.now());
-    let batch = node.store.start(vec![write(&key, Some("10"))], now);
+    let batch = node.coordinator.start(vec![write(&key, Some("10"))], now);
     let counted = cluster.update(2, &format!("INCR {key}")).await;
     let written = batch.wait().await;
     assert_eq!(written.len(), 1);
@@ -217,7 +217,7 @@ async fn an_update_function_that_panics_does_not_block_its_slot() {
     let key = cluster.key_on(&[0, 1, 2]);
     let mut command = update(&format!("INCR {key}"));
     command.update_fn = |_| panic!("a bug");
-    let reply = cluster.node(0).store.update(vec![command]).await.remove(0);
+    let reply = cluster.node(0).coordinator.update(vec![command]).await.remove(0);
     assert!(reply.starts_with(b"-INDETERMINATE"), "{reply:?}");
 
     let next = timeout(10 * cluster.config.request_timeout(), cluster.update(0, &format!("INCR {key}"))).await;

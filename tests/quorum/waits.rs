@@ -31,7 +31,7 @@ impl<'a> WaitClient<'a> {
     async fn wait(&mut self, wanted: u64, timeout_ms: u64) -> (u16, u128) {
         let began = Instant::now();
         let deadline = (timeout_ms > 0).then(|| began + Duration::from_millis(timeout_ms));
-        let held = self.cluster.node(self.node).store.wait(&mut self.written, wanted, deadline).await;
+        let held = self.cluster.node(self.node).coordinator.wait(&mut self.written, wanted, deadline).await;
         (held, began.elapsed().as_millis())
     }
 }

@@ -15,17 +15,17 @@ fn writes(count: usize) -> Vec<Operation> {
 
 /// A coordinator for node 0 that counts its requests to peers.
 fn counted(cluster: &TestCluster) -> (Arc<ConsistentHashingKvStore>, Arc<CountingPeers>) {
-    let store = cluster.node(0).store;
-    let counting = CountingPeers::around(&store.peers);
+    let coordinator = cluster.node(0).coordinator;
+    let counting = CountingPeers::around(&coordinator.peers);
     let peers: Arc<dyn NodeCommunicator> = counting.clone();
-    (Arc::new(ConsistentHashingKvStore::new(Arc::clone(&store.replica), peers)), counting)
+    (Arc::new(ConsistentHashingKvStore::new(Arc::clone(&coordinator.replica), peers)), counting)
 }
 
 /// The replies to operations that are submitted at the same time.
-async fn submit_all(store: &Arc<ConsistentHashingKvStore>, operations: Vec<Operation>) -> Vec<ClientReply> {
+async fn submit_all(coordinator: &Arc<ConsistentHashingKvStore>, operations: Vec<Operation>) -> Vec<ClientReply> {
     let submit = |operation| {
-        let store = Arc::clone(store);
-        tokio::spawn(async move { store.submit(operation).await })
+        let coordinator = Arc::clone(coordinator);
+        tokio::spawn(async move { coordinator.submit(operation).await })
     };
     let asked: Vec<_> = operations.into_iter().map(submit).collect();
     let mut replies = Vec::new();
@@ -38,8 +38,8 @@ async fn submit_all(store: &Arc<ConsistentHashingKvStore>, operations: Vec<Opera
 #[tokio::test(start_paused = true)]
 async fn writes_that_come_at_the_same_time_are_one_request_to_each_replica() {
     let cluster = three().start().await;
-    let (store, sent) = counted(&cluster);
-    assert_eq!(submit_all(&store, writes(20)).await, vec![done(); 20]);
+    let (coordinator, sent) = counted(&cluster);
+    assert_eq!(submit_all(&coordinator, writes(20)).await, vec![done(); 20]);
     assert_eq!(sent.requests(), 2);
     for number in 0..20 {
         assert_eq!(cluster.get(1, &format!("k{number}")).await, ClientReply::value("v"));
@@ -50,20 +50,20 @@ async fn writes_that_come_at_the_same_time_are_one_request_to_each_replica() {
 #[tokio::test(start_paused = true)]
 async fn more_bytes_than_a_request_holds_are_several_groups() {
     let cluster = three().start().await;
-    let (store, sent) = counted(&cluster);
+    let (coordinator, sent) = counted(&cluster);
     let long = "v".repeat(4 << 10);
     let operations = (0..40).map(|number| write(&format!("k{number}"), Some(&long))).collect();
-    assert_eq!(submit_all(&store, operations).await, vec![done(); 40]);
+    assert_eq!(submit_all(&coordinator, operations).await, vec![done(); 40]);
     assert_eq!(sent.requests(), 5 * 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn writes_that_come_one_after_the_other_do_not_wait_for_each_other() {
     let cluster = three().start().await;
-    let (store, sent) = counted(&cluster);
+    let (coordinator, sent) = counted(&cluster);
     let began = Instant::now();
     for operation in writes(3) {
-        assert_eq!(submit_all(&store, vec![operation]).await, [done()]);
+        assert_eq!(submit_all(&coordinator, vec![operation]).await, [done()]);
     }
     assert_eq!((sent.requests(), began.elapsed()), (3 * 2, Duration::ZERO));
 }
@@ -143,12 +143,12 @@ async fn of_several_writes_of_one_key_the_last_one_stays() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_hangs_up_does_not_affect_the_others() {
     let cluster = three().start().await;
-    let store = cluster.node(0).store;
+    let coordinator = cluster.node(0).coordinator;
     let gone = tokio::spawn({
-        let store = Arc::clone(&store);
-        async move { store.submit(write("gone", Some("v"))).await }
+        let coordinator = Arc::clone(&coordinator);
+        async move { coordinator.submit(write("gone", Some("v"))).await }
     });
-    let stays = tokio::spawn(async move { store.submit(write("stays", Some("v"))).await });
+    let stays = tokio::spawn(async move { coordinator.submit(write("stays", Some("v"))).await });
     tokio::task::yield_now().await;
     gone.abort();
 
@@ -162,7 +162,7 @@ async fn a_client_that_hangs_up_does_not_affect_the_others() {
 #[tokio::test(start_paused = true)]
 async fn only_short_values_with_common_replicas_are_coalesced() {
     let (three, five) = (three().start().await, Setup::new(5, (3, 2, 1)).start().await);
-    let may_coalesce = |cluster: &TestCluster, value| cluster.node(0).store.may_coalesce(&write("k", value));
+    let may_coalesce = |cluster: &TestCluster, value| cluster.node(0).coordinator.may_coalesce(&write("k", value));
     let (short, long) = ("v".repeat(4 << 10), "v".repeat(5 << 10));
     assert!(may_coalesce(&three, Some(&short)));
     assert!(!may_coalesce(&three, Some(&long)));

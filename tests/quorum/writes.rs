@@ -55,7 +55,7 @@ async fn a_write_that_loses_its_quorum_is_reverted_when_every_replica_confirms()
 async fn a_write_that_was_read_before_it_failed_is_indeterminate_and_stays() {
     let cluster = Setup::new(3, (3, 3, 1)).old_release(&[2]).skews_ms(&[0, 0, -HOUR_MS]).start().await;
     let node = cluster.node(0);
-    let batch = node.store.start(vec![write("k", Some("v"))], node.replica().wall.now());
+    let batch = node.coordinator.start(vec![write("k", Some("v"))], node.replica().wall.now());
     assert_eq!(cluster.get(0, "k").await, ClientReply::value("v"), "it shows at once");
 
     let reply = ClientReply::from(batch.wait().await.remove(0));
@@ -126,7 +126,7 @@ async fn an_acknowledged_write_survives_the_revert_of_a_concurrent_one() {
     cluster.network.set_delay(index(0), index(1), Duration::from_millis(1));
     cluster.network.set_delay(index(1), index(0), Duration::from_millis(10));
     let node = cluster.node(0);
-    let batch = node.store.start(vec![write("k", Some("lost"))], node.replica().wall.now());
+    let batch = node.coordinator.start(vec![write("k", Some("lost"))], node.replica().wall.now());
     assert_eq!(cluster.set(1, "k", "kept").await, done());
     // The refusal of "lost" arrives before "kept".
     cluster.network.set_delay(index(1), index(0), Duration::ZERO);

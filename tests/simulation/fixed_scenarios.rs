@@ -209,7 +209,11 @@ async fn old_value_moves_between_two_comparisons() -> Result<(), String> {
     // The proof begins after the tombstone's grace period.
     cluster.sleep_ms(10_000).await;
     let interval = Some(Duration::from_secs(1));
-    tokio::spawn(anti_entropy::run(Arc::clone(&first.store.replica), Arc::clone(&first.store.peers), interval));
+    tokio::spawn(anti_entropy::run(
+        Arc::clone(&first.coordinator.replica),
+        Arc::clone(&first.coordinator.peers),
+        interval,
+    ));
     cluster.sleep_ms(2_500).await;
     fetch(2, old);
     fetch(1, deleted);

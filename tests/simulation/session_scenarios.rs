@@ -62,7 +62,7 @@ impl Pair {
 }
 
 fn job_count(node: &Node) -> usize {
-    let replica = &node.server.store.replica;
+    let replica = &node.server.coordinator.replica;
     replica.store.read(slot("jobs"), b"jobs", replica.wall.now(), |found| {
         List::open(found.live().and_then(StoredRecord::value)).unwrap().len()
     })
@@ -71,7 +71,7 @@ fn job_count(node: &Node) -> usize {
 /// A consumer leaves when one node has popped its element and the other has not.
 pub(crate) fn client_leaves_during_its_pop() -> Result<(), String> {
     let pair = Pair::start();
-    let is_in_sync = |node: &Node| node.server.store.replica.syncing.count() == 0;
+    let is_in_sync = |node: &Node| node.server.coordinator.replica.syncing.count() == 0;
     pair.run_until("the nodes are in sync", |nodes| nodes.into_iter().all(is_in_sync)).unwrap();
     let consumer = pair.send(0, "WAIT 1 0\r\nBLPOP jobs 0");
     pair.run_until("the consumer waits", |[first, _]| first.server.clients.blocked.count() == 1).unwrap();

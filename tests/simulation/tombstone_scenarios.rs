@@ -42,8 +42,8 @@ async fn commit_stamps(cluster: &TestCluster, node: usize) {
 
 /// Lets one node compare replicas and drop tombstones.
 fn start_repairs(cluster: &TestCluster, node: usize, interval_ms: u64) {
-    let (store, interval) = (cluster.node(node).store, Some(Duration::from_millis(interval_ms)));
-    tokio::spawn(anti_entropy::run(Arc::clone(&store.replica), Arc::clone(&store.peers), interval));
+    let (coordinator, interval) = (cluster.node(node).coordinator, Some(Duration::from_millis(interval_ms)));
+    tokio::spawn(anti_entropy::run(Arc::clone(&coordinator.replica), Arc::clone(&coordinator.peers), interval));
 }
 
 /// Whether no node has a record of the key, not even a tombstone.

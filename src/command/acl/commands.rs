@@ -77,7 +77,7 @@ fn write_selector(out: &mut Vec<u8>, selector: &Selector) {
 
 /// ACL SETUSER: creates or changes a user by all of the rules, or by none.
 pub(in crate::command) fn set_user(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let (name, replica) = (context.request.arg(2), &context.server.store.replica);
+    let (name, replica) = (context.request.arg(2), &context.server.replica);
     if !is_word(name) {
         return Err(CommandError::text("ERR Usernames can't contain spaces or null characters"));
     }
@@ -116,7 +116,7 @@ pub(in crate::command) fn delete_users(context: &mut Context<'_>) -> Result<Flow
 }
 
 fn new_version(context: &Context<'_>) -> Version {
-    let replica = &context.server.store.replica;
+    let replica = &context.server.replica;
     Version::new(replica.clock.tick(context.now), replica.number, replica.incarnation())
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct PeerClaim {
 /// Whether a client could make a handshake, and would gain by it.
 fn needs_dialback(server: &Server) -> bool {
     let user = &server.users().default_account().user;
-    let can_log_in = match &server.store.replica.config.secret {
+    let can_log_in = match &server.replica.config.secret {
         None => user.is_open(),
         // Clients know this one.
         Some(secret) if server.settings.requirepass.as_ref() == Some(secret) => {
@@ -61,7 +61,7 @@ pub(crate) async fn confirm_peer(server: &Server, claim: &mut PeerClaim) -> Resu
 }
 
 async fn ask_member(server: &Server, PeerClaim { node, question, .. }: &PeerClaim) -> Result<(), String> {
-    let (replica, peers) = (&server.store.replica, &server.store.peers);
+    let (replica, peers) = (&server.replica, &server.coordinator.peers);
     let answer = replica
         .topology
         .number_of(node)

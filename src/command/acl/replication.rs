@@ -30,35 +30,35 @@ const PASS_ON_INTERVAL: Duration = Duration::from_millis(250);
 const SAVE_RETRY: Duration = Duration::from_secs(10);
 
 /// The peers that can be sent changes now.
-fn linked(store: &ConsistentHashingKvStore) -> impl Iterator<Item = NodeNumber> {
-    store.replica.topology.numbers().filter(|&node| {
-        store.peers.link_state(node) == LinkState::Up && store.replica.peer_supports(node, Feature::Users)
+fn linked(coordinator: &ConsistentHashingKvStore) -> impl Iterator<Item = NodeNumber> {
+    coordinator.replica.topology.numbers().filter(|&node| {
+        coordinator.peers.link_state(node) == LinkState::Up && coordinator.replica.peer_supports(node, Feature::Users)
     })
 }
 
-fn send(store: &ConsistentHashingKvStore, to: NodeNumber, changes: &[u8]) -> Exchange {
+fn send(coordinator: &ConsistentHashingKvStore, to: NodeNumber, changes: &[u8]) -> Exchange {
     let mut message = PeerMessage::new();
     message.push_with(|out| {
         reply::array(out, 2);
         reply::bulk(out, b"RUSERS");
         reply::bulk(out, changes);
     });
-    store.peers.exchange(to, message)
+    coordinator.peers.exchange(to, message)
 }
 
 /// Replies with `success` once this node and all linked ones have stored the changes after `generation`.
 pub(super) fn publish(server: &Server, generation: u64, success: Vec<u8>) -> Flow {
-    let (store, users) = (Arc::clone(&server.store), Arc::clone(server.users()));
+    let (coordinator, users) = (Arc::clone(&server.coordinator), Arc::clone(server.users()));
     Flow::task(async move {
         let changes = users.changes_since(generation);
-        let exchanges: Vec<_> = linked(&store).map(|node| (node, send(&store, node, &changes))).collect();
+        let exchanges: Vec<_> = linked(&coordinator).map(|node| (node, send(&coordinator, node, &changes))).collect();
         let mut failure = users.save().await.err().map(|error| format!("this node cannot save it: {error}"));
         for (node, exchange) in exchanges {
-            let name = store.replica.topology.name(node);
+            let name = coordinator.replica.topology.name(node);
             match exchange.await.replies.first() {
                 Some(PeerReply::Ok) => {}
                 Some(PeerReply::Refused(why)) => failure = Some(format!("{name} replied '{why}'")),
-                _ if store.peers.link_state(node) == LinkState::Down => {}
+                _ if coordinator.peers.link_state(node) == LinkState::Down => {}
                 _ => failure = Some(format!("{name} has not confirmed it")),
             }
         }
@@ -88,8 +88,8 @@ pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, 
 
 /// Ends the loading of the users, and then acts on their changes until it is dropped.
 pub(crate) async fn replicate_users(server: Arc<Server>) {
-    let (users, config) = (server.users(), &server.store.replica.config);
-    while !has_asked_peers(&server.store) {
+    let (users, config) = (server.users(), &server.replica.config);
+    while !has_asked_peers(&server.coordinator) {
         sleep(LOADING_POLL_INTERVAL).await;
     }
     users.finish_loading();
@@ -105,9 +105,9 @@ pub(crate) async fn replicate_users(server: Arc<Server>) {
 }
 
 /// Whether a peer that has been running has answered, or each peer has been dialled once.
-fn has_asked_peers(store: &ConsistentHashingKvStore) -> bool {
-    let mut links = store.replica.topology.numbers().filter_map(|node| store.peers.status(node));
-    linked(store).any(|node| !store.replica.is_peer_syncing(node))
+fn has_asked_peers(coordinator: &ConsistentHashingKvStore) -> bool {
+    let mut links = coordinator.replica.topology.numbers().filter_map(|node| coordinator.peers.status(node));
+    linked(coordinator).any(|node| !coordinator.replica.is_peer_syncing(node))
         || links.all(|link| link.state == LinkState::Up || !link.last_error.is_empty())
 }
 
@@ -133,19 +133,19 @@ async fn apply_changes(server: &Server) {
 
 /// Sends each linked peer the changes that its process has not confirmed.
 async fn pass_on_changes(server: &Server) {
-    let (store, users) = (&server.store, server.users());
+    let (coordinator, users) = (&server.coordinator, server.users());
     let mut confirmed: HashMap<NodeNumber, (Incarnation, u64)> = HashMap::new();
     loop {
         sleep(PASS_ON_INTERVAL).await;
         let (generation, mut exchanges) = (users.generation(), Vec::new());
-        for node in linked(store) {
-            let incarnation = store.peers.incarnation(node);
+        for node in linked(coordinator) {
+            let incarnation = coordinator.peers.incarnation(node);
             let known = confirmed.get(&node).filter(|(by, _)| *by == incarnation).map_or(0, |&(_, known)| known);
             if known < generation
                 && let changes = users.changes_since(known)
                 && !changes.is_empty()
             {
-                exchanges.push((node, incarnation, send(store, node, &changes)));
+                exchanges.push((node, incarnation, send(coordinator, node, &changes)));
             }
         }
         for (node, incarnation, exchange) in exchanges {

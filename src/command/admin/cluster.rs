@@ -44,7 +44,7 @@ pub(crate) fn key_slot(context: &mut Context<'_>) -> Result<Flow, CommandError> 
 pub(crate) fn count_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let number = parse_i64(context.request.arg(2)).ok_or(CommandError::NotAnInteger)?;
     let slot = u16::try_from(number).ok().and_then(Slot::new).ok_or(CommandError::InvalidSlot)?;
-    let keys = context.server.store.replica.store.live_keys_in(slot, context.state.database);
+    let keys = context.server.replica.store.live_keys_in(slot, context.state.database);
     Ok(context.integer(i64::try_from(keys).unwrap_or(i64::MAX)))
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn get_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, Comman
     let (slot, count) = slot.zip(count).ok_or(CommandError::NotAnInteger)?;
     let slot = u16::try_from(slot).ok().and_then(Slot::new).ok_or(CommandError::InvalidSlotOrCount)?;
     let count = usize::try_from(count).map_err(|_| CommandError::InvalidSlotOrCount)?.min(LISTED_KEYS_MAX);
-    let store = &context.server.store.replica.store;
+    let store = &context.server.replica.store;
     let (mut keys, mut next) = (Vec::new(), Some(0));
     while let Some(from) = next.filter(|_| keys.len() < count) {
         let page = store.page(slot, from, context.now);
@@ -78,7 +78,7 @@ pub(crate) fn get_keys_in_slot(context: &mut Context<'_>) -> Result<Flow, Comman
 /// CLUSTER REPLICAS: an empty list, since every node is a master. The id must be that of a node.
 pub(crate) fn replicas(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let id = context.request.arg(2);
-    let members = context.server.store.replica.topology.members();
+    let members = context.server.replica.topology.members();
     if !members.iter().any(|member| hex_node_id(member.node.id.as_str()).as_bytes() == id) {
         return Err(CommandError::unknown_node(id));
     }
@@ -94,14 +94,14 @@ pub(crate) fn links(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 
 /// CLUSTER MYID: this node's id.
 pub(crate) fn my_id(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let replica = &context.server.store.replica;
+    let replica = &context.server.replica;
     let id = hex_node_id(replica.topology.name(replica.number));
     Ok(context.bulk(id))
 }
 
 /// CLUSTER INFO: whether every slot has enough nodes for a write, as this node sees it.
 pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let text = view(context).info(context.server.store.quorum().write);
+    let text = view(context).info(context.server.coordinator.quorum().write);
     Ok(verbatim(context, &text))
 }
 
@@ -132,7 +132,7 @@ fn verbatim(context: &mut Context<'_>, text: &str) -> Flow {
 
 /// The ring as this node currently sees it.
 fn view(context: &Context<'_>) -> ClusterView {
-    let (server, replica) = (context.server, &context.server.store.replica);
+    let (server, replica) = (context.server, &context.server.replica);
     let member = |member: &topology::Member| {
         let (number, node) = (member.number, &member.node);
         // A client that uses TLS here will use it with the other nodes, too.
@@ -146,7 +146,7 @@ fn view(context: &Context<'_>) -> ClusterView {
             port = if port == 0 { server.port } else { port };
         }
         let (ping_sent, pong_received) =
-            server.store.peers.status(number).map_or((0, 0), |link| ping_times(&link, context.now));
+            server.coordinator.peers.status(number).map_or((0, 0), |link| ping_times(&link, context.now));
         Member {
             number,
             id: hex_node_id(node.id.as_str()),
@@ -164,10 +164,11 @@ fn view(context: &Context<'_>) -> ClusterView {
 
 /// How this node sees `node`.
 fn health(context: &Context<'_>, node: NodeNumber) -> MemberHealth {
-    let store = &context.server.store;
-    let is_me = node == store.replica.number;
-    let is_syncing = if is_me { store.replica.syncing.count() > 0 } else { store.replica.is_peer_syncing(node) };
-    match store.peers.health(node) {
+    let coordinator = &context.server.coordinator;
+    let is_me = node == coordinator.replica.number;
+    let is_syncing =
+        if is_me { coordinator.replica.syncing.count() > 0 } else { coordinator.replica.is_peer_syncing(node) };
+    match coordinator.peers.health(node) {
         peer::Health::Down if !is_me => MemberHealth::Failed,
         _ if is_syncing => MemberHealth::Loading,
         peer::Health::Suspect => MemberHealth::Suspect,

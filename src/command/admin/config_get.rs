@@ -45,13 +45,13 @@ pub(crate) fn get(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 /// CONFIG RESETSTAT: resets the counters of INFO.
 pub(crate) fn reset_statistics(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.server.metrics.reset(&context.server.statistics);
-    context.server.store.replica.memory.evicted_keys.store(0, Ordering::Relaxed);
+    context.server.replica.memory.evicted_keys.store(0, Ordering::Relaxed);
     Ok(context.ok())
 }
 
 /// TIME: the node's clock, as seconds and microseconds.
 pub(crate) fn time(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let replica = &context.server.store.replica;
+    let replica = &context.server.replica;
     write_time(replica.clock.rising_micros(0, || replica.wall.exact_micros()), &mut context.batch.out);
     Ok(Flow::Next)
 }
@@ -72,7 +72,7 @@ fn shown_name<'a>(name: &'a str, pattern: &'a [u8]) -> &'a [u8] {
 
 /// All settings by name, without the cluster's secret. Of the password it only says that one is set.
 pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
-    let replica = &server.store.replica;
+    let replica = &server.replica;
     let (cluster, server_config, runtime_config) = (&replica.config, &server.settings, &server.runtime_config);
     let yes_or_no = |on: bool| if on { "yes" } else { "no" }.to_owned();
     let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs()).to_string();
@@ -105,7 +105,7 @@ pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("cluster-enabled", yes_or_no(runtime_config.cluster_enabled())),
         // A slot without enough nodes does not affect the other slots.
         ("cluster-require-full-coverage", "no".to_owned()),
-        ("notify-keyspace-events", server.store.replica.subscriptions.events.latest().1.to_string()),
+        ("notify-keyspace-events", server.replica.subscriptions.events.latest().1.to_string()),
         ("supervised", server_config.supervised.to_string()),
         ("http", server_config.http.clone().unwrap_or_default()),
         ("replication-factor", replica.topology.quorum.replicas.to_string()),
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn no_setting_reveals_the_secret() {
         let mut bench = TestBench::three_nodes();
-        assert!(bench.server.store.replica.config.secret.is_some(), "there is one to be kept");
+        assert!(bench.server.replica.config.secret.is_some(), "there is one to be kept");
         let all = bench.ask("CONFIG GET *");
         assert!(!all.contains("between us") && !all.contains("secret"), "{all}");
         assert_eq!(bench.ask("CONFIG GET requirepass"), "*2\r\n$11\r\nrequirepass\r\n$0\r\n\r\n");
@@ -171,11 +171,11 @@ mod tests {
     #[test]
     fn time_is_seconds_and_microseconds() {
         let mut bench = TestBench::single_node();
-        let before = bench.server.store.replica.wall.exact_micros();
+        let before = bench.server.replica.wall.exact_micros();
         let reply = bench.ask("TIME");
         let ["*2", _, seconds, _, micros] = reply.lines().collect::<Vec<_>>()[..] else { panic!("{reply}") };
         let time = seconds.parse::<u64>().unwrap() * 1_000_000 + micros.parse::<u64>().unwrap();
-        assert!((before..=bench.server.store.replica.wall.exact_micros()).contains(&time), "{reply}");
+        assert!((before..=bench.server.replica.wall.exact_micros()).contains(&time), "{reply}");
     }
 
     #[tokio::test]

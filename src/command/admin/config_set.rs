@@ -87,10 +87,10 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             SettingChange::MaxmemoryPolicy(chosen) => policy = Some(chosen),
         }
     }
-    let replica = Arc::clone(&server.store.replica);
+    let replica = Arc::clone(&server.replica);
     let mut change_memory =
         (maxmemory.is_some() || policy.is_some()).then_some(move || replica.configure_memory(maxmemory, policy));
-    if let Some(change) = change_memory.take_if(|_| server.store.replica.store.counts().keys <= QUICK_KEYS) {
+    if let Some(change) = change_memory.take_if(|_| server.replica.store.counts().keys <= QUICK_KEYS) {
         change();
     }
     if events_sent.is_none() && change_memory.is_none() {
@@ -148,7 +148,6 @@ fn parse_change(
         "appendonly" | "appendfsync" | "save" if !value.eq_ignore_ascii_case(current_value.as_bytes()) => {
             let change = parse_disk_change(name, &String::from_utf8_lossy(value))?;
             return server
-                .store
                 .replica
                 .disk
                 .as_ref()
@@ -162,7 +161,7 @@ fn parse_change(
         }
         "maxclients" => {
             let count = parse_in_range(value, &MAX_CLIENTS).map(to_usize)?;
-            let peers = server.store.replica.topology.members().len() - 1;
+            let peers = server.replica.topology.members().len() - 1;
             match server.runtime_config.raise_file_limit(count, peers) {
                 granted if granted < count => Err(format!("{TOO_MANY_CLIENTS}, try with {granted}")),
                 _ => Ok(RuntimeChange::MaxClients(count)),
@@ -197,7 +196,7 @@ fn parse_disk_change(name: &str, text: &str) -> Result<DiskChange, String> {
 }
 
 fn change_disk(server: &Server, change: DiskChange) {
-    let Some(disk) = &server.store.replica.disk else { return };
+    let Some(disk) = &server.replica.disk else { return };
     disk.configure(|config| match change {
         DiskChange::AppendOnly(on) => config.appendonly = on,
         DiskChange::AppendFsync(when) => config.appendfsync = when,
@@ -214,7 +213,7 @@ fn one_of(legal: &[impl ToString]) -> String {
 /// Whether all nodes have to agree on the setting. Peers refuse each other if they differ in one of these, except
 /// `read-quorum`.
 fn is_shared(server: &Server, name: &str) -> bool {
-    let shared = server.store.replica.config.peer_settings();
+    let shared = server.replica.config.peer_settings();
     name == "read-quorum" || shared.iter().any(|(key, _)| key.replace('_', "-") == name)
 }
 
@@ -355,9 +354,9 @@ mod tests {
         }
         let (_, flow) = bench.ask_with_flow("CONFIG SET maxmemory 1kb maxmemory-policy volatile-lfu");
         let crate::command::Flow::Defer(command) = flow else { panic!("counted on the serving thread") };
-        assert_eq!(bench.server.store.replica.store.used_bytes(), 0);
+        assert_eq!(bench.server.replica.store.used_bytes(), 0);
         assert_eq!(bench.run_deferred(*command).await, b"+OK\r\n");
-        assert!(bench.server.store.replica.is_at_memory_limit());
+        assert!(bench.server.replica.is_at_memory_limit());
         assert_eq!(value(&mut bench, "maxmemory-policy"), "volatile-lfu");
     }
 

@@ -60,7 +60,7 @@ pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 /// CONFIG RESETSTAT for the expired keys. The store keeps counting them, so INFO subtracts their number at the reset.
 pub(crate) fn reset_expired_keys(context: &Context<'_>) {
     let server = context.server;
-    server.metrics.lookups.reset_expired(server.store.replica.store.expired_keys());
+    server.metrics.lookups.reset_expired(server.replica.store.expired_keys());
 }
 
 /// The text of the reply while it is being written.
@@ -119,7 +119,7 @@ impl<'a> Report<'a> {
     }
 
     fn counts(&self) -> StoreCounts {
-        *self.counts.get_or_init(|| self.server.store.replica.store.counts())
+        *self.counts.get_or_init(|| self.server.replica.store.counts())
     }
 
     fn add_server(&mut self) {
@@ -149,7 +149,7 @@ impl<'a> Report<'a> {
         self.field("cluster_connections", peers);
         self.field("maxclients", server.runtime_config.max_clients());
         self.field("blocked_clients", self.server.clients.blocked.count());
-        self.field("tracking_clients", self.server.store.replica.store.observers().tracker_count());
+        self.field("tracking_clients", self.server.replica.store.observers().tracker_count());
     }
 
     /// Allocated memory is not counted, so `used_memory` is what the operating system counts: the resident pages of the
@@ -162,7 +162,7 @@ impl<'a> Report<'a> {
         let hundredths = (10_000 * memory.resident).checked_div(memory.resident_peak).unwrap_or(0);
         self.field("used_memory_peak_perc", format_args!("{}.{:02}%", hundredths / 100, hundredths % 100));
         self.bytes("total_system_memory", memory.system);
-        let replica = &self.server.store.replica;
+        let replica = &self.server.replica;
         // The size of the data, which the limit applies to, is counted only while there is a limit.
         if replica.memory.limit() > 0 {
             self.field("used_memory_dataset", replica.counted_bytes());
@@ -185,12 +185,12 @@ impl<'a> Report<'a> {
         self.field("instantaneous_output_kbps", kilobytes(output));
         self.counter("rejected_connections", &statistics.rejected_connections);
         self.counter("protocol_errors", &statistics.protocol_errors);
-        let expired_keys = self.server.store.replica.store.expired_keys();
+        let expired_keys = self.server.replica.store.expired_keys();
         self.field("expired_keys", lookups.expired_since_reset(expired_keys));
-        self.counter("evicted_keys", &self.server.store.replica.memory.evicted_keys);
+        self.counter("evicted_keys", &self.server.replica.memory.evicted_keys);
         self.field("keyspace_hits", lookups.hits());
         self.field("keyspace_misses", lookups.misses());
-        let subscriptions = &self.server.store.replica.subscriptions;
+        let subscriptions = &self.server.replica.subscriptions;
         self.field("pubsub_channels", subscriptions.name_count(SubscriptionKind::Channel));
         self.field("pubsub_patterns", subscriptions.name_count(SubscriptionKind::Pattern));
         self.field("pubsubshard_channels", subscriptions.name_count(SubscriptionKind::ShardChannel));
@@ -222,7 +222,7 @@ impl<'a> Report<'a> {
         let counts = self.counts().live_keys_by_database;
         for (database, keys) in Database::all().zip(counts).filter(|&(_, keys)| keys > 0) {
             let ExpiryStats { keys: expires, average_ttl_ms } =
-                self.server.store.replica.store.expiry_stats(database, self.now);
+                self.server.replica.store.expiry_stats(database, self.now);
             self.field(
                 format_args!("db{}", database.number()),
                 format_args!("keys={keys},expires={expires},avg_ttl={average_ttl_ms}"),
@@ -231,7 +231,7 @@ impl<'a> Report<'a> {
     }
 
     fn add_ring(&mut self) {
-        let replica = &self.server.store.replica;
+        let replica = &self.server.replica;
         let config = &replica.config;
         self.field("node_id", replica.topology.name(replica.number));
         self.field("cluster_name", &config.name);
@@ -261,7 +261,7 @@ impl<'a> Report<'a> {
         self.field("start_number", replica.incarnation().get());
         self.add_record_counts();
         self.field("clock", clock(replica.clock.last()));
-        self.field("forwarded_requests", self.server.store.forwarded());
+        self.field("forwarded_requests", self.server.coordinator.forwarded());
         self.field("slots_owned", slots_owned(replica));
         self.field("slots_syncing", replica.syncing.count());
         self.add_peers();
@@ -278,17 +278,17 @@ impl<'a> Report<'a> {
     }
 
     fn add_peers(&mut self) {
-        let store = &self.server.store;
-        let topology = &*store.replica.topology;
+        let coordinator = &self.server.coordinator;
+        let topology = &*coordinator.replica.topology;
         let peers: Vec<(NodeNumber, LinkStatus)> = topology
             .numbers()
-            .filter(|node| *node != store.replica.number)
-            .filter_map(|node| Some((node, store.peers.status(node)?)))
+            .filter(|node| *node != coordinator.replica.number)
+            .filter_map(|node| Some((node, coordinator.peers.status(node)?)))
             .collect();
         self.field("peers_known", peers.len());
         self.field("peers_up", peers.iter().filter(|(_, status)| status.state == LinkState::Up).count());
         for (position, (node, status)) in peers.iter().enumerate() {
-            let is_syncing = store.replica.is_peer_syncing(*node);
+            let is_syncing = coordinator.replica.is_peer_syncing(*node);
             let with_tls = topology.member(*node).filter(|member| member.tls_address.is_some());
             // The link may use the TLS port, but `port` is the one that the node announces.
             let address = with_tls.map_or(status.address.as_str(), |member| member.address(false));
@@ -298,7 +298,7 @@ impl<'a> Report<'a> {
                 .unwrap_or_default();
             // The newest protocol version that the peer supports: 5 is that of the first release, 0 means that there
             // was no handshake yet.
-            let speaks = store.replica.peer_newest_protocol(*node).unwrap_or_default();
+            let speaks = coordinator.replica.peer_newest_protocol(*node).unwrap_or_default();
             let line = format!(
                 "id={},host={host},port={port},state={},health={},link_age_ms={},clock_offset_ms={},in_flight={},speaks={speaks}{tls}",
                 topology.name(*node),

@@ -41,7 +41,7 @@ pub(crate) fn join(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         .chain([&member.address])
         .try_for_each(|address| check_announced(address))
         .map_err(invalid)?;
-    let (config, settings) = (&context.server.store.replica.config, &context.server.settings);
+    let (config, settings) = (&context.server.replica.config, &context.server.settings);
     if !is_configured && !config.users.is_empty() {
         return Err(invalid("this cluster has users; start the new node with --config and their file"));
     }
@@ -67,7 +67,7 @@ pub(crate) fn join(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 
 /// `CLUSTER LEAVE name [name ...] [DRAIN seconds] [ANYWAY]`.
 pub(crate) fn leave(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let state = context.server.store.replica.membership.state();
+    let state = context.server.replica.membership.state();
     let (mut words, mut names, mut options) = (words(context)?.into_iter(), Vec::new(), ChangeOptions::default());
     while let Some(word) = words.next() {
         let may_be_option = !names.is_empty() && state.named(&word).is_none();
@@ -100,15 +100,16 @@ pub(crate) fn recover(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     if names.len() == 1 || names.pop_if(|last| last.eq_ignore_ascii_case("DRYRUN")).is_none() {
         return request(context, ChangeRequest::Recover(names), ChangeOptions::default());
     }
-    let store = &context.server.store;
-    let outcome = Proposer { replica: &store.replica, peers: &*store.peers }.preview(&ChangeRequest::Recover(names));
+    let coordinator = &context.server.coordinator;
+    let outcome =
+        Proposer { replica: &coordinator.replica, peers: &*coordinator.peers }.preview(&ChangeRequest::Recover(names));
     reply::bulk(&mut context.batch.out, outcome.map_err(CommandError::text)?.as_bytes());
     Ok(Flow::Next)
 }
 
 /// `CLUSTER CANCEL`.
 pub(crate) fn cancel(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let state = context.server.store.replica.membership.state();
+    let state = context.server.replica.membership.state();
     if state.change.is_none() && !state.was_cancelled {
         return Err(CommandError::text("ERR no change is under way"));
     }
@@ -118,10 +119,13 @@ pub(crate) fn cancel(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 /// `CLUSTER PROGRESS`.
 #[expect(clippy::unnecessary_wraps, reason = "all commands have one signature")]
 pub(crate) fn progress(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let store = Arc::clone(&context.server.store);
+    let coordinator = Arc::clone(&context.server.coordinator);
     Ok(Flow::task(async move {
         let mut out = Vec::new();
-        reply::bulk(&mut out, Proposer { replica: &store.replica, peers: &*store.peers }.describe().await.as_bytes());
+        reply::bulk(
+            &mut out,
+            Proposer { replica: &coordinator.replica, peers: &*coordinator.peers }.describe().await.as_bytes(),
+        );
         out
     }))
 }
@@ -130,7 +134,7 @@ pub(crate) fn progress(context: &mut Context<'_>) -> Result<Flow, CommandError> 
 #[inline(never)]
 pub(crate) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let peer = context.state.peer.ok_or(CommandError::HandshakeRequired("rmember"))?;
-    context.server.store.replica.serve_membership(peer, context.request.arg(1)).encode(&mut context.batch.out);
+    context.server.replica.serve_membership(peer, context.request.arg(1)).encode(&mut context.batch.out);
     Ok(Flow::Next)
 }
 
@@ -150,16 +154,17 @@ fn invalid(reason: impl std::fmt::Display) -> CommandError {
 }
 
 fn request(context: &Context<'_>, request: ChangeRequest, options: ChangeOptions) -> Result<Flow, CommandError> {
-    let (store, reached_at) = (Arc::clone(&context.server.store), reached_at(context));
+    let (coordinator, reached_at) = (Arc::clone(&context.server.coordinator), reached_at(context));
     // It would come back in epoch 0 and acknowledge writes alone.
-    if store.replica.config.replication_factor == 1 && store.replica.disk.is_none() {
+    if coordinator.replica.config.replication_factor == 1 && coordinator.replica.disk.is_none() {
         return Err(CommandError::text(
             "ERR a cluster that began with one copy of each key can change only if its nodes have a --dir",
         ));
     }
     Ok(Flow::task(async move {
-        let (replica, mut out) = (&*store.replica, Vec::new());
-        match (Proposer { replica, peers: &*store.peers }.request(&request, options, reached_at).await, &request) {
+        let (replica, mut out) = (&*coordinator.replica, Vec::new());
+        match (Proposer { replica, peers: &*coordinator.peers }.request(&request, options, reached_at).await, &request)
+        {
             (Err(error), _) => reply::error(&mut out, &error),
             (Ok(state), ChangeRequest::Join(new)) => {
                 let number = state.named(&new.name).expect("it has joined").number();
@@ -175,7 +180,7 @@ fn request(context: &Context<'_>, request: ChangeRequest, options: ChangeOptions
 /// The addresses of a single node that binds all addresses of its machine, or a free port: as this client has reached it.
 fn reached_at(context: &Context<'_>) -> Option<(String, Option<String>)> {
     let server = context.server;
-    check_announced(server.store.replica.config.nodes[0].announced()).err()?;
+    check_announced(server.replica.config.nodes[0].announced()).err()?;
     let host = context.client.local_address.parse::<SocketAddr>().ok()?.ip().to_canonical();
     let at = |port| SocketAddr::new(host, port).to_string();
     Some((at(server.port), server.settings.tls_port.map(at)))

@@ -28,7 +28,7 @@ pub(crate) fn ready(context: &mut Context<'_>) -> Flow {
 
 /// Why clients should be sent to other nodes; `None` if this node is ready.
 pub(crate) fn not_ready_reason(server: &Server) -> Option<String> {
-    let replica = &server.store.replica;
+    let replica = &server.replica;
     let topology = &*replica.topology;
     let (Quorum { write: write_quorum, read: read_quorum, .. }, id) = (topology.quorum, topology.name(replica.number));
     match replica.membership.state().member(replica.number).map(|member| member.role) {
@@ -59,9 +59,9 @@ pub(crate) fn not_ready_reason(server: &Server) -> Option<String> {
 
 /// Whether `node` counts toward quorums, as far as this node knows. This node itself is in sync when this is called.
 fn counts_toward_quorum(server: &Server, node: NodeNumber) -> bool {
-    let store = &server.store;
-    node == store.replica.number
-        || store.peers.link_state(node) == LinkState::Up && !store.replica.is_peer_syncing(node)
+    let coordinator = &server.coordinator;
+    node == coordinator.replica.number
+        || coordinator.peers.link_state(node) == LinkState::Up && !coordinator.replica.is_peer_syncing(node)
 }
 
 #[cfg(test)]
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn a_node_is_ready_only_with_a_majority() {
         let mut bench = TestBench::three_nodes();
-        let replica = &bench.server.store.replica;
+        let replica = &bench.server.replica;
         replica.syncing.iter().collect::<Vec<_>>().into_iter().for_each(|slot| replica.syncing.set_in_sync(slot));
         let expected = "-NOQUORUM node-1 can count on 0 of 2 other nodes, too few for 100 % of the keys (W=2, R=1)\r\n";
         assert_eq!(bench.ask("READY"), expected);

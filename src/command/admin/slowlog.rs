@@ -41,7 +41,7 @@ pub(crate) fn log_if_slow(
 #[inline(never)]
 fn log(server: &Server, client: &Client, (spec, request): (&CommandSpec, &Request<'_>), others: u64, took: Duration) {
     if !spec.is_internal() {
-        server.metrics.slow_log.add((spec, request), others, client, took, server.store.replica.wall.now());
+        server.metrics.slow_log.add((spec, request), others, client, took, server.replica.wall.now());
     }
 }
 

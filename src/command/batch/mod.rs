@@ -159,9 +159,9 @@ impl RequestBatch {
     }
 
     /// Waits until other nodes have counted the subscribers that got the messages of this batch.
-    pub(crate) async fn count_receivers(&mut self, store: &ConsistentHashingKvStore) {
+    pub(crate) async fn count_receivers(&mut self, coordinator: &ConsistentHashingKvStore) {
         for pending in std::mem::take(&mut self.publishes) {
-            let count = store.count_receivers(pending).await;
+            let count = coordinator.count_receivers(pending).await;
             self.receiver_counts.push_back(count);
         }
     }
@@ -325,14 +325,14 @@ impl RequestBatch {
 
     /// Makes the connection's later reads, messages and WAIT see updates of these slots, which were answered just now. A
     /// replica that has not received them after `request_timeout` is known to be down.
-    pub(crate) fn record_updates(&mut self, store: &ConsistentHashingKvStore, slots: &[Slot]) {
+    pub(crate) fn record_updates(&mut self, coordinator: &ConsistentHashingKvStore, slots: &[Slot]) {
         for &slot in slots {
             self.written_slots.insert(slot);
         }
         self.recent_updates.add(
             slots.iter().copied(),
-            store.replica.wall.now(),
-            store.replica.config.request_timeout(),
+            coordinator.replica.wall.now(),
+            coordinator.replica.config.request_timeout(),
         );
     }
 

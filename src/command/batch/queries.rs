@@ -23,7 +23,7 @@ impl RequestBatch {
     /// Makes the replies of the queries, from the `outcomes` of all operations.
     pub(crate) async fn answer_queries(
         &mut self,
-        store: &ConsistentHashingKvStore,
+        coordinator: &ConsistentHashingKvStore,
         quorum: Quorum,
         mut outcomes: &[Outcome],
     ) {
@@ -32,6 +32,6 @@ impl RequestBatch {
             (reply.kind == ReplyKind::Query).then_some(own)
         });
         let queries = std::mem::take(&mut self.queries).into_iter().zip(read).collect();
-        self.query_replies = store.answer_queries(quorum, queries).await.into();
+        self.query_replies = coordinator.answer_queries(quorum, queries).await.into();
     }
 }

@@ -55,8 +55,8 @@ impl BlockingCommand {
     }
 
     /// Whether it reads streams that no node has all. Then each is read alone, so that none has to travel.
-    pub(super) fn is_divided(&self, store: &ConsistentHashingKvStore) -> bool {
-        self.spec.group == Group::Stream && !store.have_same_replicas(self.slots())
+    pub(super) fn is_divided(&self, coordinator: &ConsistentHashingKvStore) -> bool {
+        self.spec.group == Group::Stream && !coordinator.have_same_replicas(self.slots())
     }
 
     /// The slots that it may change.

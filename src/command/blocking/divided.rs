@@ -16,7 +16,7 @@ use super::command::BlockingCommand;
 pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Bytes {
     let keys = &command.words[command.keys.clone()];
     let records = match command.spec.id {
-        CommandId::XRead => server.store.read_all(quorum, keys).await,
+        CommandId::XRead => server.coordinator.read_all(quorum, keys).await,
         _ => Ok(Vec::new()),
     };
     let mut outcomes = match records {
@@ -29,7 +29,7 @@ pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingComm
         let reply = match (update.and_then(|()| parse_update(command.for_key(key), command.protocol)), outcomes.next())
         {
             (Ok(query), Some(outcome)) => {
-                server.store.answer_queries(quorum, vec![(query, &[outcome])]).await.remove(0)
+                server.coordinator.answer_queries(quorum, vec![(query, &[outcome])]).await.remove(0)
             }
             (Ok(update), None) => updates::run(server, update).await,
             (Err(error), _) => reply::encoded_error(&error),

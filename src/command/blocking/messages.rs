@@ -39,7 +39,7 @@ pub(super) enum WaitMessage {
 
 /// Sends a message to a node, which may be this one.
 pub(super) fn send(server: &Server, to: NodeNumber, id: WaiterId, key: &Bytes, message: WaitMessage) {
-    if to == server.store.replica.number {
+    if to == server.replica.number {
         return handle(server, id, key, message).expect("the command was tried here before");
     }
     let (verb, words): (&[u8], &[Bytes]) = match &message {
@@ -54,7 +54,7 @@ pub(super) fn send(server: &Server, to: NodeNumber, id: WaiterId, key: &Bytes, m
         reply::array(out, head.len() + words.len());
         head.into_iter().chain(words.iter().map(|word| &**word)).for_each(|word| reply::bulk(out, word));
     });
-    drop(server.store.peers.exchange(to, request));
+    drop(server.coordinator.peers.exchange(to, request));
 }
 
 #[inline(never)]
@@ -74,7 +74,7 @@ pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, 
 }
 
 fn handle(server: &Server, id: WaiterId, key: &Bytes, message: WaitMessage) -> Result<(), CommandError> {
-    let (blocked, replica) = (&server.clients.blocked, &server.store.replica);
+    let (blocked, replica) = (&server.clients.blocked, &server.replica);
     match message {
         WaitMessage::Wait(words) => {
             let spec = table::resolve(words.iter().map(|word| &**word))?;
@@ -99,7 +99,7 @@ fn handle(server: &Server, id: WaiterId, key: &Bytes, message: WaitMessage) -> R
 
 /// Wakes the clients in this node's wait queues when their keys have something for them, until the future is dropped.
 pub async fn wake_clients(server: Arc<Server>) {
-    let (replica, queues) = (&server.store.replica, &server.clients.blocked.queues);
+    let (replica, queues) = (&server.replica, &server.clients.blocked.queues);
     let mut sweeps = interval(WAKE_TIMEOUT);
     sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -32,9 +32,9 @@ pub(crate) use wait::serve_blocking;
 impl Context<'_> {
     /// Serves a command that may wait.
     pub(super) fn block(&mut self, spec: &'static CommandSpec) -> Result<Flow, CommandError> {
-        let store = &self.server.store;
+        let coordinator = &self.server.coordinator;
         let command = BlockingCommand::parse(spec, self.request, self.state.protocol);
-        match command.filter(|command| command.waits() || command.is_divided(store)) {
+        match command.filter(|command| command.waits() || command.is_divided(coordinator)) {
             // It does not wait, or its handler says what is wrong with it.
             None => self.update(spec).expect("a blocking command has a handler"),
             // The replies before it must not wait with it.

@@ -121,7 +121,7 @@ mod tests {
     fn clients_are_woken_in_turn_and_a_silent_one_is_passed_over() {
         let mut bench = TestBench::single_node();
         bench.ask("RPUSH k a");
-        let list = bench.server.store.read_local(Slot::of_key(b"k"), b"k", NOW, |lookup| lookup.live().cloned());
+        let list = bench.server.coordinator.read_local(Slot::of_key(b"k"), b"k", NOW, |lookup| lookup.live().cloned());
         let list = list.flatten().unwrap();
         let (mut queues, start, list) = (WaitQueues::default(), Instant::now(), CurrentValue::of(&list));
         let id = |began| WaiterId { began, node: NodeNumber(0), client: 0 };

@@ -40,7 +40,7 @@ struct Registration<'a> {
 
 impl<'a> Registration<'a> {
     fn new(server: &'a Server, client: &'a Client, command: &'a BlockingCommand) -> Self {
-        let (replica, blocked) = (&server.store.replica, &server.clients.blocked);
+        let (replica, blocked) = (&server.replica, &server.clients.blocked);
         blocked.last_began.fetch_max(replica.wall.now_micros(), Ordering::Relaxed);
         let began = blocked.last_began.fetch_add(1, Ordering::Relaxed);
         let signal = Arc::new(WakeSignal { began, ..WakeSignal::default() });
@@ -54,7 +54,7 @@ impl<'a> Registration<'a> {
     fn renew(&mut self) {
         for (position, node) in self.command.keys.clone().zip(&mut self.nodes) {
             let key = &self.command.words[position];
-            let first = self.server.store.first_eligible(Slot::of_key(key));
+            let first = self.server.coordinator.first_eligible(Slot::of_key(key));
             if let Some(former) = std::mem::replace(node, first).filter(|&former| Some(former) != first) {
                 send(self.server, former, self.id, key, WaitMessage::Done);
             }
@@ -66,7 +66,7 @@ impl<'a> Registration<'a> {
 
     /// Waits for the signal, and meanwhile keeps the entries alive.
     async fn wait(&mut self) {
-        let replica = &self.server.store.replica;
+        let replica = &self.server.replica;
         loop {
             let cluster_changed = replica.cluster_changed.notified();
             self.renew();
@@ -177,7 +177,7 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
         }
     }
     let reply = match command.spec.group {
-        Group::Stream if command.is_divided(&server.store) => divided::read(server, quorum, command).await,
+        Group::Stream if command.is_divided(&server.coordinator) => divided::read(server, quorum, command).await,
         Group::Stream => attempt(server, quorum, command, command.words.clone()).await,
         _ => return None,
     };
@@ -212,10 +212,10 @@ async fn attempt(server: &Server, quorum: Quorum, command: &BlockingCommand, wor
     if command.spec.id != CommandId::XRead {
         return updates::run(server, update).await;
     }
-    match server.store.read_all(quorum, &update.keys).await {
+    match server.coordinator.read_all(quorum, &update.keys).await {
         Ok(records) => {
             let outcomes: Vec<Outcome> = records.into_iter().map(Outcome::Read).collect();
-            server.store.answer_queries(quorum, vec![(update, &outcomes)]).await.remove(0)
+            server.coordinator.answer_queries(quorum, vec![(update, &outcomes)]).await.remove(0)
         }
         Err(error) => reply::encoded_error(&error),
     }

@@ -109,7 +109,7 @@ pub(crate) fn quit(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 /// RESET: returns the connection to its initial state. The name and version of the client's library remain true, so
 /// they stay.
 pub(crate) fn reset(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let configured = context.server.store.quorum();
+    let configured = context.server.coordinator.quorum();
     context.state.unwatch();
     let changes_batch = context.state.quorum != configured || context.state.reply_mode != ReplyMode::On;
     if changes_batch && !context.batch.is_empty() {

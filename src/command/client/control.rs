@@ -90,7 +90,7 @@ pub(crate) fn shutdown(context: &mut Context<'_>) -> Result<Flow, CommandError> 
     if has_option(b"abort") {
         return Err(CommandError::NoShutdown);
     }
-    if let Some(disk) = &context.server.store.replica.disk {
+    if let Some(disk) = &context.server.replica.disk {
         let status = disk.status();
         if !status.is_logging
             && !has_option(b"force")
@@ -121,7 +121,7 @@ pub(crate) fn quorum(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     if !context.batch.is_empty() {
         return Ok(Flow::Barrier);
     }
-    context.state.choose_quorum(chosen, context.server.store.quorum());
+    context.state.choose_quorum(chosen, context.server.coordinator.quorum());
     Ok(context.ok())
 }
 

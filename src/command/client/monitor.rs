@@ -51,7 +51,7 @@ pub(crate) fn check_allowed(state: &SessionState, spec: &CommandSpec) -> Result<
 #[inline(never)]
 pub(crate) fn broadcast(server: &Server, client: &Client, spec: &CommandSpec, request: &Request<'_>) {
     if !(spec.flags.contains(Flags::ADMIN) || spec.is_internal()) {
-        let now_micros = server.store.replica.wall.now_micros();
+        let now_micros = server.replica.wall.now_micros();
         let origin = format!("{} {}", client.info().database.number(), client.address);
         let sent = unqualified(spec, request);
         server.metrics.monitors.publish(&line(now_micros, &origin, spec, &sent.first()));

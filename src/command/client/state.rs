@@ -62,7 +62,7 @@ impl SessionState {
     #[must_use]
     pub fn new(server: &Server) -> Self {
         let login = Login::initial(server.users());
-        let quorum = server.store.quorum();
+        let quorum = server.coordinator.quorum();
         Self {
             protocol: Protocol::default(),
             last_command: None,

@@ -40,7 +40,7 @@ pub(crate) fn serve(
         return serve(context);
     };
     let Context { server, client, request, resume_at, .. } = *context;
-    let tracking = &server.store.replica.store.observers().tracking;
+    let tracking = &server.replica.store.observers().tracking;
     let add_keys = |args: &[&[u8]]| {
         if let Ok(spec) = table::resolve(args.iter().copied())
             && (spec.flags.contains(Flags::READONLY) || spec.flags.contains(Flags::COUNTED_KEYS))
@@ -82,9 +82,9 @@ pub(crate) fn serve(
 pub(crate) fn tracking(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let Context { server, client, request, .. } = *context;
     let (mut options, modes) = parse_options(server, request.args().skip(3))?;
-    let observers = server.store.replica.store.observers();
+    let observers = server.replica.store.observers();
     match request.arg(2).to_ascii_lowercase().as_slice() {
-        b"on" if !server.store.replica.topology.is_fully_replicated() => return Err(CommandError::NoTracking),
+        b"on" if !server.replica.topology.is_fully_replicated() => return Err(CommandError::NoTracking),
         b"on" => {
             options.combine(&modes, context.state.tracking().as_deref())?;
             let mut subscriber = pubsub::take_subscriber(context);

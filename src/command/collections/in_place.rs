@@ -33,7 +33,7 @@ mod tests {
     use crate::value::{TreeValue, Value};
 
     fn trees(bench: &TestBench) -> Arc<TreeValue> {
-        match bench.server.store.replica.store.peek(Slot::of_key(b"k"), b"k", NOW).unwrap().to_value() {
+        match bench.server.replica.store.peek(Slot::of_key(b"k"), b"k", NOW).unwrap().to_value() {
             Some(Value::Tree(trees)) => trees,
             other => panic!("{other:?}"),
         }

@@ -35,13 +35,15 @@ const BYTES_MAX: usize = 8 << 10;
 type Words<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// Carries out the updates of a batch and returns their replies, as [`ConsistentHashingKvStore::update`] does.
-pub async fn update_in_series(store: &Arc<ConsistentHashingKvStore>, updates: Vec<UpdateCommand>) -> Vec<Bytes> {
-    if !updates.windows(2).any(|pair| are_alike(&pair[0], &pair[1])) || !store.replica.all_support(Feature::Series) {
-        return store.update(updates).await;
+pub async fn update_in_series(coordinator: &Arc<ConsistentHashingKvStore>, updates: Vec<UpdateCommand>) -> Vec<Bytes> {
+    if !updates.windows(2).any(|pair| are_alike(&pair[0], &pair[1]))
+        || !coordinator.replica.all_support(Feature::Series)
+    {
+        return coordinator.update(updates).await;
     }
     let mut replies = Vec::with_capacity(updates.len());
     let (updates, lengths) = combine(updates);
-    for (reply, length) in store.update(updates).await.into_iter().zip(lengths) {
+    for (reply, length) in coordinator.update(updates).await.into_iter().zip(lengths) {
         split_reply(reply, length, &mut replies);
     }
     replies

@@ -34,7 +34,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         CommandId::RNotify => return notifications::serve_peer(context),
         CommandId::RUsers => return acl::serve_peer(context),
         CommandId::RScript => scripting::serve_peer(context),
-        _ if context.server.store.replica.membership.is_active() => return Ok(serve_fenced(context, spec, peer)),
+        _ if context.server.replica.membership.is_active() => return Ok(serve_fenced(context, spec, peer)),
         _ => return Ok(serve(context, spec, peer)),
     }
     Ok(Flow::Next)
@@ -44,7 +44,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
 #[inline(never)]
 fn serve_fenced(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) -> Flow {
     let Context { server, request, .. } = *context;
-    match server.store.replica.membership.fence(peer, || PeerRequest::parse(request).ok()) {
+    match server.replica.membership.fence(peer, || PeerRequest::parse(request).ok()) {
         Ok(_admission) => serve(context, spec, peer),
         Err(refusal) => {
             refusal.encode(&mut context.batch.out);
@@ -60,7 +60,7 @@ fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) -> Flo
     if spec.id == CommandId::RValue {
         return value_transfer::dispatch(context, peer);
     }
-    let replica = &context.server.store.replica;
+    let replica = &context.server.replica;
     match PeerRequest::parse(context.request) {
         Ok(PeerRequest::Write { record: Record { key, value: Some(value), expires_at }, version })
             if value.len() >= LARGE_BULK_BYTES =>
@@ -102,12 +102,12 @@ fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) -> Flo
 /// RHELLO: the handshake. It identifies the peer and checks that both nodes belong to the same cluster. If it is
 /// refused, an earlier handshake of the connection is void too.
 fn handshake(context: &mut Context<'_>) -> Flow {
-    let replica = &context.server.store.replica;
+    let replica = &context.server.replica;
     let args: Vec<&[u8]> = context.request.args().collect();
     let address = &context.client.address;
     if let Some(DialbackQuestion { asker, key }) = DialbackQuestion::parse(&args) {
         let is_own =
-            replica.topology.number_of(&asker).is_some_and(|to| context.server.store.peers.has_dialled(to, &key));
+            replica.topology.number_of(&asker).is_some_and(|to| context.server.coordinator.peers.has_dialled(to, &key));
         return context.integer(is_own.into());
     }
     let Some(confirmation) = acl::check_claim(context.server, &mut context.state.claim, &args) else {
@@ -122,7 +122,7 @@ fn handshake(context: &mut Context<'_>) -> Flow {
     match &result {
         Ok(None) => {}
         Ok(Some(peer)) => {
-            context.server.store.peers.peer_accepted(*peer);
+            context.server.coordinator.peers.peer_accepted(*peer);
             rejected_peers.remove(address);
             tracing::debug!(peer = %replica.topology.name(peer.number), %address, "accepted a peer's handshake");
         }

@@ -47,7 +47,7 @@ pub(super) fn has_any(replica: &Replica, request: &PeerRequest<'_>) -> bool {
 pub(super) fn serve(peer: NodeNumber, args: Vec<Bytes>, mut values: Vec<ArrivedValue>) -> Flow {
     Flow::defer(move |DeferredContext { server, batch, .. }| {
         infallible(async move {
-            let (replica, out) = (&server.store.replica, &mut batch.out);
+            let (replica, out) = (&server.replica, &mut batch.out);
             let words: SmallVec<[&[u8]; 8]> = args.iter().map(|word| &**word).collect();
             let request = PeerRequest::parse_args(&words).expect("it was parsed before");
             for (base, delta) in find(replica, &request) {

@@ -58,7 +58,7 @@ fn serve_with_values(
     positions: &[(u64, usize)],
     request: &[&[u8]],
 ) -> Flow {
-    let (replica, now) = (&context.server.store.replica, context.now);
+    let (replica, now) = (&context.server.replica, context.now);
     let values: Option<SmallVec<[ArrivedValue; 1]>> =
         positions.iter().map(|&(number, _)| context.state.value_transfers.get(number)).collect();
     let out = &mut context.batch.out;
@@ -98,7 +98,7 @@ fn serve_with_values(
 /// large one; otherwise the value is sent as a whole.
 #[cold]
 pub(crate) fn reply_large(context: &mut Context<'_>, peer: NodeNumber, key: &[u8], record: &LargeRecord) {
-    let (replica, out) = (&context.server.store.replica, &mut context.batch.out);
+    let (replica, out) = (&context.server.replica, &mut context.batch.out);
     let &LargeRecord { version, expires_at, ref value } = record;
     let (format, bytes_min) = match value {
         Value::String(_) => (Format::String, LARGE_BULK_BYTES),
@@ -119,7 +119,7 @@ fn send_chunk(context: &mut Context<'_>, number: u64, bytes: usize) {
     let Some((chunk, offered)) = context.state.value_transfers.take_chunk(number, bytes) else {
         return reply::error(&mut context.batch.out, "ERR there is no such part");
     };
-    if offered.unsent.remaining() == 0 && is_outdated(&context.server.store.replica, &offered, context.now) {
+    if offered.unsent.remaining() == 0 && is_outdated(&context.server.replica, &offered, context.now) {
         return reply::error(&mut context.batch.out, "ERR it has changed since it was asked for");
     }
     PeerReply::encode_record_head(offered.version, offered.expires_at, Format::String, &mut context.batch.out);

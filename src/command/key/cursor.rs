@@ -29,8 +29,8 @@ pub(crate) enum CursorFormat {
 
 impl CursorFormat {
     /// The format that all reachable nodes understand.
-    pub(crate) fn negotiated(store: &ConsistentHashingKvStore) -> Self {
-        if store.has_early_peers() { Self::Long } else { Self::Short }
+    pub(crate) fn negotiated(coordinator: &ConsistentHashingKvStore) -> Self {
+        if coordinator.has_early_peers() { Self::Long } else { Self::Short }
     }
 
     /// The cursor for the position where a SCAN call stopped.

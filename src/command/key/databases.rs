@@ -36,7 +36,7 @@ pub(crate) fn admit(server: &Server, database: Database) -> Result<Database, Com
     if usize::from(database.number()) >= server.runtime_config.databases() {
         return Err(CommandError::DatabaseOutOfRange);
     }
-    server.store.replica.use_database(database).map_err(CommandError::text)?;
+    server.replica.use_database(database).map_err(CommandError::text)?;
     Ok(database)
 }
 
@@ -49,12 +49,14 @@ impl Context<'_> {
 
     /// FLUSHDB, whose options were checked.
     pub(crate) fn flush_database(&self) -> Result<Flow, CommandError> {
-        let (database, replica) = (self.state.database, &self.server.store.replica);
+        let (database, replica) = (self.state.database, &self.server.replica);
         if database != Database::DEFAULT || replica.all_support(Feature::Databases) {
             replica.require(Feature::DatabaseFlushes).map_err(CommandError::text)?;
         }
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
-            Box::pin(async move { server.store.flush_database(database).await.map(|()| reply::ok(&mut batch.out)) })
+            Box::pin(
+                async move { server.coordinator.flush_database(database).await.map(|()| reply::ok(&mut batch.out)) },
+            )
         }))
     }
 }
@@ -62,7 +64,7 @@ impl Context<'_> {
 /// FLUSHALL, whose options were checked.
 pub(crate) fn flush_all() -> Flow {
     Flow::defer(move |DeferredContext { server, batch, .. }| {
-        Box::pin(async move { server.store.flush_all().await.map(|()| reply::ok(&mut batch.out)) })
+        Box::pin(async move { server.coordinator.flush_all().await.map(|()| reply::ok(&mut batch.out)) })
     })
 }
 

@@ -75,7 +75,7 @@ impl Context<'_> {
         }
         let out = &mut self.batch.out;
         let local_reply =
-            self.server.store.read_local_with(self.state.quorum, slot, request.arg(1), self.now, |lookup| {
+            self.server.coordinator.read_local_with(self.state.quorum, slot, request.arg(1), self.now, |lookup| {
                 lookup
                     .live()
                     .map_or(Some(&[][..]), StoredRecord::string)
@@ -88,7 +88,7 @@ impl Context<'_> {
                 let key = request.bytes(1);
                 Flow::defer(move |DeferredContext { server, quorum, batch, .. }| {
                     Box::pin(async move {
-                        match read_strings(&server.store, quorum, [key]).await? {
+                        match read_strings(&server.coordinator, quorum, [key]).await? {
                             [Some(value)] => bitfield::write_reply(&fields, &value, &mut batch.out),
                             [None] => reply::error(&mut batch.out, &CommandError::WrongType.to_string()),
                         }
@@ -105,8 +105,8 @@ impl Context<'_> {
         if batch.try_read_own(slot, request.arg(argument), self.now) {
             return batch.push_reply(1, ReplyKind::Read(query), protocol);
         }
-        let (store, quorum) = (&self.server.store, self.state.quorum);
-        let local_reply = store.read_local_with(quorum, slot, request.arg(argument), self.now, |lookup| {
+        let (coordinator, quorum) = (&self.server.coordinator, self.state.quorum);
+        let local_reply = coordinator.read_local_with(quorum, slot, request.arg(argument), self.now, |lookup| {
             batch.timer.add_lookup(lookup.live().is_some());
             match lookup.live().filter(|_| query.wants_string()).and_then(StoredRecord::large_value) {
                 None => read_query::reply_from_store(query, lookup, protocol, &mut batch.out),
@@ -167,8 +167,8 @@ impl Context<'_> {
                 continue;
             }
             let is_live = |lookup: Lookup<'_>| lookup.live().is_some();
-            let (store, quorum) = (&self.server.store, self.state.quorum);
-            match store.read_local_with(quorum, slot, request.arg(argument), self.now, is_live) {
+            let (coordinator, quorum) = (&self.server.coordinator, self.state.quorum);
+            match coordinator.read_local_with(quorum, slot, request.arg(argument), self.now, is_live) {
                 Some(live) => {
                     self.batch.timer.add_lookup(live);
                     counted += i64::from(live);
@@ -188,8 +188,8 @@ impl Context<'_> {
     pub(crate) fn delete(&mut self) -> Flow {
         let (request, from) = (self.request, self.resume_at.max(1));
         let (end, coverage) = self.batch_end(request, from, 1);
-        let (store, protocol) = (&self.server.store, self.state.protocol);
-        let Quorum { replicas, write, .. } = store.quorum();
+        let (coordinator, protocol) = (&self.server.coordinator, self.state.protocol);
+        let Quorum { replicas, write, .. } = coordinator.quorum();
         let use_updates = 2 * write > replicas;
         let batch = &mut *self.batch;
         let must_wait = |slot| if use_updates { !batch.may_update(slot) } else { batch.has_read_of(slot) };
@@ -199,7 +199,7 @@ impl Context<'_> {
         let (mut queued, mut counted) = (0, 0);
         for argument in from..end {
             let slot = Slot::of_key(request.arg(argument));
-            match store.write_local(slot, Record::new(request.arg(argument), None, None), self.now) {
+            match coordinator.write_local(slot, Record::new(request.arg(argument), None, None), self.now) {
                 Some(before) => counted += i64::from(before.live),
                 None if use_updates => batch.push_update(updates::deletion(slot, request.bytes(argument), protocol)),
                 None => {
@@ -302,7 +302,7 @@ impl Context<'_> {
         if value.len() >= LARGE_BULK_BYTES {
             return self.write_large(request, pair, slot, expires_at);
         }
-        if self.server.store.write_local(slot, Record::new(key, Some(value), expires_at), self.now).is_some() {
+        if self.server.coordinator.write_local(slot, Record::new(key, Some(value), expires_at), self.now).is_some() {
             return false;
         }
         let value: Bytes = request.bytes(pair.1);
@@ -322,7 +322,7 @@ impl Context<'_> {
     ) -> bool {
         let key = request.arg(pair.0);
         let value = request.unshared_bytes(pair.1).unwrap_or_else(|| Bytes::copy_from_slice(request.arg(pair.1)));
-        if self.server.store.write_large_local(slot, Record::new(key, &value, expires_at), self.now).is_some() {
+        if self.server.coordinator.write_large_local(slot, Record::new(key, &value, expires_at), self.now).is_some() {
             return false;
         }
         self.batch.push_write(slot, Bytes::copy_from_slice(key), Some(value), expires_at);

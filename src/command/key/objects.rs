@@ -15,22 +15,22 @@ use crate::ring::Slot;
 /// OBJECT FREQ key: the counter of this node's copy, which the command leaves as it is; 0 if only other nodes have one.
 #[inline(never)]
 pub(crate) fn frequency(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let (store, key) = (&context.server.store, context.request.arg(2));
-    if !store.replica.memory.policy().is_lfu() {
+    let (coordinator, key) = (&context.server.coordinator, context.request.arg(2));
+    if !coordinator.replica.memory.policy().is_lfu() {
         return context.read_one(table::resolve(context.request.args())?).expect("it reads one key");
     }
     let slot = Slot::of_key(key);
     if context.batch.has_write_of(slot) {
         return Ok(Flow::Barrier);
     }
-    if let Some(counter) = store.replica.store.frequency(slot, key, context.now) {
+    if let Some(counter) = coordinator.replica.store.frequency(slot, key, context.now) {
         return Ok(context.integer(counter.into()));
     }
-    let (store, key) = (Arc::clone(store), context.request.bytes(2));
+    let (coordinator, key) = (Arc::clone(coordinator), context.request.bytes(2));
     let (quorum, protocol) = (context.state.quorum, context.state.protocol);
     Ok(Flow::task(async move {
         let mut out = Vec::new();
-        match store.read_all(quorum, &[key]).await.map(|mut records| records.pop().flatten()) {
+        match coordinator.read_all(quorum, &[key]).await.map(|mut records| records.pop().flatten()) {
             Ok(Some(record)) if record.value.is_some() => reply::integer(&mut out, 0),
             Ok(_) => reply::null(&mut out, protocol),
             Err(error) => reply::error(&mut out, &error.to_string()),

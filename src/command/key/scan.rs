@@ -76,10 +76,10 @@ pub(crate) enum Pattern {
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].
 pub(crate) fn scan(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let args: Vec<&[u8]> = context.request.args().collect();
-    let cursors = CursorFormat::negotiated(&context.server.store);
+    let cursors = CursorFormat::negotiated(&context.server.coordinator);
     let request = parse(&args[1..], cursors)?;
     Ok(Flow::defer(move |DeferredContext { server, state, quorum, batch, .. }| {
-        Box::pin(async move { serve_scan(&server.store, quorum, state.database, request, &mut batch.out).await })
+        Box::pin(async move { serve_scan(&server.coordinator, quorum, state.database, request, &mut batch.out).await })
     }))
 }
 
@@ -87,14 +87,16 @@ pub(crate) fn scan(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 pub(crate) fn keys(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let pattern = Pattern::new(context.request.arg(1))?;
     Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
-        Box::pin(async move { serve_keys(&server.store, state.database, &pattern, &mut batch.out).await })
+        Box::pin(async move { serve_keys(&server.coordinator, state.database, &pattern, &mut batch.out).await })
     }))
 }
 
 /// RANDOMKEY.
 pub(crate) fn random_key() -> Flow {
     Flow::defer(move |DeferredContext { server, state, batch, .. }| {
-        Box::pin(async move { serve_random_key(&server.store, state.database, state.protocol, &mut batch.out).await })
+        Box::pin(
+            async move { serve_random_key(&server.coordinator, state.database, state.protocol, &mut batch.out).await },
+        )
     })
 }
 
@@ -102,7 +104,7 @@ pub(crate) fn random_key() -> Flow {
 pub(crate) fn count_keys() -> Flow {
     Flow::defer(move |DeferredContext { server, state, batch, .. }| {
         Box::pin(async move {
-            let keys = server.store.count_keys(state.database).await?;
+            let keys = server.coordinator.count_keys(state.database).await?;
             reply::count(&mut batch.out, keys);
             Ok(())
         })
@@ -184,23 +186,23 @@ fn slot_of(glob: &[u8]) -> Option<Slot> {
 
 /// Serves SCAN.
 async fn serve_scan(
-    store: &ConsistentHashingKvStore,
+    coordinator: &ConsistentHashingKvStore,
     quorum: Quorum,
     database: Database,
     request: ScanRequest,
     out: &mut Vec<u8>,
 ) -> Result<(), QuorumError> {
     let scanned = match request.range {
-        Some(range) => store.scan(range, request.count).await?,
+        Some(range) => coordinator.scan(range, request.count).await?,
         None => ScannedKeys::default(),
     };
     let mut found = match request.pattern.select(scanned.keys, database).await {
         Ok(found) => found,
         Err(error) => return refuse(&error, out),
     };
-    let mut are_wanted = request.check_types(found.len(), store.read_kinds(quorum, &found)).await?.into_iter();
+    let mut are_wanted = request.check_types(found.len(), coordinator.read_kinds(quorum, &found)).await?.into_iter();
     found.retain(|_| are_wanted.next() == Some(true));
-    let cursors = CursorFormat::negotiated(store);
+    let cursors = CursorFormat::negotiated(coordinator);
     reply::array(out, 2);
     reply::bulk(out, scanned.next.map_or(0, |place| cursors.encode(place)).to_string().as_bytes());
     reply::array(out, found.len());
@@ -212,14 +214,14 @@ async fn serve_scan(
 
 /// Serves KEYS. Matching keys are collected in encoded form, up to [`KEYS_BYTES_MAX`].
 async fn serve_keys(
-    store: &ConsistentHashingKvStore,
+    coordinator: &ConsistentHashingKvStore,
     database: Database,
     pattern: &Pattern,
     out: &mut Vec<u8>,
 ) -> Result<(), QuorumError> {
     let (mut count, mut found, mut rest) = (0, Vec::new(), Some(pattern.range()));
     while let Some(range) = rest {
-        let ScannedKeys { keys, next } = store.scan(range, PAGE_KEYS).await?;
+        let ScannedKeys { keys, next } = coordinator.scan(range, PAGE_KEYS).await?;
         let keys = match pattern.select(keys, database).await {
             Ok(keys) => keys,
             Err(error) => return refuse(&error, out),
@@ -246,7 +248,7 @@ fn refuse(error: &CommandError, out: &mut Vec<u8>) -> Result<(), QuorumError> {
 
 /// Serves RANDOMKEY.
 async fn serve_random_key(
-    store: &ConsistentHashingKvStore,
+    coordinator: &ConsistentHashingKvStore,
     database: Database,
     protocol: Protocol,
     out: &mut Vec<u8>,
@@ -257,7 +259,7 @@ async fn serve_random_key(
         draws += 1;
         random_state.hash_one(draws)
     };
-    match store.random_key(database, draw).await? {
+    match coordinator.random_key(database, draw).await? {
         Some(key) => reply::bulk(out, name_of(&key)),
         None => reply::null(out, protocol),
     }
@@ -357,21 +359,35 @@ mod tests {
     async fn replies_have_the_format_of_redis() {
         let mut bench = TestBench::single_node();
         let mut out = Vec::new();
-        serve_random_key(&bench.server.store, Database::DEFAULT, Protocol::Resp2, &mut out).await.unwrap();
-        serve_random_key(&bench.server.store, Database::DEFAULT, Protocol::Resp3, &mut out).await.unwrap();
-        serve_keys(&bench.server.store, Database::DEFAULT, &Pattern::Any, &mut out).await.unwrap();
-        serve_scan(&bench.server.store, bench.state.quorum, Database::DEFAULT, parse_line("0").unwrap(), &mut out)
-            .await
-            .unwrap();
-        serve_scan(&bench.server.store, bench.state.quorum, Database::DEFAULT, parse_line("-1").unwrap(), &mut out)
-            .await
-            .unwrap();
+        serve_random_key(&bench.server.coordinator, Database::DEFAULT, Protocol::Resp2, &mut out).await.unwrap();
+        serve_random_key(&bench.server.coordinator, Database::DEFAULT, Protocol::Resp3, &mut out).await.unwrap();
+        serve_keys(&bench.server.coordinator, Database::DEFAULT, &Pattern::Any, &mut out).await.unwrap();
+        serve_scan(
+            &bench.server.coordinator,
+            bench.state.quorum,
+            Database::DEFAULT,
+            parse_line("0").unwrap(),
+            &mut out,
+        )
+        .await
+        .unwrap();
+        serve_scan(
+            &bench.server.coordinator,
+            bench.state.quorum,
+            Database::DEFAULT,
+            parse_line("-1").unwrap(),
+            &mut out,
+        )
+        .await
+        .unwrap();
         assert_eq!(String::from_utf8_lossy(&out), "$-1\r\n_\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n");
         bench.ask_pipelined(&["MSET a 1 b 2 c 3", "SET d 4 PXAT 1"]);
         out.clear();
-        serve_keys(&bench.server.store, Database::DEFAULT, &Pattern::new(b"[bd]").unwrap(), &mut out).await.unwrap();
+        serve_keys(&bench.server.coordinator, Database::DEFAULT, &Pattern::new(b"[bd]").unwrap(), &mut out)
+            .await
+            .unwrap();
         serve_scan(
-            &bench.server.store,
+            &bench.server.coordinator,
             bench.state.quorum,
             Database::DEFAULT,
             parse_line("0 MATCH c").unwrap(),

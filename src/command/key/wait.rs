@@ -31,7 +31,7 @@ pub(crate) fn parse_durable(context: &mut Context<'_>) -> Result<Flow, CommandEr
         return Err(CommandError::text("ERR value is out of range, must be positive"));
     }
     let flow = parse_from(context, 2, Some(is_local))?;
-    if is_local && !context.server.store.replica.disk.as_ref().is_some_and(|disk| disk.config().appendonly) {
+    if is_local && !context.server.replica.disk.as_ref().is_some_and(|disk| disk.config().appendonly) {
         return Err(CommandError::text("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."));
     }
     Ok(flow)
@@ -52,12 +52,12 @@ pub(crate) async fn wait(server: &Server, request: WaitRequest, batch: &mut Requ
     let deadline = request.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     if let Some(is_local) = request.local_disk {
         let (local, others) =
-            server.store.wait_until_durable(&batch.written_slots, (is_local, request.replicas), deadline).await;
+            server.coordinator.wait_until_durable(&batch.written_slots, (is_local, request.replicas), deadline).await;
         reply::array(&mut batch.out, 2);
         reply::integer(&mut batch.out, local.into());
         return reply::integer(&mut batch.out, others.into());
     }
-    let held = server.store.wait(&mut batch.written_slots, request.replicas, deadline).await;
+    let held = server.coordinator.wait(&mut batch.written_slots, request.replicas, deadline).await;
     reply::integer(&mut batch.out, held.into());
 }
 

@@ -32,7 +32,7 @@ const KEYS_AT_ONCE: usize = 1024;
 impl Context<'_> {
     /// Whether this is a plain write that has events to publish.
     pub(super) fn is_notified_write(&self, spec: &CommandSpec) -> bool {
-        let Some(classes) = self.server.store.replica.subscriptions.events.active() else { return false };
+        let Some(classes) = self.server.replica.subscriptions.events.active() else { return false };
         let letters = match spec.id {
             CommandId::Set if self.request.len() > 3 => "$ng",
             CommandId::Set | CommandId::MSet => "$n",
@@ -54,7 +54,7 @@ impl Context<'_> {
             propose_locally: false,
             ..updates::deletion(Slot::of_key(request.arg(key)), request.bytes(key), protocol)
         };
-        let is_single_node = self.server.store.replica.topology.is_single_node();
+        let is_single_node = self.server.replica.topology.is_single_node();
         let each: Vec<UpdateCommand> = match spec.id {
             CommandId::MSet if request.len().is_multiple_of(2) => return Err(CommandError::WrongArity("mset")),
             CommandId::MSet if !is_single_node => (1..request.len()).step_by(2).map(set).collect::<Result<_, _>>()?,
@@ -63,9 +63,9 @@ impl Context<'_> {
         };
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(async move {
-                update_each(&server.store, &each, &mut batch.out).await;
+                update_each(&server.coordinator, &each, &mut batch.out).await;
                 let slots: Vec<_> = each.iter().map(|update| update.slot).collect();
-                batch.record_updates(&server.store, &slots);
+                batch.record_updates(&server.coordinator, &slots);
                 Ok(())
             })
         }))
@@ -73,10 +73,10 @@ impl Context<'_> {
 }
 
 /// Carries out the updates of MSET or DEL. Replies with the first error, or else `OK` or the number of deleted keys.
-async fn update_each(store: &Arc<ConsistentHashingKvStore>, updates: &[UpdateCommand], out: &mut Vec<u8>) {
+async fn update_each(coordinator: &Arc<ConsistentHashingKvStore>, updates: &[UpdateCommand], out: &mut Vec<u8>) {
     let mut deleted = None;
     for updates in updates.chunks(KEYS_AT_ONCE) {
-        for reply in store.update(updates.to_vec()).await {
+        for reply in coordinator.update(updates.to_vec()).await {
             match *reply {
                 [b'+', ..] => {}
                 [b':', count, ..] => *deleted.get_or_insert(0) += i64::from(count == b'1'),

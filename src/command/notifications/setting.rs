@@ -28,20 +28,20 @@ pub(in crate::command) fn set_classes(
     context: &Context<'_>,
     classes: EventClasses,
 ) -> impl Future<Output = ()> + use<> {
-    let store = Arc::clone(&context.server.store);
-    let (changed_at, _) = store.replica.subscriptions.events.latest();
-    merge(&store, context.now.0.max(changed_at.saturating_add(1)), classes);
+    let coordinator = Arc::clone(&context.server.coordinator);
+    let (changed_at, _) = coordinator.replica.subscriptions.events.latest();
+    merge(&coordinator, context.now.0.max(changed_at.saturating_add(1)), classes);
     async move {
-        offer(&store, &mut Confirmations::new()).await;
+        offer(&coordinator, &mut Confirmations::new()).await;
     }
 }
 
 /// Applies the configured classes. The future passes changes on and publishes expiries, until it is dropped.
 pub(crate) fn start_notifications(server: &Server) -> impl Future<Output = ()> + use<> {
-    let store = Arc::clone(&server.store);
-    merge(&store, 0, server.settings.notify_keyspace_events);
+    let coordinator = Arc::clone(&server.coordinator);
+    merge(&coordinator, 0, server.settings.notify_keyspace_events);
     async move {
-        tokio::join!(keep_offering(&store), store.run_removal_events());
+        tokio::join!(keep_offering(&coordinator), coordinator.run_removal_events());
     }
 }
 
@@ -49,27 +49,27 @@ pub(crate) fn start_notifications(server: &Server) -> impl Future<Output = ()> +
 pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let word = |index| String::from_utf8_lossy(context.request.arg(index));
     let (changed_at, classes) = word(1).parse().ok().zip(word(2).parse().ok()).ok_or(CommandError::Syntax)?;
-    merge(&context.server.store, changed_at, classes);
+    merge(&context.server.coordinator, changed_at, classes);
     Ok(context.ok())
 }
 
-fn merge(store: &ConsistentHashingKvStore, changed_at: u64, classes: EventClasses) {
-    store.replica.subscriptions.events.merge(changed_at, classes, |active| {
-        store.replica.store.observers().keep_removed(active.contains('x') || active.contains('e'));
+fn merge(coordinator: &ConsistentHashingKvStore, changed_at: u64, classes: EventClasses) {
+    coordinator.replica.subscriptions.events.merge(changed_at, classes, |active| {
+        coordinator.replica.store.observers().keep_removed(active.contains('x') || active.contains('e'));
     });
 }
 
-async fn keep_offering(store: &ConsistentHashingKvStore) {
+async fn keep_offering(coordinator: &ConsistentHashingKvStore) {
     let mut confirmed = Confirmations::new();
     loop {
         tokio::time::sleep(OFFER_INTERVAL).await;
-        offer(store, &mut confirmed).await;
+        offer(coordinator, &mut confirmed).await;
     }
 }
 
 /// Sends the latest change, if any, to the linked nodes that have not confirmed it.
-async fn offer(store: &ConsistentHashingKvStore, confirmed: &mut Confirmations) {
-    let (changed_at @ 1.., classes) = store.replica.subscriptions.events.latest() else { return };
+async fn offer(coordinator: &ConsistentHashingKvStore, confirmed: &mut Confirmations) {
+    let (changed_at @ 1.., classes) = coordinator.replica.subscriptions.events.latest() else { return };
     let (mut message, mut exchanges) = (PeerMessage::new(), Vec::new());
     message.push_with(|out| {
         reply::array(out, 3);
@@ -77,10 +77,10 @@ async fn offer(store: &ConsistentHashingKvStore, confirmed: &mut Confirmations) 
             reply::bulk(out, word.as_bytes());
         }
     });
-    for node in store.publishing_nodes() {
-        let confirmation = (store.peers.incarnation(node), changed_at, classes);
+    for node in coordinator.publishing_nodes() {
+        let confirmation = (coordinator.peers.incarnation(node), changed_at, classes);
         if confirmed.get(&node) != Some(&confirmation) {
-            exchanges.push((node, confirmation, store.peers.exchange(node, message.clone())));
+            exchanges.push((node, confirmation, coordinator.peers.exchange(node, message.clone())));
         }
     }
     for (node, confirmation, exchange) in exchanges {

@@ -95,10 +95,10 @@ pub(super) fn set_protocol(context: &mut Context<'_>, protocol: Protocol) {
 pub(crate) fn unsubscribe_from_all(server: &Server, client: &Client, state: &mut SessionState) {
     let Some(subscriber) = state.subscriber.take() else { return };
     let Subscriber { feed, channels, patterns, shard_channels, .. } = *subscriber;
-    let observers = server.store.replica.store.observers();
+    let observers = server.replica.store.observers();
     observers.remove_tracker(client.id);
     observers.tracking.set_receiver(client.id, None);
-    let subscriptions = &server.store.replica.subscriptions;
+    let subscriptions = &server.replica.subscriptions;
     for (kind, names) in [
         (SubscriptionKind::Channel, channels),
         (SubscriptionKind::Pattern, patterns),
@@ -124,15 +124,15 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
         return Flow::Barrier;
     }
     let updated = context.batch.recent_updates.take_before_message(context.now);
-    if !updated.is_empty() && context.server.store.quorum().replicas > 1 {
+    if !updated.is_empty() && context.server.coordinator.quorum().replicas > 1 {
         let (channel, payload) = (context.request.bytes(1), context.request.bytes(2));
         let request = PublishRequest { is_sharded, channel, payload, updated };
         return Flow::defer(move |DeferredContext { server, state, batch, .. }| {
-            infallible(publish_after_updates(&server.store, state, request, &mut batch.out))
+            infallible(publish_after_updates(&server.coordinator, state, request, &mut batch.out))
         });
     }
     let (channel, payload) = (context.request.arg(1), context.request.arg(2));
-    let pending = context.server.store.start_publish(Message { is_sharded, channel, payload });
+    let pending = context.server.coordinator.start_publish(Message { is_sharded, channel, payload });
     write_messages(context);
     match pending.known_count() {
         Some(count) => drop(context.integer(count.cast_signed())),
@@ -157,7 +157,7 @@ pub(super) fn take_subscriber(context: &mut Context<'_>) -> Subscriber {
 /// Puts back what a client is subscribed to, and shows it to others.
 fn put_subscriber(context: &mut Context<'_>, subscriber: Subscriber) {
     let receiver = subscriber.channels.contains(INVALIDATION_CHANNEL).then_some(&subscriber.feed);
-    context.server.store.replica.store.observers().tracking.set_receiver(context.client.id, receiver);
+    context.server.replica.store.observers().tracking.set_receiver(context.client.id, receiver);
     context.client.update_info(|client_info| client_info.subscriptions = subscriber.counts());
     context.state.subscriber = Some(Box::new(subscriber));
 }
@@ -178,7 +178,7 @@ fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
         let is_new = subscriber.names(kind).insert(name.clone());
         confirm(context, &subscriber, (kind, word), Some(&name));
         if is_new {
-            confirm_at = server.store.replica.subscriptions.subscribe(kind, name, &subscriber.feed);
+            confirm_at = server.replica.subscriptions.subscribe(kind, name, &subscriber.feed);
         }
         next += 1;
     }
@@ -205,7 +205,7 @@ fn unsubscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
     };
     for name in &names {
         if subscriber.names(kind).remove(name) {
-            server.store.replica.subscriptions.unsubscribe(kind, name, &subscriber.feed);
+            server.replica.subscriptions.unsubscribe(kind, name, &subscriber.feed);
         }
         write_messages_of(context, &subscriber);
         confirm(context, &subscriber, (kind, word), Some(name));
@@ -274,14 +274,14 @@ fn append_messages(subscriber: &Subscriber, out: &mut Vec<u8>) {
 
 /// Publishes a message once all replicas have the last updates of the same connection.
 pub(super) async fn publish_after_updates(
-    store: &ConsistentHashingKvStore,
+    coordinator: &ConsistentHashingKvStore,
     state: &SessionState,
     request: PublishRequest,
     out: &mut Vec<u8>,
 ) {
     let PublishRequest { is_sharded, channel, payload, updated } = request;
-    store.wait_for_updates(updated).await;
-    let count = store.publish(Message { is_sharded, channel: &channel, payload: &payload }).await;
+    coordinator.wait_for_updates(updated).await;
+    let count = coordinator.publish(Message { is_sharded, channel: &channel, payload: &payload }).await;
     if let Some(subscriber) = state.subscriber.as_ref().filter(|_| gets_replies(state)) {
         append_messages(subscriber, out);
     }

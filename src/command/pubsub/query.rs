@@ -49,7 +49,7 @@ pub(super) fn subscriber_counts(context: &Context<'_>, kind: SubscriptionKind) -
 /// # Errors
 /// [`CommandError::TooManyChannels`] if a node has too many names that match.
 pub(crate) async fn serve_query(
-    store: &ConsistentHashingKvStore,
+    coordinator: &ConsistentHashingKvStore,
     query: &PubSubQuery,
     out: &mut Vec<u8>,
 ) -> Result<(), CommandError> {
@@ -63,7 +63,7 @@ pub(crate) async fn serve_query(
         }
         PubSubQuery::PatternCount => (SubscriptionKind::Pattern, NameFilter::Any),
     };
-    let found = store.find_subscriptions(SubscriptionQuery { kind, filter }).await;
+    let found = coordinator.find_subscriptions(SubscriptionQuery { kind, filter }).await;
     let found = found.map_err(CommandError::TooManyChannels)?;
     match query {
         PubSubQuery::Names(..) => {
@@ -87,7 +87,7 @@ pub(crate) async fn serve_query(
 pub(super) fn ask_all_nodes(query: PubSubQuery) -> Flow {
     Flow::defer(move |DeferredContext { server, batch, .. }| {
         Box::pin(async move {
-            if let Err(error) = serve_query(&server.store, &query, &mut batch.out).await {
+            if let Err(error) = serve_query(&server.coordinator, &query, &mut batch.out).await {
                 reply::error(&mut batch.out, &error.to_string());
             }
             Ok(())

@@ -76,7 +76,7 @@ impl Context<'_> {
                 infallible(run_alone(server, state, call, batch))
             }))
         };
-        let is_single_node = server.store.replica.topology.is_single_node();
+        let is_single_node = server.replica.topology.is_single_node();
         let mut words: Vec<Bytes> = (0..request.len()).map(|argument| request.bytes(argument)).collect();
         match prepare(server, self.state, (spec.id, self.state.database), &mut words) {
             Err(CommandError::NoScript) if !is_single_node => return alone(ScriptCall::Unknown(spec.id, words)),
@@ -90,10 +90,10 @@ impl Context<'_> {
         if !self.batch.may_update(update.slot) {
             return Ok(Flow::Barrier);
         }
-        if !server.store.is_only_replica(update.slot) {
+        if !server.coordinator.is_only_replica(update.slot) {
             require_transactions(server)?;
             self.batch.push_update_with_reply(update);
-        } else if !update.with_ref(|update| server.store.update_local(update, now, &mut self.batch.out)) {
+        } else if !update.with_ref(|update| server.coordinator.update_local(update, now, &mut self.batch.out)) {
             return alone(ScriptCall::Prepared(update.args));
         }
         Ok(Flow::Next)
@@ -169,7 +169,7 @@ fn prepare(
     if is_read_only && source.starts_with(b"#!") && !script::flags(&source).map_err(CommandError::Script)?.no_writes {
         return Err(CommandError::text("ERR Can not execute a script with write flag using *_ro command."));
     }
-    let options = run::options(is_read_only, server.store.replica.is_any_node_full(), state.login.limits());
+    let options = run::options(is_read_only, server.replica.is_any_node_full(), state.login.limits());
     words.splice(..3, run::header(source, options, database, key_count));
     Ok(())
 }
@@ -220,7 +220,7 @@ pub(super) fn unknown_digests<'a>(server: &Server, words: impl Iterator<Item = &
 pub(super) async fn fetch(server: &Server, digests: HashSet<ScriptDigest>) {
     for digest in digests {
         let nodes: Vec<_> =
-            linked_nodes(server).filter(|&node| server.store.peers.health(node) == Health::Alive).collect();
+            linked_nodes(server).filter(|&node| server.coordinator.peers.health(node) == Health::Alive).collect();
         for node in nodes {
             let exchange = send(server, node, &[b"GET", digest.to_string().as_bytes()]);
             if let Some(PeerReply::Text(source)) = exchange.await.replies.first() {
@@ -247,7 +247,7 @@ fn write_known(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {
 
 /// The other nodes that can be reached and know of scripts.
 fn linked_nodes(server: &Server) -> impl Iterator<Item = NodeNumber> {
-    let (replica, peers) = (&server.store.replica, &server.store.peers);
+    let (replica, peers) = (&server.replica, &server.coordinator.peers);
     replica.topology.numbers().filter(move |&node| {
         node != replica.number
             && peers.link_state(node) == LinkState::Up
@@ -261,12 +261,12 @@ fn send(server: &Server, to: NodeNumber, arguments: &[&[u8]]) -> Exchange {
         reply::array(out, 1 + arguments.len());
         std::iter::once(&CACHE_COMMAND).chain(arguments).for_each(|word| reply::bulk(out, word));
     });
-    server.store.peers.exchange(to, message)
+    server.coordinator.peers.exchange(to, message)
 }
 
 /// Tells all nodes that can be reached, and appends the reply.
 pub(super) async fn change_caches(server: &Server, change: CacheChange, out: &mut Vec<u8>) {
-    let replica = &server.store.replica;
+    let replica = &server.replica;
     let source = if let CacheChange::Add(source) = &change { Some(&**source) } else { None };
     let exchanges: Vec<_> = linked_nodes(server).map(|node| (node, send(server, node, source.as_slice()))).collect();
     for (node, exchange) in exchanges {

@@ -22,9 +22,9 @@ const SLOTS_MARK: u8 = b'@';
 
 /// Carries out an open update of the connection of `batch`, and returns its reply.
 pub(in crate::command) async fn run(server: &Server, update: UpdateCommand, batch: &mut RequestBatch) -> Bytes {
-    let (store, mut found) = (&server.store, Vec::new());
+    let (coordinator, mut found) = (&server.coordinator, Vec::new());
     if update.keys.is_empty() {
-        match store.update_without_keys(&update).await {
+        match coordinator.update_without_keys(&update).await {
             Ok(reply) => return reply,
             Err(keys) => found = keys,
         }
@@ -39,7 +39,7 @@ pub(in crate::command) async fn run(server: &Server, update: UpdateCommand, batc
         let line = reply.split_to(end + 1);
         let line = String::from_utf8_lossy(&line[1..]);
         let slots = line.split_ascii_whitespace().filter_map(|number| Slot::new(number.parse().ok()?));
-        batch.record_updates(store, &slots.collect::<Vec<_>>());
+        batch.record_updates(coordinator, &slots.collect::<Vec<_>>());
     }
     reply
 }

@@ -73,7 +73,7 @@ fn count_runs(bench: &TestBench, source: &str, key: &str) -> (String, usize) {
         apply_update(context);
     };
     let (update, mut out) = (UpdateCommand { update_fn, ..parse_update(words, Protocol::Resp2).unwrap() }, Vec::new());
-    assert!(update.with_ref(|update| bench.server.store.update_local(update, NOW, &mut out)));
+    assert!(update.with_ref(|update| bench.server.coordinator.update_local(update, NOW, &mut out)));
     (String::from_utf8(out).unwrap(), RUNS.take())
 }
 
@@ -109,8 +109,8 @@ fn scripts_that_need_each_others_locks_lose_no_update() {
     };
     std::thread::scope(|threads| {
         for key in ["a", "b"] {
-            let (update, store) = (parse_update(words(key), Protocol::Resp2).unwrap(), &bench.server.store);
-            let attempt = move || update.with_ref(|update| store.update_local(update, NOW, &mut Vec::new()));
+            let (update, coordinator) = (parse_update(words(key), Protocol::Resp2).unwrap(), &bench.server.coordinator);
+            let attempt = move || update.with_ref(|update| coordinator.update_local(update, NOW, &mut Vec::new()));
             threads.spawn(move || std::iter::repeat_with(attempt).filter(|&is_done| is_done).take(CALLS).count());
         }
     });
@@ -130,7 +130,7 @@ fn every_command_that_redis_allows_in_a_script_is_carried_out() {
         let mut words = words.map(|word| Bytes::from(word.to_owned())).collect();
         prepare(&bench.server, &bench.state, (CommandId::Eval, Database::DEFAULT), &mut words).unwrap();
         let (update, mut out) = (parse_update(words, Protocol::Resp2).unwrap(), Vec::new());
-        bench.server.store.update_without_keys_now(&update, &mut out);
+        bench.server.coordinator.update_without_keys_now(&update, &mut out);
         let reply = String::from_utf8_lossy(&out);
         assert!(
             !reply.contains("cannot be carried out") && !reply.contains("not allowed from"),

@@ -43,7 +43,7 @@ pub(crate) fn lcs(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let keys = [request.bytes(1), request.bytes(2)];
     Ok(Flow::defer(move |DeferredContext { server, state, quorum, batch, .. }| {
         Box::pin(async move {
-            match read_strings(&server.store, quorum, keys).await? {
+            match read_strings(&server.coordinator, quorum, keys).await? {
                 [Some(one), Some(other)] => compare(&one, &other, options, state.protocol, &mut batch.out).await,
                 _ => reply::error(&mut batch.out, NO_STRINGS),
             }

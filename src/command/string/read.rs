@@ -7,11 +7,11 @@ use crate::topology::Quorum;
 
 /// Reads the strings of these keys: an empty one for a missing key, `None` for a collection.
 pub(crate) async fn read_strings<const KEYS: usize>(
-    store: &ConsistentHashingKvStore,
+    coordinator: &ConsistentHashingKvStore,
     quorum: Quorum,
     keys: [Bytes; KEYS],
 ) -> Result<[Option<Bytes>; KEYS], QuorumError> {
-    let records = store.read_all(quorum, &keys).await?;
+    let records = coordinator.read_all(quorum, &keys).await?;
     Ok(std::array::from_fn(|position| match records[position].as_ref().and_then(|record| record.value.as_ref()) {
         Some(value) => value.string().cloned(),
         None => Some(Bytes::new()),

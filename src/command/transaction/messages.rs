@@ -56,10 +56,10 @@ impl QueuedMessage {
 /// The place and the reply of each message, with the subscribers of all nodes. There are none if the update's own
 /// replies have to do: no other node can be reached, or one has more patterns than it lists.
 pub(super) async fn count_subscribers(
-    store: &ConsistentHashingKvStore,
+    coordinator: &ConsistentHashingKvStore,
     messages: &[QueuedMessage],
 ) -> Vec<(usize, Bytes)> {
-    if messages.is_empty() || store.publishing_nodes().next().is_none() {
+    if messages.is_empty() || coordinator.publishing_nodes().next().is_none() {
         return Vec::new();
     }
     let named = async |kind| {
@@ -68,13 +68,15 @@ pub(super) async fn count_subscribers(
         if names.is_empty() {
             return Ok(BTreeMap::new());
         }
-        store.find_subscriptions(SubscriptionQuery { kind, filter: NameFilter::Names(Vec::from_iter(names)) }).await
+        coordinator
+            .find_subscriptions(SubscriptionQuery { kind, filter: NameFilter::Names(Vec::from_iter(names)) })
+            .await
     };
     let patterns = SubscriptionQuery { kind: SubscriptionKind::Pattern, filter: NameFilter::Any };
     let (Ok(channels), Ok(shard_channels), Ok(patterns)) = tokio::join!(
         named(SubscriptionKind::Channel),
         named(SubscriptionKind::ShardChannel),
-        store.find_subscriptions(patterns)
+        coordinator.find_subscriptions(patterns)
     ) else {
         return Vec::new();
     };

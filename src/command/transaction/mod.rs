@@ -93,7 +93,7 @@ impl Context<'_> {
         // They are kept for long, and their buffer is not.
         let keys = self.request.args().skip(1).map(Bytes::copy_from_slice).collect();
         Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
-            Box::pin(async move { watch(&server.store, state, keys).await.map(|()| reply::ok(&mut batch.out)) })
+            Box::pin(async move { watch(&server.coordinator, state, keys).await.map(|()| reply::ok(&mut batch.out)) })
         }))
     }
 
@@ -119,7 +119,7 @@ impl Context<'_> {
         }
         // Without keys there are no writes whose order the messages have to keep.
         if transaction.slots != KeySlots::None || transaction.queue.has_scripts {
-            let replica = &self.server.store.replica;
+            let replica = &self.server.replica;
             let are_known = || replica.nodes_without(Feature::TransactionMessages).next().is_none();
             transaction.queue.move_messages_into_update(are_known);
         }
@@ -130,14 +130,14 @@ impl Context<'_> {
             }));
         }
         let execution = Execution::new(watched, transaction.queue);
-        let store = &self.server.store;
-        let is_alone = store.replica.topology.is_single_node();
+        let coordinator = &self.server.coordinator;
+        let is_alone = coordinator.replica.topology.is_single_node();
         if slots == KeySlots::Several && !is_alone || !execution.is_one_update() {
             return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
                 Box::pin(async move {
                     let slots = execution.slots();
                     run(server, client, state, execution, batch).await;
-                    batch.record_updates(&server.store, &slots);
+                    batch.record_updates(&server.coordinator, &slots);
                     Ok(())
                 })
             }));
@@ -146,7 +146,7 @@ impl Context<'_> {
         let update = execution.into_update(self.state.protocol);
         if !updates::run_now(self.server, &update, self.now, &mut self.batch.out) {
             require_transactions(self.server)?;
-            let is_slow = self.server.store.is_only_replica(update.slot);
+            let is_slow = self.server.coordinator.is_only_replica(update.slot);
             self.batch.push_update_with_reply(update);
             if is_slow {
                 // Later updates are carried out during dispatch, so they have to wait for this one.
@@ -160,7 +160,7 @@ impl Context<'_> {
 
 /// Whether a queued command may add data to a key whose replicas have become full since.
 fn lacks_memory(server: &Server, args: &[&[u8]]) -> bool {
-    let is_full = |position: usize| server.store.replica.is_slot_full(Slot::of_key(args[position]));
+    let is_full = |position: usize| server.replica.is_slot_full(Slot::of_key(args[position]));
     table::resolve(args.iter().copied())
         .is_ok_and(|spec| spec.flags.contains(Flags::DENYOOM) && spec.key_positions(args).into_iter().any(is_full))
 }

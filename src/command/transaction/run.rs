@@ -131,8 +131,10 @@ pub(in crate::command) async fn run(
             }
             let update = build_update(&watched, lengths, words, state.protocol);
             // Subscribers are counted first, because they may leave as soon as they have a message.
-            let (counts, reply) =
-                tokio::join!(count_subscribers(&server.store, &messages), run_update(server, update, is_open, batch));
+            let (counts, reply) = tokio::join!(
+                count_subscribers(&server.coordinator, &messages),
+                run_update(server, update, is_open, batch)
+            );
             match split_array(&reply) {
                 Some(elements) => {
                     places.iter().zip(elements).for_each(|(&place, element)| replies[place] = reply.slice_ref(element));
@@ -159,9 +161,9 @@ pub(in crate::command) async fn run(
 
 /// Lets the connection's last updates reach all replicas, so that a subscriber finds them.
 async fn wait_for_earlier_updates(server: &Server, batch: &mut RequestBatch) {
-    let updated = batch.recent_updates.take_before_message(server.store.replica.wall.now());
-    if !updated.is_empty() && server.store.quorum().replicas > 1 {
-        server.store.wait_for_updates(updated).await;
+    let updated = batch.recent_updates.take_before_message(server.replica.wall.now());
+    if !updated.is_empty() && server.coordinator.quorum().replicas > 1 {
+        server.coordinator.wait_for_updates(updated).await;
     }
 }
 
@@ -170,7 +172,7 @@ async fn run_update(server: &Server, update: UpdateCommand, is_open: bool, batch
     match require_transactions(server) {
         Ok(()) if is_open => scripting::open::run(server, update, batch).await,
         Ok(()) => {
-            let (replica, slots) = (&server.store.replica, (!update.keys.is_empty()).then(|| update.slots()));
+            let (replica, slots) = (&server.replica, (!update.keys.is_empty()).then(|| update.slots()));
             let reply = updates::run(server, update).await;
             batch.recent_updates.add(slots.into_iter().flatten(), replica.wall.now(), replica.config.request_timeout());
             reply
@@ -197,7 +199,7 @@ async fn serve_alone(
     // A message waits for the updates before it.
     batch.recent_updates = std::mem::take(&mut session_batch.recent_updates);
     let deferred = loop {
-        let (now, slot) = (server.store.replica.wall.now(), Slot::FIRST);
+        let (now, slot) = (server.replica.wall.now(), Slot::FIRST);
         state.begin_batch(|| true);
         match dispatch(server, client, state, Invocation { request: &request, slot, resume_at }, now, &mut batch) {
             Flow::Next | Flow::Yield => break None,
@@ -219,8 +221,8 @@ async fn serve_alone(
         }
     };
     if batch.has_pending() {
-        let replies = server.store.update(batch.take_updates().0).await;
-        batch.count_receivers(&server.store).await;
+        let replies = server.coordinator.update(batch.take_updates().0).await;
+        batch.count_receivers(&server.coordinator).await;
         batch.finish(Outcomes::new(), replies);
     }
     if let Some(command) = deferred {

@@ -58,7 +58,7 @@ fn watching_quorum(chosen: Quorum, configured: Quorum) -> Quorum {
 /// # Errors
 /// Too few replicas have replied, and nothing more is watched than before.
 pub(in crate::command) async fn watch(
-    store: &ConsistentHashingKvStore,
+    coordinator: &ConsistentHashingKvStore,
     state: &mut SessionState,
     keys: Vec<Bytes>,
 ) -> Result<(), QuorumError> {
@@ -66,8 +66,9 @@ pub(in crate::command) async fn watch(
     let mut watched = state.watch.as_ref().map(|watch| watch.keys.clone()).unwrap_or_default();
     let reads =
         keys.iter().map(|key| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::ReadBrief });
-    let quorum_of_reads = watching_quorum(quorum, store.quorum());
-    let outcomes = store.start_with(quorum_of_reads, reads.collect(), store.replica.wall.now()).wait().await;
+    let quorum_of_reads = watching_quorum(quorum, coordinator.quorum());
+    let outcomes =
+        coordinator.start_with(quorum_of_reads, reads.collect(), coordinator.replica.wall.now()).wait().await;
     for (key, outcome) in keys.into_iter().zip(outcomes) {
         let version = match outcome {
             Outcome::Read(found) => found.filter(|found| found.value.is_some()).map(|found| found.version),

@@ -13,28 +13,28 @@ use crate::time::UnixMs;
 /// False: nothing has happened.
 pub(crate) fn run_now(server: &Server, update: &UpdateCommand, now: UnixMs, out: &mut Vec<u8>) -> bool {
     if update.keys.is_empty() {
-        server.store.update_without_keys_now(update, out);
+        server.coordinator.update_without_keys_now(update, out);
         return true;
     }
-    update.with_ref(|update| server.store.update_local(update, now, out))
+    update.with_ref(|update| server.coordinator.update_local(update, now, out))
 }
 
 /// Carries out an update, here if that is possible, and returns its reply.
 pub(crate) async fn run(server: &Server, update: UpdateCommand) -> Bytes {
     let mut out = Vec::new();
-    if run_now(server, &update, server.store.replica.wall.now(), &mut out) {
+    if run_now(server, &update, server.replica.wall.now(), &mut out) {
         return out.into();
     }
-    if let Err(refusal) = server.store.check_transaction(&update.slots()) {
+    if let Err(refusal) = server.coordinator.check_transaction(&update.slots()) {
         return reply::encoded_error(&refusal);
     }
-    server.store.update(vec![update]).await.pop().unwrap_or_default()
+    server.coordinator.update(vec![update]).await.pop().unwrap_or_default()
 }
 
 /// Fails if a node of the cluster does not know transactions, because it has an earlier release.
 pub(crate) fn require_transactions(server: &Server) -> Result<(), CommandError> {
-    match server.store.replica.nodes_without(Feature::Transactions).next() {
-        Some(peer) => Err(CommandError::EarlierNode(server.store.replica.topology.name(peer).to_owned())),
+    match server.replica.nodes_without(Feature::Transactions).next() {
+        Some(peer) => Err(CommandError::EarlierNode(server.replica.topology.name(peer).to_owned())),
         None => Ok(()),
     }
 }

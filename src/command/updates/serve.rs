@@ -20,7 +20,7 @@ use super::lookup::handler_of;
 impl Context<'_> {
     /// Fails while a node of the cluster has no collections.
     pub(crate) fn require_collections(&self) -> Result<(), CommandError> {
-        self.server.store.replica.require(Feature::Collections).map_err(CommandError::text)
+        self.server.replica.require(Feature::Collections).map_err(CommandError::text)
     }
 
     /// The request as an update whose keys are the arguments at `positions`.
@@ -40,8 +40,8 @@ impl Context<'_> {
     /// publish. False: nothing has happened.
     #[inline]
     fn update_single_key(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
-        let (store, slot) = (&self.server.store, self.slot);
-        if !store.is_only_replica(slot) || self.batch.checks_writes || !self.batch.may_update(slot) {
+        let (coordinator, slot) = (&self.server.coordinator, self.slot);
+        if !coordinator.is_only_replica(slot) || self.batch.checks_writes || !self.batch.may_update(slot) {
             return false;
         }
         let in_place_bytes = match spec.id {
@@ -53,7 +53,7 @@ impl Context<'_> {
         };
         let update =
             UpdateRef { slot, keys: &args[1..2], args, protocol: self.state.protocol, update_fn: apply_update };
-        store.update_key_local(&update, in_place_bytes, self.now, &mut self.batch.out)
+        coordinator.update_key_local(&update, in_place_bytes, self.now, &mut self.batch.out)
     }
 
     /// Serves a command that reads and writes its keys atomically; `None` if `spec` is not such a command.
@@ -84,7 +84,7 @@ impl Context<'_> {
         let others = positions[1..].iter().map(|&position| Slot::of_key(request.arg(position)));
         let slots = ascending_slots(std::iter::once(slot).chain(others));
         if slots.len() > 1
-            && let Err(refusal) = self.server.store.check_transaction(&slots)
+            && let Err(refusal) = self.server.coordinator.check_transaction(&slots)
         {
             let keys: SmallVec<[&[u8]; 4]> = positions.iter().map(|&position| args[position]).collect();
             let error = argument_error(handler, &args, &keys);
@@ -94,11 +94,11 @@ impl Context<'_> {
             return Some(Ok(Flow::Barrier));
         }
         let key_args: SmallVec<[&[u8]; 4]> = positions.iter().map(|&position| args[position]).collect();
-        let (store, protocol, now) = (&self.server.store, self.state.protocol, self.now);
+        let (coordinator, protocol, now) = (&self.server.coordinator, self.state.protocol, self.now);
         let words = UpdateRef { slot, keys: &key_args, args: &args, protocol, update_fn: apply_update };
-        if !store.update_local(&words, now, &mut self.batch.out) {
+        if !coordinator.update_local(&words, now, &mut self.batch.out) {
             self.batch.push_update_with_reply(self.to_update(slot, &positions));
-            if slots.len() > 1 || runs_alone || store.is_only_replica(slot) {
+            if slots.len() > 1 || runs_alone || coordinator.is_only_replica(slot) {
                 // Later updates of these keys may have other proposers or need none, so they have to wait for this one.
                 return Some(Ok(Flow::Yield));
             }

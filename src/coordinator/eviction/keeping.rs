@@ -23,7 +23,7 @@ impl Evictor {
     /// Has all nodes write the keys again that were read there, up to `needed` at least. Nodes that are down or of an
     /// earlier release are left out. False if the wait has ended early, because memory ran short or a new horizon has come.
     pub(super) async fn keep_everywhere(&self, needed: Version, up_to: Version) -> bool {
-        let (replica, excess) = (&self.store.replica, self.bytes_above(100));
+        let (replica, excess) = (&self.coordinator.replica, self.bytes_above(100));
         let requests = replica.topology.numbers().map(|node| (node, RemovalRequest::Keep { needed, up_to })).collect();
         let deadline = Instant::now() + replica.config.request_timeout() * WAITING_TIMEOUTS;
         let is_urgent = || self.bytes_above(100) > excess + replica.memory.key_limit() / GROWTH_DIVISOR;
@@ -34,14 +34,14 @@ impl Evictor {
         };
         tokio::select! {
             biased;
-            _ = replica.ask_until_ready(&*self.store.peers, requests, deadline) => true,
+            _ = replica.ask_until_ready(&*self.coordinator.peers, requests, deadline) => true,
             () = interruption => false,
         }
     }
 
     /// Does what evicting nodes ask for, this one included, until the future is dropped.
     pub(super) async fn serve_keep_requests(mut self) {
-        let replica = Arc::clone(&self.store.replica);
+        let replica = Arc::clone(&self.coordinator.replica);
         loop {
             let (up_to, policy) = (replica.memory.keeping.next().await, replica.memory.policy());
             let is_volatile = !policy.covers_all_keys() && policy != MaxmemoryPolicy::NoEviction;
@@ -57,7 +57,7 @@ impl Evictor {
 
     /// Writes the selected keys again. One for which that fails is evicted.
     async fn rewrite(&mut self, selection: Selection) {
-        let replica = Arc::clone(&self.store.replica);
+        let replica = Arc::clone(&self.coordinator.replica);
         let (first, now) = (EvictionCursor::at(self.cursor.slot), replica.wall.now());
         let (mut cursor, mut keys, mut is_done) = (first, Vec::new(), false);
         while !is_done {

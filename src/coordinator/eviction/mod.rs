@@ -55,7 +55,7 @@ const KEEP_AHEAD: usize = 92;
 const KEEP_TARGET: usize = 90;
 
 struct Evictor {
-    store: Arc<ConsistentHashingKvStore>,
+    coordinator: Arc<ConsistentHashingKvStore>,
     parse: ParseUpdate,
     cursor: EvictionCursor,
     /// Whether the keys that were read were written again since the last horizon.
@@ -69,13 +69,13 @@ struct Evictor {
 }
 
 /// Runs until it is dropped.
-pub(super) async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
-    let keeper = Evictor::new(Arc::clone(&store), parse);
-    tokio::join!(evict(Evictor::new(store, parse)), keeper.serve_keep_requests());
+pub(super) async fn run(coordinator: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
+    let keeper = Evictor::new(Arc::clone(&coordinator), parse);
+    tokio::join!(evict(Evictor::new(coordinator, parse)), keeper.serve_keep_requests());
 }
 
 async fn evict(mut evictor: Evictor) {
-    let replica = Arc::clone(&evictor.store.replica);
+    let replica = Arc::clone(&evictor.coordinator.replica);
     loop {
         evictor.apply_horizon().await;
         let (memory, policy) = (&replica.memory, replica.memory.policy());
@@ -95,24 +95,26 @@ async fn evict(mut evictor: Evictor) {
 }
 
 impl Evictor {
-    fn new(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) -> Self {
+    fn new(coordinator: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) -> Self {
         // Nodes that reach their limits together begin with different keys.
-        let first = usize::from(SLOT_COUNT) * store.replica.number.as_usize() / store.replica.topology.number_limit();
+        let first = usize::from(SLOT_COUNT) * coordinator.replica.number.as_usize()
+            / coordinator.replica.topology.number_limit();
         let cursor = EvictionCursor::at(Slot::all().nth(first).unwrap_or(Slot::FIRST));
-        Self { store, parse, cursor, has_kept: false, keep_mark: Version::default(), marked_at_bytes: 0, work: 0 }
+        Self { coordinator, parse, cursor, has_kept: false, keep_mark: Version::default(), marked_at_bytes: 0, work: 0 }
     }
 
     /// The bytes in use beyond a percentage of the limit; none without a limit.
     fn bytes_above(&self, percent: usize) -> usize {
-        match self.store.replica.memory.key_limit() {
+        match self.coordinator.replica.memory.key_limit() {
             0 => 0,
-            limit => self.store.replica.counted_bytes().saturating_sub((limit / 100).saturating_mul(percent)),
+            limit => self.coordinator.replica.counted_bytes().saturating_sub((limit / 100).saturating_mul(percent)),
         }
     }
 
     /// How many times more work than usual is done at once, to keep up with the clients.
     fn urgency(&self) -> usize {
-        (1 + self.bytes_above(100) / (self.store.replica.memory.key_limit() / STEP_DIVISOR).max(1)).min(STEP_FACTOR_MAX)
+        (1 + self.bytes_above(100) / (self.coordinator.replica.memory.key_limit() / STEP_DIVISOR).max(1))
+            .min(STEP_FACTOR_MAX)
     }
 
     async fn pace(&mut self, records: usize) {
@@ -125,12 +127,12 @@ impl Evictor {
 
     /// The next `count` candidates or some more; fewer if there are no more in all slots.
     async fn sample(&mut self, selection: (Selection, bool), count: usize) -> Vec<Candidate> {
-        let (mut sample, now) = (Vec::new(), self.store.replica.wall.now());
+        let (mut sample, now) = (Vec::new(), self.coordinator.replica.wall.now());
         // A slot that was begun is visited again.
         let mut slots_left = SLOT_COUNT + u16::from(self.cursor != EvictionCursor::at(self.cursor.slot));
         while sample.len() < count && slots_left > 0 {
             let slot = self.cursor.slot;
-            let records = self.store.replica.store.find_candidates(&mut self.cursor, selection, now, &mut sample);
+            let records = self.coordinator.replica.store.find_candidates(&mut self.cursor, selection, now, &mut sample);
             slots_left -= u16::from(self.cursor.slot != slot);
             self.pace(records).await;
         }
@@ -139,7 +141,7 @@ impl Evictor {
 
     /// Deletes keys if the limit is reached. False if that is needed and not possible.
     async fn delete_keys(&mut self, selection: Selection, policy: MaxmemoryPolicy) -> bool {
-        let replica = Arc::clone(&self.store.replica);
+        let replica = Arc::clone(&self.coordinator.replica);
         let goes_by_age = replica.topology.quorum.replicas > 1
             && matches!(policy, MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::VolatileLfu);
         // Little room is made at a time, so that new records get blocks that are still in the cache.
@@ -175,7 +177,7 @@ impl Evictor {
 
     /// Writes the keys again that were read and that this node may delete soon for their age.
     async fn keep_from_deletes(&mut self) {
-        let used = self.store.replica.store.used_bytes();
+        let used = self.coordinator.replica.store.used_bytes();
         if self.bytes_above(KEEP_FROM) == 0 || std::mem::replace(&mut self.marked_at_bytes, used) == used {
             return;
         }
@@ -189,18 +191,18 @@ impl Evictor {
     /// Deletes keys without the cost of updates, as far as they have no other replica and no events to publish. Returns
     /// how many.
     fn delete_locally(&self, keys: &[Candidate]) -> usize {
-        let (store, replica) = (&self.store, &self.store.replica);
+        let (coordinator, replica) = (&self.coordinator, &self.coordinator.replica);
         if !replica.is_disk_well() || replica.subscriptions.events.active().is_some() {
             return 0;
         }
         let now = replica.wall.now();
         let delete = |&Candidate { slot, ref record, version, .. }| {
             replica.store.edit(slot, now, |editor| {
-                let is_due = store.is_only_replica(slot)
+                let is_due = coordinator.is_only_replica(slot)
                     && editor.look_up(record.key()).live().map(StoredRecord::version) == Some(version);
                 if is_due {
                     editor.stamp_and_write(Record::new(record.key(), None, None), |newest| {
-                        store.stamp_above(newest, now)
+                        coordinator.stamp_above(newest, now)
                     });
                 }
                 usize::from(is_due)
@@ -219,14 +221,14 @@ impl Evictor {
             };
             (self.parse)(words, Protocol::Resp2).expect("REVICT is an update")
         };
-        let replies = self.store.update(keys.into_iter().map(update).collect()).await;
+        let replies = self.coordinator.update(keys.into_iter().map(update).collect()).await;
         let has_failed = !replies.is_empty() && replies.iter().all(|reply| reply.starts_with(b"-"));
         (!has_failed).then(|| replies.iter().filter(|reply| reply.starts_with(b":1")).count())
     }
 
     /// Raises the horizon if the limit is reached. False if that is needed and not possible.
     async fn raise_horizon(&mut self, policy: MaxmemoryPolicy) -> bool {
-        let replica = Arc::clone(&self.store.replica);
+        let replica = Arc::clone(&self.coordinator.replica);
         let keeps_read_keys = policy != MaxmemoryPolicy::AllKeysRandom;
         if !replica.is_at_memory_limit() {
             if keeps_read_keys
@@ -255,7 +257,7 @@ impl Evictor {
 
     /// The horizons that would bring the memory down to a percentage of the limit, and to [`KEEP_TARGET`].
     async fn estimate_horizons(&mut self, percent: usize) -> Option<(Version, Version)> {
-        let replica = Arc::clone(&self.store.replica);
+        let replica = Arc::clone(&self.coordinator.replica);
         let (selection, tombstone_bytes) = match replica.counted_tombstone_bytes() {
             0 => (Selection::All, 0),
             _ => (Selection::WithTombstones, replica.store.tombstone_bytes()),
@@ -268,14 +270,14 @@ impl Evictor {
 
     /// A horizon that the slots have yet to apply.
     fn new_horizon(&self) -> Option<Version> {
-        let store = &self.store.replica.store;
+        let store = &self.coordinator.replica.store;
         Some(store.flush_markers().committed.of_all()).filter(|&horizon| horizon > store.flush_marker())
     }
 
     /// Passes a new horizon on to the peers, and then drops what is before it. A peer that misses this gets it as any
     /// flush marker: in the handshake, or when replicas compare.
     async fn apply_horizon(&mut self) {
-        let replica = Arc::clone(&self.store.replica);
+        let replica = Arc::clone(&self.coordinator.replica);
         let Some(horizon) = self.new_horizon() else { return };
         for peer in replica.topology.numbers().filter(|&node| node != replica.number) {
             let mut message = PeerMessage::new();
@@ -283,7 +285,7 @@ impl Evictor {
                 true => PeerRequest::Evict { horizon },
                 false => PeerRequest::Flush { version: horizon, is_committed: true },
             });
-            drop(self.store.peers.exchange(peer, message));
+            drop(self.coordinator.peers.exchange(peer, message));
         }
         for slot in Slot::all() {
             let (records, evicted) = replica.store.flush_slot(slot);

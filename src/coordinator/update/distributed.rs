@@ -40,7 +40,7 @@ pub(super) struct DistributedWrites {
 impl DistributedWrites {
     /// `remainders` are the commit records that are not deleted, with what is left of them.
     pub(super) fn new(
-        store: &ConsistentHashingKvStore,
+        coordinator: &ConsistentHashingKvStore,
         TransactionWrites { ballot, writes }: TransactionWrites,
         settles: bool,
         remainders: &[(Bytes, Bytes)],
@@ -56,61 +56,68 @@ impl DistributedWrites {
             }
         };
         let deletions = records.iter().filter(|record| record.local().record.value.is_some()).map(delete).collect();
-        let accept = |write| OperationState::accept(store, write, requesters);
-        let accept_all = |writes| OperationState::accept_all(store, TransactionWrites { ballot, writes }, requesters);
+        let accept = |write| OperationState::accept(coordinator, write, requesters);
+        let accept_all =
+            |writes| OperationState::accept_all(coordinator, TransactionWrites { ballot, writes }, requesters);
         // What is settled may have no commit record, and relies on replicas that accept all its writes or none.
         let keys = match settles {
-            true => store.group_by_replicas(writes, |write| write.slot).into_iter().map(accept_all).collect(),
+            true => coordinator.group_by_replicas(writes, |write| write.slot).into_iter().map(accept_all).collect(),
             false => writes.into_iter().map(accept).collect(),
         };
         Self { settles, records: records.into_iter().map(accept).collect(), keys, deletions }
     }
 
     /// Takes the steps. Unless the error is INDETERMINATE, nothing was written.
-    pub(super) async fn write(mut self, store: &ConsistentHashingKvStore) -> Result<(), Completion> {
+    pub(super) async fn write(mut self, coordinator: &ConsistentHashingKvStore) -> Result<(), Completion> {
         if self.settles && is_on(Mutation::DecisionIsNotWritten) {
             self.records.clear();
         }
-        let is_done = match accept_all(store, self.records).await {
-            Ok(()) => accept_all(store, self.keys).await.is_ok() && delete_all(store, self.deletions).await,
+        let is_done = match accept_all(coordinator, self.records).await {
+            Ok(()) => accept_all(coordinator, self.keys).await.is_ok() && delete_all(coordinator, self.deletions).await,
             Err(_) if self.settles => false,
             Err(failure) => return Err(failure),
         };
-        if is_done { Ok(()) } else { Err(unfinished(store)) }
+        if is_done { Ok(()) } else { Err(unfinished(coordinator)) }
     }
 }
 
 /// Carries out the writes of one step. The error is how one of them has failed.
-async fn accept_all(store: &ConsistentHashingKvStore, writes: Vec<OperationState>) -> Result<(), Completion> {
+async fn accept_all(coordinator: &ConsistentHashingKvStore, writes: Vec<OperationState>) -> Result<(), Completion> {
     let began = Instant::now();
-    let mut batch = Batch::start(store, store.quorum(), writes.into(), store.replica.wall.now());
+    let mut batch = Batch::start(coordinator, coordinator.quorum(), writes.into(), coordinator.replica.wall.now());
     while !batch.operations.iter().all(|write| matches!(write.progress, Progress::Done(_))) {
         poll_fn(|context| batch.poll_round(context)).await;
     }
-    HintCollector::finish(batch.hints.take(), &store.replica, batch.in_flight.drain(..));
+    HintCollector::finish(batch.hints.take(), &coordinator.replica, batch.in_flight.drain(..));
     let mut completions = batch.operations.iter_mut().filter_map(OperationState::take_completion);
     match completions.find(|completion| !matches!(completion, Completion::Outcome(Outcome::Written(_)))) {
-        _ if !is_durable(store, began).await => Err(unfinished(store)),
+        _ if !is_durable(coordinator, began).await => Err(unfinished(coordinator)),
         failure => failure.map_or(Ok(()), Err),
     }
 }
 
-async fn delete_all(store: &ConsistentHashingKvStore, deletions: Vec<Operation>) -> bool {
+async fn delete_all(coordinator: &ConsistentHashingKvStore, deletions: Vec<Operation>) -> bool {
     let began = Instant::now();
-    let outcomes =
-        PendingBatch::within_permit(store, store.quorum(), deletions.into(), store.replica.wall.now()).wait().await;
-    outcomes.iter().all(|outcome| matches!(outcome, Outcome::Written(_))) && is_durable(store, began).await
+    let outcomes = PendingBatch::within_permit(
+        coordinator,
+        coordinator.quorum(),
+        deletions.into(),
+        coordinator.replica.wall.now(),
+    )
+    .wait()
+    .await;
+    outcomes.iter().all(|outcome| matches!(outcome, Outcome::Written(_))) && is_durable(coordinator, began).await
 }
 
 /// Waits until this node's own acks since `began` are on disk, as far as they have to be.
-async fn is_durable(store: &ConsistentHashingKvStore, began: Instant) -> bool {
-    match store.replica.hold_replies(began) {
+async fn is_durable(coordinator: &ConsistentHashingKvStore, began: Instant) -> bool {
+    match coordinator.replica.hold_replies(began) {
         Some(hold) => hold.await,
         None => true,
     }
 }
 
-fn unfinished(store: &ConsistentHashingKvStore) -> Completion {
+fn unfinished(coordinator: &ConsistentHashingKvStore) -> Completion {
     let reason = Some("the transaction was interrupted, and takes effect whole or not at all".to_owned());
-    Outcome::Failed(QuorumError::Indeterminate { acks: 0, needed: store.quorum().write, reason }).into()
+    Outcome::Failed(QuorumError::Indeterminate { acks: 0, needed: coordinator.quorum().write, reason }).into()
 }

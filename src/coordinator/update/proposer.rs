@@ -24,49 +24,52 @@ use crate::replica::ForwardedUpdate;
 use crate::ring::{NodeNumber, Slot};
 
 /// Carries out the updates of which this node is the proposer, until the future is dropped.
-pub async fn run(store: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
+pub async fn run(coordinator: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
     let (mut tasks, retries) = (JoinSet::new(), Retries::default());
-    tasks.spawn(resend_replies(Arc::clone(&store)));
-    tasks.spawn(eviction::run(Arc::clone(&store), parse));
+    tasks.spawn(resend_replies(Arc::clone(&coordinator)));
+    tasks.spawn(eviction::run(Arc::clone(&coordinator), parse));
     loop {
-        let (forwarded, to_refresh) = (store.replica.forwarded.drain(), store.replica.forwarded.drain_refreshes());
-        store.update_for_peers(forwarded.into_iter().filter_map(|call| store.parse_forwarded(call, parse)).collect());
+        let (forwarded, to_refresh) =
+            (coordinator.replica.forwarded.drain(), coordinator.replica.forwarded.drain_refreshes());
+        coordinator.update_for_peers(
+            forwarded.into_iter().filter_map(|call| coordinator.parse_forwarded(call, parse)).collect(),
+        );
         let (single, several): (Vec<_>, Vec<_>) = to_refresh.into_iter().partition(|keys| keys.len() == 1);
-        let groups = store.updates.queues.next(single.into_iter().map(refresh));
+        let groups = coordinator.updates.queues.next(single.into_iter().map(refresh));
         for keys in several {
-            let (store, retries) = (Arc::clone(&store), retries.clone());
+            let (coordinator, retries) = (Arc::clone(&coordinator), retries.clone());
             // Keys that cannot be settled here must not join those that can, and keep them from it.
-            if store.keys_to_leave_out(&keys).is_none() {
-                tasks.spawn(async move { _ = store.hand_over_settling(&keys).await });
-            } else if store.updates.settling.begin(&keys) {
-                tasks.spawn(async move { store.settle(keys, &retries).await });
+            if coordinator.keys_to_leave_out(&keys).is_none() {
+                tasks.spawn(async move { _ = coordinator.hand_over_settling(&keys).await });
+            } else if coordinator.updates.settling.begin(&keys) {
+                tasks.spawn(async move { coordinator.settle(keys, &retries).await });
             }
         }
-        let started = groups.into_iter().filter_map(|group| store.start_proposal(group)).collect();
+        let started = groups.into_iter().filter_map(|group| coordinator.start_proposal(group)).collect();
         let (at_once, later) = retries.take().into_iter().partition(|proposal| proposal.pause().is_zero());
         for proposals in [started, at_once, later] {
             let mut proposals: Vec<Proposal> = proposals;
             for proposal in proposals.extract_if(.., |proposal| proposal.is_slow) {
-                tasks.spawn(slow::propose(Arc::clone(&store), proposal, retries.clone()));
+                tasks.spawn(slow::propose(Arc::clone(&coordinator), proposal, retries.clone()));
             }
             if !proposals.is_empty() {
-                let (store, retries) = (Arc::clone(&store), retries.clone());
-                tasks.spawn(async move { store.run_round(proposals, &retries).await });
+                let (coordinator, retries) = (Arc::clone(&coordinator), retries.clone());
+                tasks.spawn(async move { coordinator.run_round(proposals, &retries).await });
             }
         }
-        for (key, proposer) in store.replica.forwarded.begin_repairs() {
-            tasks.spawn(repair::request(Arc::clone(&store), key, proposer));
+        for (key, proposer) in coordinator.replica.forwarded.begin_repairs() {
+            tasks.spawn(repair::request(Arc::clone(&coordinator), key, proposer));
         }
-        for (hold, to, replies) in std::mem::take(&mut *store.updates.held.lock()) {
-            let store = Arc::clone(&store);
+        for (hold, to, replies) in std::mem::take(&mut *coordinator.updates.held.lock()) {
+            let coordinator = Arc::clone(&coordinator);
             tasks.spawn(async move {
                 if hold.await {
-                    store.updates.replies.send(&*store.peers, to, replies);
+                    coordinator.updates.replies.send(&*coordinator.peers, to, replies);
                 }
             });
         }
         tokio::select! {
-            () = store.replica.forwarded.arrived.notified() => {}
+            () = coordinator.replica.forwarded.arrived.notified() => {}
             Some(_) = tasks.join_next() => {}
         }
     }
@@ -272,12 +275,12 @@ impl ConsistentHashingKvStore {
 }
 
 /// Sends unconfirmed replies again whenever a link has come up, until the task ends.
-async fn resend_replies(store: Arc<ConsistentHashingKvStore>) {
-    let request_timeout = store.replica.config.request_timeout();
+async fn resend_replies(coordinator: Arc<ConsistentHashingKvStore>) {
+    let request_timeout = coordinator.replica.config.request_timeout();
     loop {
-        let mut changed = pin!(store.replica.cluster_changed.notified());
+        let mut changed = pin!(coordinator.replica.cluster_changed.notified());
         changed.as_mut().enable();
-        store.updates.replies.resend(&*store.peers, request_timeout * REPLY_TIMEOUTS);
+        coordinator.updates.replies.resend(&*coordinator.peers, request_timeout * REPLY_TIMEOUTS);
         tokio::select! {
             () = changed => {}
             () = sleep(request_timeout) => {}

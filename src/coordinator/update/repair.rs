@@ -39,30 +39,31 @@ pub(super) fn command(key: Bytes) -> UpdateCommand {
 
 /// Waits for the repairs of the keys of these updates, which this node has forwarded. It may have refused their deltas, and
 /// their clients must not read its copies before they are whole.
-pub(super) async fn wait_for_local_copies(store: &ConsistentHashingKvStore, updates: &[UpdateCommand]) {
+pub(super) async fn wait_for_local_copies(coordinator: &ConsistentHashingKvStore, updates: &[UpdateCommand]) {
     let keys: SmallVec<[&Bytes; 4]> = updates.iter().flat_map(|update| &update.keys).collect();
-    let repaired = store.replica.forwarded.until_repaired(&keys);
-    if timeout(store.replica.config.request_timeout() * REPLY_TIMEOUTS, repaired).await.is_err() {
+    let repaired = coordinator.replica.forwarded.until_repaired(&keys);
+    if timeout(coordinator.replica.config.request_timeout() * REPLY_TIMEOUTS, repaired).await.is_err() {
         tracing::debug!("an update is answered before this node's copy has it");
     }
 }
 
 /// Asks the node that has last proposed a key for a repair, or else its preferred proposer. If the repair fails, the
 /// next delta or anti-entropy starts another one.
-pub(super) async fn request(store: Arc<ConsistentHashingKvStore>, key: Bytes, proposer: NodeNumber) {
-    let replica = &store.replica;
+pub(super) async fn request(coordinator: Arc<ConsistentHashingKvStore>, key: Bytes, proposer: NodeNumber) {
+    let replica = &coordinator.replica;
     let (pending, done) = replica.forwarded.begin();
     let forward = UpdateRequest::Forward { id: pending.id, protocol: Protocol::Resp2, command: smallvec![NAME, &*key] };
     let mut message = PeerMessage::new();
     message.push(&PeerRequest::Update(forward));
-    let reply =
-        match proposer != replica.number && store.peers.exchange(proposer, message).await.replies == [PeerReply::Ok] {
-            true => timeout(replica.config.request_timeout() * REPLY_TIMEOUTS, done)
-                .await
-                .ok()
-                .and_then(|done| Some(done.ok()?.reply)),
-            false => store.forward_updates(&[command(key.clone())]).await.pop(),
-        };
+    let reply = match proposer != replica.number
+        && coordinator.peers.exchange(proposer, message).await.replies == [PeerReply::Ok]
+    {
+        true => timeout(replica.config.request_timeout() * REPLY_TIMEOUTS, done)
+            .await
+            .ok()
+            .and_then(|done| Some(done.ok()?.reply)),
+        false => coordinator.forward_updates(&[command(key.clone())]).await.pop(),
+    };
     tracing::debug!(?reply, "asked for a value whose delta could not be applied");
     replica.forwarded.end_repair(&key);
 }

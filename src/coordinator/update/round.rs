@@ -28,9 +28,9 @@ use crate::coordinator::writes::watermark_guard::WatermarkGuard;
 pub(super) struct Retries(Arc<Mutex<Vec<Proposal>>>);
 
 impl Retries {
-    pub(super) fn push(&self, store: &ConsistentHashingKvStore, proposal: Proposal) {
+    pub(super) fn push(&self, coordinator: &ConsistentHashingKvStore, proposal: Proposal) {
         self.0.lock().push(proposal);
-        store.replica.forwarded.arrived.notify_one();
+        coordinator.replica.forwarded.arrived.notify_one();
     }
 
     pub(super) fn take(&self) -> Vec<Proposal> {
@@ -40,7 +40,7 @@ impl Retries {
 
 /// A round of updates of different keys.
 struct Round<'a> {
-    store: &'a ConsistentHashingKvStore,
+    coordinator: &'a ConsistentHashingKvStore,
     retries: &'a Retries,
     /// `None` for those that have ended.
     proposals: Vec<Option<Proposal>>,
@@ -79,7 +79,7 @@ impl ConsistentHashingKvStore {
             Err(error) => return self.refuse_all(proposals, &error),
         };
         let mut round = Round {
-            store: self,
+            coordinator: self,
             retries,
             proposals: proposals.into_iter().map(Some).collect(),
             batches: SmallVec::new(),
@@ -105,7 +105,7 @@ impl Round<'_> {
     fn prepare_all(&mut self) {
         let (mut keys, mut states) = (Vec::new(), Vec::new());
         for (place, proposal) in self.proposals.iter_mut().enumerate() {
-            let prepares = proposal.iter_mut().flat_map(|proposal| proposal.start_attempt(self.store));
+            let prepares = proposal.iter_mut().flat_map(|proposal| proposal.start_attempt(self.coordinator));
             for (key, prepare) in prepares.enumerate() {
                 keys.push((place, Some(key)));
                 states.push(prepare);
@@ -115,7 +115,12 @@ impl Round<'_> {
     }
 
     fn send(&mut self, keys: Vec<(usize, Option<usize>)>, states: Vec<OperationState>) {
-        let mut batch = Batch::start(self.store, self.store.quorum(), states.into(), self.store.replica.wall.now());
+        let mut batch = Batch::start(
+            self.coordinator,
+            self.coordinator.quorum(),
+            states.into(),
+            self.coordinator.replica.wall.now(),
+        );
         if let Some(guard) = batch.guard.take() {
             self.guard = Some(guard);
         }
@@ -131,14 +136,14 @@ impl Round<'_> {
             for place in std::mem::take(&mut self.ready) {
                 let Some(proposal) = &mut self.proposals[place] else { continue };
                 let before = keys.len();
-                match proposal.compute_writes(self.store) {
+                match proposal.compute_writes(self.coordinator) {
                     NextWrites::Separate(writes) => {
                         for (key, write) in writes {
                             let requesters = proposal.requesters();
                             keys.push((place, Some(key)));
-                            let accept = OperationState::accept(self.store, write, &requesters);
+                            let accept = OperationState::accept(self.coordinator, write, &requesters);
                             states.push(if proposal.is_of_one_key() {
-                                accept.with_inquiry(self.store)
+                                accept.with_inquiry(self.coordinator)
                             } else {
                                 accept
                             });
@@ -146,14 +151,19 @@ impl Round<'_> {
                     }
                     NextWrites::Distributed(writes) => {
                         let (remainders, requesters) = (proposal.remainders(), proposal.requesters());
-                        let writes =
-                            DistributedWrites::new(self.store, writes, proposal.settles(), remainders, &requesters);
-                        self.distributed.push((place, Box::pin(writes.write(self.store))));
+                        let writes = DistributedWrites::new(
+                            self.coordinator,
+                            writes,
+                            proposal.settles(),
+                            remainders,
+                            &requesters,
+                        );
+                        self.distributed.push((place, Box::pin(writes.write(self.coordinator))));
                         continue;
                     }
                     NextWrites::Together(writes) => {
                         keys.push((place, None));
-                        states.push(OperationState::accept_all(self.store, writes, &proposal.requesters()));
+                        states.push(OperationState::accept_all(self.coordinator, writes, &proposal.requesters()));
                     }
                 }
                 if keys.len() == before {
@@ -164,18 +174,18 @@ impl Round<'_> {
                 self.send(keys, states);
             }
         }
-        self.store.send_all_replies(&mut self.replies, began);
+        self.coordinator.send_all_replies(&mut self.replies, began);
     }
 
     /// Answers a proposal's updates, or queues it to start again.
     fn finish(&mut self, place: usize) {
         let Some(mut proposal) = self.proposals[place].take() else { return };
-        proposal.resolve(self.store);
-        let replies = match proposal.finish_attempt(self.store) {
-            AttemptResult::Retry => return self.retries.push(self.store, proposal),
+        proposal.resolve(self.coordinator);
+        let replies = match proposal.finish_attempt(self.coordinator) {
+            AttemptResult::Retry => return self.retries.push(self.coordinator, proposal),
             AttemptResult::Reply(replies) => replies,
         };
-        let (settles, versions, replica) = (proposal.settles(), proposal.versions(), &self.store.replica);
+        let (settles, versions, replica) = (proposal.settles(), proposal.versions(), &self.coordinator.replica);
         let (keys, updates) = proposal.into_parts();
         if updates.iter().any(|update| matches!(update.reply_to, ReplyTo::Session(_))) {
             let now = replica.wall.now();
@@ -192,7 +202,7 @@ impl Round<'_> {
                 ReplyTo::Discard => {}
             }
         }
-        self.store.release_keys(&keys, settles);
+        self.coordinator.release_keys(&keys, settles);
     }
 
     /// Waits for a response, and handles all that have arrived.
@@ -231,7 +241,7 @@ impl Round<'_> {
                 false
             });
             if awaited.is_empty() {
-                HintCollector::finish(batch.hints.take(), &self.store.replica, batch.in_flight.drain(..));
+                HintCollector::finish(batch.hints.take(), &self.coordinator.replica, batch.in_flight.drain(..));
             }
         }
         self.batches.retain(|batch| !batch.awaited.is_empty());
@@ -244,7 +254,7 @@ impl Drop for Round<'_> {
         if std::thread::panicking() {
             for proposal in self.proposals.drain(..).flatten() {
                 let settles = proposal.settles();
-                self.store.release_keys(&proposal.into_parts().0, settles);
+                self.coordinator.release_keys(&proposal.into_parts().0, settles);
             }
         }
     }

@@ -30,19 +30,19 @@ pub async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'st
 }
 
 /// Carries out one attempt of a slow proposal. It keeps its keys, so only updates of these wait for it.
-pub(super) async fn propose(store: Arc<ConsistentHashingKvStore>, proposal: Proposal, retries: Retries) {
+pub(super) async fn propose(coordinator: Arc<ConsistentHashingKvStore>, proposal: Proposal, retries: Retries) {
     let (_running, dropped) = oneshot::channel::<()>();
     off_thread(move || {
-        if store.replica.topology.is_unreplicated() {
+        if coordinator.replica.topology.is_unreplicated() {
             let (keys, mut updates) = proposal.into_parts();
-            store.apply_local(&mut updates, true);
-            return store.release_keys(&keys, false);
+            coordinator.apply_local(&mut updates, true);
+            return coordinator.release_keys(&keys, false);
         }
         Handle::current().block_on(async {
             tokio::select! {
                 biased;
                 _ = dropped => {}
-                () = store.run_round(vec![proposal], &retries) => {}
+                () = coordinator.run_round(vec![proposal], &retries) => {}
             }
         });
     })
@@ -91,8 +91,8 @@ impl ConsistentHashingKvStore {
     pub async fn update_without_keys(self: &Arc<Self>, command: &UpdateCommand) -> Result<Bytes, Vec<Bytes>> {
         let (mut result, mut out) = self.run_without_keys(command, false);
         if result.is_too_slow() {
-            let (store, command) = (Arc::clone(self), command.clone());
-            (result, out) = off_thread(move || store.run_without_keys(&command, true)).await;
+            let (coordinator, command) = (Arc::clone(self), command.clone());
+            (result, out) = off_thread(move || coordinator.run_without_keys(&command, true)).await;
         }
         if !result.more_keys.is_empty() {
             return Err(result.more_keys);

@@ -64,17 +64,17 @@ pub(in crate::coordinator) async fn gather(size: impl Fn() -> usize) {
 }
 
 /// Sends the next group once no more writes join it.
-async fn flush(store: Arc<ConsistentHashingKvStore>) {
-    gather(|| store.next_group.lock().operations.len()).await;
-    let group = store.next_group.lock().take();
+async fn flush(coordinator: Arc<ConsistentHashingKvStore>) {
+    gather(|| coordinator.next_group.lock().operations.len()).await;
+    let group = coordinator.next_group.lock().take();
     // A group that was full has left already.
     if !group.waiters.is_empty() {
-        run_group(store, group).await;
+        run_group(coordinator, group).await;
     }
 }
 
-async fn run_group(store: Arc<ConsistentHashingKvStore>, WriteGroup { operations, mut waiters, .. }: WriteGroup) {
-    let pending = store.start(operations, store.replica.wall.now());
-    store.peers.send_now();
+async fn run_group(coordinator: Arc<ConsistentHashingKvStore>, WriteGroup { operations, mut waiters, .. }: WriteGroup) {
+    let pending = coordinator.start(operations, coordinator.replica.wall.now());
+    coordinator.peers.send_now();
     pending.wait_notifying(&mut SpeculativeRetry::default(), &mut waiters).await;
 }

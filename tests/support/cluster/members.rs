@@ -85,8 +85,9 @@ impl TestCluster {
         request: &ChangeRequest,
         options: ChangeOptions,
     ) -> Result<(), String> {
-        let ClusterNode { store, died } = self.find(node).ok_or("it is down")?;
-        let asked = Proposer { replica: &store.replica, peers: &*store.peers }.request(request, options, None);
+        let ClusterNode { coordinator, died } = self.find(node).ok_or("it is down")?;
+        let asked =
+            Proposer { replica: &coordinator.replica, peers: &*coordinator.peers }.request(request, options, None);
         let state = died.run_until_cancelled(asked).await.ok_or("it has died")??;
         if let ChangeRequest::Join(new) = request {
             let new = state.named(&new.name).unwrap().number().as_usize();
@@ -108,8 +109,8 @@ impl TestCluster {
 
     /// CLUSTER PROGRESS.
     pub(crate) async fn progress(&self, node: usize) -> String {
-        let store = self.node(node).store;
-        Proposer { replica: &store.replica, peers: &*store.peers }.describe().await
+        let coordinator = self.node(node).coordinator;
+        Proposer { replica: &coordinator.replica, peers: &*coordinator.peers }.describe().await
     }
 
     /// Waits until all running nodes are in one stable epoch. Nodes that have left are stopped meanwhile.
@@ -140,7 +141,7 @@ pub(crate) async fn set_all(cluster: &TestCluster, node: usize, value: Option<&s
 pub(crate) fn assert_placed(cluster: &TestCluster, value: Option<&str>) {
     for key in keys() {
         for node in cluster.running() {
-            let expected = value.filter(|_| cluster.node(node).store.is_replica(slot(&key)));
+            let expected = value.filter(|_| cluster.node(node).coordinator.is_replica(slot(&key)));
             assert_eq!(cluster.value_at(node, &key).as_deref(), expected, "{key} at {node}");
         }
     }

@@ -48,14 +48,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// One running process of a node.
 #[derive(Clone)]
 pub(crate) struct ClusterNode {
-    pub(crate) store: Arc<ConsistentHashingKvStore>,
+    pub(crate) coordinator: Arc<ConsistentHashingKvStore>,
     /// Cancelled when the process ends.
     died: CancellationToken,
 }
 
 impl ClusterNode {
     pub(crate) fn replica(&self) -> &Replica {
-        &self.store.replica
+        &self.coordinator.replica
     }
 }
 
@@ -117,11 +117,11 @@ impl TestCluster {
         spawn_until(&died, janitor::run(Arc::clone(&replica)));
         spawn_until(&died, cluster_id::run(Arc::clone(&replica), Arc::clone(&peers)));
         spawn_until(&died, membership::run(Arc::clone(&replica), Arc::clone(&peers), self.anti_entropy, None));
-        let store = Arc::new(ConsistentHashingKvStore::new(replica, peers));
-        spawn_until(&died, run_updates(Arc::clone(&store), transfers::parse));
-        let reads = Arc::clone(&store);
+        let coordinator = Arc::new(ConsistentHashingKvStore::new(replica, peers));
+        spawn_until(&died, run_updates(Arc::clone(&coordinator), transfers::parse));
+        let reads = Arc::clone(&coordinator);
         spawn_until(&died, async move { reads.run_read_repair().await });
-        self.nodes.lock().expect("no test panics with it")[node] = Some(ClusterNode { store, died });
+        self.nodes.lock().expect("no test panics with it")[node] = Some(ClusterNode { coordinator, died });
         tokio::spawn(Arc::clone(&self.disks[node]).run(self.node(node)));
     }
 
@@ -176,17 +176,20 @@ impl TestCluster {
     pub(crate) async fn batch(&self, node: usize, operations: Vec<Operation>) -> Vec<ClientReply> {
         let died = vec![ClientReply::Died; operations.len()];
         let Some(node) = self.find(node) else { return died };
-        let outcomes = node.serve(Box::pin(node.store.start(operations, node.replica().wall.now()).wait())).await;
+        let outcomes = node.serve(Box::pin(node.coordinator.start(operations, node.replica().wall.now()).wait())).await;
         outcomes.map_or(died, |outcomes| outcomes.into_iter().map(ClientReply::from).collect())
     }
 
     /// Sends the only operation of a client to `node`, as a session does: coalesced with those of other clients if it may be.
     pub(crate) async fn single(&self, node: usize, operation: Operation) -> ClientReply {
         let Some(process) = self.find(node) else { return ClientReply::Died };
-        if !process.store.may_coalesce(&operation) {
+        if !process.coordinator.may_coalesce(&operation) {
             return self.batch(node, vec![operation]).await.remove(0);
         }
-        process.serve(Box::pin(process.store.submit(operation))).await.map_or(ClientReply::Died, ClientReply::from)
+        process
+            .serve(Box::pin(process.coordinator.submit(operation)))
+            .await
+            .map_or(ClientReply::Died, ClientReply::from)
     }
 
     /// Several clients send `node` an operation each, at the same time.
@@ -216,13 +219,17 @@ impl TestCluster {
     /// A read that is passed on has the quorum that `choose` makes of the configured one.
     async fn get_with(&self, node: usize, key: &str, choose: fn(Quorum) -> Quorum) -> ClientReply {
         let Some(process) = self.find(node) else { return ClientReply::Died };
-        let store = &process.store;
+        let coordinator = &process.coordinator;
         let found = |lookup: ringkv::store::Lookup<'_>| lookup.live().and_then(|record| record.string().map(text));
-        let here = store.read_local(slot(key), key.as_bytes(), store.replica.wall.now(), found);
+        let here = coordinator.read_local(slot(key), key.as_bytes(), coordinator.replica.wall.now(), found);
         if let Some(value) = here {
             return process.serve(async { value }).await.map_or(ClientReply::Died, ClientReply::Value);
         }
-        let pending = store.start_with(choose(store.quorum()), vec![read(key)].into(), store.replica.wall.now());
+        let pending = coordinator.start_with(
+            choose(coordinator.quorum()),
+            vec![read(key)].into(),
+            coordinator.replica.wall.now(),
+        );
         let outcomes = process.serve(Box::pin(pending.wait())).await;
         outcomes.map_or(ClientReply::Died, |mut outcomes| outcomes.remove(0).into())
     }
@@ -240,7 +247,7 @@ impl TestCluster {
         let node = self.node(node);
         match node
             .serve(ringkv::command::update_in_series(
-                &node.store,
+                &node.coordinator,
                 commands.iter().map(|command| update(command)).collect(),
             ))
             .await
@@ -256,11 +263,11 @@ impl TestCluster {
 
     /// A command that only reads, as a node answers it that may not read its keys alone.
     pub(crate) async fn query(&self, node: usize, command: &str) -> ClientReply {
-        let (ClusterNode { store, died, .. }, query) = (self.node(node), update(command));
+        let (ClusterNode { coordinator, died, .. }, query) = (self.node(node), update(command));
         let answer = async {
             let reads: Vec<Operation> = query.keys.iter().map(|key| read(&text(key))).collect();
-            let outcomes = store.start(reads, store.replica.wall.now()).wait().await;
-            ClientReply::of_update(&store.answer_queries(store.quorum(), vec![(query, &outcomes)]).await[0])
+            let outcomes = coordinator.start(reads, coordinator.replica.wall.now()).wait().await;
+            ClientReply::of_update(&coordinator.answer_queries(coordinator.quorum(), vec![(query, &outcomes)]).await[0])
         };
         died.run_until_cancelled(answer).await.unwrap_or(ClientReply::Died)
     }
@@ -268,7 +275,7 @@ impl TestCluster {
     /// FLUSHALL.
     pub(crate) async fn flush(&self, node: usize) -> ClientReply {
         let Some(node) = self.find(node) else { return ClientReply::Died };
-        let Some(flushed) = node.serve(node.store.flush_all()).await else { return ClientReply::Died };
+        let Some(flushed) = node.serve(node.coordinator.flush_all()).await else { return ClientReply::Died };
         flushed.map_or_else(ClientReply::from, |()| ClientReply::Done { existed: false })
     }
 
@@ -277,13 +284,15 @@ impl TestCluster {
         let (Some(node), database) = (self.find(node), Database::new(database).unwrap()) else {
             return ClientReply::Died;
         };
-        let Some(flushed) = node.serve(node.store.flush_database(database)).await else { return ClientReply::Died };
+        let Some(flushed) = node.serve(node.coordinator.flush_database(database)).await else {
+            return ClientReply::Died;
+        };
         flushed.map_or_else(ClientReply::from, |()| ClientReply::Done { existed: false })
     }
 
     /// DBSIZE.
     pub(crate) async fn count(&self, node: usize) -> Result<u64, QuorumError> {
-        self.node(node).store.count_keys(Database::DEFAULT).await
+        self.node(node).coordinator.count_keys(Database::DEFAULT).await
     }
 
     /// The version that `node` holds of a key. Does not count as a read.
@@ -293,7 +302,7 @@ impl TestCluster {
 
     /// The hints that `from` keeps for `to`.
     pub(crate) fn hints(&self, from: usize, to: usize) -> HintStatus {
-        self.node(from).store.hint_status(index(to))
+        self.node(from).coordinator.hint_status(index(to))
     }
 
     /// Waits until no running node has hints for `node`.
@@ -344,7 +353,7 @@ impl TestCluster {
     }
 
     pub(crate) fn is_linked(&self, from: usize, to: usize) -> bool {
-        self.node(from).store.peers.link_state(index(to)) == LinkState::Up
+        self.node(from).coordinator.peers.link_state(index(to)) == LinkState::Up
     }
 
     pub(crate) fn is_syncing(&self, node: usize) -> bool {

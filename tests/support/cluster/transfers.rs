@@ -98,7 +98,7 @@ impl TestCluster {
         let mut words = vec![Bytes::from("REXEC"), format!("0{}", " 2".repeat(counters.len())).into()];
         words.extend(counters.iter().flat_map(|counter| ["INCR".into(), super::bytes(counter)]));
         let (node, exec) = (self.node(node), parse_update(words, Protocol::Resp2).expect("a transaction"));
-        let Some(replies) = node.serve(node.store.update(vec![exec])).await else { return ClientReply::Died };
+        let Some(replies) = node.serve(node.coordinator.update(vec![exec])).await else { return ClientReply::Died };
         match super::text(&replies[0]).trim_end().rsplit_once(':') {
             Some((_, count)) if replies[0].starts_with(b"*") => ClientReply::value(count),
             _ => ClientReply::of_update(&replies[0]),
@@ -110,7 +110,7 @@ impl TestCluster {
         let node = self.node(node);
         let keys: Vec<Bytes> = amounts.iter().map(|(key, _)| Bytes::copy_from_slice(key.as_bytes())).collect();
         let work = async {
-            let records = match node.store.read_all(node.store.quorum(), &keys).await {
+            let records = match node.coordinator.read_all(node.coordinator.quorum(), &keys).await {
                 Ok(records) => records,
                 Err(error) => return ClientReply::NotWritten(error.to_string()),
             };
@@ -125,7 +125,7 @@ impl TestCluster {
                 commands.extend(["SET".into(), key.clone(), (balance + amount).to_string().into()]);
             }
             let exec = parse_update([words, commands].concat(), Protocol::Resp2).expect("a transaction");
-            match &node.store.update(vec![exec]).await[0][..] {
+            match &node.coordinator.update(vec![exec]).await[0][..] {
                 b"*-1\r\n" => ClientReply::nil(),
                 [b'*', ..] => ClientReply::value(":0"),
                 error => ClientReply::of_update(error),

@@ -18,7 +18,7 @@ struct Link {
 /// Appends the reply. Send buffers are not measured, so their sizes are reported as 0.
 pub(super) fn write_reply(context: &mut Context<'_>) {
     let links = links(context);
-    let topology = &context.server.store.replica.topology;
+    let topology = &context.server.replica.topology;
     let (out, protocol) = (&mut context.batch.out, context.state.protocol);
     reply::array(out, links.len());
     for Link { direction, node, since } in links {
@@ -39,10 +39,10 @@ pub(super) fn write_reply(context: &mut Context<'_>) {
 }
 
 fn links(context: &Context<'_>) -> Vec<Link> {
-    let (store, now) = (&context.server.store, context.now);
-    let others = store.replica.topology.numbers().filter(|&node| node != store.replica.number);
+    let (coordinator, now) = (&context.server.coordinator, context.now);
+    let others = coordinator.replica.topology.numbers().filter(|&node| node != coordinator.replica.number);
     let to = others.filter_map(|node| {
-        let link = store.peers.status(node).filter(|link| link.state == LinkState::Up)?;
+        let link = coordinator.peers.status(node).filter(|link| link.state == LinkState::Up)?;
         let age = u64::try_from(link.age.as_millis()).unwrap_or(u64::MAX);
         Some(Link { direction: "to", node, since: now.0.saturating_sub(age) })
     });

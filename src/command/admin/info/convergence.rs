@@ -12,12 +12,12 @@ use super::Report;
 
 impl Report<'_> {
     pub(super) fn add_convergence(&mut self) {
-        let store = &self.server.store;
-        let replica = &store.replica;
+        let coordinator = &self.server.coordinator;
+        let replica = &coordinator.replica;
         let peers = replica.topology.numbers().filter(|&node| node != replica.number);
         for (position, peer) in peers.enumerate() {
             let id = replica.topology.name(peer);
-            let known = peer_fields(replica.agreement(peer), store.hint_status(peer), self.now);
+            let known = peer_fields(replica.agreement(peer), coordinator.hint_status(peer), self.now);
             // Clients keep all sections' fields in one map, and `# Ring` has a field `peer0` already.
             self.field(format_args!("peer{position}_convergence"), format_args!("id={id}{known}"));
         }
@@ -33,14 +33,14 @@ impl Report<'_> {
 
     /// The state of this node's clocks.
     fn add_clocks(&mut self) {
-        let ClockStatus { state, off_by_ms, hybrid_ahead_ms } = self.server.store.replica.clock_status();
+        let ClockStatus { state, off_by_ms, hybrid_ahead_ms } = self.server.replica.clock_status();
         self.field("clock_state", state.as_str());
         self.field("clock_off_by_ms", off_by_ms);
         self.field("hybrid_clock_ahead_ms", hybrid_ahead_ms);
     }
 
     fn add_repairs(&mut self) {
-        let convergence = &self.server.store.replica.convergence;
+        let convergence = &self.server.replica.convergence;
         self.counter("repairs_by_hint", &convergence.repairs_by_hint);
         self.counter("repairs_by_read", &convergence.repairs_by_read);
         self.counter("repairs_by_anti_entropy", &convergence.repairs_by_anti_entropy);
@@ -51,7 +51,7 @@ impl Report<'_> {
     }
 
     fn add_catch_up(&mut self) {
-        let replica = &self.server.store.replica;
+        let replica = &self.server.replica;
         let (owned, syncing) = (super::slots_owned(replica), replica.syncing.count());
         self.field("slots_syncing", syncing);
         self.field("sync_percent", sync_percent(owned.into(), syncing));

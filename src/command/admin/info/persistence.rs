@@ -10,7 +10,7 @@ use super::{Report, sync_percent};
 
 impl Report<'_> {
     pub(super) fn add_persistence(&mut self) {
-        let replica = &self.server.store.replica;
+        let replica = &self.server.replica;
         let (owned, syncing) = (super::slots_owned(replica).into(), replica.syncing.count());
         self.field("loading", u8::from(syncing > 0));
         self.field("async_loading", 0);

@@ -12,7 +12,7 @@ pub(in crate::command) const OUT_OF_MEMORY: &str = "OOM command not allowed when
 /// Refuses a client's write that cannot be taken at present. Needed only while
 /// [`Replica::refuses_writes`](crate::replica::Replica::refuses_writes).
 pub(crate) fn check_write(context: &Context<'_>, spec: &CommandSpec) -> Result<(), CommandError> {
-    let replica = &context.server.store.replica;
+    let replica = &context.server.replica;
     if spec.is_internal() || context.resume_at > 0 {
         return Ok(());
     }

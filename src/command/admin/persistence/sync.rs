@@ -85,18 +85,18 @@ impl RdbStream {
     }
 
     /// The next piece, if there is one. It fails if too few replicas of a key reply.
-    pub(crate) async fn next(&mut self, store: &ConsistentHashingKvStore) -> io::Result<Option<Vec<u8>>> {
+    pub(crate) async fn next(&mut self, coordinator: &ConsistentHashingKvStore) -> io::Result<Option<Vec<u8>>> {
         let Some(mut writer) = self.writer.take() else { return Ok(None) };
         while self.listed.is_empty() {
             let Some(range) = self.unlisted else {
                 return Ok(Some([&writer.finish()?, self.mark.as_bytes()].concat()));
             };
-            let page = store.scan_page(range, LISTED_KEYS).await.map_err(io::Error::other)?;
+            let page = coordinator.scan_page(range, LISTED_KEYS).await.map_err(io::Error::other)?;
             (self.listed, self.unlisted) = (page.keys, page.next.map(|next| range.from(next)));
             self.listed.retain(|(key, _)| Database::of(key) != Database::INTERNAL);
             self.listed.sort_by_key(|(key, _)| Database::of(key).number());
         }
-        let found = self.read_some(store).await.map_err(io::Error::other)?;
+        let found = self.read_some(coordinator).await.map_err(io::Error::other)?;
         let bytes: usize = found.iter().map(|(_, _, value)| value.as_ref().byte_len()).sum();
         self.reads_max = if bytes < PIECE_BYTES { READ_KEYS_MAX.min(2 * self.reads_max) } else { READ_KEYS_MIN };
         let encode = move || {
@@ -111,13 +111,13 @@ impl RdbStream {
 
     /// Reads some of the listed keys. The list has their newest versions among N - W + 1 replicas, so a key that this node
     /// has in that version needs no further read of others.
-    async fn read_some(&mut self, store: &ConsistentHashingKvStore) -> Result<Vec<Found>, QuorumError> {
-        let (mut found, mut elsewhere, mut bytes, now) = (Vec::new(), Vec::new(), 0, store.replica.wall.now());
+    async fn read_some(&mut self, coordinator: &ConsistentHashingKvStore) -> Result<Vec<Found>, QuorumError> {
+        let (mut found, mut elsewhere, mut bytes, now) = (Vec::new(), Vec::new(), 0, coordinator.replica.wall.now());
         while bytes < PIECE_BYTES
             && elsewhere.len() < self.reads_max
             && let Some((key, version)) = self.listed.pop()
         {
-            let own = store.replica.store.read_decided(Slot::of_key(&key), &key, now, |lookup| {
+            let own = coordinator.replica.store.read_decided(Slot::of_key(&key), &key, now, |lookup| {
                 let record = lookup.live().filter(|record| record.version() == version)?;
                 Some((record.expires_at(), record.to_value()?))
             });
@@ -129,7 +129,8 @@ impl RdbStream {
                 Ok(None) | Err(_) => elsewhere.push(key),
             }
         }
-        let records = store.read_whole(store.quorum().after_updates(store.quorum()), &elsewhere).await?;
+        let records =
+            coordinator.read_whole(coordinator.quorum().after_updates(coordinator.quorum()), &elsewhere).await?;
         for (key, record) in elsewhere.into_iter().zip(records) {
             if let Some(ReadRecord { value: Some(ReadValue::Whole(value)), expires_at, .. }) = record {
                 found.push((key, expires_at, value));

@@ -70,19 +70,19 @@ impl Context<'_> {
             }
         };
         let (source, destination) = (request.arg(1), request.arg(2));
-        let (store, slots) = (&self.server.store, [self.slot, Slot::of_key(destination)]);
+        let (coordinator, slots) = (&self.server.coordinator, [self.slot, Slot::of_key(destination)]);
         let writes_one = source == destination || matches!(kind, MoveKind::Copy { .. });
-        let is_one_step = slots[0] == slots[1] && writes_one || store.supports_transaction(&slots);
+        let is_one_step = slots[0] == slots[1] && writes_one || coordinator.supports_transaction(&slots);
         if is_one_step && let Some(served) = self.update(spec) {
             return served;
         }
         let task = Move { kind, source: request.bytes(1), destination: request.bytes(2) };
-        let is_distributed = slots[0] != slots[1] && store.check_transaction(&slots).is_ok();
+        let is_distributed = slots[0] != slots[1] && coordinator.check_transaction(&slots).is_ok();
         let transaction = is_distributed.then(|| self.to_update(self.slot, &[1, 2]));
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(async move {
                 run(server, task, transaction, &mut batch.out).await;
-                batch.record_updates(&server.store, &slots);
+                batch.record_updates(&server.coordinator, &slots);
                 Ok(())
             })
         }))
@@ -109,7 +109,7 @@ async fn run(server: &Server, task: Move, transaction: Option<UpdateCommand>, ou
 
 /// An id that no other move on any node has, in all likelihood: the hash of a new version.
 fn new_id(server: &Server) -> u64 {
-    let replica = &server.store.replica;
+    let replica = &server.replica;
     let version = (replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation());
     FixedState::default().hash_one(version)
 }

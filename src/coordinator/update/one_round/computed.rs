@@ -40,12 +40,12 @@ pub(super) struct Computed {
 impl Computed {
     /// Runs the updates one after the other. `None` if they need two rounds.
     pub(super) fn new(
-        store: &ConsistentHashingKvStore,
+        coordinator: &ConsistentHashingKvStore,
         updates: &[Submitted],
         now: UnixMs,
         replies: &mut Replies,
     ) -> Option<Self> {
-        let (replica, first) = (&store.replica, &updates.first()?.command);
+        let (replica, first) = (&coordinator.replica, &updates.first()?.command);
         let (base, record) = replica.store.base(first.slot, &first.keys[0], now);
         // The ballot is not drawn yet. To a WATCH, any other version than the base's is a change.
         let version = Version::of_writer(base.version.hlc().next(), u64::MAX);
@@ -58,7 +58,7 @@ impl Computed {
                 }
             };
             let listings = KeyListings::default();
-            let scope = RunScope::new(store, false, &listings);
+            let scope = RunScope::new(coordinator, false, &listings);
             let result = command.with_ref(|update| {
                 let current: SmallVec<[_; 2]> = smallvec![current; update.keys.len()];
                 update.run(&current, scope, now, &mut replies.bytes)
@@ -75,7 +75,7 @@ impl Computed {
         }
         // Where two proposers meet, a replica misses a write, and would need all of a large value.
         let is_large = matches!(&content, Some((Some(value), _)) if !fits_in_hint(value.as_ref()));
-        if is_large && !store.is_preferred_proposer(first.slot, now) {
+        if is_large && !coordinator.is_preferred_proposer(first.slot, now) {
             return None;
         }
         // A replica that refuses any other write asks for no repair, so it could answer its client without having it.

@@ -124,11 +124,11 @@ impl ConsistentHashingKvStore {
             tokio::spawn(round::run(Arc::clone(self), keys));
         }
         if has_begun_round {
-            let store = Arc::clone(self);
+            let coordinator = Arc::clone(self);
             tokio::spawn(async move {
-                gather(|| store.updates.one_round.lock().gathered()).await;
-                let keys = store.updates.one_round.lock().take_round();
-                round::run(store, keys).await;
+                gather(|| coordinator.updates.one_round.lock().gathered()).await;
+                let keys = coordinator.updates.one_round.lock().take_round();
+                round::run(coordinator, keys).await;
             });
         }
     }

@@ -40,7 +40,7 @@ const ENTRY_BYTES: usize = 80;
 const CHECK_DELAY_DIVISOR: u32 = 100;
 
 struct Round<'a> {
-    store: &'a Arc<ConsistentHashingKvStore>,
+    coordinator: &'a Arc<ConsistentHashingKvStore>,
     began: Instant,
     /// The updates of each key, until it is decided.
     updates: Vec<KeyUpdates>,
@@ -98,27 +98,27 @@ enum Request {
 }
 
 /// Carries out the updates of these keys, or has them fall back.
-pub(super) async fn run(store: Arc<ConsistentHashingKvStore>, updates: Vec<KeyUpdates>) {
+pub(super) async fn run(coordinator: Arc<ConsistentHashingKvStore>, updates: Vec<KeyUpdates>) {
     // A round that was full has left already.
     if updates.is_empty() {
         return;
     }
-    let permit = store.permit().await;
-    let mut round = Round::new(&store, updates);
-    let now = store.replica.wall.now_at(round.began);
+    let permit = coordinator.permit().await;
+    let mut round = Round::new(&coordinator, updates);
+    let now = coordinator.replica.wall.now_at(round.began);
     round.compute(now);
-    let guard = (permit.is_ok() && store.allows_one_round()).then(|| round.send(now));
+    let guard = (permit.is_ok() && coordinator.allows_one_round()).then(|| round.send(now));
     round.advance(now);
     while round.undecided > 0 {
         if round.peers.iter().all(|peer| peer.unasked.is_empty()) {
             round.receive().await;
         } else {
-            let ask_at = round.began + store.replica.config.request_timeout() / CHECK_DELAY_DIVISOR;
+            let ask_at = round.began + coordinator.replica.config.request_timeout() / CHECK_DELAY_DIVISOR;
             if timeout_at(ask_at, round.receive()).await.is_err() {
                 round.ask_others();
             }
         }
-        round.advance(store.replica.wall.now());
+        round.advance(coordinator.replica.wall.now());
     }
     drop((guard, permit));
     loop {
@@ -131,9 +131,9 @@ pub(super) async fn run(store: Arc<ConsistentHashingKvStore>, updates: Vec<KeyUp
 }
 
 impl<'a> Round<'a> {
-    fn new(store: &'a Arc<ConsistentHashingKvStore>, updates: Vec<KeyUpdates>) -> Self {
+    fn new(coordinator: &'a Arc<ConsistentHashingKvStore>, updates: Vec<KeyUpdates>) -> Self {
         Self {
-            store,
+            coordinator,
             began: Instant::now(),
             keys: Vec::with_capacity(updates.len()),
             undecided: updates.len(),
@@ -150,7 +150,7 @@ impl<'a> Round<'a> {
         if place.is_multiple_of(PREFETCH_KEYS_MAX) && self.updates.len() > place + 1 {
             let places = (place..self.updates.len()).take(PREFETCH_KEYS_MAX).filter(|&place| wanted(place));
             let next = places.filter_map(|place| self.updates[place].updates.first());
-            self.store
+            self.coordinator
                 .replica
                 .store
                 .prefetch_writes(next.map(|update| (update.command.slot, &update.command.keys[0][..])));
@@ -167,7 +167,7 @@ impl<'a> Round<'a> {
                 slot: updates[0].command.slot,
                 name: updates[0].command.keys[0].clone(),
                 first_reply: replies.ends.len(),
-                computed: Computed::new(self.store, updates, now, &mut replies),
+                computed: Computed::new(self.coordinator, updates, now, &mut replies),
                 ballot: None,
                 votes: [Vote::Absent; 2],
                 is_committed: false,
@@ -178,27 +178,28 @@ impl<'a> Round<'a> {
 
     /// Reserves the keys and sends them to their other replicas. Returns what keeps the watermark below the ballots.
     fn send(&mut self, now: UnixMs) -> Option<WatermarkGuard<'a>> {
-        let (store, count) = (&**self.store, self.keys.len());
-        let (mut plan, mut stamps) = (ReplicaPlan::new(store), None::<(Hlc, Hlc)>);
+        let (coordinator, count) = (&**self.coordinator, self.keys.len());
+        let (mut plan, mut stamps) = (ReplicaPlan::new(coordinator), None::<(Hlc, Hlc)>);
         // The peer that checks bases: the same one for all keys, as far as it is their replica.
         let mut checker = None;
-        let mut stamp_lock = store.stamp_lock.lock();
+        let mut stamp_lock = coordinator.stamp_lock.lock();
         for (place, key) in self.keys.iter_mut().enumerate() {
-            let is_sent = store.is_replica(key.slot) && plan.eligible_count(key.slot) >= 2 && key.reserve(store, now);
+            let is_sent =
+                coordinator.is_replica(key.slot) && plan.eligible_count(key.slot) >= 2 && key.reserve(coordinator, now);
             let Some(computed) = key.computed.as_ref().filter(|_| is_sent) else { continue };
             if let Some(last) = key.ballot.map(Version::hlc) {
                 stamps = Some((stamps.map_or(last, |(first, _)| first), last));
             }
             let request = computed.request(&key.name, key.ballot);
             // Where all slots have the same replicas, looking them up would only miss the cache.
-            let slot = if store.replica.topology.is_fully_replicated() { Slot::FIRST } else { key.slot };
-            let others = plan.replicas(slot).iter().copied().filter(|&node| node != store.replica.number);
+            let slot = if coordinator.replica.topology.is_fully_replicated() { Slot::FIRST } else { key.slot };
+            let others = plan.replicas(slot).iter().copied().filter(|&node| node != coordinator.replica.number);
             if key.ballot.is_none() && !others.clone().any(|node| Some(node) == checker) {
                 checker = plan
                     .replicas(key.slot)
                     .iter()
                     .copied()
-                    .find(|&node| node != store.replica.number && plan.peer(node).is_eligible);
+                    .find(|&node| node != coordinator.replica.number && plan.peer(node).is_eligible);
             }
             for (vote, node) in others.enumerate() {
                 let position = self.peers.iter().position(|peer| peer.node == node).unwrap_or_else(|| {
@@ -222,13 +223,13 @@ impl<'a> Round<'a> {
         }
         for (position, peer) in self.peers.iter_mut().enumerate().filter(|(_, peer)| !peer.entries.is_empty()) {
             let message = conditional_writes(peer.votes.len(), &std::mem::take(&mut peer.entries));
-            let exchange = store.peers.exchange(peer.node, message);
+            let exchange = coordinator.peers.exchange(peer.node, message);
             self.in_flight.push(InFlight { peer: position, request: Request::First, exchange });
         }
         let batch = stamps.map(|(first, last)| stamp_lock.begin(first, last));
         drop(stamp_lock);
-        store.peers.send_now();
-        batch.map(|batch| WatermarkGuard::new(store, batch, now))
+        coordinator.peers.send_now();
+        batch.map(|batch| WatermarkGuard::new(coordinator, batch, now))
     }
 
     /// Waits for a response, and notes its votes.
@@ -241,7 +242,7 @@ impl<'a> Round<'a> {
         })
         .await;
         let InFlight { peer, request, .. } = self.in_flight.swap_remove(position);
-        let (peer, replica) = (&self.peers[peer], &self.store.replica);
+        let (peer, replica) = (&self.peers[peer], &self.coordinator.replica);
         let (places, is_revert) = match &request {
             Request::First => (&peer.votes, false),
             Request::Checks(places) => (places, false),
@@ -267,7 +268,7 @@ impl<'a> Round<'a> {
 
     /// Does what follows from the votes so far.
     fn advance(&mut self, now: UnixMs) {
-        let (store, replica) = (self.store, &self.store.replica);
+        let (coordinator, replica) = (self.coordinator, &self.coordinator.replica);
         let (mut ended, mut refused, mut to_revert) = (Vec::new(), Vec::new(), Vec::new());
         let (mut for_peers, mut committed, mut must_ask) = (PeerReplies::default(), 0, false);
         for place in 0..self.keys.len() {
@@ -275,7 +276,7 @@ impl<'a> Round<'a> {
                 self.keys[place].ballot.is_some() && self.keys[place].votes.contains(&Vote::Accepted)
             });
             let (key, KeyUpdates { hash, updates }) = (&mut self.keys[place], &mut self.updates[place]);
-            match if updates.is_empty() { Decision::Wait } else { key.decide(store, now) } {
+            match if updates.is_empty() { Decision::Wait } else { key.decide(coordinator, now) } {
                 Decision::Wait => continue,
                 Decision::Ask => {
                     must_ask = true;
@@ -313,8 +314,8 @@ impl<'a> Round<'a> {
         if !ended.is_empty() {
             replica.convergence.one_round_updates.fetch_add(committed, Ordering::Relaxed);
             replica.convergence.one_round_fallbacks.fetch_add(refused.len() as u64, Ordering::Relaxed);
-            store.send_all_replies(&mut for_peers, self.began);
-            store.reschedule(|schedule, now| {
+            coordinator.send_all_replies(&mut for_peers, self.began);
+            coordinator.reschedule(|schedule, now| {
                 schedule.release(&ended, refused, now + replica.config.request_timeout(), now)
             });
         }
@@ -332,7 +333,7 @@ impl<'a> Round<'a> {
                 key.computed.as_ref().expect("it was sent").request(&key.name, None).encode(&mut entries);
             }
             if !checks.is_empty() {
-                let exchange = self.store.peers.exchange(peer.node, conditional_writes(checks.len(), &entries));
+                let exchange = self.coordinator.peers.exchange(peer.node, conditional_writes(checks.len(), &entries));
                 self.in_flight.push(InFlight { peer: position, request: Request::Checks(checks), exchange });
             }
         }
@@ -352,7 +353,7 @@ impl<'a> Round<'a> {
                 }
             }
             if !reverts.is_empty() {
-                let exchange = self.store.peers.exchange(peer.node, message);
+                let exchange = self.coordinator.peers.exchange(peer.node, message);
                 self.in_flight.push(InFlight { peer: position, request: Request::Reverts(reverts), exchange });
             }
         }
@@ -376,7 +377,7 @@ impl<'a> Round<'a> {
                 }
             }
             if let Some(missed) = missed {
-                self.store.replica.store_hints(peer.node, &missed, |_| true);
+                self.coordinator.replica.store_hints(peer.node, &missed, |_| true);
             }
         }
     }
@@ -389,38 +390,40 @@ impl Drop for Round<'_> {
             return;
         }
         for (key, _) in self.keys.iter().zip(&self.updates).filter(|(_, key)| !key.updates.is_empty()) {
-            self.store.replica.store.release(key.slot, &key.name, key.ballot);
+            self.coordinator.replica.store.release(key.slot, &key.name, key.ballot);
         }
         let left: Vec<u64> = self.updates.iter().filter(|key| !key.updates.is_empty()).map(|key| key.hash).collect();
-        self.store.reschedule(|schedule, now| schedule.release(&left, Vec::new(), now, now));
+        self.coordinator.reschedule(|schedule, now| schedule.release(&left, Vec::new(), now, now));
     }
 }
 
 impl RoundKey {
     /// Draws the ballot and reserves the key, or only confirms its base if it does not change. False if it needs two rounds.
-    fn reserve(&mut self, store: &ConsistentHashingKvStore, now: UnixMs) -> bool {
-        let (Some(Computed { base, content, .. }), replica) = (&self.computed, &store.replica) else { return false };
+    fn reserve(&mut self, coordinator: &ConsistentHashingKvStore, now: UnixMs) -> bool {
+        let (Some(Computed { base, content, .. }), replica) = (&self.computed, &coordinator.replica) else {
+            return false;
+        };
         if content.is_none() {
             return replica.may_serve_reads(self.slot) && replica.store.confirm_base(self.slot, &self.name, *base, now);
         }
-        let ballot = store.stamp_above(base.version, now);
+        let ballot = coordinator.stamp_above(base.version, now);
         let is_reserved =
             replica.may_vote(self.slot, now) && replica.store.reserve(self.slot, &self.name, *base, ballot, now);
         self.ballot = is_reserved.then_some(ballot);
-        is_reserved && (!is_on(Mutation::ProposerStoresFirst) || self.commit(store, now))
+        is_reserved && (!is_on(Mutation::ProposerStoresFirst) || self.commit(coordinator, now))
     }
 
     /// Decides by the votes, and changes the store accordingly.
-    fn decide(&mut self, store: &ConsistentHashingKvStore, now: UnixMs) -> Decision {
+    fn decide(&mut self, coordinator: &ConsistentHashingKvStore, now: UnixMs) -> Decision {
         let decision = decide(self.votes, self.ballot.is_some());
         match decision {
-            Decision::Commit if self.commit(store, now) => self.is_committed = true,
+            Decision::Commit if self.commit(coordinator, now) => self.is_committed = true,
             Decision::Commit => {
                 self.votes = self.votes.map(|vote| if vote == Vote::Accepted { Vote::Unknown } else { vote });
                 return decide(self.votes, true);
             }
-            Decision::FallBack => store.replica.store.release(self.slot, &self.name, None),
-            Decision::Indeterminate => store.replica.store.release(self.slot, &self.name, self.ballot),
+            Decision::FallBack => coordinator.replica.store.release(self.slot, &self.name, None),
+            Decision::Indeterminate => coordinator.replica.store.release(self.slot, &self.name, self.ballot),
             Decision::Wait | Decision::Ask | Decision::Revert => {}
         }
         decision
@@ -440,7 +443,7 @@ impl RoundKey {
     }
 
     /// Stores the write here, if there is one. False if this replica cannot count for it any more.
-    fn commit(&self, store: &ConsistentHashingKvStore, now: UnixMs) -> bool {
+    fn commit(&self, coordinator: &ConsistentHashingKvStore, now: UnixMs) -> bool {
         let (Some(ballot), Some(Computed { base, content: Some((value, expires_at)), .. })) =
             (self.ballot, &self.computed)
         else {
@@ -448,7 +451,7 @@ impl RoundKey {
         };
         let (slot, value) = (self.slot, value.as_ref().map(NewValue::from));
         let write = UpdateWrite { slot, record: Record::new(&self.name, value, *expires_at), base: base.version };
-        store.replica.may_ack(slot) && store.replica.store.commit_reserved(&write, *base, ballot, now)
+        coordinator.replica.may_ack(slot) && coordinator.replica.store.commit_reserved(&write, *base, ballot, now)
     }
 }
 

@@ -19,27 +19,27 @@ use crate::time::UnixMs;
 
 impl Proposal {
     /// Before the first attempt of an open update: adds the keys that it needs according to this node's own copies.
-    pub(super) fn predict_keys(&mut self, store: &ConsistentHashingKvStore) {
-        let ([update], replica) = (&self.updates[..], &*store.replica) else { return };
+    pub(super) fn predict_keys(&mut self, coordinator: &ConsistentHashingKvStore) {
+        let ([update], replica) = (&self.updates[..], &*coordinator.replica) else { return };
         if !update.command.is_open() || self.is_slow || self.extensions > 0 {
             return;
         }
-        let scope = RunScope::new(store, false, &update.listings);
+        let scope = RunScope::new(coordinator, false, &update.listings);
         let (result, _) =
             update.command.with_ref(|update| update.run_on_copies(scope, replica.wall.now(), &mut Vec::new()));
-        if !result.more_keys.is_empty() && self.extend(store, result.more_keys.clone()) {
+        if !result.more_keys.is_empty() && self.extend(coordinator, result.more_keys.clone()) {
             self.updates[0].command.keys.extend(result.more_keys);
         }
     }
 
     /// Calls the updates' functions on the current values, one after the other. False: the attempt has ended without
     /// effect, because one of them is slow or needs more keys.
-    pub(super) fn apply_updates(&mut self, store: &ConsistentHashingKvStore) -> bool {
+    pub(super) fn apply_updates(&mut self, coordinator: &ConsistentHashingKvStore) -> bool {
         self.times.begin(self.repeated_time.is_some());
-        let now = self.repeated_time.take().unwrap_or_else(|| store.replica.wall.now());
+        let now = self.repeated_time.take().unwrap_or_else(|| coordinator.replica.wall.now());
         let (mut incomplete, mut missing) = (Vec::new(), Vec::new());
         for place in 0..self.updates.len() {
-            let result = self.apply_update(place, store, now);
+            let result = self.apply_update(place, coordinator, now);
             if result.is_too_slow() {
                 self.repeat_slowly();
                 return false;
@@ -53,7 +53,7 @@ impl Proposal {
         if incomplete.is_empty() {
             return true;
         }
-        let (is_extended, mut requeued) = (self.extend(store, missing), Vec::new());
+        let (is_extended, mut requeued) = (self.extend(coordinator, missing), Vec::new());
         // Keys that differ in each run may be named after the time.
         self.repeated_time = (is_extended && self.extensions > 1).then_some(now);
         for (place, keys) in incomplete {
@@ -63,14 +63,14 @@ impl Proposal {
                 requeued.push(self.updates.remove(place));
             }
         }
-        store.enqueue_incomplete(requeued);
+        coordinator.enqueue_incomplete(requeued);
         self.end_attempt();
         false
     }
 
     /// Runs one update and applies its changes. Those of an incomplete one count, too, so that the updates behind it
     /// find the keys that they will need.
-    fn apply_update(&mut self, place: usize, store: &ConsistentHashingKvStore, now: UnixMs) -> RunResult {
+    fn apply_update(&mut self, place: usize, coordinator: &ConsistentHashingKvStore, now: UnixMs) -> RunResult {
         let (update, mut out) = (&self.updates[place], Vec::new());
         let positions: SmallVec<[usize; 2]> = match self.keys.len() {
             1 => update.command.keys.iter().map(|_| 0).collect(),
@@ -79,7 +79,8 @@ impl Proposal {
         let mut result = {
             let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
                 positions.iter().map(|&position| self.keys[position].current_value(now)).collect();
-            let scope = RunScope { times: Some(&self.times), ..RunScope::new(store, self.is_slow, &update.listings) };
+            let scope =
+                RunScope { times: Some(&self.times), ..RunScope::new(coordinator, self.is_slow, &update.listings) };
             update.command.with_ref(|update| update.run(&current, scope, now, &mut out))
         };
         for (key, change) in result.changes.drain(..) {
@@ -96,14 +97,17 @@ impl Proposal {
     }
 
     /// Adds keys, unless one is in use or cannot be updated together with the others.
-    fn extend(&mut self, store: &ConsistentHashingKvStore, mut names: Vec<Bytes>) -> bool {
+    fn extend(&mut self, coordinator: &ConsistentHashingKvStore, mut names: Vec<Bytes>) -> bool {
         names.sort_unstable();
         names.dedup();
         names.retain(|name| self.position_of(name).is_none());
         let slots = ascending_slots(names.iter().map(|name| Slot::of_key(name)).chain([self.keys[0].slot]));
-        let is_possible = store.replica.all_support(Feature::Transactions)
-            && store.check_transaction(&slots).and(store.check_key_count(self.keys.len() + names.len())).is_ok();
-        if !is_possible || !store.updates.queues.try_acquire(&names) {
+        let is_possible = coordinator.replica.all_support(Feature::Transactions)
+            && coordinator
+                .check_transaction(&slots)
+                .and(coordinator.check_key_count(self.keys.len() + names.len()))
+                .is_ok();
+        if !is_possible || !coordinator.updates.queues.try_acquire(&names) {
             return false;
         }
         let options = PrepareOptions { force: false, needs_value: true, needs_tree: false };

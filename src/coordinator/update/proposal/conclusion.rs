@@ -36,15 +36,18 @@ pub(in crate::coordinator::update) enum AttemptResult {
 
 impl Proposal {
     /// What follows from the attempt that has ended.
-    pub(in crate::coordinator::update) fn finish_attempt(&mut self, store: &ConsistentHashingKvStore) -> AttemptResult {
-        self.end_adoptions(store);
+    pub(in crate::coordinator::update) fn finish_attempt(
+        &mut self,
+        coordinator: &ConsistentHashingKvStore,
+    ) -> AttemptResult {
+        self.end_adoptions(coordinator);
         if self.is_done() {
-            store.publish_all(&self.messages);
+            coordinator.publish_all(&self.messages);
             return AttemptResult::Reply(self.replies.drain(..).map(UpdateResult::reply).collect());
         }
-        if let Some((error, retry)) = self.failure(store) {
+        if let Some((error, retry)) = self.failure(coordinator) {
             tracing::debug!(%error, keys = self.keys.len(), "an update has failed");
-            let needed = store.quorum().write;
+            let needed = coordinator.quorum().write;
             return AttemptResult::Reply(
                 self.updates.iter().map(|update| update.failure(&error, retry, needed)).collect(),
             );
@@ -52,16 +55,17 @@ impl Proposal {
         (self.pause, self.last_conflict) = (Duration::ZERO, self.conflicting_ballot());
         if let Some(above) = self.last_conflict {
             // If that version is too far ahead, the next ballot is below it, and time runs out.
-            let _ = store.replica.clock.observe(above.hlc(), store.replica.wall.now());
-            self.pause = jittered(self.next_pause, above, store.replica.number);
-            self.next_pause = (self.next_pause * 2).min(store.replica.config.request_timeout() / PAUSE_DIVISOR_MIN);
+            let _ = coordinator.replica.clock.observe(above.hlc(), coordinator.replica.wall.now());
+            self.pause = jittered(self.next_pause, above, coordinator.replica.number);
+            self.next_pause =
+                (self.next_pause * 2).min(coordinator.replica.config.request_timeout() / PAUSE_DIVISOR_MIN);
         }
         AttemptResult::Retry
     }
 
     /// The error with which the updates end at this proposer, if they do.
-    fn failure(&self, store: &ConsistentHashingKvStore) -> Option<(QuorumError, Retry)> {
-        let needed = store.quorum().write;
+    fn failure(&self, coordinator: &ConsistentHashingKvStore) -> Option<(QuorumError, Retry)> {
+        let needed = coordinator.quorum().write;
         let reverted = |reason: &str| QuorumError::Reverted { acks: 0, needed, reason: Some(reason.to_owned()) };
         let is_written = |key: &ProposalKey| key.is_changed && matches!(key.state, KeyState::Done);
         if self.transaction.is_none() && self.keys.iter().any(is_written) {
@@ -75,24 +79,24 @@ impl Proposal {
             }
         }
         // A prepare that only needs force is repeated even if that is late: once for each key.
-        let (above, request_timeout) = (self.conflicting_ballot(), store.replica.config.request_timeout());
+        let (above, request_timeout) = (self.conflicting_ballot(), coordinator.replica.config.request_timeout());
         let timeout = if above.is_some() { request_timeout } else { 2 * request_timeout };
         if self.began.elapsed() >= timeout {
             // Only an intent stays in the way under one ballot.
             let is_intent =
-                |&above: &Version| Some(above) == self.last_conflict || store.replica.store.is_transaction(above);
-            let reason = above.filter(is_intent).and_then(|_| store.blocked_by_dead_nodes());
+                |&above: &Version| Some(above) == self.last_conflict || coordinator.replica.store.is_transaction(above);
+            let reason = above.filter(is_intent).and_then(|_| coordinator.blocked_by_dead_nodes());
             return Some((reverted(reason.as_deref().unwrap_or(CONTENDED)), Retry::Never));
         }
         let other = above?.node();
         if self.updates.iter().all(|update| update.may_forward && !update.has_left_write) {
             return Some((reverted(NOT_PROPOSER), Retry::Elsewhere));
         }
-        self.gives_way_to(other, store).then(|| (reverted(CONTENDED), Retry::At(other)))
+        self.gives_way_to(other, coordinator).then(|| (reverted(CONTENDED), Retry::At(other)))
     }
 
     /// Notes what has become of the writes that the attempt has adopted.
-    fn end_adoptions(&mut self, store: &ConsistentHashingKvStore) {
+    fn end_adoptions(&mut self, coordinator: &ConsistentHashingKvStore) {
         if self.adopted.is_empty() {
             return;
         }
@@ -108,16 +112,16 @@ impl Proposal {
             false if self.keys.iter().all(has_no_effect) => AdoptionEnd::Failed,
             false => AdoptionEnd::Unknown,
         };
-        store.replica.adoptions.end(&std::mem::take(&mut self.adopted), end, Instant::now());
+        coordinator.replica.adoptions.end(&std::mem::take(&mut self.adopted), end, Instant::now());
     }
 
     /// Before an attempt: sets the clock ahead if plain writes have overtaken earlier ones. A key that is written more often
     /// than a prepare travels would always be above the ballot.
-    pub(super) fn get_ahead_of_writes(&mut self, store: &ConsistentHashingKvStore) {
+    pub(super) fn get_ahead_of_writes(&mut self, coordinator: &ConsistentHashingKvStore) {
         if !std::mem::take(&mut self.overtaken.is_recent) {
             return;
         }
-        let (replica, last) = (&store.replica, store.replica.clock.last());
+        let (replica, last) = (&coordinator.replica, coordinator.replica.clock.last());
         let took = std::mem::replace(&mut self.attempt_began, Instant::now()).elapsed();
         let lead_ms = took.min(replica.config.request_timeout() / LEAD_DIVISOR).as_millis().try_into().unwrap_or(0);
         let ahead = match self.overtaken.count {

@@ -226,10 +226,13 @@ impl Proposal {
     }
 
     /// Starts an attempt. Returns an operation for each key, which prepares it.
-    pub(super) fn start_attempt(&mut self, store: &ConsistentHashingKvStore) -> impl Iterator<Item = OperationState> {
-        self.predict_keys(store);
-        self.begin_transaction(store);
-        self.get_ahead_of_writes(store);
+    pub(super) fn start_attempt(
+        &mut self,
+        coordinator: &ConsistentHashingKvStore,
+    ) -> impl Iterator<Item = OperationState> {
+        self.predict_keys(coordinator);
+        self.begin_transaction(coordinator);
+        self.get_ahead_of_writes(coordinator);
         self.awaited = self.keys.len();
         self.replies.clear();
         self.messages.clear();
@@ -240,7 +243,14 @@ impl Proposal {
             if has_left_write {
                 key.rewrite = Rewrite::Always;
             }
-            OperationState::prepare(store, key.slot, key.name.clone(), key.options, transaction.clone(), &requesters)
+            OperationState::prepare(
+                coordinator,
+                key.slot,
+                key.name.clone(),
+                key.options,
+                transaction.clone(),
+                &requesters,
+            )
         })
     }
 
@@ -263,8 +273,8 @@ impl Proposal {
 
     /// Computes the updates if all keys were read, and returns the writes that follow: of changed keys, and of records
     /// that too few replicas have to be relied on. The other keys are done.
-    pub(super) fn compute_writes(&mut self, store: &ConsistentHashingKvStore) -> NextWrites {
-        let separate = self.compute_separate_writes(store);
+    pub(super) fn compute_writes(&mut self, coordinator: &ConsistentHashingKvStore) -> NextWrites {
+        let separate = self.compute_separate_writes(coordinator);
         let Some(&ballot) =
             self.transaction.as_ref().and_then(|keys| keys.ballot.get()).filter(|_| !separate.is_empty())
         else {
@@ -279,24 +289,24 @@ impl Proposal {
         }
     }
 
-    fn compute_separate_writes(&mut self, store: &ConsistentHashingKvStore) -> Vec<SeparateWrite> {
-        if self.refuse_large_values(store.quorum().write) {
+    fn compute_separate_writes(&mut self, coordinator: &ConsistentHashingKvStore) -> Vec<SeparateWrite> {
+        if self.refuse_large_values(coordinator.quorum().write) {
             return Vec::new();
         }
-        self.keys.iter_mut().for_each(|key| key.find_tree(store));
+        self.keys.iter_mut().for_each(|key| key.find_tree(coordinator));
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
             return Vec::new();
         }
-        if !self.apply_updates(store) {
+        if !self.apply_updates(coordinator) {
             return Vec::new();
         }
-        let needed = usize::from(store.quorum().update_quorum());
-        if self.refuse_large_values(store.quorum().write) {
+        let needed = usize::from(coordinator.quorum().update_quorum());
+        if self.refuse_large_values(coordinator.quorum().write) {
             return Vec::new();
         }
         match self.settles {
             true => self.apply_commit_records(),
-            false => self.fill_commit_record(store, needed),
+            false => self.fill_commit_record(coordinator, needed),
         }
         // A transaction takes its place in the order of versions, so it must not read what comes after it either.
         let is_transaction = self.transaction.is_some() && !is_on(Mutation::ReadKeyMayBeNewer);
@@ -307,7 +317,7 @@ impl Proposal {
             }
             return Vec::new();
         }
-        if self.settles && self.may_show_part(store, needed) {
+        if self.settles && self.may_show_part(coordinator, needed) {
             for key in &mut self.keys {
                 if let KeyState::Seen { prepared, .. } = &key.state {
                     key.state = KeyState::Conflict(prepared.ballot);
@@ -315,7 +325,7 @@ impl Proposal {
             }
             return Vec::new();
         }
-        if self.wait_for_common_promises(store, needed) {
+        if self.wait_for_common_promises(coordinator, needed) {
             return Vec::new();
         }
         if let Some(key) = self.keys.iter_mut().find(|key| key.lacks_value(needed)) {
@@ -332,7 +342,8 @@ impl Proposal {
             if key.must_be_written(&prepared, needed) {
                 key.version = prepared.ballot;
                 adopted.extend((prepared.holder_count() < needed).then(|| prepared.base()));
-                let Some(write) = KeyWrite::new(store, (key.slot, key.name.clone()), content, &prepared, self.is_slow)
+                let Some(write) =
+                    KeyWrite::new(coordinator, (key.slot, key.name.clone()), content, &prepared, self.is_slow)
                 else {
                     self.repeat_slowly();
                     return Vec::new();
@@ -340,7 +351,7 @@ impl Proposal {
                 writes.push((position, write));
             }
         }
-        if !self.adopt(store, adopted) {
+        if !self.adopt(coordinator, adopted) {
             return Vec::new();
         }
         self.awaited = writes.len();
@@ -349,9 +360,9 @@ impl Proposal {
 
     /// Notes the bases of these writes that too few replicas have shown. False if one of them was abandoned: then the attempt
     /// has ended.
-    fn adopt(&mut self, store: &ConsistentHashingKvStore, bases: SmallVec<[Version; 1]>) -> bool {
+    fn adopt(&mut self, coordinator: &ConsistentHashingKvStore, bases: SmallVec<[Version; 1]>) -> bool {
         if !bases.is_empty()
-            && let Err(abandoned) = store.replica.adoptions.begin(&bases, Instant::now())
+            && let Err(abandoned) = coordinator.replica.adoptions.begin(&bases, Instant::now())
         {
             self.complete_together(&KeyState::Conflict(abandoned));
             return false;
@@ -374,17 +385,17 @@ impl ProposalKey {
 
     /// Takes a large collection of which replicas have sent a summary from this node's own store. If it is not there,
     /// the attempt ends. To a replica it is most likely on its way, so that asks for all of it only later.
-    fn find_tree(&mut self, store: &ConsistentHashingKvStore) {
+    fn find_tree(&mut self, coordinator: &ConsistentHashingKvStore) {
         let KeyState::Seen { prepared: PreparedKey { newest: Some(newest), .. }, content } = &mut self.state else {
             return;
         };
         if !matches!(newest.value, Some(ReadValue::Summary(_))) {
             return;
         }
-        content.0 = store.replica.store.value_at(self.slot, &self.name, newest.version);
+        content.0 = coordinator.replica.store.value_at(self.slot, &self.name, newest.version);
         match &content.0 {
             Some(value) => newest.value = Some(ReadValue::Whole(value.clone())),
-            None if !store.is_replica(self.slot) => {
+            None if !coordinator.is_replica(self.slot) => {
                 self.options.needs_tree = true;
                 self.state = KeyState::Unstable { contested: None };
             }
