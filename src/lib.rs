@@ -17,6 +17,7 @@ pub mod disk;
 pub mod flush;
 mod fsync;
 pub mod glob;
+pub mod handler;
 mod health;
 pub mod http;
 pub mod mutation;

@@ -21,7 +21,7 @@ const LAYERS: &[&[&str]] = &[
     &["script"],
     &["coordinator"],
     &["replica"],
-    &["disk"],
+    &["disk", "handler"],
     &["store", "peer"],
     &["pubsub", "tls", "rdb"],
     &["topology", "health"],

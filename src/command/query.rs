@@ -6,7 +6,8 @@
 
 use smallvec::SmallVec;
 
-use crate::coordinator::{CurrentValue, UpdateContext, UpdateRef};
+use crate::coordinator::UpdateRef;
+use crate::handler::{CurrentValue, UpdateContext};
 use crate::peer::Feature;
 use crate::ring::Slot;
 use crate::store::{KeyEditor, StoredRecord, ascending_slots};
@@ -80,7 +81,7 @@ impl Context<'_> {
         }
         let mut context = UpdateContext::new(args, keys, &current, self.now, self.state.protocol, &mut self.batch.out);
         context.is_interruptible = true;
-        apply_update(&mut context);
+        apply_update(&mut context, None);
         context.interruption.is_none()
     }
 }

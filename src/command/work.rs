@@ -4,7 +4,7 @@
 //! interrupted and repeated on another thread. Values never change, so that thread needs no lock.
 
 use crate::command::errors::CommandError;
-use crate::coordinator::{Interruption, UpdateContext};
+use crate::handler::{Interruption, UpdateContext};
 
 /// What a handler is about to do.
 #[derive(Clone, Copy)]

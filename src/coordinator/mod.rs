@@ -43,9 +43,9 @@ pub use error::QuorumError;
 pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
 pub use reads::speculative_retry::SpeculativeRetry;
 pub use update::transaction::TransactionError;
-pub use update::{Change, Changes, CurrentValue, UpdateCommand, UpdateContext, UpdateFn, UpdateRef};
-pub use update::{ClusterReader, Interruption, KeyListing, KeyListings, OPEN_UPDATE, Reading, RunScope};
+pub use update::{ClusterReader, KeyListing, KeyListings, OPEN_UPDATE, Reading, RunScope};
 pub use update::{NodeCommands, ParseUpdate, Serving, off_thread, run as run_updates};
+pub use update::{UpdateCommand, UpdateFn, UpdateRef};
 
 pub use cluster::written_slots::WrittenSlots;
 pub use writes::write::ReplacedRecord;

@@ -216,7 +216,7 @@ async fn an_update_function_that_panics_does_not_block_its_slot() {
     let cluster = three().start().await;
     let key = cluster.key_on(&[0, 1, 2]);
     let mut command = update(&format!("INCR {key}"));
-    command.update_fn = |_| panic!("a bug");
+    command.update_fn = |_, _| panic!("a bug");
     let reply = cluster.node(0).coordinator.update(vec![command]).await.remove(0);
     assert!(reply.starts_with(b"-INDETERMINATE"), "{reply:?}");
 

@@ -82,7 +82,7 @@ fn delete(batch: &mut RequestBatch, keys: usize, kind: ReplyKind) {
     for _ in 0..keys {
         let (slot, protocol) = (Slot::FIRST, Protocol::Resp2);
         let (keys, args) = (SmallVec::new(), Vec::new());
-        batch.push_update(UpdateCommand { slot, keys, args, protocol, update_fn: |_| {}, propose_locally: true });
+        batch.push_update(UpdateCommand { slot, keys, args, protocol, update_fn: |_, _| {}, propose_locally: true });
     }
     batch.push_reply(0, kind, Protocol::Resp2);
 }

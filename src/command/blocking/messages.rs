@@ -21,7 +21,7 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::parse_update;
 use crate::command::server::Server;
-use crate::coordinator::CurrentValue;
+use crate::handler::CurrentValue;
 use crate::peer::PeerMessage;
 use crate::ring::{NodeNumber, Slot};
 

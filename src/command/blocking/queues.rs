@@ -7,7 +7,8 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::command::catalog::spec::{CommandId, CommandSpec, Group};
-use crate::coordinator::{CurrentValue, UpdateCommand};
+use crate::coordinator::UpdateCommand;
+use crate::handler::CurrentValue;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 use crate::value::Kind;

@@ -2,7 +2,7 @@
 
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::Value;
 
 /// The position among the command's keys of the one that an option such as STORE names.

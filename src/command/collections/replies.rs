@@ -4,7 +4,7 @@ use super::double;
 use crate::codec::{Protocol, reply};
 use crate::command::errors::CommandError;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 /// The maximum size of the reply to one command, which is in memory as a whole and may pass between nodes.
 const REPLY_BYTES_MAX: usize = 512 << 20;

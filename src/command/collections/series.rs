@@ -19,7 +19,8 @@ use crate::command::catalog::spec::CommandId as Id;
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::updates::apply_update;
-use crate::coordinator::{Change, ConsistentHashingKvStore, CurrentValue, UpdateCommand, UpdateContext};
+use crate::coordinator::{ConsistentHashingKvStore, RunScope, UpdateCommand};
+use crate::handler::{Change, CurrentValue, UpdateContext};
 use crate::peer::Feature;
 use crate::ring::Slot;
 use crate::value::wire::{Reader, put_bytes, put_number};
@@ -133,7 +134,7 @@ fn take_command<'a>(reader: &mut Reader<'a>, key: &'a [u8]) -> Option<(Id, Words
 }
 
 /// The `update_fn` of a series.
-fn apply(context: &mut UpdateContext<'_>) {
+fn apply(context: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {
     let (mut reader, reply_at, mut last_change) = (Reader(context.args[2]), context.out.len(), None);
     context.out.push(REPLIES_MARK);
     while !reader.0.is_empty() && context.interruption.is_none() {
@@ -155,7 +156,7 @@ fn apply(context: &mut UpdateContext<'_>) {
 fn apply_command(id: Id, words: &[&[u8]], last_change: &mut Option<Change>, series: &mut UpdateContext<'_>) {
     let version = series.current[0].map(|current| current.version).unwrap_or_default();
     // Keyspace events are made by comparing with the old value.
-    let has_events = series.scope.is_some_and(|scope| scope.replica.subscriptions.events.active().is_some());
+    let has_events = series.events.is_some();
     let (current, trees) = match last_change {
         Some(Change::Put { value: Value::Tree(trees), expires_at }) => {
             match in_place::is_allowed(id)
@@ -173,8 +174,8 @@ fn apply_command(id: Id, words: &[&[u8]], last_change: &mut Option<Change>, seri
     };
     let current = [current.map(|(value, expires_at)| CurrentValue { value, expires_at, version })];
     let mut context = UpdateContext::new(words, series.keys, &current, series.now, series.protocol, series.out);
-    (context.in_place, context.scope, context.is_interruptible) = (trees, series.scope, series.is_interruptible);
-    apply_update(&mut context);
+    (context.in_place, context.events, context.is_interruptible) = (trees, series.events, series.is_interruptible);
+    apply_update(&mut context, None);
     let UpdateContext { mut changes, mut messages, interruption, .. } = context;
     series.messages.append(&mut messages);
     series.interruption = interruption;
@@ -215,7 +216,7 @@ mod tests {
         for commands in ["\x02\x05RPUSH\x01e\x02\x05RPUSH", "\x02\x05RPUSH\x01e\x01\x04INCR"] {
             let (args, mut out): ([&[u8]; 3], _) = ([NAME, b"k", commands.as_bytes()], Vec::new());
             let mut context = UpdateContext::new(&args, &args[1..2], &[None], UnixMs(0), Protocol::Resp2, &mut out);
-            apply(&mut context);
+            apply(&mut context, None);
             assert!(context.changes.is_empty());
             assert_eq!(context.out, b"-ERR syntax error\r\n");
         }

@@ -7,7 +7,7 @@ use crate::command::errors::CommandError;
 use crate::command::integer::{parse_i64, saturating_i64};
 use crate::command::string::value_query::{self, ValueQuery};
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::peer::{ReadRecord, ReadValue, Summary};
 use crate::rdb;
 use crate::store::{Lookup, StoredRecord};

@@ -2,7 +2,7 @@
 
 use crate::command::catalog::spec::{CommandId as Id, CommandSpec};
 use crate::config::EventClasses;
-use crate::coordinator::{Change, UpdateContext};
+use crate::handler::{Change, UpdateContext};
 use crate::pubsub::KeyEvent;
 use crate::time::UnixMs;
 use crate::value::{Stream, ValueRef};

@@ -11,7 +11,8 @@ use crate::command::batch::RequestBatch;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::command::updates::{self, require_transactions};
-use crate::coordinator::{OPEN_UPDATE, UpdateCommand, UpdateContext};
+use crate::coordinator::{OPEN_UPDATE, RunScope, UpdateCommand};
+use crate::handler::UpdateContext;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 
@@ -67,10 +68,10 @@ pub(in crate::command) fn parse_update(
     Ok(wrap(updates::parse_words(inner, protocol)?, args.split_off(HEADER_WORDS)))
 }
 
-fn apply(context: &mut UpdateContext<'_>) {
+fn apply(context: &mut UpdateContext<'_>, scope: Option<RunScope<'_>>) {
     let reply_at = context.out.len();
     context.args = &context.args[inner_start(context.args).expect("`wrap` has made the words")..];
-    updates::apply_update(context);
+    updates::apply_update(context, scope);
     let mut line = vec![SLOTS_MARK];
     for slot in ascending_slots(context.changes.iter().map(|&(position, _)| Slot::of_key(context.key(position)))) {
         line.push(b' ');

@@ -19,8 +19,9 @@ use crate::command::key::qualify;
 use crate::command::transaction::context::{MissingKeys, TransactionContext, is_about_node};
 use crate::command::transaction::is_message;
 use crate::command::updates;
-use crate::coordinator::{UpdateCommand, UpdateContext};
+use crate::coordinator::{RunScope, UpdateCommand};
 use crate::database::{Database, name_of};
+use crate::handler::UpdateContext;
 use crate::ring::Slot;
 use crate::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
 
@@ -81,8 +82,11 @@ fn parse_counts(words: &[impl AsRef<[u8]>]) -> Option<(usize, Database)> {
 }
 
 /// REVAL: runs a script as an update of its own.
-pub(in crate::command) fn apply(update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let mut context = TransactionContext::new(update);
+pub(in crate::command) fn apply(
+    update: &mut UpdateContext<'_>,
+    scope: Option<RunScope<'_>>,
+) -> Result<(), CommandError> {
+    let mut context = TransactionContext::new(update, scope);
     execute(&mut context, update.args, update.protocol, update.out)?;
     context.finish(update)
 }

@@ -66,11 +66,11 @@ fn count_runs(bench: &TestBench, source: &str, key: &str) -> (String, usize) {
     thread_local!(static RUNS: Cell<usize> = const { Cell::new(0) });
     let mut words = ["EVAL", source, "1", key].map(|word| Bytes::from(word.to_owned())).to_vec();
     prepare(&bench.server, &bench.state, (CommandId::Eval, Database::DEFAULT), &mut words).unwrap();
-    let update_fn: UpdateFn = |context| {
+    let update_fn: UpdateFn = |context, scope| {
         RUNS.set(RUNS.get() + 1);
         // A busy machine must not make the script count as slow.
-        context.scope = context.scope.map(|scope| RunScope { may_block: true, ..scope });
-        apply_update(context);
+        context.is_interruptible = false;
+        apply_update(context, scope.map(|scope| RunScope { may_block: true, ..scope }));
     };
     let (update, mut out) = (UpdateCommand { update_fn, ..parse_update(words, Protocol::Resp2).unwrap() }, Vec::new());
     assert!(update.with_ref(|update| bench.server.coordinator.update_local(update, NOW, &mut out)));

@@ -31,7 +31,9 @@ use crate::command::key::read_query::{self, ReadQuery};
 use crate::command::string::{bitfield, lcs};
 use crate::command::updates;
 use crate::command::work::Work;
-use crate::coordinator::{Change, CurrentValue, Interruption, RunScope, UpdateContext};
+use crate::config::EventClasses;
+use crate::coordinator::RunScope;
+use crate::handler::{Change, CurrentValue, Interruption, UpdateContext};
 use crate::pubsub::{Message, OwnedMessage};
 use crate::ring::Slot;
 use crate::store::StoredRecord;
@@ -60,6 +62,7 @@ pub(in crate::command) struct TransactionContext<'a> {
     missing: BTreeSet<Bytes>,
     now: UnixMs,
     scope: Option<RunScope<'a>>,
+    events: Option<EventClasses>,
     /// The positions of the keys that were absent and have been written.
     created: Vec<usize>,
     messages: Vec<OwnedMessage>,
@@ -116,7 +119,7 @@ impl WorkingCopy<'_> {
 
 impl<'a> TransactionContext<'a> {
     /// Begins with the values that the update was given.
-    pub(in crate::command) fn new(update: &UpdateContext<'a>) -> Self {
+    pub(in crate::command) fn new(update: &UpdateContext<'a>, scope: Option<RunScope<'a>>) -> Self {
         let mut positions = HashMap::with_capacity_and_hasher(update.keys.len(), RandomState::default());
         for (position, key) in update.keys.iter().enumerate() {
             positions.entry(Cow::Borrowed(*key)).or_insert(position);
@@ -127,7 +130,8 @@ impl<'a> TransactionContext<'a> {
             positions,
             missing: BTreeSet::new(),
             now: update.now,
-            scope: update.scope,
+            scope,
+            events: update.events,
             created: Vec::new(),
             messages: Vec::new(),
             published_bytes: 0,
@@ -364,7 +368,7 @@ impl<'a> TransactionContext<'a> {
                 let current: SmallVec<[Option<CurrentValue<'_>>; 4]> =
                     keys.iter().map(|&key| self.current(key)).collect();
                 let mut context = UpdateContext::new(args, &names, &current, self.now, protocol, out);
-                context.scope = self.scope;
+                (context.events, context.is_interruptible) = (self.events, !self.may_block());
                 let result = updates::call(spec, handler, &mut context);
                 (result.map(|()| (context.changes, context.more_keys, context.messages)), context.interruption)
             };

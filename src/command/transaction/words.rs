@@ -16,7 +16,8 @@ use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::limits::REPLY_BYTES_MAX;
 use crate::command::{scripting, updates};
-use crate::coordinator::{UpdateCommand, UpdateContext};
+use crate::coordinator::{RunScope, UpdateCommand};
+use crate::handler::UpdateContext;
 use crate::ring::Slot;
 use crate::version::Version;
 
@@ -122,9 +123,12 @@ fn update_of(layout: &Layout, args: Vec<Bytes>, protocol: Protocol) -> UpdateCom
 }
 
 /// REXEC: replies as EXEC does, with nil if a watched key has changed.
-pub(in crate::command) fn apply(update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+pub(in crate::command) fn apply(
+    update: &mut UpdateContext<'_>,
+    scope: Option<RunScope<'_>>,
+) -> Result<(), CommandError> {
     let layout = Layout::parse(update.args).ok_or(CommandError::Syntax)?;
-    let mut context = TransactionContext::new(update);
+    let mut context = TransactionContext::new(update, scope);
     for [key, version] in layout.watched(update.args) {
         let seen = if **version == *ABSENT { None } else { Some(Version::parse(version).ok_or(CommandError::Syntax)?) };
         if context.version_of(key) != seen {

@@ -8,7 +8,8 @@ use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::{scripting, transaction};
-use crate::coordinator::{Change, UpdateCommand, UpdateContext};
+use crate::coordinator::{RunScope, UpdateCommand};
+use crate::handler::{Change, UpdateContext};
 use crate::ring::Slot;
 use crate::value::Value;
 use crate::value::limits::COLLECTION_BYTES_MAX;
@@ -16,16 +17,13 @@ use crate::value::limits::COLLECTION_BYTES_MAX;
 use super::lookup::{call, handler_of};
 
 /// The `update_fn` of all updates: runs the command's handler.
-pub(crate) fn apply_update(context: &mut UpdateContext<'_>) {
+pub(crate) fn apply_update(context: &mut UpdateContext<'_>, scope: Option<RunScope<'_>>) {
     let reply_at = context.out.len();
-    let result = table::resolve(context.args.iter().copied()).and_then(|spec| {
-        let handler = match (handler_of(spec), spec.id) {
-            (Some(handler), _) => handler,
-            (None, CommandId::RExec) => transaction::apply,
-            (None, CommandId::REval) => scripting::apply,
-            (None, _) => return Err(CommandError::unknown_command(context.args[0], [])),
-        };
-        call(spec, handler, context)
+    let result = table::resolve(context.args.iter().copied()).and_then(|spec| match (handler_of(spec), spec.id) {
+        (Some(handler), _) => call(spec, handler, context),
+        (None, CommandId::RExec) => transaction::apply(context, scope),
+        (None, CommandId::REval) => scripting::apply(context, scope),
+        (None, _) => Err(CommandError::unknown_command(context.args[0], [])),
     });
     if let Err(error) = result.and_then(|()| check_sizes(context)) {
         context.out.truncate(reply_at);

@@ -2,7 +2,7 @@
 
 use crate::codec::reply;
 use crate::command::errors::CommandError;
-use crate::coordinator::{Change, CurrentValue, UpdateContext};
+use crate::handler::{Change, CurrentValue, UpdateContext};
 use crate::time::UnixMs;
 use crate::value::Value;
 

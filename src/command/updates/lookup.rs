@@ -7,7 +7,7 @@ use crate::command::key::updates::{expire, keys, moves, restore};
 use crate::command::notifications;
 use crate::command::string::updates::{bitfield, bits, counters, floats, set, strings};
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 use super::handler::Handler;
 
@@ -59,7 +59,7 @@ pub(crate) fn handler_of(spec: &CommandSpec) -> Option<Handler> {
 pub(crate) fn call(spec: &CommandSpec, handler: Handler, context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     Work::of_arguments(context.args).announce(context)?;
     handler(context)?;
-    if let Some(classes) = context.scope.and_then(|scope| scope.replica.subscriptions.events.active()) {
+    if let Some(classes) = context.events {
         notifications::add_events(spec, classes, context);
     }
     Ok(())

@@ -7,7 +7,8 @@ use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::collections::in_place;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::coordinator::{UpdateCommand, UpdateContext, UpdateRef};
+use crate::coordinator::{UpdateCommand, UpdateRef};
+use crate::handler::UpdateContext;
 use crate::peer::Feature;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
@@ -67,7 +68,10 @@ impl Context<'_> {
         }
         let positions = spec.key_positions(&args);
         if positions.is_empty() {
-            apply_update(&mut UpdateContext::new(&args, &[], &[], self.now, self.state.protocol, &mut self.batch.out));
+            apply_update(
+                &mut UpdateContext::new(&args, &[], &[], self.now, self.state.protocol, &mut self.batch.out),
+                None,
+            );
             return Some(Ok(Flow::Next));
         }
         let slot = if positions[0] == 1 { self.slot } else { Slot::of_key(request.arg(positions[0])) };

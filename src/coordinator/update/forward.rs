@@ -383,7 +383,7 @@ mod tests {
             keys: [key.into()].into(),
             args: Vec::new(),
             protocol: Protocol::Resp2,
-            update_fn: |_| {},
+            update_fn: |_, _| {},
             propose_locally: false,
         });
         let mut left = Vec::new();

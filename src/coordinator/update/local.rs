@@ -8,13 +8,14 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use super::UpdateRef;
 use super::forward::error_reply;
 use super::result::CONTENDED;
 use super::run::RunResult;
 use super::scope::{KeyListings, RunScope};
-use super::{Change, Changes, CurrentValue, UpdateContext, UpdateRef};
 use crate::codec::reply;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
+use crate::handler::{Change, Changes, CurrentValue, UpdateContext};
 use crate::record::Record;
 use crate::replica::DISK_UNWELL;
 use crate::ring::Slot;
@@ -55,7 +56,7 @@ impl ConsistentHashingKvStore {
                 let current = [current];
                 let mut context = UpdateContext::new(args, keys, &current, now, protocol, out);
                 (context.in_place, context.is_interruptible) = (in_place, true);
-                update_fn(&mut context);
+                update_fn(&mut context, None);
                 changes = context.changes;
                 context.interruption.is_none()
             };

@@ -52,10 +52,10 @@ mod state;
 mod time_readings;
 pub(super) mod transaction;
 
-pub use command::{Change, Changes, CurrentValue, ParseUpdate, UpdateCommand, UpdateContext, UpdateFn, UpdateRef};
+pub use command::{ParseUpdate, UpdateCommand, UpdateFn, UpdateRef};
 pub use proposer::run;
 pub use run::OPEN_UPDATE;
-pub use scope::{ClusterReader, Interruption, KeyListing, KeyListings, NodeCommands, Reading, RunScope, Serving};
+pub use scope::{ClusterReader, KeyListing, KeyListings, NodeCommands, Reading, RunScope, Serving};
 pub use slow::off_thread;
 
 pub(super) use state::UpdateQueue;

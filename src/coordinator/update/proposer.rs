@@ -15,9 +15,10 @@ use super::queue::{QueuedUpdate, ReplyTo, UpdateGroup};
 use super::replies::{PeerReplies, UpdateReply};
 use super::result::UpdateResult;
 use super::round::Retries;
-use super::{Change, ParseUpdate, UpdateCommand, UpdateContext, query, repair, slow};
+use super::{ParseUpdate, UpdateCommand, query, repair, slow};
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, TransactionError, eviction};
+use crate::handler::{Change, UpdateContext};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::Retry;
 use crate::replica::ForwardedUpdate;
@@ -78,7 +79,7 @@ pub async fn run(coordinator: Arc<ConsistentHashingKvStore>, parse: ParseUpdate)
 /// An update that writes keys again unchanged, and whose reply is not sent: under the new version, all replicas can
 /// accept the records.
 fn refresh(keys: Vec<Bytes>) -> QueuedUpdate {
-    let update_fn = |context: &mut UpdateContext<'_>| {
+    let update_fn = |context: &mut UpdateContext<'_>, _: Option<super::RunScope<'_>>| {
         if context.keys.len() > 1 && is_on(Mutation::SettlingOnlyReads) {
             return;
         }

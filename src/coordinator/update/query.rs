@@ -9,9 +9,10 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::UpdateCommand;
 use super::forward::error_reply;
-use super::{CurrentValue, UpdateCommand, UpdateContext};
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
+use crate::handler::{CurrentValue, UpdateContext};
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, ReadRecord, ReadValue};
 use crate::ring::Slot;
 use crate::time::UnixMs;
@@ -55,7 +56,7 @@ impl UpdateCommand {
         let keys: SmallVec<[&[u8]; 4]> = self.keys.iter().map(|key| &**key).collect();
         let reply_at = out.len();
         let mut context = UpdateContext::new(&args, &keys, current, now, self.protocol, out);
-        (self.update_fn)(&mut context);
+        (self.update_fn)(&mut context, None);
         if !context.more_keys.is_empty() {
             context.out.truncate(reply_at);
         }

@@ -228,7 +228,7 @@ pub(super) mod tests {
             keys: keys.split(' ').map(Bytes::from).collect(),
             args: Vec::new(),
             protocol: Protocol::Resp2,
-            update_fn: |_| {},
+            update_fn: |_, _| {},
             propose_locally: false,
         }
     }

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 use tokio::time::timeout;
 
+use super::UpdateCommand;
 use super::forward::REPLY_TIMEOUTS;
-use super::{UpdateCommand, UpdateContext};
 use crate::codec::{Protocol, reply};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, UpdateRequest};
@@ -32,7 +32,7 @@ pub(super) fn command(key: Bytes) -> UpdateCommand {
         args: vec![Bytes::from_static(NAME), key.clone()],
         keys: smallvec![key],
         protocol: Protocol::Resp2,
-        update_fn: |context: &mut UpdateContext<'_>| reply::ok(context.out),
+        update_fn: |context, _| reply::ok(context.out),
         propose_locally: false,
     }
 }

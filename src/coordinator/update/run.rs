@@ -7,20 +7,19 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::scope::{ClusterReader, Interruption, KeyListings, Reading, RunScope};
-use super::{Change, Changes, CurrentValue, UpdateCommand, UpdateContext, UpdateRef};
+use super::scope::{ClusterReader, KeyListings, Reading, RunScope};
+use super::{UpdateCommand, UpdateRef};
 use crate::codec::reply;
-use crate::coordinator::ConsistentHashingKvStore;
-use crate::coordinator::ScanRange;
+use crate::coordinator::{ConsistentHashingKvStore, ScanRange};
 use crate::database::Database;
+use crate::handler::{Change, Changes, CurrentValue, Interruption, UpdateContext};
 use crate::peer::Feature;
 use crate::pubsub::OwnedMessage;
 use crate::replica::Replica;
 use crate::ring::Slot;
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
-use crate::value::Kind;
-use crate::value::Value;
+use crate::value::{Kind, Value};
 use crate::version::Version;
 
 /// The first word of an *open* update: one that may use keys that it does not name.
@@ -80,8 +79,8 @@ impl UpdateRef<'_> {
     ) -> RunResult {
         let reply_at = out.len();
         let mut context = UpdateContext::new(self.args, self.keys, current, now, self.protocol, out);
-        context.scope = Some(scope);
-        (self.update_fn)(&mut context);
+        (context.events, context.is_interruptible) = (scope.replica.subscriptions.events.active(), !scope.may_block);
+        (self.update_fn)(&mut context, Some(scope));
         if let Err(refusal) = check_storable(scope.replica, &context) {
             context.changes.clear();
             context.messages.clear();

@@ -72,12 +72,3 @@ pub struct KeyListing {
     /// The number of the first slot that is not included.
     pub end: u16,
 }
-
-/// Why a run was dropped.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Interruption {
-    /// It needs [`RunScope::may_block`].
-    TooSlow,
-    /// It cannot go on with [`RunScope::locks`].
-    NeedsStore,
-}

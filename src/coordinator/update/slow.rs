@@ -7,12 +7,13 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
+use super::UpdateCommand;
 use super::proposal::Proposal;
 use super::round::Retries;
 use super::run::RunResult;
 use super::scope::{KeyListings, RunScope};
-use super::{CurrentValue, UpdateCommand, UpdateContext};
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::handler::{CurrentValue, UpdateContext};
 use crate::time::UnixMs;
 
 /// The slow updates that a process runs at a time. Each may take the memory of a script; further ones wait.
@@ -60,7 +61,7 @@ impl UpdateCommand {
         let more_keys = self.with_ref(|query| {
             let mut context = UpdateContext::new(query.args, query.keys, current, now, self.protocol, &mut out);
             context.is_interruptible = true;
-            (self.update_fn)(&mut context);
+            (self.update_fn)(&mut context, None);
             context.interruption.is_none().then_some(context.more_keys)
         })?;
         Some((out, more_keys))

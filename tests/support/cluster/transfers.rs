@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringkv::codec::{Protocol, reply};
 use ringkv::command::parse_update;
-use ringkv::coordinator::{Change, UpdateCommand, UpdateContext};
+use ringkv::coordinator::{RunScope, UpdateCommand, UpdateFn};
+use ringkv::handler::{Change, UpdateContext};
 use ringkv::ring::Slot;
 
 use super::{ClientReply, TestCluster, index};
@@ -23,7 +24,7 @@ pub(crate) const READ_AND_WRITE: &str = "READWRITE";
 /// As the commands' own parser, which does not know these.
 pub(crate) fn parse(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateCommand, String> {
     let declared: Vec<Bytes>;
-    let (keys, update_fn): (&[Bytes], fn(&mut UpdateContext<'_>)) = match &args[0] {
+    let (keys, update_fn): (&[Bytes], UpdateFn) = match &args[0] {
         name if name == READ_AND_WRITE => {
             declared = args[3..].iter().take(super::text(&args[1]).parse().unwrap()).map(|word| key_of(word)).collect();
             (&declared, read_and_write)
@@ -43,7 +44,7 @@ fn balance(context: &UpdateContext<'_>, account: usize) -> i64 {
     value.map_or(0, |value| std::str::from_utf8(value).expect("digits").parse().expect("a number"))
 }
 
-fn transfer(context: &mut UpdateContext<'_>) {
+fn transfer(context: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {
     if context.keys.len() < 2 {
         return context.more_keys.push(Bytes::copy_from_slice(context.args[2]));
     }
@@ -55,7 +56,7 @@ fn transfer(context: &mut UpdateContext<'_>) {
     reply::integer(context.out, 0);
 }
 
-fn total(context: &mut UpdateContext<'_>) {
+fn total(context: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {
     let total = (0..context.current.len()).map(|account| balance(context, account)).sum();
     reply::integer(context.out, total);
 }
@@ -64,7 +65,7 @@ fn key_of(word: &[u8]) -> Bytes {
     Bytes::copy_from_slice(word.strip_suffix(b"!").unwrap_or(word))
 }
 
-fn read_and_write(context: &mut UpdateContext<'_>) {
+fn read_and_write(context: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {
     let (value, words) = (super::text(context.args[2]), &context.args[3..]);
     if let Some(next) = words.get(context.keys.len()) {
         return context.more_keys.push(key_of(next));

@@ -2,7 +2,7 @@
 
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::version::Version;
 
 /// REVICT key version DELETE|KEEP: deletes a key, or writes it again unchanged, if it still has this version.

@@ -7,7 +7,7 @@ use crate::command::collections::sorted_set::add::{AddOptions, add};
 use crate::command::collections::sorted_set::open;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 /// `GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]`
 pub(super) fn geoadd(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {

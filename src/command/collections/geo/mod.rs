@@ -12,7 +12,7 @@ pub(crate) use specs::COMMANDS;
 
 use super::replies::Replies;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use point::Point;
 
 /// Replies with longitude and latitude, each with up to 17 decimals.

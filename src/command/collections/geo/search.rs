@@ -11,7 +11,7 @@ use crate::command::collections::sorted_set::{open, store_entries};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::SortedSet;
 
 /// A member within the area.

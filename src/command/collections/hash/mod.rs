@@ -6,7 +6,7 @@ mod write;
 
 pub(in crate::command) use self::specs::COMMANDS;
 use crate::command::errors::CommandError;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::Hash;
 
 /// The hash of the command's key, which is empty if the key is missing.

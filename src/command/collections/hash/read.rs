@@ -7,7 +7,7 @@ use crate::command::collections::sample::{Sample, select};
 use crate::command::collections::scan::{self, ScanOptions};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 /// HGET key field.
 pub(super) fn hget(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {

@@ -20,7 +20,7 @@ use crate::command::errors::CommandError;
 use crate::command::integer::saturating_i64;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 use registers::{REGISTERS, Registers};
 use sketch::Sketch;

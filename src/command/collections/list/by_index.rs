@@ -5,7 +5,7 @@ use crate::command::collections::arguments::{index_range, integer};
 use crate::command::collections::replies::Replies;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::List;
 
 /// LLEN key.

@@ -8,7 +8,7 @@ use crate::command::collections::replies::Replies;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::{QUICK_COMPARISONS, Work};
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::List;
 
 const ZERO_RANK: &str = "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \

@@ -9,8 +9,8 @@ use crate::command::collections::parse_timeout;
 use crate::command::collections::replies::Replies;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
 use crate::database;
+use crate::handler::UpdateContext;
 use crate::value::List;
 
 #[derive(Clone, Copy)]

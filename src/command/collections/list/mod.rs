@@ -7,7 +7,7 @@ mod specs;
 
 pub(in crate::command) use self::specs::COMMANDS;
 use crate::command::errors::CommandError;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::List;
 
 /// The list of one of the command's keys, which is empty if the key is missing.

@@ -9,7 +9,7 @@ use crate::command::collections::replies::Replies;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::Set;
 
 /// How one or more sets are combined.

@@ -8,7 +8,7 @@ use crate::command::collections::scan::{self, ScanOptions};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::Set;
 
 /// SADD key member \[member ...\].

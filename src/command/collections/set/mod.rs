@@ -6,7 +6,7 @@ mod specs;
 
 pub(in crate::command) use self::specs::COMMANDS;
 use crate::command::errors::CommandError;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::Set;
 
 /// The set of one of the command's keys, which is empty if the key is missing.

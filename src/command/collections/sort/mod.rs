@@ -17,7 +17,7 @@ use super::{destination, double};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::{Kind, List, Set, SortedSet, ValueRef};
 use options::SortOptions;
 use pattern::{Named, Pattern, look_up};

@@ -6,8 +6,8 @@ use foldhash::{HashMap, HashSet};
 
 use crate::command::errors::CommandError;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
 use crate::database::Database;
+use crate::handler::UpdateContext;
 use crate::value::{Hash, ValueRef};
 
 /// The maximum memory for the keys and values that patterns name. Elements times patterns has no other bound.

@@ -8,7 +8,7 @@ use super::{edit, reply_score};
 use crate::command::collections::arguments::{double, is};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 /// The options of ZADD.
 #[derive(Clone, Copy, Default, Debug)]

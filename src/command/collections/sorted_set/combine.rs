@@ -10,7 +10,7 @@ use crate::command::collections::double;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::{Set, SortedSet, ValueRef};
 
 /// How the members of the inputs are combined.

@@ -12,7 +12,7 @@ use crate::command::collections::scan::{self, ScanOptions};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 /// Scores up to 2^62 that have an exponent in other replies, but all their digits in Redis' ZSCAN of a small sorted set.
 const LONG_INTEGERS: RangeInclusive<f64> = 1e17..=4_611_686_018_427_387_904.0;

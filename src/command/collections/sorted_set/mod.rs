@@ -17,7 +17,7 @@ use super::replies::{Replies, check_size};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::SortedSet;
 
 /// The sorted set of the key at `position`, which is empty if the key does not exist.

@@ -9,8 +9,8 @@ use crate::command::collections::replies::{Replies, check_size};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
 use crate::database::name_of;
+use crate::handler::UpdateContext;
 use crate::value::SortedSet;
 
 const ENDS: [&str; 2] = ["MIN", "MAX"];

@@ -8,7 +8,7 @@ use crate::command::collections::arguments::{integer, is};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::SortedSet;
 
 /// Which options a command takes.

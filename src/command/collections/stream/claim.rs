@@ -7,7 +7,7 @@ use crate::command::collections::replies::Replies;
 use crate::command::errors::{CommandError, sanitize};
 use crate::command::integer::{parse_i64, saturating_i64};
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::time::UnixMs;
 use crate::value::Stream;
 use crate::value::stream::{Consumer, Group, Pending, Progress, StreamId};

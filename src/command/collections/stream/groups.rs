@@ -5,7 +5,7 @@ use crate::command::collections::arguments::{integer, is};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::Stream;
 use crate::value::stream::{Progress, StreamId};
 

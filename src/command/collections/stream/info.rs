@@ -7,7 +7,7 @@ use crate::command::collections::replies::{Replies, check_size};
 use crate::command::errors::CommandError;
 use crate::command::integer::saturating_i64;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::Stream;
 use crate::value::stream::{Group, Progress, StreamId};
 

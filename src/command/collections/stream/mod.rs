@@ -21,8 +21,8 @@ pub(in crate::command) use self::specs::COMMANDS;
 use super::arguments::integer;
 use crate::command::errors::{CommandError, sanitize};
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
 use crate::database::name_of;
+use crate::handler::UpdateContext;
 use crate::value::Stream;
 use crate::value::stream::{Group, Progress};
 

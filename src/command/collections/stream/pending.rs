@@ -7,7 +7,7 @@ use crate::command::collections::replies::Replies;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::stream::{Pending, StreamId};
 
 /// `XACK key group id [id ...]`.

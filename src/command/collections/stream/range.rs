@@ -6,7 +6,7 @@ use crate::command::collections::arguments::is;
 use crate::command::collections::replies::Replies;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 /// `XLEN key`.
 pub(super) fn len(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {

@@ -11,8 +11,8 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
 use crate::database::name_of;
+use crate::handler::UpdateContext;
 use crate::value::Stream;
 use crate::value::stream::{Consumer, Pending, StreamId};
 

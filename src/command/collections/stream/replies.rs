@@ -5,7 +5,7 @@ use crate::command::collections::replies::{Replies, check_size};
 use crate::command::errors::CommandError;
 use crate::command::integer::saturating_i64;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::stream::{Entry, StreamId};
 
 /// The parts that replies about streams are made of.

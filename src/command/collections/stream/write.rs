@@ -6,7 +6,7 @@ use super::{open, save, unlimited_if_zero};
 use crate::command::collections::arguments::{integer, is};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::value::limits::STREAM_BLOCK_ENTRIES;
 use crate::value::stream::{Metadata, StreamId, Threshold, Trim};
 

@@ -11,7 +11,7 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::key::read_query::TimeUnit;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::{CurrentValue, UpdateContext};
+use crate::handler::{CurrentValue, UpdateContext};
 use crate::time::UnixMs;
 
 /// EXPIRE key seconds [NX | XX | GT | LT].

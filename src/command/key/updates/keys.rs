@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 /// DEL and UNLINK key [key ...].
 #[expect(clippy::unnecessary_wraps, reason = "all handlers have one signature")]

@@ -12,8 +12,8 @@ use crate::command::integer::parse_i64;
 use crate::command::key::qualify::{parse_copy_options, parse_database};
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::{CurrentValue, UpdateContext};
 use crate::database::name_of;
+use crate::handler::{CurrentValue, UpdateContext};
 use crate::time::UnixMs;
 use crate::value::Value;
 

@@ -4,7 +4,7 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 use crate::rdb::{Payload, RdbError};
 use crate::time::UnixMs;
 use crate::value::Value;

@@ -4,7 +4,7 @@ use crate::codec::reply;
 use crate::command::errors::CommandError;
 use crate::command::string::bitfield::{parse_operations, read_only_fields, write_reply};
 use crate::command::updates::{UpdateContextExt, check_length};
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 use super::strings::copy_padded;
 

@@ -5,7 +5,7 @@ use crate::command::integer::parse_i64;
 use crate::command::string::bits;
 use crate::command::updates::{CurrentString, UpdateContextExt};
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 use super::strings::copy_padded;
 

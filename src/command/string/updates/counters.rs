@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 /// INCR key.
 pub(crate) fn incr(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {

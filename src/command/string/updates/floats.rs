@@ -3,7 +3,7 @@
 use crate::command::errors::CommandError;
 use crate::command::string::long_double::LongDouble;
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 /// INCRBYFLOAT key increment.
 pub(crate) fn incr_by_float(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crate::command::errors::CommandError;
 use crate::command::key::expiry::{ExpiryUnit, SetCondition, parse_get_ex_options, parse_set_options};
 use crate::command::updates::UpdateContextExt;
-use crate::coordinator::{CurrentValue, UpdateContext};
+use crate::handler::{CurrentValue, UpdateContext};
 
 /// SET key value [NX | XX | IFEQ value] [GET] [EX | PX | EXAT | PXAT | KEEPTTL].
 pub(crate) fn set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {

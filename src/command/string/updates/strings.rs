@@ -4,7 +4,7 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::updates::{UpdateContextExt, check_length};
 use crate::command::work::Work;
-use crate::coordinator::UpdateContext;
+use crate::handler::UpdateContext;
 
 /// APPEND key value.
 pub(crate) fn append(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {

@@ -11,8 +11,9 @@ use crate::command::errors::CommandError;
 use crate::command::key::cursor::CursorFormat;
 use crate::command::key::scan::{self, Pattern, ScanRequest};
 use crate::command::work::Work;
-use crate::coordinator::{Change, ClusterReader, KeyListing, QuorumError, RunScope, ScanRange};
+use crate::coordinator::{ClusterReader, KeyListing, QuorumError, RunScope, ScanRange};
 use crate::database::{Database, name_of};
+use crate::handler::Change;
 use crate::ring::{ScanPosition, Slot};
 
 use super::TransactionContext;

@@ -9,8 +9,9 @@ use crate::codec::Protocol;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
 use crate::command::work::Work;
-use crate::coordinator::{Interruption, RunScope};
+use crate::coordinator::RunScope;
 use crate::database::Database;
+use crate::handler::Interruption;
 
 use super::TransactionContext;
 

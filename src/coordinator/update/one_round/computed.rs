@@ -4,10 +4,10 @@ use smallvec::{SmallVec, smallvec};
 
 use super::submission::{Caller, Submitted};
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::coordinator::update::command::CurrentValue;
 use crate::coordinator::update::key_write::{KeyContent, delta_of, fits_in_hint};
 use crate::coordinator::update::prepare::LONG_BYTES;
 use crate::coordinator::update::scope::{KeyListings, RunScope};
+use crate::handler::CurrentValue;
 use crate::peer::{ConditionalWrite, Format, Payload};
 use crate::record::Record;
 use crate::store::StoredRecord;

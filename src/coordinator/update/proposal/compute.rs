@@ -8,10 +8,11 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::{KeyState, Proposal, ProposalKey};
+use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::update::prepare::PrepareOptions;
 use crate::coordinator::update::run::RunResult;
 use crate::coordinator::update::scope::RunScope;
-use crate::coordinator::{ConsistentHashingKvStore, CurrentValue};
+use crate::handler::CurrentValue;
 use crate::peer::Feature;
 use crate::ring::Slot;
 use crate::store::ascending_slots;

@@ -13,12 +13,12 @@ use tokio::time::Instant;
 
 use super::queue::{QueuedUpdate, ReplyTo, UpdateGroup};
 use super::time_readings::TimeReadings;
-use super::{Change, CurrentValue};
 use crate::coordinator::batch::operation_state::{Completion, OperationState};
 use crate::coordinator::update::key_write::{KeyContent, KeyWrite};
 use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
+use crate::handler::{Change, CurrentValue};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::ReadValue;
 use crate::pubsub::OwnedMessage;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::coordinator::{Change, CurrentValue, UpdateContext};
+use crate::handler::{Change, CurrentValue, UpdateContext};
 use crate::value::ValueRef;
 use crate::version::Version;
 
@@ -49,7 +49,7 @@ fn apply(keyspace: &mut Keyspace, update: &UpdateCommand) -> Bytes {
         let keys: Vec<&[u8]> = update.keys.iter().map(|key| &**key).collect();
         let protocol = update.protocol;
         let mut context = UpdateContext::new(&args, &keys, &current, NOW, protocol, &mut out);
-        (update.update_fn)(&mut context);
+        (update.update_fn)(&mut context, None);
         context.changes
     };
     for (position, change) in changes {
