@@ -38,6 +38,7 @@ mod greeting;
 mod in_memory;
 mod local_node;
 pub(crate) mod messages;
+mod release;
 mod state;
 #[cfg(test)]
 mod suite;
@@ -52,7 +53,6 @@ use bytes::Bytes;
 
 pub use exchange::{Exchange, LinkFault, PeerResponse};
 pub use greeting::dialback::{Dialback, DialbackAnswer, DialbackKey, DialbackQuestion};
-pub use greeting::features::{BASE_PROTOCOL, Capabilities, Feature, Features, NEWEST_PROTOCOL};
 pub use greeting::handshake::{HandshakeError, check_compatible, reply_to_hello};
 pub use greeting::hello::{HELLO_COMMAND, Hello};
 pub use greeting::hello_reply::HelloReply;
@@ -75,6 +75,7 @@ pub use messages::scan::{PeerScanReply, PeerScanRequest, PeerTableCursor, ScanSt
 pub use messages::transaction_request::{Intent, Question, TransactionRequest, TransactionWrite};
 pub use messages::update_request::{OmittedValues, Retry, UpdateRequest};
 pub use messages::wire::ParseError;
+pub use release::{BASE_PROTOCOL, Capabilities, NEWEST_PROTOCOL, Release};
 pub use state::{LinkState, SyncState, Watermark};
 pub use transport::health::Health;
 pub use transport::link::LinkOptions;

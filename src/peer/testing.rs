@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use proptest::prelude::*;
 use tokio_util::codec::Decoder;
 
-use super::{BASE_PROTOCOL, Capabilities, Hello, SyncState};
+use super::{BASE_PROTOCOL, Capabilities, Hello, Release, SyncState};
 use crate::codec::{DecodeLimits, ReplyDecoder, ReplyFrame, RequestDecoder, Requests};
 use crate::flush::FlushMarkers;
 use crate::ring::{NodeId, NodeNumber};
@@ -43,7 +43,7 @@ pub(super) fn hello(node: &str) -> Hello {
         cluster: "test".into(),
         node: NodeId::from(node),
         protocol_version: BASE_PROTOCOL,
-        capabilities: Capabilities::of_this_release(),
+        capabilities: Capabilities::of(Release::CURRENT),
         fingerprint: 0xf1,
         settings: vec![("replicas".into(), "3".into()), ("virtual_nodes".into(), "256".into())],
         incarnation: Incarnation::new(1),

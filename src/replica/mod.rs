@@ -27,7 +27,7 @@ use crate::clock::HybridClock;
 use crate::config::ClusterConfig;
 use crate::disk::Disk;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Capabilities, SyncState};
+use crate::peer::{Capabilities, Release, SyncState};
 use crate::pubsub::Subscriptions;
 use crate::ring::{NodeNumber, NodeTable, Slot};
 use crate::store::{LocalKvStore, StoreOptions};
@@ -40,6 +40,7 @@ pub(crate) use hints::MissedWrites;
 pub use hints::{HintStatus, Hints};
 pub use memory::Memory;
 pub use peers::clocks::{ClockState, ClockStatus};
+pub use peers::releases::FastPaths;
 pub(crate) use persistence::DISK_UNWELL;
 pub use repair::compare::PeerAgreement;
 pub use repair::convergence::Convergence;
@@ -143,6 +144,7 @@ pub struct Replica {
     history: LearnedHistory,
     peers: NodeTable<PeerInfo>,
     capabilities: Capabilities,
+    fast_paths: FastPaths,
     /// The slots shared with each peer.
     shared: Versioned<SharedSlots>,
     sync_metrics: SyncMetrics,
@@ -190,7 +192,8 @@ impl Replica {
             cluster_id: OnceLock::new(),
             history: LearnedHistory::new(wall.now()),
             peers: NodeTable::new(numbers),
-            capabilities: Capabilities::of_this_release(),
+            capabilities: Capabilities::of(Release::CURRENT),
+            fast_paths: FastPaths::ALL,
             shared: Versioned::new(SharedSlots::new(&topology.ring, index)),
             membership: membership::Membership::new(&config),
             sync_metrics: SyncMetrics::new(wall.now()),

@@ -9,7 +9,7 @@ use super::peers::peer_capabilities::HandshakeMessage;
 use super::{MissedWrites, Replica};
 use crate::clock::latest_possible;
 use crate::peer::{
-    BASE_PROTOCOL, Feature, HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerRequest, PeerResponse,
+    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerRequest, PeerResponse, Release,
     ReplyHold, Watermark, check_compatible,
 };
 use crate::ring::{NodeId, NodeNumber};
@@ -22,7 +22,7 @@ impl LocalNode for Replica {
         Hello {
             cluster: self.config.name.clone(),
             cluster_id: self.cluster_id(),
-            history: self.capabilities.features.contains(Feature::ClusterId).then(|| self.history()),
+            history: (self.capabilities.release >= Release::Second).then(|| self.history()),
             node: self.topology.name(self.number).into(),
             protocol_version: BASE_PROTOCOL,
             capabilities: self.capabilities,
@@ -54,7 +54,7 @@ impl LocalNode for Replica {
         let (peer, state) = self.identify(theirs)?;
         self.check_histories(peer, theirs, &state)?;
         self.learn(peer, theirs.incarnation.get(), &state);
-        self.check_features(peer, theirs.capabilities)?;
+        self.check_release(peer, theirs.capabilities.release)?;
         self.adopt_cluster_id(theirs.cluster_id)?;
         self.share_history(theirs, &state);
         let remembered =
@@ -86,7 +86,7 @@ impl LocalNode for Replica {
         if hello_reply.node.as_str() != expected {
             return Err(HandshakeError::WrongNode { expected: expected.into(), found: hello_reply.node.clone() });
         }
-        self.check_features(peer, hello_reply.capabilities)?;
+        self.check_release(peer, hello_reply.capabilities.release)?;
         // An earlier release lets a separate node in.
         self.check_own_history(hello_reply.cluster_id, &self.membership.state())?;
         self.adopt_cluster_id(hello_reply.cluster_id)?;

@@ -19,7 +19,7 @@ use crate::config::DiskConfig;
 use crate::disk::{Directory, Disk, Health, Identity, NodeState, OpenError, Origin, Writer};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{
-    DiskReport, DiskRequest, Feature, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest,
+    DiskReport, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, Release,
     ReplyHold,
 };
 use crate::ring::{NodeNumber, Slot};
@@ -328,7 +328,7 @@ impl Replica {
     ) -> Vec<(NodeNumber, DiskReport)> {
         let (mut reports, mut exchanges) = (Vec::new(), Vec::new());
         for &node in nodes {
-            if self.peer_supports(node, Feature::Disk) {
+            if self.peer_has(node, Release::Second) {
                 let mut message = PeerMessage::new();
                 message.push(&PeerRequest::Disk(request));
                 exchanges.push((node, peers.exchange(node, message)));

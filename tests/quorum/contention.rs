@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ringkv::codec::Protocol;
 use ringkv::command::parse_update;
-use ringkv::peer::{Feature, OmittedValues, UpdateRequest};
+use ringkv::peer::{OmittedValues, UpdateRequest};
 
 use super::support::cluster::transfers::READ_AND_WRITE;
 use super::*;
@@ -114,7 +114,7 @@ async fn a_script_runs_once_whatever_its_own_error_says() {
     let own_errors =
         ["NOQUORUM too few votes", "NOQUORUM 0 of 2 acks; reverted (its keys were in use by the node with number 1)"];
     // Of an earlier release, only an error that its proposer could have made is taken for one.
-    let earlier = Setup { features: three().features.without(Feature::UpdateResults), ..three() };
+    let earlier = three().second_release();
     for (setup, errors) in [(three(), &own_errors[..]), (earlier, &own_errors[..1])] {
         let (cluster, mut runs) = (setup.start().await, 0);
         for (node, error) in cluster.indices().flat_map(|node| errors.iter().map(move |error| (node, error))) {

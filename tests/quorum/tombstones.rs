@@ -40,7 +40,7 @@ async fn tombstones_go_at_once_while_all_nodes_are_well_even_in_a_slot_that_is_w
 
 #[tokio::test(start_paused = true)]
 async fn beside_an_earlier_release_tombstones_go_only_after_hints_have_expired_and_all_replicas_agree() {
-    let cluster = short_lived().without_removals().start().await;
+    let cluster = short_lived().second_release().start().await;
     cluster.sleep_ms(5_000).await;
     let keys = keys(50);
     set_all(&cluster, 0, &keys, "v").await;
@@ -89,7 +89,7 @@ async fn deleted_keys_do_not_come_back_with_a_replica_that_was_away() {
 #[tokio::test(start_paused = true)]
 async fn tombstones_are_not_copied_from_node_to_node() {
     let cluster = Setup::new(3, (3, 2, 2))
-        .without_removals()
+        .without_early_drop()
         .with(|config| (config.hint_ttl_ms, config.max_clock_drift_ms) = (1_000, 1_000))
         .start()
         .await;
@@ -153,7 +153,7 @@ async fn no_deleted_key_comes_back_however_outages_and_tombstone_gc_interleave()
         let mut rng = SeededRng::new(seed);
         let (nodes, quorum) = rng.pick(&[(3, (3, 2, 1)), (3, (3, 2, 2)), (4, (3, 2, 1)), (4, (4, 3, 1))]);
         let setup = Setup::new(nodes, quorum).seed(seed);
-        let setup = if seed % 2 == 0 { setup } else { setup.without_removals() };
+        let setup = if seed % 2 == 0 { setup } else { setup.without_early_drop() };
         let cluster =
             setup.with(|config| (config.hint_ttl_ms, config.max_clock_drift_ms) = (1_000, 1_000)).start().await;
         let mut expected: Vec<(String, Expected)> =

@@ -189,7 +189,7 @@ async fn update_outlives_its_proposer() -> Result<(), String> {
 /// Only node 0 compares replicas, and only it has a key's tombstone. Node 2 agrees, and then fetches the deleted value
 /// from node 1, which agrees once it has fetched the tombstone. So both have agreed, and the value is still there.
 async fn old_value_moves_between_two_comparisons() -> Result<(), String> {
-    let setup = Setup::new(3, (3, 2, 2)).without_anti_entropy().without_removals();
+    let setup = Setup::new(3, (3, 2, 2)).without_anti_entropy().without_early_drop();
     let cluster = setup.with(|config| (config.hint_ttl_ms, config.max_clock_drift_ms) = (300, 400)).start().await;
     let first = cluster.node(0);
     let replica = first.replica();

@@ -10,7 +10,7 @@ use crate::command::catalog::table;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
-use crate::peer::Feature;
+use crate::peer::Release;
 use crate::version::Version;
 
 use super::command_rules::commands_in;
@@ -83,7 +83,7 @@ pub(in crate::command) fn set_user(context: &mut Context<'_>) -> Result<Flow, Co
     }
     let rules = join_selectors(context.request.args().skip(3))
         .map_err(|word| quoting("Unmatched parenthesis in acl selector starting at", word, "."))?;
-    if let Some(node) = replica.nodes_without(Feature::Users).next() {
+    if let Some(node) = replica.nodes_before(Release::Second).next() {
         let node = replica.topology.name(node);
         return Err(CommandError::text(format!(
             "ERR {node} runs an earlier release, which has no users; upgrade it first"

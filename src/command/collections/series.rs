@@ -21,7 +21,7 @@ use crate::command::errors::CommandError;
 use crate::command::updates::apply_update;
 use crate::coordinator::{ConsistentHashingKvStore, RunScope, UpdateCommand};
 use crate::handler::{Change, CurrentValue, UpdateContext};
-use crate::peer::Feature;
+use crate::peer::Release;
 use crate::ring::Slot;
 use crate::value::wire::{Reader, put_bytes, put_number};
 use crate::value::{Value, ValueRef};
@@ -37,9 +37,7 @@ type Words<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// Carries out the updates of a batch and returns their replies, as [`ConsistentHashingKvStore::update`] does.
 pub async fn update_in_series(coordinator: &Arc<ConsistentHashingKvStore>, updates: Vec<UpdateCommand>) -> Vec<Bytes> {
-    if !updates.windows(2).any(|pair| are_alike(&pair[0], &pair[1]))
-        || !coordinator.replica.all_support(Feature::Series)
-    {
+    if !updates.windows(2).any(|pair| are_alike(&pair[0], &pair[1])) || !coordinator.replica.all_have(Release::Second) {
         return coordinator.update(updates).await;
     }
     let mut replies = Vec::with_capacity(updates.len());

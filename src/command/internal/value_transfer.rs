@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use crate::codec::{LARGE_BULK_BYTES, reply};
 use crate::command::context::{Context, Flow};
 use crate::peer::{
-    ArrivedValue, Feature, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ValueRequest, encode_offer,
+    ArrivedValue, Format, OfferedRecord, Payload, PeerReply, PeerRequest, Release, ValueRequest, encode_offer,
 };
 use crate::record::Record;
 use crate::replica::{LargeRecord, Replica};
@@ -106,7 +106,7 @@ pub(crate) fn reply_large(context: &mut Context<'_>, peer: NodeNumber, key: &[u8
     };
     let unsent = Encoder::new(value.clone());
     let bytes = unsent.remaining();
-    if bytes < bytes_min || !replica.peer_supports(peer, Feature::ChunkedValues) {
+    if bytes < bytes_min || !replica.peer_has(peer, Release::Second) {
         PeerReply::encode_record_head(version, expires_at, format, out);
         return context.batch.push_large_value(Payload::of(value).bytes);
     }

@@ -10,7 +10,7 @@ use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::database::Database;
-use crate::peer::Feature;
+use crate::peer::Release;
 
 use super::qualify::{parse_database, qualify};
 
@@ -50,8 +50,8 @@ impl Context<'_> {
     /// FLUSHDB, whose options were checked.
     pub(crate) fn flush_database(&self) -> Result<Flow, CommandError> {
         let (database, replica) = (self.state.database, &self.server.replica);
-        if database != Database::DEFAULT || replica.all_support(Feature::Databases) {
-            replica.require(Feature::DatabaseFlushes).map_err(CommandError::text)?;
+        if database != Database::DEFAULT {
+            replica.require(Release::Second, "database-flushes").map_err(CommandError::text)?;
         }
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(

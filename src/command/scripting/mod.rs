@@ -21,7 +21,7 @@ use bytes::Bytes;
 use crate::codec::reply;
 use crate::coordinator::off_thread;
 use crate::database::Database;
-use crate::peer::{Exchange, Feature, Health, LinkState, PeerMessage, PeerReply};
+use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, Release};
 use crate::ring::NodeNumber;
 use crate::script::{self, ScriptDigest};
 
@@ -249,9 +249,7 @@ fn write_known(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {
 fn linked_nodes(server: &Server) -> impl Iterator<Item = NodeNumber> {
     let (replica, peers) = (&server.replica, &server.coordinator.peers);
     replica.topology.numbers().filter(move |&node| {
-        node != replica.number
-            && peers.link_state(node) == LinkState::Up
-            && replica.peer_supports(node, Feature::Transactions)
+        node != replica.number && peers.link_state(node) == LinkState::Up && replica.peer_has(node, Release::Second)
     })
 }
 

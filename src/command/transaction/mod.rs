@@ -20,7 +20,7 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use crate::codec::reply;
-use crate::peer::Feature;
+use crate::peer::Release;
 use crate::ring::Slot;
 
 use super::admin::persistence::limits::OUT_OF_MEMORY;
@@ -120,7 +120,7 @@ impl Context<'_> {
         // Without keys there are no writes whose order the messages have to keep.
         if transaction.slots != KeySlots::None || transaction.queue.has_scripts {
             let replica = &self.server.replica;
-            let are_known = || replica.nodes_without(Feature::TransactionMessages).next().is_none();
+            let are_known = || replica.nodes_before(Release::Third).next().is_none();
             transaction.queue.move_messages_into_update(are_known);
         }
         if transaction.queue.has_scripts {

@@ -6,7 +6,7 @@ use crate::codec::reply;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::coordinator::UpdateCommand;
-use crate::peer::Feature;
+use crate::peer::Release;
 use crate::time::UnixMs;
 
 /// Carries out an update at once if it has no keys or this node is their only replica, and appends the reply to `out`.
@@ -33,7 +33,7 @@ pub(crate) async fn run(server: &Server, update: UpdateCommand) -> Bytes {
 
 /// Fails if a node of the cluster does not know transactions, because it has an earlier release.
 pub(crate) fn require_transactions(server: &Server) -> Result<(), CommandError> {
-    match server.replica.nodes_without(Feature::Transactions).next() {
+    match server.replica.nodes_before(Release::Second).next() {
         Some(peer) => Err(CommandError::EarlierNode(server.replica.topology.name(peer).to_owned())),
         None => Ok(()),
     }

@@ -9,7 +9,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::coordinator::{UpdateCommand, UpdateRef};
 use crate::handler::UpdateContext;
-use crate::peer::Feature;
+use crate::peer::Release;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
@@ -21,7 +21,7 @@ use super::lookup::handler_of;
 impl Context<'_> {
     /// Fails while a node of the cluster has no collections.
     pub(crate) fn require_collections(&self) -> Result<(), CommandError> {
-        self.server.replica.require(Feature::Collections).map_err(CommandError::text)
+        self.server.replica.require(Release::Second, "collections").map_err(CommandError::text)
     }
 
     /// The request as an update whose keys are the arguments at `positions`.

@@ -13,7 +13,7 @@ use crate::coordinator::reads::counted_read::{CountedRead, ReplyEffect};
 use crate::coordinator::reads::read::{ReadProgress, ReadReply};
 use crate::coordinator::reads::replica_choice::{asking_order, piggyback_mask};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome};
-use crate::peer::{Feature, Health, LinkFault, PeerReply, ReadRecord};
+use crate::peer::{Health, LinkFault, PeerReply, ReadRecord, Release};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
@@ -150,7 +150,7 @@ impl ConsistentHashingKvStore {
 
     /// Whether `node` serves brief reads.
     pub(super) fn reads_briefly(&self, node: NodeNumber) -> bool {
-        self.replica.peer_supports(node, Feature::VersionReads)
+        self.replica.peer_has(node, Release::Second)
     }
 
     /// Samples, for read repair, a read that needed no state machine.

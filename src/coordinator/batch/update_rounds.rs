@@ -12,7 +12,7 @@ use crate::coordinator::batch::operation_state::{OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::update::prepare::{PrepareOptions, PrepareReply};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
-use crate::peer::{Feature, OmittedValues, PeerRequest, UpdateRequest};
+use crate::peer::{OmittedValues, PeerRequest, Release, UpdateRequest};
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::version::{Hlc, Version};
@@ -53,7 +53,7 @@ impl Batch<'_> {
             }
             progress.sent(position);
             let omitted = match known {
-                _ if !replica.peer_supports(node, Feature::OmittedValues) => OmittedValues::Trees,
+                _ if !replica.peer_has(node, Release::Second) => OmittedValues::Trees,
                 _ if needs_tree => OmittedValues::Nothing,
                 Some(known) => OmittedValues::Known(known),
                 None if needs_value => OmittedValues::Trees,

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
-use crate::peer::{Exchange, Feature, Health, LinkState, PeerMessage, PeerReply, PeerRequest};
+use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, PeerRequest, Release};
 use crate::pubsub::{Message, OwnedMessage, SubscriberCount, SubscriptionQuery};
 use crate::ring::{NodeNumber, Slot};
 
@@ -157,7 +157,7 @@ impl ConsistentHashingKvStore {
         self.replica.topology.numbers().filter(|&node| {
             node != self.replica.number
                 && self.peers.link_state(node) == LinkState::Up
-                && self.replica.peer_supports(node, Feature::Publish)
+                && self.replica.peer_has(node, Release::Second)
         })
     }
 }

@@ -11,7 +11,7 @@ use super::scan_pages::{
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::flush::MarkerSet;
 use crate::peer::{
-    BASE_PROTOCOL, Exchange, LinkState, PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, ScanStop,
+    Exchange, LinkState, PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, Release, ScanStop,
 };
 use crate::ring::{NodeNumber, ScanPosition, Slot};
 use crate::version::Incarnation;
@@ -69,9 +69,7 @@ impl ConsistentHashingKvStore {
     /// Whether a reachable node knows only the first release's protocol: clients may continue a scan there.
     #[must_use]
     pub fn has_early_peers(&self) -> bool {
-        let is_early = |node| self.replica.peer_newest_protocol(node).is_some_and(|protocol| protocol <= BASE_PROTOCOL);
-        let mut nodes = self.replica.topology.numbers().filter(|&node| node != self.replica.number);
-        nodes.any(|node| is_early(node) && self.peers.link_state(node) == LinkState::Up)
+        self.replica.nodes_before(Release::Second).any(|node| self.peers.link_state(node) == LinkState::Up)
     }
 
     /// Passes every key of a range to `visit`, in order, until that returns false. Others are served between the pages.

@@ -26,7 +26,7 @@ use super::{ConsistentHashingKvStore, ParseUpdate};
 use crate::codec::Protocol;
 use crate::config::MaxmemoryPolicy;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Feature, PeerMessage, PeerReply, PeerRequest};
+use crate::peer::{PeerMessage, PeerReply, PeerRequest, Release};
 use crate::record::Record;
 use crate::ring::{SLOT_COUNT, Slot};
 use crate::store::{Candidate, EvictionCursor, KeyEditor, Selection, StoredRecord};
@@ -281,7 +281,7 @@ impl Evictor {
         let Some(horizon) = self.new_horizon() else { return };
         for peer in replica.topology.numbers().filter(|&node| node != replica.number) {
             let mut message = PeerMessage::new();
-            message.push(&match replica.peer_supports(peer, Feature::Eviction) {
+            message.push(&match replica.peer_has(peer, Release::Second) {
                 true => PeerRequest::Evict { horizon },
                 false => PeerRequest::Flush { version: horizon, is_committed: true },
             });

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::prepare::{LONG_BYTES, PreparedKey};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{Feature, Format, Payload, PayloadRef, PeerRequest, ReadValue, Summary, UpdateRequest};
+use crate::peer::{Format, Payload, PayloadRef, PeerRequest, ReadValue, Release, Summary, UpdateRequest};
 use crate::record::Record;
 use crate::replica::{MissedWrites, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -198,7 +198,7 @@ pub(in crate::coordinator) fn split(payload: Option<&Payload>, is_large: bool) -
 
 /// The delta from one value to the next, if it is worth sending and all nodes can apply it.
 pub(super) fn delta_of(replica: &Replica, before: &Value, after: &Value) -> Option<Payload> {
-    if before.as_ref().byte_len() < LONG_BYTES || !replica.all_support(Feature::Collections) {
+    if before.as_ref().byte_len() < LONG_BYTES || !replica.all_have(Release::Second) {
         return None;
     }
     let bytes = match (before, after) {

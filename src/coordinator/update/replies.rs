@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::result::UpdateResult;
 use crate::codec::LARGE_BULK_BYTES;
-use crate::peer::{Exchange, Feature, LinkState, NodeCommunicator, PeerMessage, PeerRequest, Retry, UpdateRequest};
+use crate::peer::{Exchange, LinkState, NodeCommunicator, PeerMessage, PeerRequest, Release, Retry, UpdateRequest};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::version::Version;
@@ -68,7 +68,7 @@ impl PeerReplies {
         versions: impl Iterator<Item = (Slot, &'k Bytes, Version)>,
     ) {
         let kept = versions.filter(|&(slot, ..)| replica.topology.replicas(slot).contains(node));
-        let (bytes, details) = match replica.peer_supports(node, Feature::UpdateResults) {
+        let (bytes, details) = match replica.peer_has(node, Release::Third) {
             true => {
                 (result.reply, Some((result.retry, kept.map(|(_, key, version)| (key.clone(), version)).collect())))
             }

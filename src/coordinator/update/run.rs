@@ -13,7 +13,7 @@ use crate::codec::reply;
 use crate::coordinator::{ConsistentHashingKvStore, ScanRange};
 use crate::database::Database;
 use crate::handler::{Change, Changes, CurrentValue, Interruption, UpdateContext};
-use crate::peer::Feature;
+use crate::peer::Release;
 use crate::pubsub::OwnedMessage;
 use crate::replica::Replica;
 use crate::ring::Slot;
@@ -131,7 +131,7 @@ impl UpdateCommand {
 fn check_storable(replica: &Replica, context: &UpdateContext<'_>) -> Result<(), String> {
     for (position, change) in &context.changes {
         if let Change::Put { value: Value::Flat(_) | Value::Tree(_), .. } = change {
-            replica.require(Feature::Collections)?;
+            replica.require(Release::Second, "collections")?;
         }
         replica.use_database(Database::of(context.key(*position)))?;
     }

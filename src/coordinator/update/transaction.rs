@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::key_write::KeyWrite;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{Feature, PeerMessage, PeerRequest, TransactionRequest};
+use crate::peer::{PeerMessage, PeerRequest, Release, TransactionRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::version::Version;
 
@@ -77,25 +77,24 @@ impl ConsistentHashingKvStore {
             return Ok(());
         }
         let quorum = self.quorum();
-        let feature = match self.have_same_replicas(slots.iter().copied()) {
+        match self.have_same_replicas(slots.iter().copied()) {
             true if quorum.replicas == 1 => return Ok(()),
-            true => Feature::Transactions,
             false if quorum.replicas == 1 || 2 * quorum.write <= quorum.replicas => {
                 return Err(TransactionError::DifferentReplicas);
             }
-            false => Feature::DistributedTransactions,
-        };
-        if self.replica.all_support(feature) {
+            true | false => {}
+        }
+        if self.replica.all_have(Release::Second) {
             return Ok(());
         }
-        let names = self.replica.nodes_without(feature).map(|node| self.name(node));
+        let names = self.replica.nodes_before(Release::Second).map(|node| self.name(node));
         Err(TransactionError::EarlierRelease(names.collect::<Vec<_>>().join(", ")))
     }
 
     /// Whether keys in these slots can be updated at once, all or none of them, whatever the size of their values.
     #[must_use]
     pub fn supports_transaction(&self, slots: &[Slot]) -> bool {
-        let is_supported = self.quorum().replicas == 1 || self.replica.all_support(Feature::Transactions);
+        let is_supported = self.quorum().replicas == 1 || self.replica.all_have(Release::Second);
         is_supported && self.have_same_replicas(slots.iter().copied())
     }
 

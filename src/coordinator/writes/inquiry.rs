@@ -17,7 +17,7 @@ use super::deferral::wait_before_asking;
 use super::write::Finding;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Feature, PeerReply, Question};
+use crate::peer::{PeerReply, Question, Release};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -73,7 +73,7 @@ impl Adopted {
 impl ConsistentHashingKvStore {
     /// Whether all nodes know the questions of an inquiry.
     pub(in crate::coordinator) fn may_inquire(&self) -> bool {
-        self.replica.all_support(Feature::WriteQuestions)
+        self.replica.all_have(Release::Third)
     }
 
     /// Carries out an inquiry. It gives up when the write is two `request_timeout`s old.

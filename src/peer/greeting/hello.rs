@@ -9,7 +9,7 @@ use std::fmt;
 use crate::codec::reply;
 use crate::flush::{FlushMarkers, MarkerSet};
 use crate::peer::messages::wire::{bulk_number, excerpt, parse_incarnation, parse_number};
-use crate::peer::{Capabilities, Features, HandshakeError, History, SyncState};
+use crate::peer::{Capabilities, HandshakeError, History, Release, SyncState};
 use crate::ring::NodeId;
 use crate::topology::ClusterId;
 use crate::version::Incarnation;
@@ -97,7 +97,7 @@ impl Hello {
             reply::bulk(out, b"speaks");
             bulk_number(u64::from(self.capabilities.newest_protocol), out);
             reply::bulk(out, b"features");
-            reply::bulk(out, self.capabilities.features.to_text().as_bytes());
+            reply::bulk(out, self.capabilities.release.features().as_bytes());
         }
         if let Some(secret) = &self.secret {
             reply::bulk(out, b"secret");
@@ -147,7 +147,7 @@ impl Hello {
                 None => Capabilities::PROTOCOL_5,
                 Some([_, speaks]) => Capabilities {
                     newest_protocol: protocol("speaks", speaks)?,
-                    features: field("features").map_or(Features::NONE, |[_, names]| Features::parse(names)),
+                    release: field("features").map_or(Release::First, |[_, names]| Release::from_features(names)),
                 },
             },
             cluster: text(needed("cluster")?)?,
@@ -253,7 +253,7 @@ mod tests {
             let flush_markers = FlushMarkers { started: marker(3).into(), committed: marker(2).into() };
             let capabilities = match newest_protocol {
                 BASE_PROTOCOL => Capabilities::PROTOCOL_5,
-                newest_protocol => Capabilities { newest_protocol, features: Features::all() },
+                newest_protocol => Capabilities { newest_protocol, release: Release::CURRENT },
             };
             let sync_state = SyncState::Syncing;
             let sent = Hello {

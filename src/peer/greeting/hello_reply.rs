@@ -10,7 +10,7 @@ use super::hello::malformed;
 use crate::codec::{ReplyFrame, reply};
 use crate::flush::FlushMarkers;
 use crate::peer::messages::wire::{bulk_number, parse_incarnation, parse_number};
-use crate::peer::{Capabilities, Feature, Features, HandshakeError, SyncState};
+use crate::peer::{Capabilities, HandshakeError, Release, SyncState};
 use crate::ring::NodeId;
 use crate::time::UnixMs;
 use crate::topology::ClusterId;
@@ -58,7 +58,7 @@ impl HelloReply {
 
     /// The same with the changes of users as a further element, if there are any and the caller knows users.
     pub(super) fn encode_with_users(&self, caller: Capabilities, users: &[u8], out: &mut Vec<u8>) {
-        let users = if caller.features.contains(Feature::Users) { users } else { &[] };
+        let users = if caller.release >= Release::Second { users } else { &[] };
         let has_users = !users.is_empty() || self.cluster_id.is_some();
         let further = usize::from(has_users) + usize::from(self.cluster_id.is_some());
         reply::array(out, if caller.exceed_protocol_5() { USERS_PART + further } else { PROTOCOL_5_PARTS });
@@ -73,7 +73,7 @@ impl HelloReply {
         reply::bulk(out, &self.flush_markers.committed.to_text());
         if caller.exceed_protocol_5() {
             bulk_number(u64::from(self.capabilities.newest_protocol), out);
-            reply::bulk(out, self.capabilities.features.to_text().as_bytes());
+            reply::bulk(out, self.capabilities.release.features().as_bytes());
             if has_users {
                 reply::bulk(out, users);
             }
@@ -125,7 +125,7 @@ impl HelloReply {
                 [] => Capabilities::PROTOCOL_5,
                 [speaks, further @ ..] => Capabilities {
                     newest_protocol: u32::try_from(parse_number(speaks)?).ok()?,
-                    features: further.first().map_or(Features::NONE, |names| Features::parse(names)),
+                    release: further.first().map_or(Release::First, |names| Release::from_features(names)),
                 },
             },
         })
@@ -167,7 +167,7 @@ mod tests {
                 wall_clock: UnixMs(numbers[3]),
                 sync_state: [SyncState::Empty, SyncState::Syncing, SyncState::InSync][state_index],
                 flush_markers: FlushMarkers { started: markers[0].into(), committed: markers[1].into() },
-                capabilities: Capabilities { newest_protocol, features: Features::all() },
+                capabilities: Capabilities { newest_protocol, release: Release::CURRENT },
                 cluster_id: ClusterId::new(numbers[0] % 3),
             };
             let round_trip = |caller| {
@@ -175,7 +175,7 @@ mod tests {
                 sent.encode(caller, &mut bytes);
                 decode_replies(&bytes).into_iter().map(HelloReply::from_frame).collect::<Vec<_>>()
             };
-            prop_assert_eq!(round_trip(Capabilities::of_this_release()), vec![Ok(sent.clone())]);
+            prop_assert_eq!(round_trip(Capabilities::of(Release::CURRENT)), vec![Ok(sent.clone())]);
             let without = HelloReply { capabilities: Capabilities::PROTOCOL_5, cluster_id: None, ..sent.clone() };
             prop_assert_eq!(round_trip(Capabilities::PROTOCOL_5), vec![Ok(without)]);
         }
@@ -189,7 +189,7 @@ mod tests {
                 .map(|part| Bytes::copy_from_slice(part.as_bytes()))
                 .to_vec();
         let hello_reply = HelloReply::from_frame(ReplyFrame::Array(parts.clone())).unwrap();
-        assert_eq!(hello_reply.capabilities, Capabilities { newest_protocol: 9, features: Features::NONE });
+        assert_eq!(hello_reply.capabilities, Capabilities { newest_protocol: 9, release: Release::First });
         parts.truncate(PROTOCOL_5_PARTS - 1);
         assert_eq!(HelloReply::from_frame(ReplyFrame::Array(parts)), Err(malformed("not a welcome")));
     }

@@ -1,7 +1,6 @@
 //! How two nodes begin to talk: who they are, what they support, and whether they belong together.
 
 pub(super) mod dialback;
-pub(super) mod features;
 pub(super) mod handshake;
 pub(super) mod hello;
 pub(super) mod hello_reply;

@@ -19,7 +19,7 @@ use super::handshake::refuse;
 use super::hello::malformed;
 use super::hello_reply::refused;
 use crate::codec::{ReplyFrame, reply};
-use crate::peer::{Feature, HELLO_COMMAND, HandshakeError, Hello, LocalNode, UserDirectory};
+use crate::peer::{HELLO_COMMAND, HandshakeError, Hello, LocalNode, Release, UserDirectory};
 use crate::ring::{NodeId, NodeNumber};
 use crate::tls::ChannelBinding;
 
@@ -207,8 +207,7 @@ impl HandshakeResponder {
             }
             (stage, _) => {
                 let mut theirs = Hello::parse_args(args)?;
-                let needs_secret =
-                    theirs.secret.is_some() && !theirs.capabilities.features.contains(Feature::SecretProof);
+                let needs_secret = theirs.secret.is_some() && theirs.capabilities.release == Release::First;
                 if stage == Stage::Proven {
                     theirs.secret = node.hello().secret;
                 }

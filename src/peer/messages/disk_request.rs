@@ -1,5 +1,5 @@
 //! The requests that nodes with disks need of their peers. They are one command, `RDISK`, and are sent only to peers
-//! with [`Feature::Disk`](crate::peer::Feature), which every node of this release has, with a directory or without.
+//! from the second release on, whether they have a directory or not.
 
 use bytes::Bytes;
 

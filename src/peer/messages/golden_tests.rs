@@ -28,10 +28,10 @@ use super::golden::{
 use crate::peer::testing::{decode_replies, decode_requests};
 use crate::peer::values::{ValueOffer, ValueRequest, encode_offer};
 use crate::peer::{
-    BatchedWrite, Capabilities, Digest, DigestScope, DigestState, DiskReport, DiskRequest, Features, Hello, HelloReply,
-    Intent, ListedRecord, LogState, OmittedValues, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest,
-    PeerTableCursor, Question, ReadRecord, ReadResult, ReadResults, RemovalRequest, RemovedKey, Retry, ScanStop,
-    ScannedKey, SyncState, TransactionRequest, TransactionWrite, UpdateRequest, Watermark,
+    BatchedWrite, Capabilities, Digest, DigestScope, DigestState, DiskReport, DiskRequest, Hello, HelloReply, Intent,
+    ListedRecord, LogState, OmittedValues, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, PeerTableCursor,
+    Question, ReadRecord, ReadResult, ReadResults, Release, RemovalRequest, RemovedKey, Retry, ScanStop, ScannedKey,
+    SyncState, TransactionRequest, TransactionWrite, UpdateRequest, Watermark,
 };
 
 /// Checks that each message is encoded as its golden line, and that `read` decodes each line as its message.
@@ -261,7 +261,7 @@ fn hello_replies() -> Vec<(&'static str, HelloReply)> {
 }
 
 /// The capabilities of a node with protocol 6. They name no features, because the names are not part of the format.
-const CAPABILITIES_6: Capabilities = Capabilities { newest_protocol: 6, features: Features::NONE };
+const CAPABILITIES_6: Capabilities = Capabilities { newest_protocol: 6, release: Release::First };
 
 fn value_requests() -> Vec<(&'static str, ValueRequest<'static>)> {
     let request: &[&[u8]] = &[b"RSET", b"k", b"", b"0000000000001234-0002-000000000007"];

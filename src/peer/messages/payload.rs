@@ -2,7 +2,7 @@
 //!
 //! A value is one bulk string, and the word of its expiry says how to read it: a letter in front names any format but
 //! that of strings, as in `c-` or `d1700000000000`. So messages about strings have the bytes that they always had. The
-//! other formats go only to peers with [`Feature::Collections`](crate::peer::Feature).
+//! other formats go only to peers from the second release on.
 
 use bytes::Bytes;
 

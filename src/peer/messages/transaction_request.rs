@@ -2,7 +2,7 @@
 //!
 //! Each key is prepared like that of any other update. What differs is that every replica notes the keys before it
 //! promises anything, and accepts or reverts the writes of all keys at once. All these requests are one command, `RTXN`,
-//! and are sent only to peers with [`Feature::Transactions`](crate::peer::Feature).
+//! and are sent only to peers from the second release on.
 
 use bytes::Bytes;
 
@@ -54,13 +54,13 @@ pub enum TransactionRequest<'a> {
     /// `RTXN LIST`.
     List,
     /// Asks the receiver to settle the transactions of these keys: `RTXN SETTLE key key [key ..]`. It replies at once, with
-    /// `OK` if it is going to. Only for peers with [`Feature::Settling`](crate::peer::Feature).
+    /// `OK` if it is going to. Only for peers from the second release on.
     Settle {
         /// All keys of these transactions.
         keys: Vec<&'a [u8]>,
     },
     /// A settling transaction has succeeded for these keys and left out its others: `RTXN RELEASE ballot key [key ..]`. Only
-    /// for peers with [`Feature::PartialSettling`](crate::peer::Feature).
+    /// for peers from the third release on.
     Release {
         /// The ballot of the settling transaction.
         ballot: Version,
@@ -68,7 +68,7 @@ pub enum TransactionRequest<'a> {
         keys: Vec<&'a [u8]>,
     },
     /// A coordinator asks about a write of its own that has met a transaction or another update:
-    /// `RTXN ASK version question key`. Only for peers with [`Feature::WriteQuestions`](crate::peer::Feature).
+    /// `RTXN ASK version question key`. Only for peers from the third release on.
     Ask {
         /// What it wants to know.
         question: Question,

@@ -37,11 +37,11 @@ pub enum Retry {
     At(NodeNumber),
 }
 
-/// Which values the reply to a [`Prepare`](UpdateRequest::Prepare) omits. Only for peers with
-/// [`Feature::OmittedValues`](crate::peer::Feature).
+/// Which values the reply to a [`Prepare`](UpdateRequest::Prepare) omits. Only for peers from the
+/// second release on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OmittedValues {
-    /// None. Only for peers with [`Feature::Collections`](crate::peer::Feature).
+    /// None. Only for peers from the second release on.
     Nothing,
     /// Large collections, for which the reply has a summary. This is what a request without the argument means.
     Trees,
@@ -88,7 +88,7 @@ pub enum UpdateRequest<'a> {
         /// The ballot that was promised to the update.
         ballot: Version,
     },
-    /// Updates in one round. Only for peers with [`Feature::OneRoundUpdates`](crate::peer::Feature).
+    /// Updates in one round. Only for peers from the second release on.
     Conditional(Vec<ConditionalWrite<'a>>),
     /// An update for the receiver to carry out: `RCALL id 2|3 word [word ..]`. `OK` only says that it was accepted.
     Forward {
@@ -106,7 +106,7 @@ pub enum UpdateRequest<'a> {
         /// The client's reply, as RESP.
         reply: &'a [u8],
     },
-    /// The same for peers with [`Feature::UpdateResults`](crate::peer::Feature):
+    /// The same for peers from the third release on:
     /// `RDONE id -|ELSEWHERE|node (key version)* reply`.
     ForwardResult {
         /// The `id` of the forwarded update.

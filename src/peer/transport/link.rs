@@ -31,8 +31,8 @@ use crate::peer::greeting::dialback::{Dialback, DialbackQuestion};
 use crate::peer::messages::reply_reader::{ReadError, ReplyReader};
 use crate::peer::values::{TransferQueue, ValueTransfer};
 use crate::peer::{
-    Exchange, Feature, Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode, PeerMessage, PeerReply,
-    PeerRequest, UserDirectory, Watermark,
+    Exchange, Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode, PeerMessage, PeerReply, PeerRequest,
+    Release, UserDirectory, Watermark,
 };
 use crate::ring::NodeNumber;
 use crate::time::WallClock;
@@ -123,7 +123,7 @@ impl TcpLink {
     }
 
     fn open(&self, hello_reply: &HelloReply, clock: ClockSample) {
-        let accepts_chunks = hello_reply.capabilities.features.contains(Feature::ChunkedValues);
+        let accepts_chunks = hello_reply.capabilities.release >= Release::Second;
         *self.pipeline.lock() = Some(Pipeline::new(hello_reply.incarnation, accepts_chunks));
         self.status_cell.connected(hello_reply, clock);
     }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::messages::{Request, Status, Step};
 use super::progress::Statuses;
 use crate::config::REQUEST_TIMEOUT_MS;
-use crate::peer::{Exchange, Feature, LinkState, NodeCommunicator, PeerReply, PeerResponse};
+use crate::peer::{Exchange, LinkState, NodeCommunicator, PeerReply, PeerResponse, Release};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::topology::{Attempt, ClusterState, MemberState, Role, Votes};
@@ -144,10 +144,9 @@ impl Proposer<'_> {
         step: Step,
         nodes: impl Iterator<Item = NodeNumber>,
     ) -> Vec<(NodeNumber, Exchange)> {
-        let feature = if state.is_extended() { Feature::MemberSettings } else { Feature::Membership };
         let incarnation = self.replica.incarnation().get();
         let message = LazyCell::new(|| Request::Step { incarnation, state: Box::new(state.clone()), step }.message());
-        let nodes = nodes.filter(|&node| self.replica.peer_supports(node, feature));
+        let nodes = nodes.filter(|&node| self.replica.peer_has(node, Release::Second));
         nodes.map(|node| (node, self.peers.exchange(node, message.clone()))).collect()
     }
 

@@ -10,7 +10,7 @@ use super::capacity;
 use super::messages::{Step, to_json};
 use super::progress::{self, Statuses};
 use super::proposer::Proposer;
-use crate::peer::Feature;
+use crate::peer::Release;
 use crate::ring::Overrides;
 use crate::topology::{ChangeOptions, ChangeRequest, ClusterState, Quorum};
 
@@ -37,7 +37,7 @@ impl Proposer<'_> {
         reached_at: Option<(String, Option<String>)>,
     ) -> Result<Arc<ClusterState>, String> {
         let replica = self.replica;
-        replica.require(Feature::Membership)?;
+        replica.require(Release::Second, "membership")?;
         let deadline = Instant::now() + self.timeout() * REQUEST_TIMEOUTS;
         loop {
             let state = replica.membership.state();
@@ -53,7 +53,7 @@ impl Proposer<'_> {
                     (next.members[0].address, next.members[0].tls_address) = addresses.clone();
                 }
                 self.register(&mut next, &statuses);
-                self.fit_to_links(&state, &mut next, request)?;
+                Self::fit_to_links(&state, &mut next, request)?;
                 self.check_memory(&state, &next, request, &statuses).await?;
                 if self.decide(&state, next.clone()).await.as_ref() == Some(&next) {
                     return Ok(Arc::new(next));
@@ -92,16 +92,10 @@ impl Proposer<'_> {
         }
     }
 
-    /// Sees to it that all members can receive and read `next`. Overrides only save moves, so they are the first to go.
-    fn fit_to_links(
-        self,
-        state: &ClusterState,
-        next: &mut ClusterState,
-        request: &ChangeRequest,
-    ) -> Result<(), String> {
+    /// Sees to it that all members can receive `next`. Overrides only save moves, so they are the first to go.
+    fn fit_to_links(state: &ClusterState, next: &mut ClusterState, request: &ChangeRequest) -> Result<(), String> {
         let is_too_long = |next: &ClusterState| to_json(next).len() > STATE_BYTES_MAX;
-        let upgraded = self.replica.require(Feature::MemberSettings);
-        if (upgraded.is_err() || is_too_long(next))
+        if is_too_long(next)
             && let Some(change) = next.change.as_mut().filter(|change| change.began > state.epoch)
         {
             change.settings.overrides = Overrides::default();
@@ -111,8 +105,7 @@ impl Proposer<'_> {
         if (adds || state.epoch == 0) && is_too_long(next) {
             return Err(format!("ERR the list of members would be longer than {STATE_BYTES_MAX} bytes"));
         }
-        // An earlier release that was shut out by an extended state must not keep the others from removing it.
-        if next.is_extended() && !state.is_extended() { upgraded } else { Ok(()) }
+        Ok(())
     }
 
     /// Refuses a new aim that would take a node above its `maxmemory`.
@@ -129,7 +122,7 @@ impl Proposer<'_> {
         }
         limits.retain(|_, limit| *limit > 0);
         let is_checked = next.change.as_ref().is_some_and(|change| change.began == next.epoch && !change.is_forced);
-        if limits.is_empty() || !is_checked || !self.replica.all_support(Feature::MemberSettings) {
+        if limits.is_empty() || !is_checked {
             return Ok(());
         }
         let replies =

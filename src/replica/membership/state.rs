@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use super::stage::Stage;
 use super::view::View;
 use crate::config::ClusterConfig;
-use crate::peer::{Feature, PeerReply, PeerRequest, UpdateRequest};
+use crate::peer::{PeerReply, PeerRequest, UpdateRequest};
 use crate::ring::NodeNumber;
 use crate::store::Feed;
 use crate::topology::ClusterState;
@@ -64,10 +64,9 @@ impl Membership {
         self.is_active.load(Ordering::Acquire)
     }
 
-    /// What a peer has to support because of the epochs so far.
-    pub(in crate::replica) fn needed_feature(&self) -> Option<Feature> {
-        let feature =
-            || if self.view.lock().newest().is_extended() { Feature::MemberSettings } else { Feature::Membership };
+    /// The name of what the first release lacks for the epochs so far, if there are any.
+    pub(in crate::replica) fn needed_feature(&self) -> Option<&'static str> {
+        let feature = || if self.view.lock().newest().is_extended() { "member-settings" } else { "membership" };
         self.is_active().then(feature)
     }
 

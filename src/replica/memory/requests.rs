@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use crate::peer::{Feature, Health, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, RemovalRequest, RemovedKey};
+use crate::peer::{Health, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, Release, RemovalRequest, RemovedKey};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
@@ -64,7 +64,7 @@ impl Replica {
 
     /// Whether `node` is this one, or a peer that responds and knows these requests.
     pub(crate) fn can_ask(&self, peers: &dyn NodeCommunicator, node: NodeNumber) -> bool {
-        node == self.number || peers.health(node) != Health::Down && self.peer_supports(node, Feature::Removals)
+        node == self.number || peers.health(node) != Health::Down && self.peer_has(node, Release::Third)
     }
 
     /// Sends a request before it returns, or serves it if `node` is this one. The future returns the reply, if one comes.

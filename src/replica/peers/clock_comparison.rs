@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::clock_drift_warning;
 use super::clocks::{ClockState, ClockStatus};
-use crate::peer::Feature;
+use crate::peer::Release;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::LastClockStep;
@@ -25,7 +25,7 @@ impl Replica {
             ClockState::Off
         } else if self.clocks.are_disputed(&measurements) {
             ClockState::Disputed
-        } else if hybrid_ahead_ms > self.config.max_clock_drift_ms && self.has_first_release_node() {
+        } else if hybrid_ahead_ms > self.config.max_clock_drift_ms && !self.all_have(Release::Second) {
             ClockState::Ahead
         } else {
             ClockState::Right
@@ -37,23 +37,16 @@ impl Replica {
         self.clocks.are_disputed(&self.clocks.measurements.lock())
     }
 
-    /// Whether any node refuses versions far ahead of its clock: one that this node has met, or this node itself.
-    fn has_first_release_node(&self) -> bool {
-        let refuses =
-            |peer| self.peer_newest_protocol(peer).is_some() && !self.peer_supports(peer, Feature::UnlimitedDrift);
-        !self.capabilities.features.contains(Feature::UnlimitedDrift)
-            || self.topology.numbers().any(|peer| peer != self.number && refuses(peer))
-    }
-
-    /// Makes this node's hybrid clock follow others only as far as all nodes do. Call after every handshake.
+    /// Makes this node's hybrid clock follow others only as far as all nodes do: the first release refuses versions
+    /// far ahead of its clock. Call after every handshake.
     pub(in crate::replica) fn update_max_drift(&self) {
-        let limit_ms = self.has_first_release_node().then_some(self.config.max_clock_drift_ms);
+        let limit_ms = (!self.all_have(Release::Second)).then_some(self.config.max_clock_drift_ms);
         self.clock.set_max_drift(limit_ms);
     }
 
     pub(in crate::replica) fn record_clock_offset(&self, peer: NodeNumber, offset_ms: i64) {
         // A node of the first release uses its own clock.
-        if self.capabilities.features.contains(Feature::UnlimitedDrift) {
+        if self.capabilities.release >= Release::Second {
             self.clocks.record_offset(peer, offset_ms);
         }
         self.check_peer_drift(peer, offset_ms);

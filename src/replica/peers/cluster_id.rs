@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::peer::{DiskRequest, Feature, HandshakeError, LinkState, NodeCommunicator};
+use crate::peer::{DiskRequest, HandshakeError, LinkState, NodeCommunicator, Release};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::topology::ClusterId;
@@ -35,9 +35,8 @@ pub async fn run(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) {
             asked = asked.into_iter().min().into_iter().collect();
         }
         // An earlier release does not show the id that its files may have.
-        let can_tell = |&node: &NodeNumber| {
-            peers.link_state(node) == LinkState::Up && replica.peer_supports(node, Feature::ClusterId)
-        };
+        let can_tell =
+            |&node: &NodeNumber| peers.link_state(node) == LinkState::Up && replica.peer_has(node, Release::Second);
         // A single node draws none: it may be the founder of a larger cluster, and have lost its disk.
         if asked.is_empty() || !asked.iter().all(can_tell) {
             continue;

@@ -1,19 +1,18 @@
 //! The capabilities that one peer has reported, and which report counts if it has restarted.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::peer::Capabilities;
+use crate::peer::{Capabilities, Release};
 use crate::version::Incarnation;
 
 /// What one peer supports.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct PeerCapabilities {
-    /// The features that both nodes have, as bits. Atomic, since requests check them.
-    pub(super) common: AtomicU64,
-    /// Whether there was a handshake.
-    pub(super) is_known: AtomicBool,
+    /// The earlier one of the two nodes' releases, as a number; 0 before the first handshake. Atomic, since requests
+    /// check it.
+    common: AtomicU8,
     /// What the peer reported last; `None` before the first handshake. Locked only for an assignment.
     reported: Mutex<Option<ReportedCapabilities>>,
 }
@@ -54,16 +53,25 @@ impl PeerCapabilities {
                 incarnation: newer.incarnation,
                 capabilities: Capabilities {
                     newest_protocol: newer.capabilities.newest_protocol.min(theirs.newest_protocol),
-                    features: newer.capabilities.features.and(theirs.features),
+                    release: newer.capabilities.release.min(theirs.release),
                 },
             },
             _ => ReportedCapabilities { incarnation, capabilities: theirs },
         };
         *reported = Some(now);
         // Under the lock, so that both fields come from the same report.
-        self.common.store(now.capabilities.features.and(ours.features).bits(), Ordering::Release);
-        self.is_known.store(true, Ordering::Release);
+        self.common.store(now.capabilities.release.min(ours.release) as u8, Ordering::Release);
         (before.map(|before| before.capabilities.newest_protocol), now.capabilities.newest_protocol)
+    }
+
+    /// Whether both nodes have `release` or a later one.
+    pub(super) fn has(&self, release: Release) -> bool {
+        self.common.load(Ordering::Acquire) >= release as u8
+    }
+
+    /// Whether there was a handshake, and one of the two nodes has an earlier release than `release`.
+    pub(super) fn is_before(&self, release: Release) -> bool {
+        (Release::First as u8..release as u8).contains(&self.common.load(Ordering::Acquire))
     }
 
     pub(super) fn newest_protocol(&self) -> Option<u32> {
@@ -75,15 +83,14 @@ impl PeerCapabilities {
 mod tests {
     use super::HandshakeMessage::{Hello, HelloReply};
     use super::*;
-    use crate::peer::Features;
 
     const NEW: u32 = 6;
 
     /// The newest protocol known of a peer after each of these reports: message, incarnation, protocol.
     fn known_after(reports: &[(HandshakeMessage, u64, u32)]) -> Vec<u32> {
-        let (peer, ours) = (PeerCapabilities::default(), Capabilities::of_this_release());
+        let (peer, ours) = (PeerCapabilities::default(), Capabilities::of(Release::CURRENT));
         let record = |&(source, incarnation, newest_protocol): &(HandshakeMessage, u64, u32)| {
-            let theirs = Capabilities { newest_protocol, features: Features::NONE };
+            let theirs = Capabilities { newest_protocol, release: Release::First };
             peer.record(source, Incarnation::new(incarnation), theirs, ours).1
         };
         reports.iter().map(record).collect()

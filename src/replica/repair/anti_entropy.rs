@@ -22,8 +22,8 @@ use super::tombstone_gc::{EarlyDrop, TombstoneGc, in_flight_ms};
 use crate::config::ClusterConfig;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{
-    Digest, DigestScope, DiskReport, DiskRequest, Feature, LinkState, LogState, NodeCommunicator, PeerMessage,
-    PeerReply, PeerRequest, PeerResponse,
+    Digest, DigestScope, DiskReport, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply,
+    PeerRequest, PeerResponse, Release,
 };
 use crate::replica::{Replica, persistence};
 use crate::ring::{NodeNumber, Slot};
@@ -234,7 +234,7 @@ impl AntiEntropy {
         for &scope in scopes {
             batch.push(&PeerRequest::Digest(scope));
         }
-        let has_report = self.replica.peer_supports(node, Feature::Disk);
+        let has_report = self.replica.peer_has(node, Release::Second);
         if has_report {
             batch.push(&PeerRequest::Disk(DiskRequest::Report));
         }

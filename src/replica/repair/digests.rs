@@ -1,6 +1,6 @@
 //! The digests of slots, by which two nodes compare what they share.
 
-use crate::peer::{Digest, DigestScope, DigestState, Feature, PeerReply};
+use crate::peer::{Digest, DigestScope, DigestState, PeerReply, Release};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::SlotDigest;
@@ -19,7 +19,7 @@ impl Replica {
 
     /// The best kind of digest that this node and all of `nodes` have.
     pub(crate) fn digest_kind(&self, nodes: &[NodeNumber]) -> DigestKind {
-        match nodes.iter().all(|&node| node == self.number || self.peer_supports(node, Feature::KeyedDigests)) {
+        match nodes.iter().all(|&node| node == self.number || self.peer_has(node, Release::Second)) {
             true => DigestKind::Keyed,
             false => DigestKind::Versions,
         }

@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::rate_limiter::RateLimiter;
 use crate::peer::{
-    DiskRequest, Feature, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse,
-    ReadRecord, ReadValue, TransactionRequest,
+    DiskRequest, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse, ReadRecord,
+    ReadValue, Release, TransactionRequest,
 };
 use crate::record::Record;
 use crate::replica::Replica;
@@ -122,7 +122,7 @@ impl Fetcher {
         since: Hlc,
         merged: Incarnation,
     ) -> PeerRequest<'static> {
-        match self.purpose == Purpose::CatchUp && self.replica.peer_supports(node, Feature::Disk) {
+        match self.purpose == Purpose::CatchUp && self.replica.peer_has(node, Release::Second) {
             true => PeerRequest::Disk(DiskRequest::Keys { slot, from, since, merged }),
             false => PeerRequest::Keys { slot, from },
         }
@@ -169,7 +169,7 @@ impl Fetcher {
     /// Notes the transactions that may not be decided at `node`, whose records may be among those that were merged.
     /// Returns whether it has replied.
     pub(in crate::replica) async fn fetch_intents(&self, node: NodeNumber) -> bool {
-        if !self.replica.peer_supports(node, Feature::Transactions) {
+        if !self.replica.peer_has(node, Release::Second) {
             return true;
         }
         let mut message = PeerMessage::new();
@@ -293,7 +293,7 @@ impl Fetcher {
         let replica = Arc::clone(&self.replica);
         let in_flight = replica.memory.early_drop.begin_fetch();
         let mut batch = PeerMessage::new();
-        let has_collections = self.replica.peer_supports(source.node, Feature::Collections);
+        let has_collections = self.replica.peer_has(source.node, Release::Second);
         for ListedRecord { key, .. } in wanted {
             batch.push(&match source.is_syncing {
                 true => PeerRequest::ReadHeld { key },

@@ -3,7 +3,7 @@
 use std::sync::atomic::{Ordering, fence};
 
 use crate::database::Database;
-use crate::peer::Feature;
+use crate::peer::Release;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -21,7 +21,7 @@ impl Replica {
     /// The error for the client if a node of the cluster has only one database.
     pub(crate) fn use_database(&self, database: Database) -> Result<(), String> {
         if ![Database::DEFAULT, Database::INTERNAL].contains(&database) {
-            self.require(Feature::Databases)?;
+            self.require(Release::Second, "databases")?;
             self.has_selected_database.store(true, Ordering::SeqCst);
         }
         Ok(())
@@ -32,16 +32,12 @@ impl Replica {
     pub(crate) fn uses_databases(&self, marker: Version, now: UnixMs) -> bool {
         let is_behind = self.observe_version(marker, None, now).is_err();
         fence(Ordering::SeqCst);
-        is_behind
-            || self.has_selected_database.load(Ordering::SeqCst)
-            || self.features_in_use().any(|used| used == Feature::Databases)
+        is_behind || self.has_selected_database.load(Ordering::SeqCst) || self.holds_other_databases()
     }
 
-    /// The features without which a node could not store what this one holds.
-    pub(in crate::replica) fn features_in_use(&self) -> impl Iterator<Item = Feature> {
+    /// Whether this node holds keys of other databases than 0.
+    pub(in crate::replica) fn holds_other_databases(&self) -> bool {
         let counts = self.store.counts();
-        let databases = (counts.live_keys > counts.live_keys_by_database[0]).then_some(Feature::Databases);
-        let flushes = self.store.has_database_markers().then_some(Feature::DatabaseFlushes);
-        (counts.collections > 0).then_some(Feature::Collections).into_iter().chain(databases).chain(flushes)
+        counts.live_keys > counts.live_keys_by_database[0]
     }
 }

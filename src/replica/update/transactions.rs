@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::updates::accept_reply;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ArrivedValue, Feature, Intent, PeerReply, Question, TransactionRequest, TransactionWrite};
+use crate::peer::{ArrivedValue, Intent, PeerReply, Question, Release, TransactionRequest, TransactionWrite};
 use crate::record::Record;
 use crate::replica::Replica;
 use crate::replica::requests::payloads::{ReceivedValue, UnknownValue};
@@ -101,9 +101,7 @@ impl Replica {
     #[cold]
     fn must_defer(&self, key: &[u8], version: Version) -> bool {
         let quorum = self.topology.quorum;
-        self.store.defers(key, version)
-            && 2 * quorum.write > quorum.replicas
-            && self.all_support(Feature::WriteQuestions)
+        self.store.defers(key, version) && 2 * quorum.write > quorum.replicas && self.all_have(Release::Third)
     }
 
     /// Whether enough replicas of each key are reachable and in sync for an update, as far as known here.

@@ -21,10 +21,10 @@ use ringkv::coordinator::{
 };
 use ringkv::database::Database;
 use ringkv::peer::{
-    Capabilities, Features, InMemoryCommunicator, InMemoryNetwork, LinkOptions, LinkState, LocalNode, NodeCommunicator,
-    PeerReply, PeerRequest,
+    InMemoryCommunicator, InMemoryNetwork, LinkOptions, LinkState, LocalNode, NodeCommunicator, PeerReply, PeerRequest,
+    Release,
 };
-use ringkv::replica::{HintStatus, Replica, janitor, membership, peers::cluster_id};
+use ringkv::replica::{FastPaths, HintStatus, Replica, janitor, membership, peers::cluster_id};
 use ringkv::ring::{NodeNumber, Slot};
 use ringkv::time::{SimulatedClock, UnixMs, WallClock};
 use ringkv::topology::{Quorum, Topology, TopologyFile};
@@ -69,7 +69,8 @@ pub(crate) struct TestCluster {
     clocks: Vec<SimulatedClock>,
     /// Nodes that know only protocol 5 from their next start on.
     old_release: Mutex<BTreeSet<usize>>,
-    features: Features,
+    release: Release,
+    fast_paths: FastPaths,
     anti_entropy: Option<Duration>,
     nodes: Mutex<Vec<Option<ClusterNode>>>,
     disks: Vec<Arc<disks::TestDisk>>,
@@ -96,11 +97,9 @@ impl TestCluster {
         }
         let wall = WallClock::Simulated(self.clocks[node].clone());
         let replica = Replica::new(self.config.clone(), index(node), wall);
-        let capabilities = match self.is_old_release(node) {
-            true => Capabilities::PROTOCOL_5,
-            false => Capabilities { features: self.features, ..Capabilities::of_this_release() },
-        };
-        let mut replica = replica.with_hint_bytes_max(self.hint_bytes_max).with_capabilities(capabilities);
+        let release = if self.is_old_release(node) { Release::First } else { self.release };
+        let mut replica =
+            replica.with_hint_bytes_max(self.hint_bytes_max).with_release(release).with_fast_paths(self.fast_paths);
         if let Some(file) = self.state_at_start(node) {
             replica = replica.with_state(file.state, file.secret);
         }

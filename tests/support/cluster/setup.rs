@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringkv::config::{AppendFsync, ClusterConfig, NodeConfig};
-use ringkv::peer::{Feature, Features, InMemoryNetwork};
+use ringkv::peer::{InMemoryNetwork, Release};
+use ringkv::replica::FastPaths;
 use ringkv::ring::NodeId;
 use ringkv::time::SimulatedClock;
 use tokio::time::Instant;
@@ -24,8 +25,9 @@ pub(crate) struct Setup {
     pub(crate) skews_ms: Vec<i64>,
     /// Nodes that know only protocol 5.
     pub(crate) old_release: BTreeSet<usize>,
-    /// What the other nodes support.
-    pub(crate) features: Features,
+    /// The release of the other nodes.
+    pub(crate) release: Release,
+    pub(crate) fast_paths: FastPaths,
     /// How often replicas are compared, if at all.
     pub(crate) anti_entropy: Option<Duration>,
     /// When the nodes sync their logs; `None` if they have no disks.
@@ -56,7 +58,8 @@ impl Setup {
             hint_bytes_max: 1 << 20,
             skews_ms,
             old_release: BTreeSet::new(),
-            features: Features::all(),
+            release: Release::CURRENT,
+            fast_paths: FastPaths::ALL,
             anti_entropy,
             disks: None,
         }
@@ -80,13 +83,19 @@ impl Setup {
 
     /// All updates take two rounds at their preferred proposers, as those do that fall back.
     pub(crate) fn with_two_rounds(mut self) -> Self {
-        self.features = self.features.without(Feature::OneRoundUpdates);
+        self.fast_paths.one_round_updates = false;
         self
     }
 
-    /// The nodes ask each other nothing about removals, like those of earlier releases. So tombstones go only by digests.
-    pub(crate) fn without_removals(mut self) -> Self {
-        self.features = self.features.without(Feature::Removals);
+    /// Tombstones go only by digests, as they do beside an earlier release.
+    pub(crate) fn without_early_drop(mut self) -> Self {
+        self.fast_paths.early_tombstone_drop = false;
+        self
+    }
+
+    /// The nodes act as those of the second release.
+    pub(crate) fn second_release(mut self) -> Self {
+        self.release = Release::Second;
         self
     }
 
@@ -121,7 +130,8 @@ impl Setup {
             origin,
             clocks: self.skews_ms.iter().map(|&skew_ms| SimulatedClock::new(epoch(skew_ms), origin)).collect(),
             old_release: Mutex::new(self.old_release),
-            features: self.features,
+            release: self.release,
+            fast_paths: self.fast_paths,
             anti_entropy: self.anti_entropy,
             nodes: Mutex::new(nodes),
         })

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{Feature, LinkState, RemovalRequest, RemovedKey, Witness};
+use crate::peer::{LinkState, Release, RemovalRequest, RemovedKey, Witness};
 use crate::pubsub::KeyEvent;
 use crate::ring::{NodeNumber, Slot};
 use crate::version::Version;
@@ -141,7 +141,7 @@ impl ConsistentHashingKvStore {
         let is_earlier = |&node: &NodeNumber| {
             node != self.replica.number
                 && self.peers.link_state(node) == LinkState::Up
-                && !self.replica.peer_supports(node, Feature::Removals)
+                && !self.replica.peer_has(node, Release::Third)
         };
         self.replica.topology.replicas(Slot::of_key(key)).iter().map(|node| u16::from(is_earlier(node))).sum()
     }

@@ -27,7 +27,6 @@ use super::repair;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::update::key_write::fits_in_hint;
 use crate::coordinator::writes::write_coalescer::gather;
-use crate::peer::Feature;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 
@@ -99,7 +98,7 @@ impl ConsistentHashingKvStore {
     /// Whether the cluster's quorums and releases allow updates in one round.
     fn allows_one_round(&self) -> bool {
         let quorum = self.quorum();
-        quorum.write == 2 && quorum.replicas <= 3 && self.replica.all_support(Feature::OneRoundUpdates)
+        quorum.write == 2 && quorum.replicas <= 3 && self.replica.has_one_round_updates()
     }
 
     /// Whether an update may be tried in one round, as far as that is known without running it.

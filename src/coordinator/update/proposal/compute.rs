@@ -13,7 +13,7 @@ use crate::coordinator::update::prepare::PrepareOptions;
 use crate::coordinator::update::run::RunResult;
 use crate::coordinator::update::scope::RunScope;
 use crate::handler::CurrentValue;
-use crate::peer::Feature;
+use crate::peer::Release;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
@@ -103,7 +103,7 @@ impl Proposal {
         names.dedup();
         names.retain(|name| self.position_of(name).is_none());
         let slots = ascending_slots(names.iter().map(|name| Slot::of_key(name)).chain([self.keys[0].slot]));
-        let is_possible = coordinator.replica.all_support(Feature::Transactions)
+        let is_possible = coordinator.replica.all_have(Release::Second)
             && coordinator
                 .check_transaction(&slots)
                 .and(coordinator.check_key_count(self.keys.len() + names.len()))

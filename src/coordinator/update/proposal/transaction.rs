@@ -14,7 +14,7 @@ use crate::coordinator::update::queue::QueuedUpdate;
 use crate::coordinator::update::transaction::{DISTRIBUTED_BYTES_MAX, TransactionKeys, TransactionWrites};
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, TransactionError};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Feature, ReadValue};
+use crate::peer::{ReadValue, Release};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::is_commit_record;
 use crate::value::Value;
@@ -34,7 +34,7 @@ impl Proposal {
         // With nodes of an earlier release, keys of one slot are written one by one.
         let is_divided =
             || coordinator.check_key_count(self.keys.len()).is_err() && self.updates[0].command.may_be_divided();
-        if self.keys.len() == 1 || is_divided() || !replica.all_support(Feature::Transactions) {
+        if self.keys.len() == 1 || is_divided() || !replica.all_have(Release::Second) {
             self.transaction = None;
             return;
         }
@@ -200,7 +200,7 @@ impl Proposal {
                 .iter()
                 .all(|update| !matches!(update.reply_to, super::ReplyTo::Discard) && !update.has_left_write)
             && self.keys.iter().any(|key| replica.store.was_in_transaction(key.slot, now))
-            && replica.all_support(Feature::DistributedTransactions)
+            && replica.all_have(Release::Second)
             && coordinator.is_linked(other)
     }
 

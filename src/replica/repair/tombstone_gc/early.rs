@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{
-    DiskRequest, Feature, Holding, LinkState, LogState, NodeCommunicator, PeerReply, RemovalRequest, RemovedKey,
+    DiskRequest, Holding, LinkState, LogState, NodeCommunicator, PeerReply, Release, RemovalRequest, RemovedKey,
 };
 use crate::replica::Replica;
 use crate::replica::memory::REQUEST_BYTES_MAX;
@@ -69,6 +69,9 @@ impl EarlyDrop {
 
     /// Runs until it is dropped.
     pub(in crate::replica) async fn run(mut self) {
+        if !self.replica.fast_paths.early_tombstone_drop {
+            return;
+        }
         let mut bytes = 0;
         loop {
             self.pause(bytes).await;
@@ -107,8 +110,7 @@ impl EarlyDrop {
     /// they stay for minutes, and an upgrade must not make a node full.
     fn report(&mut self, has_succeeded: bool) {
         let replica = &self.replica;
-        let is_earlier =
-            |node| self.peers.link_state(node) == LinkState::Up && !replica.peer_supports(node, Feature::Removals);
+        let is_earlier = |node| self.peers.link_state(node) == LinkState::Up && !replica.peer_has(node, Release::Third);
         let is_failing =
             !has_succeeded && !replica.topology.numbers().any(|node| node != replica.number && is_earlier(node));
         self.failing_since = is_failing.then(|| self.failing_since.unwrap_or_else(Instant::now));

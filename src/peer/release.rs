@@ -1,0 +1,173 @@
+//! The releases that can serve one cluster together, what the older ones lack, and where the code for them is.
+//!
+//! A [`Hello`](super::Hello) says `protocol 5` for ever, because a node of the first release refuses every other
+//! number. Such a node ignores unknown fields, so later releases add two: `speaks`, the newest protocol that the node
+//! knows, and `features`, a list of names. Only nodes that have sent these get them in the reply. The names tell the
+//! [`Release`] of a node, and all other code asks for that. Commits between two releases are not supported.
+//!
+//! # What the first release lacks
+//!
+//! | it lacks | so, beside such a node | where |
+//! |---|---|---|
+//! | collections, databases, changes of members | they are refused; once they are used, the node is | `replica/peers/releases.rs` |
+//! | transactions and scripts | they are refused; MSETNX and BITOP write key by key | `coordinator/update/proposal/transaction.rs`, `command/updates` |
+//! | users | changes of users are refused | `command/acl` |
+//! | updates in one round, and series | each update takes two rounds | `coordinator/update/one_round` |
+//! | a tolerance for wrong clocks | all nodes refuse versions beyond `max_clock_drift_ms` | `clock.rs`, `replica/peers/clock_comparison.rs` |
+//! | the proof of the secret, and the dialback | it is sent the secret, and is believed | `peer/transport/dial.rs`, `command/acl/peers.rs` |
+//! | values in chunks, brief reads, omitted values | values travel whole, inside the messages | `peer/transport/link.rs`, `coordinator/batch` |
+//! | short SCAN cursors | all nodes return long ones | `command/key/cursor.rs` |
+//! | digests that count keys | digests count versions alone | `replica/repair/digests.rs` |
+//! | a disk, and the cluster's id | it counts as a node without a log, and no id is drawn | `replica/persistence.rs`, `replica/peers/cluster_id.rs` |
+//! | eviction | it gets a flush in place of a horizon | `coordinator/eviction` |
+//! | PUBLISH | it is sent no messages | `coordinator/publish` |
+//!
+//! # What the second release lacks, and the first too
+//!
+//! | it lacks | so, beside such a node | where |
+//! |---|---|---|
+//! | typed results of forwarded updates | the text of the reply says whether to try again | `coordinator/update/result.rs` |
+//! | deferred acks, and questions about a write | a plain write does not wait for a transaction | `coordinator/writes/inquiry.rs`, `replica/update/transactions.rs` |
+//! | the settling of a part of a transaction | a transaction is settled whole | `coordinator/update/settling.rs` |
+//! | questions about removals | tombstones go by digests alone, and no witness confirms an expiry | `replica/repair/tombstone_gc/early.rs`, `coordinator/cluster/publish/removals.rs` |
+//! | PUBLISH inside a transaction | the messages are sent after its writes | `command/transaction` |
+//!
+//! # How a release extends the protocol between nodes
+//!
+//! 1. No message that an earlier release knows changes its bytes: `tests/golden/` holds them.
+//! 2. The release gets a variant of [`Release`], at least one name in `FEATURES`, and a table above. New requests, and
+//!    new replies to old requests, go only to a peer for which [`Replica::peer_has`] is true.
+//! 3. Data that an earlier release cannot *store* must not reach it through hints, catch-up or repairs either. So
+//!    [`Replica::require`] refuses such data with an error that names the earlier nodes. After the first such value
+//!    the handshake has to refuse a node of an earlier release, because it would serve its slots without that value.
+//!
+//! [`Replica::peer_has`]: crate::replica::Replica::peer_has
+//! [`Replica::require`]: crate::replica::Replica::require
+
+/// The protocol version in [`Hello`](super::Hello). It never changes, because nodes refuse every other one.
+/// [`Capabilities`] say what a node supports beyond it.
+pub const BASE_PROTOCOL: u32 = 5;
+
+/// The newest protocol that this release knows.
+pub const NEWEST_PROTOCOL: u32 = 6;
+
+/// The names in the field `features`, each with the release that has brought it. Nodes of the second release look for
+/// theirs one by one, so none may be left out.
+const FEATURES: &[(&str, Release)] = &[
+    ("values-in-parts", Release::Second),
+    ("any-stamp", Release::Second),
+    ("known-record", Release::Second),
+    ("transactions", Release::Second),
+    ("publish", Release::Second),
+    ("collections", Release::Second),
+    ("databases", Release::Second),
+    ("distributed-transactions", Release::Second),
+    ("disk", Release::Second),
+    ("eviction", Release::Second),
+    ("users", Release::Second),
+    ("secret-proof", Release::Second),
+    ("membership", Release::Second),
+    ("member-settings", Release::Second),
+    ("version-reads", Release::Second),
+    ("write-questions", Release::Third),
+    ("update-results", Release::Third),
+    ("partial-settling", Release::Third),
+    ("one-round-updates", Release::Second),
+    ("settling", Release::Second),
+    ("database-flushes", Release::Second),
+    ("series", Release::Second),
+    ("keyed-digests", Release::Second),
+    ("removals", Release::Third),
+    ("cluster-id", Release::Second),
+    ("transaction-messages", Release::Third),
+];
+
+/// A release of ringkv. Each one can do all that the earlier ones can.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Release {
+    /// Commit 58a3128: strings, in memory.
+    First = 1,
+    /// Commit 6f0afff: all data types, transactions, disks, users and changes of members.
+    Second,
+    /// This one.
+    Third,
+}
+
+impl Release {
+    /// The release of this program.
+    pub const CURRENT: Self = Self::Third;
+
+    /// The value of the field `features` that a node of this release sends.
+    pub(super) fn features(self) -> String {
+        self.feature_names().collect::<Vec<_>>().join(",")
+    }
+
+    /// The latest release all of whose features are in `text`. Unknown names are those of later releases.
+    pub(super) fn from_features(text: &[u8]) -> Self {
+        let is_listed = |name: &str| text.split(|&byte| byte == b',').any(|listed| listed == name.as_bytes());
+        let is_complete = |release: &Self| release.feature_names().all(is_listed);
+        [Self::Third, Self::Second].into_iter().find(is_complete).unwrap_or(Self::First)
+    }
+
+    fn feature_names(self) -> impl Iterator<Item = &'static str> {
+        FEATURES.iter().filter(move |(_, since)| *since <= self).map(|(name, _)| *name)
+    }
+}
+
+/// What a node has said that it supports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Capabilities {
+    /// The newest protocol that it knows.
+    pub newest_protocol: u32,
+    /// Its release, or [`Release::CURRENT`] if it has a later one.
+    pub release: Release,
+}
+
+impl Capabilities {
+    /// The capabilities of a node that sends none: it knows protocol 5 alone.
+    pub const PROTOCOL_5: Self = Self::of(Release::First);
+
+    /// The capabilities of a node of `release`.
+    #[must_use]
+    pub const fn of(release: Release) -> Self {
+        match release {
+            Release::First => Self { newest_protocol: BASE_PROTOCOL, release },
+            Release::Second | Release::Third => Self { newest_protocol: NEWEST_PROTOCOL, release },
+        }
+    }
+
+    /// Whether a node with these capabilities knows more than protocol 5.
+    pub(super) fn exceed_protocol_5(self) -> bool {
+        self.newest_protocol > BASE_PROTOCOL
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What a node of commit 6f0afff sends.
+    const OF_SECOND: &str = "values-in-parts,any-stamp,known-record,transactions,publish,collections,databases,\
+        distributed-transactions,disk,eviction,users,secret-proof,membership,member-settings,version-reads,\
+        one-round-updates,settling,database-flushes,series,keyed-digests,cluster-id";
+
+    #[test]
+    fn each_release_is_known_by_its_features() {
+        assert_eq!(Release::Second.features(), OF_SECOND);
+        for release in [Release::First, Release::Second, Release::Third] {
+            assert_eq!(Release::from_features(release.features().as_bytes()), release);
+        }
+    }
+
+    #[test]
+    fn a_later_release_counts_as_this_one() {
+        let text = format!(",x-of-later,{},,\u{1},y-of-later", Release::CURRENT.features());
+        assert_eq!(Release::from_features(text.as_bytes()), Release::CURRENT);
+    }
+
+    #[test]
+    fn a_node_with_a_part_of_a_release_counts_as_the_one_before() {
+        assert_eq!(Release::from_features(format!("{OF_SECOND},removals").as_bytes()), Release::Second);
+        assert_eq!(Release::from_features(b"values-in-parts,any-stamp"), Release::First);
+    }
+}

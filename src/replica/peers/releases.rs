@@ -1,0 +1,125 @@
+//! Which release each peer has, by its last handshake. `peer/release.rs` says what the older ones lack.
+//!
+//! Every connection begins with a handshake, in which the peer reports its capabilities before any data passes,
+//! whichever side dialled. So a peer that comes back as an earlier release is never sent what only the later one
+//! understood.
+
+use std::cmp::Ordering::{Equal, Greater, Less};
+
+use super::peer_capabilities::HandshakeMessage;
+use crate::peer::{Capabilities, HandshakeError, Release};
+use crate::replica::Replica;
+use crate::ring::NodeNumber;
+use crate::version::Incarnation;
+
+/// Ways that save time where all nodes know them. Tests switch them off to reach the general ways that remain.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FastPaths {
+    /// Whether updates are tried in one round.
+    pub one_round_updates: bool,
+    /// Whether tombstones are dropped without waiting for the proof by digests.
+    pub early_tombstone_drop: bool,
+}
+
+impl FastPaths {
+    /// All of them, as every real node has.
+    pub const ALL: Self = Self { one_round_updates: true, early_tombstone_drop: true };
+}
+
+impl Replica {
+    /// The same node, acting as one of an earlier release. For tests.
+    #[must_use]
+    pub fn with_release(self, release: Release) -> Self {
+        Self { capabilities: Capabilities::of(release), ..self }
+    }
+
+    /// The same node with only these fast paths. For tests.
+    #[must_use]
+    pub fn with_fast_paths(self, fast_paths: FastPaths) -> Self {
+        Self { fast_paths, ..self }
+    }
+
+    /// Whether both this node and `peer` have `release` or a later one; false before the first handshake.
+    pub fn peer_has(&self, peer: NodeNumber, release: Release) -> bool {
+        self.peers[peer.as_usize()].capabilities.has(release)
+    }
+
+    /// Whether every node of the cluster has `release` or a later one, as far as known here. An unreachable node counts
+    /// by its last handshake, and not at all before the first one: a node that is down must not hold the others back.
+    pub fn all_have(&self, release: Release) -> bool {
+        self.capabilities.release >= release && self.nodes_before(release).next().is_none()
+    }
+
+    /// The other nodes that are known to have an earlier release than `release`.
+    pub fn nodes_before(&self, release: Release) -> impl Iterator<Item = NodeNumber> {
+        let peers = self.topology.numbers().filter(|&node| node != self.number);
+        peers.filter(move |peer| self.peers[peer.as_usize()].capabilities.is_before(release))
+    }
+
+    /// Checks that all nodes have the `release` that has brought `what`.
+    ///
+    /// # Errors
+    /// The error for a client, which names the nodes to upgrade.
+    pub fn require(&self, release: Release, what: &str) -> Result<(), String> {
+        if self.all_have(release) {
+            return Ok(());
+        }
+        let names: Vec<&str> = self.nodes_before(release).map(|node| self.topology.name(node)).collect();
+        Err(format!("ERR {what} can be used when all nodes run this release; upgrade {}", names.join(", ")))
+    }
+
+    /// Whether all nodes vote on updates in one round.
+    pub(crate) fn has_one_round_updates(&self) -> bool {
+        self.fast_paths.one_round_updates && self.all_have(Release::Second)
+    }
+
+    /// The newest protocol that `peer` supports, by the last handshake; `None` before the first one.
+    pub fn peer_newest_protocol(&self, peer: NodeNumber) -> Option<u32> {
+        self.peers[peer.as_usize()].capabilities.newest_protocol()
+    }
+
+    /// Refuses a node of the first release that could not store what this one holds: it would serve its slots without
+    /// those keys.
+    pub(in crate::replica) fn check_release(&self, peer: NodeNumber, theirs: Release) -> Result<(), HandshakeError> {
+        if theirs >= self.capabilities.release.min(Release::Second) {
+            return Ok(());
+        }
+        match self.unknown_to_first_release() {
+            Some(feature) => Err(HandshakeError::LacksFeature { node: self.topology.name(peer).into(), feature }),
+            None => Ok(()),
+        }
+    }
+
+    /// The name of something in this node that the first release could not store.
+    fn unknown_to_first_release(&self) -> Option<&'static str> {
+        let in_use = [
+            (self.store.counts().collections > 0, "collections"),
+            (self.holds_other_databases(), "databases"),
+            (self.store.has_database_markers(), "database-flushes"),
+        ];
+        let data = in_use.into_iter().find_map(|(is_used, name)| is_used.then_some(name));
+        data.or_else(|| self.membership.needed_feature())
+    }
+
+    /// Records what `peer` has just reported. Logs when it changes between this release and another one.
+    pub(in crate::replica) fn record_capabilities(
+        &self,
+        peer: NodeNumber,
+        source: HandshakeMessage,
+        incarnation: Incarnation,
+        theirs: Capabilities,
+    ) {
+        let ours = self.capabilities;
+        let (before, now) = self.peers[peer.as_usize()].capabilities.record(source, incarnation, theirs, ours);
+        if before.unwrap_or(ours.newest_protocol).cmp(&ours.newest_protocol) == now.cmp(&ours.newest_protocol) {
+            return;
+        }
+        let node = self.topology.name(peer);
+        let is_now = match now.cmp(&ours.newest_protocol) {
+            Less => "an earlier release: the two do together what both know",
+            Greater => "a later release: the two do together what both know",
+            Equal => "the same release as this node now",
+        };
+        tracing::info!(protocol = now, "{node} runs {is_now}");
+    }
+}
