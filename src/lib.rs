@@ -3,7 +3,7 @@
 //! A request passes the layers in this order, and a file imports only from its own layer and those further right:
 //!
 //! ```text
-//! server → http → session → command → script → coordinator → replica → disk → store, peer → topology → codec, value, ring
+//! server → http → session → command → script → coordinator → node → replica → disk → store, peer → topology → codec, value, ring
 //! ```
 
 pub mod cli;
@@ -21,6 +21,7 @@ pub mod handler;
 mod health;
 pub mod http;
 pub mod mutation;
+pub mod node;
 pub mod peer;
 mod prefetch;
 pub mod pubsub;

@@ -98,6 +98,6 @@ fn next_version(cluster: &TestCluster, node: usize) -> Version {
 /// The reply of `node` to a request of the peer `from`.
 fn ask(cluster: &TestCluster, from: usize, node: usize, request: PeerRequest<'_>) -> Vec<u8> {
     let (node, mut out) = (cluster.node(node), Vec::new());
-    node.replica().serve(index(from), request, None, node.replica().wall.now(), &mut out);
+    node.local().serve(index(from), request, None, node.replica().wall.now(), &mut out);
     out
 }

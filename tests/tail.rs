@@ -11,7 +11,7 @@ use std::time::Duration;
 use ringkv::cli::ServeOptions;
 use ringkv::config::{ClusterConfig, ServerConfig};
 use ringkv::ring::NodeNumber;
-use ringkv::server::Node;
+use ringkv::server::RunningNode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
@@ -30,23 +30,30 @@ const LIGHT_REQUESTS: [(&[u8], &[u8]); 5] = [
 /// How many bytes the demanding client handles before it lets other tasks run.
 const CHUNK_BYTES: usize = 64 << 10;
 
-async fn start() -> Node {
+async fn start() -> RunningNode {
     let mut cluster = ClusterConfig::single_node();
     "127.0.0.1:0".clone_into(&mut cluster.nodes[0].addr);
     let server = ServerConfig { worker_threads: 1, ..ServerConfig::default() };
-    Node::start(ServeOptions { cluster, node: NodeNumber(0), server, config_file: None, log: None, joined: None })
-        .await
-        .unwrap()
+    RunningNode::start(ServeOptions {
+        cluster,
+        node: NodeNumber(0),
+        server,
+        config_file: None,
+        log: None,
+        joined: None,
+    })
+    .await
+    .unwrap()
 }
 
-async fn connect(node: &Node) -> TcpStream {
+async fn connect(node: &RunningNode) -> TcpStream {
     let stream = TcpStream::connect(node.address).await.unwrap();
     stream.set_nodelay(true).unwrap();
     stream
 }
 
 /// A demanding client that sends `input` and reads `replies` bytes of replies.
-async fn start_demanding_client(node: &Node, input: Vec<u8>, replies: usize) -> JoinHandle<()> {
+async fn start_demanding_client(node: &RunningNode, input: Vec<u8>, replies: usize) -> JoinHandle<()> {
     let (mut from, mut to) = connect(node).await.into_split();
     tokio::spawn(async move {
         let sending = tokio::spawn(async move {
@@ -67,7 +74,7 @@ async fn start_demanding_client(node: &Node, input: Vec<u8>, replies: usize) -> 
 
 /// Sends requests until the demanding client is done. Returns how many, and by how much `counter` rose at most during one of
 /// them.
-async fn ask_beside(node: &Node, demanding_client: JoinHandle<()>, counter: &AtomicU64) -> (u64, u64) {
+async fn ask_beside(node: &RunningNode, demanding_client: JoinHandle<()>, counter: &AtomicU64) -> (u64, u64) {
     let (mut stream, mut asked, mut most) = (connect(node).await, 0, 0);
     for (request, expected) in LIGHT_REQUESTS.into_iter().cycle() {
         if demanding_client.is_finished() {

@@ -20,6 +20,7 @@ const LAYERS: &[&[&str]] = &[
     &["command"],
     &["script"],
     &["coordinator"],
+    &["node"],
     &["replica"],
     &["disk", "handler"],
     &["store", "peer"],

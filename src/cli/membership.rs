@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::codec::{ReplyFrame, reply};
 use crate::config::Secret;
-use crate::replica::membership::CANCELLED;
+use crate::node::membership::CANCELLED;
 use crate::topology::Setting;
 
 use super::secrets::secret_file;

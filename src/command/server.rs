@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{NodeConfig, ServerConfig};
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::node::Node;
 use crate::replica::Replica;
 use crate::script::ScriptCache;
 use crate::time::UnixMs;
@@ -23,10 +24,12 @@ use super::metrics::{Metrics, Statistics};
 pub struct Server {
     /// Reads and writes the keys of the whole cluster.
     pub coordinator: Arc<ConsistentHashingKvStore>,
+    /// This node's subscriptions, memory, disk and membership.
+    pub node: Arc<Node>,
     /// This node's own copies of keys.
     pub replica: Arc<Replica>,
     /// Its name and addresses.
-    pub node: NodeConfig,
+    pub node_config: NodeConfig,
     /// The settings that each node has for itself.
     pub settings: ServerConfig,
     /// Those of them that can change at run time.

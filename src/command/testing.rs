@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::codec::{DecodeLimits, RequestDecoder, Requests};
 use crate::config::{ClusterConfig, NodeConfig, Secret, ServerConfig};
 use crate::coordinator::{ConsistentHashingKvStore, Outcomes};
+use crate::node::Node;
 use crate::peer::{Exchange, LinkState, LinkStatus, NodeCommunicator, PeerMessage};
 use crate::replica::Replica;
 use crate::ring::{NodeId, NodeNumber, Slot};
@@ -107,11 +108,11 @@ impl TestBench {
 
     fn new(cluster: ClusterConfig) -> Self {
         let peers = Arc::new(Links(cluster.nodes.iter().map(|_| AtomicBool::new(false)).collect()));
-        let node = cluster.nodes[0].clone();
-        let replica = Arc::new(Replica::new(cluster, NodeNumber(0), WallClock::System));
+        let node_config = cluster.nodes[0].clone();
+        let node = Arc::new(Node::new(Replica::new(cluster, NodeNumber(0), WallClock::System)));
         let server = Server {
-            replica: Arc::clone(&replica),
-            coordinator: Arc::new(ConsistentHashingKvStore::new(replica, Arc::<Links>::clone(&peers))),
+            replica: Arc::clone(&node.replica),
+            coordinator: Arc::new(ConsistentHashingKvStore::new(Arc::clone(&node), Arc::<Links>::clone(&peers))),
             settings: ServerConfig::default(),
             runtime_config: RuntimeConfig::new(&ServerConfig::default()),
             config_file: None,
@@ -125,6 +126,7 @@ impl TestBench {
             metrics: super::Metrics::default(),
             started_at: UnixMs(NOW.0 - UPTIME_MS),
             node,
+            node_config,
             run_id: "0123456789".repeat(4),
             port: 7001,
         };

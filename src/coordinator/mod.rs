@@ -21,6 +21,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::codec::LARGE_BULK_BYTES;
+use crate::node::Node;
 use crate::peer::NodeCommunicator;
 use crate::record::Record;
 use crate::replica::{HintStatus, Replica};
@@ -52,7 +53,9 @@ pub use writes::write::ReplacedRecord;
 
 /// A key-value store that keeps each key on the N nodes that the ring names. Every node serves every key.
 pub struct ConsistentHashingKvStore {
-    /// This node's own replica.
+    /// This node.
+    pub node: Arc<Node>,
+    /// Its replica.
     pub replica: Arc<Replica>,
     /// The links to the other nodes.
     pub peers: Arc<dyn NodeCommunicator>,
@@ -74,9 +77,10 @@ pub struct ConsistentHashingKvStore {
 }
 
 impl ConsistentHashingKvStore {
-    /// The coordinator of the node with this replica, which reaches the others through `peers`.
+    /// The coordinator of `node`, which reaches the others through `peers`.
     #[must_use]
-    pub fn new(replica: Arc<Replica>, peers: Arc<dyn NodeCommunicator>) -> Self {
+    pub fn new(node: Arc<Node>, peers: Arc<dyn NodeCommunicator>) -> Self {
+        let replica = Arc::clone(&node.replica);
         let config = &replica.config;
         let is_compared = replica.topology.quorum.read == 1 && replica.topology.quorum.replicas > 1;
         let read_sampler = ReadSampler::new(if is_compared { config.read_repair_chance } else { 0.0 });
@@ -90,6 +94,7 @@ impl ConsistentHashingKvStore {
             idle_nodes: IdleNodes::new(config.nodes.len()),
             read_sampler,
             replica,
+            node,
         }
     }
 

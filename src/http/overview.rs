@@ -18,8 +18,8 @@ use crate::command::catalog::table;
 use crate::health::Survey;
 use crate::health::node_report::NodeReport;
 use crate::health::verdict::{Assessment, Row, assess};
+use crate::node::membership::Proposer;
 use crate::peer::{PeerMessage, PeerReply};
-use crate::replica::membership::Proposer;
 
 use super::Service;
 use super::info::Fields;
@@ -82,8 +82,8 @@ pub(super) async fn get(service: &Service, mut client: LocalClient) -> Result<Va
 
 /// The line of CLUSTER PROGRESS, if a change is under way.
 async fn describe_change(server: &Server) -> Option<String> {
-    let (replica, peers) = (&server.replica, &*server.coordinator.peers);
-    if replica.membership.state().is_stable() { None } else { Some(Proposer { replica, peers }.describe().await) }
+    let (node, peers) = (&server.node, &*server.coordinator.peers);
+    if node.membership.state().is_stable() { None } else { Some(Proposer { node, peers }.describe().await) }
 }
 
 /// The INFO of each node in the order of their numbers, or why there is none.

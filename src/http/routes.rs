@@ -107,7 +107,7 @@ async fn log_in(service: &Service, endpoints: Endpoints, headers: &HeaderMap) ->
         return Err(HttpError::new(StatusCode::FORBIDDEN, NEEDS_CERTIFICATE));
     }
     if !server.runtime_config.has_password() {
-        let node = &server.node;
+        let node = &server.node_config;
         guards::check_host(
             headers,
             &[&node.addr, node.announced(), server.settings.http.as_deref().unwrap_or_default()],

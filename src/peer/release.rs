@@ -18,7 +18,7 @@
 //! | values in chunks, brief reads, omitted values | values travel whole, inside the messages | `peer/transport/link.rs`, `coordinator/batch` |
 //! | short SCAN cursors | all nodes return long ones | `command/key/cursor.rs` |
 //! | digests that count keys | digests count versions alone | `replica/repair/digests.rs` |
-//! | a disk, and the cluster's id | it counts as a node without a log, and no id is drawn | `replica/persistence.rs`, `replica/peers/cluster_id.rs` |
+//! | a disk, and the cluster's id | it counts as a node without a log, and no id is drawn | `node/persistence/mod.rs`, `node/history/cluster_id.rs` |
 //! | eviction | it gets a flush in place of a horizon | `coordinator/eviction` |
 //! | PUBLISH | it is sent no messages | `coordinator/publish` |
 //!
@@ -29,7 +29,7 @@
 //! | typed results of forwarded updates | the text of the reply says whether to try again | `coordinator/update/result.rs` |
 //! | deferred acks, and questions about a write | a plain write does not wait for a transaction | `coordinator/writes/inquiry.rs`, `replica/update/transactions.rs` |
 //! | the settling of a part of a transaction | a transaction is settled whole | `coordinator/update/settling.rs` |
-//! | questions about removals | tombstones go by digests alone, and no witness confirms an expiry | `replica/repair/tombstone_gc/early.rs`, `coordinator/cluster/publish/removals.rs` |
+//! | questions about removals | tombstones go by digests alone, and no witness confirms an expiry | `node/repair/early_drop.rs`, `coordinator/cluster/publish/removals.rs` |
 //! | PUBLISH inside a transaction | the messages are sent after its writes | `command/transaction` |
 //!
 //! # How a release extends the protocol between nodes

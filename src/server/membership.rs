@@ -33,16 +33,11 @@ pub(super) fn saved_topology(
 
 /// Returns when the node has left the cluster, and its clients have gone or have had their time. Blocked ones get nil.
 pub(super) async fn until_left(server: &Server) {
-    let replica = &server.coordinator.replica;
-    replica.membership.until(|state| state.has_left(replica.number)).await;
+    let (node, replica) = (&server.coordinator.node, &server.coordinator.replica);
+    node.membership.until(|state| state.has_left(replica.number)).await;
     // A repeated request may change it.
     let seconds = || {
-        replica
-            .membership
-            .state()
-            .member(replica.number)
-            .and_then(|member| member.drain_seconds)
-            .unwrap_or(DRAIN_SECONDS)
+        node.membership.state().member(replica.number).and_then(|member| member.drain_seconds).unwrap_or(DRAIN_SECONDS)
     };
     tracing::info!(seconds = seconds(), "this node has left the cluster, and gives its clients time to go");
     let left_at = Instant::now();
@@ -62,9 +57,9 @@ pub(super) async fn until_left(server: &Server) {
 /// Closes the connections that track keys when this node no longer keeps all keys. They would miss invalidations, and
 /// clients empty their caches when such a connection breaks. Runs until it is dropped.
 pub(super) async fn close_trackers(server: Arc<Server>) {
-    let replica = &server.coordinator.replica;
+    let (node, replica) = (&server.coordinator.node, &server.coordinator.replica);
     loop {
-        let epoch = replica.membership.state().epoch;
+        let epoch = node.membership.state().epoch;
         if !replica.topology.is_fully_replicated() {
             let trackers = replica.store.observers().tracking.clients();
             server
@@ -74,6 +69,6 @@ pub(super) async fn close_trackers(server: Arc<Server>) {
                 .filter(|client| trackers.contains(&client.id))
                 .for_each(|client| client.kill_token.kill());
         }
-        replica.membership.until(|state| state.epoch > epoch).await;
+        node.membership.until(|state| state.epoch > epoch).await;
     }
 }

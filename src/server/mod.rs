@@ -17,7 +17,7 @@ use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -28,17 +28,19 @@ use crate::command::{
     Clients, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, Users, UsersError,
     parse_update, replicate_users, start_notifications, wake_clients,
 };
-use crate::config::ServerConfig;
+use crate::config::{DiskConfig, ServerConfig};
 use crate::coordinator::{ConsistentHashingKvStore, run_updates};
-use crate::disk::OpenError;
+use crate::disk::{LockedDirectory, OpenError, Writer, warn_of_redis_files};
 use crate::http;
+use crate::node::history::cluster_id;
+use crate::node::{self, DiskThread, Node, janitor};
 use crate::peer::{LinkOptions, LocalNode, RespCommunicator};
-use crate::replica::peers::cluster_id;
-use crate::replica::{self, DiskThread, Replica, janitor};
+use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::script::ScriptCache;
 use crate::time::WallClock;
 use crate::tls::{Tls, TlsError};
+use crate::topology::TopologyFile;
 
 use accept::Listeners;
 use signals::{IgnoredSignals, StopSignals};
@@ -114,7 +116,7 @@ pub fn run(options: ServeOptions) -> Result<(), ServeError> {
         let stop = StopSignals::new()?;
         tokio::spawn(IgnoredSignals::new()?.log());
         let supervisor = Supervisor::new(options.server.supervised);
-        let node = Node::start(options).await?;
+        let node = RunningNode::start(options).await?;
         tokio::select! {
             () = stop.received() => {}
             () = supervisor.report(&node.server) => {}
@@ -130,7 +132,7 @@ pub fn run(options: ServeOptions) -> Result<(), ServeError> {
 }
 
 /// A running node.
-pub struct Node {
+pub struct RunningNode {
     /// What all sessions share.
     pub server: Arc<Server>,
     /// The address that it listens on.
@@ -145,7 +147,7 @@ pub struct Node {
     disk_thread: Option<DiskThread>,
 }
 
-impl Node {
+impl RunningNode {
     /// Builds the parts and starts them. Must be called within a runtime.
     ///
     /// # Errors
@@ -162,27 +164,21 @@ impl Node {
         let address = listeners.local_addr()?;
         let http_listener = bind_http(&mut settings).await?;
         let wall = WallClock::System;
-        let mut replica = Replica::new(cluster, index, wall.clone()).with_hint_bytes_max(settings.hint_bytes_max);
-        if let Some(file) = saved {
-            replica = replica.with_state(file.state, file.secret);
-        }
-        let writer = settings.disk().map(|disk| {
-            let dir = disk.dir.clone();
-            replica.load_directory(disk).map_err(|source| ServeError::Directory { dir, source: Box::new(source) })
-        });
-        let writer = writer.transpose()?;
+        let replica = Replica::new(cluster, index, wall.clone()).with_hint_bytes_max(settings.hint_bytes_max);
+        let (local, writer) = restore(replica, saved, settings.disk())?;
+        let (replica, local) = (Arc::clone(&local.replica), Arc::new(local));
         // The users are read only from a directory that has been locked and accepted.
         let has_peers = replica.topology.members().len() > 1;
         runtime_config.users.load(&replica.config, settings.disk().map(|disk| disk.dir).as_deref(), has_peers)?;
-        replica.set_maxmemory(settings.maxmemory);
-        let replica = Arc::new(replica);
+        local.memory.set_limit(settings.maxmemory);
         let link_tls = tls.clone().filter(|_| settings.tls_replication);
-        let peers = Arc::new(communicator(&replica, link_tls, Arc::clone(&runtime_config.users)));
-        let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&replica), writer)).transpose()?;
+        let peers = Arc::new(communicator(&local, link_tls, Arc::clone(&runtime_config.users)));
+        let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&local), writer)).transpose()?;
         let server = Arc::new(Server {
             replica: Arc::clone(&replica),
-            coordinator: Arc::new(ConsistentHashingKvStore::new(Arc::clone(&replica), peers.clone())),
-            node: own,
+            coordinator: Arc::new(ConsistentHashingKvStore::new(Arc::clone(&local), peers.clone())),
+            node: local,
+            node_config: own,
             started_at: wall.now(),
             run_id: run_id(&replica),
             port: address.port(),
@@ -229,16 +225,16 @@ impl Node {
         self.sessions.spawn(accept::run(server, listeners, self.sessions.clone(), stop));
         let coordinator = &self.server.coordinator;
 
-        self.spawn_background(janitor::run(Arc::clone(&coordinator.replica)));
-        self.spawn_background(cluster_id::run(Arc::clone(&coordinator.replica), Arc::clone(&coordinator.peers)));
+        self.spawn_background(janitor::run(Arc::clone(&coordinator.node)));
+        self.spawn_background(cluster_id::run(Arc::clone(&coordinator.node), Arc::clone(&coordinator.peers)));
         self.spawn_background(wake_clients(Arc::clone(&self.server)));
         self.spawn_background(run_updates(Arc::clone(coordinator), parse_update));
         let server = Arc::clone(&self.server);
         self.spawn_background(async move { server.coordinator.run_read_repair().await });
         let interval = self.server.settings.anti_entropy_interval();
         let directory = self.server.settings.disk().map(|disk| disk.dir);
-        self.spawn_background(replica::membership::run(
-            Arc::clone(&coordinator.replica),
+        self.spawn_background(node::membership::run(
+            Arc::clone(&coordinator.node),
             Arc::clone(&coordinator.peers),
             interval,
             directory,
@@ -295,6 +291,29 @@ impl Node {
     }
 }
 
+/// The node around `replica`, with what its directory holds, which is locked from now on.
+fn restore(
+    replica: Replica,
+    saved: Option<TopologyFile>,
+    disk: Option<DiskConfig>,
+) -> Result<(Node, Option<Writer>), ServeError> {
+    let (dir, began) = (disk.as_ref().map(|disk| disk.dir.clone()).unwrap_or_default(), Instant::now());
+    let refuse = |source| ServeError::Directory { dir: dir.clone(), source: Box::new(source) };
+    let directory = match disk {
+        Some(config) => Some((Box::new(LockedDirectory::open(&dir).map_err(refuse)?) as _, config)),
+        None => None,
+    };
+    let (node, writer) = Node::restore(replica, saved, directory).map_err(refuse)?;
+    if writer.is_some() {
+        let keys = node.replica.store.counts().live_keys;
+        tracing::info!(dir = %dir.display(), keys, seconds = began.elapsed().as_secs_f64(), "loaded");
+        if keys == 0 {
+            warn_of_redis_files(&dir, node.replica.topology.name(node.replica.number));
+        }
+    }
+    Ok((node, writer))
+}
+
 /// Opens the HTTP port if there is one, and puts a port that the system has chosen into the setting.
 async fn bind_http(settings: &mut ServerConfig) -> Result<Option<TcpListener>, ServeError> {
     let Some(address) = &mut settings.http else { return Ok(None) };
@@ -325,7 +344,8 @@ async fn join_tasks(tracker: &TaskTracker, what: &str) {
 }
 
 /// The links to all other nodes.
-fn communicator(replica: &Arc<Replica>, tls: Option<Arc<Tls>>, users: Arc<Users>) -> RespCommunicator {
+fn communicator(local: &Arc<Node>, tls: Option<Arc<Tls>>, users: Arc<Users>) -> RespCommunicator {
+    let replica = &local.replica;
     let options = LinkOptions {
         tls,
         users: Some(users),
@@ -335,7 +355,7 @@ fn communicator(replica: &Arc<Replica>, tls: Option<Arc<Tls>>, users: Arc<Users>
     let others = replica.topology.members().iter().filter(|member| member.number != replica.number);
     let dialled: Vec<(NodeNumber, String)> =
         others.map(|member| (member.number, member.address(options.tls.is_some()).to_owned())).collect();
-    let node: Arc<dyn LocalNode> = replica.clone();
+    let node: Arc<dyn LocalNode> = local.clone();
     RespCommunicator::new(replica.number, dialled, &options, &node)
 }
 

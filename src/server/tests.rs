@@ -8,13 +8,20 @@ use crate::config::{ClusterConfig, ServerConfig};
 use crate::session::{self, Admission};
 
 /// One node on a free port.
-pub(super) async fn start() -> Node {
+pub(super) async fn start() -> RunningNode {
     let mut cluster = ClusterConfig::single_node();
     "127.0.0.1:0".clone_into(&mut cluster.nodes[0].addr);
     let server = ServerConfig::default();
-    Node::start(ServeOptions { cluster, node: NodeNumber(0), server, config_file: None, log: None, joined: None })
-        .await
-        .unwrap()
+    RunningNode::start(ServeOptions {
+        cluster,
+        node: NodeNumber(0),
+        server,
+        config_file: None,
+        log: None,
+        joined: None,
+    })
+    .await
+    .unwrap()
 }
 
 #[tokio::test]

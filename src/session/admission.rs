@@ -72,6 +72,7 @@ mod tests {
     use super::*;
     use crate::codec::RequestDecoder;
     use crate::config::{ClusterConfig, HINT_TTL_MS, MAX_CLOCK_DRIFT_MS, NodeConfig, REQUEST_TIMEOUT_MS, Secret};
+    use crate::node::Node;
     use crate::peer::LocalNode;
     use crate::replica::Replica;
     use crate::ring::{NodeId, NodeNumber};
@@ -95,7 +96,7 @@ mod tests {
             ..ClusterConfig::single_node()
         };
         let mut bytes = Vec::new();
-        Replica::new(cluster, NodeNumber(0), WallClock::System).hello().encode(&mut bytes);
+        Node::new(Replica::new(cluster, NodeNumber(0), WallClock::System)).hello().encode(&mut bytes);
         BytesMut::from(bytes.as_slice())
     }
 

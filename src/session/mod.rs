@@ -252,8 +252,8 @@ impl Session {
         let began = Instant::now();
         let now = self.server.replica.wall.now_at(began);
         self.batch.out = buffers::acquire_output();
-        let replica = &self.server.replica;
-        self.batch.checks_writes = replica.refuses_writes() | replica.subscriptions.events.active().is_some();
+        let (node, replica) = (&self.server.node, &self.server.replica);
+        self.batch.checks_writes = node.refuses_writes() | node.subscriptions.events.active().is_some();
         if replica.topology.has_changed() {
             self.state.follow_quorum(replica.topology.quorum);
         }
@@ -272,7 +272,7 @@ impl Session {
             BatchEnd::Wait(request) => end = Box::pin(self.wait(*request, killed)).await,
             BatchEnd::Drained | BatchEnd::Continue | BatchEnd::Paused | BatchEnd::Close => {}
         }
-        if let Some(hold) = self.server.replica.hold_replies(began)
+        if let Some(hold) = self.server.node.persistence.hold_replies(began)
             && !hold.await
         {
             return Err(std::io::Error::other("the disk has failed before the replies were durable"));

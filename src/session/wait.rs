@@ -107,7 +107,7 @@ impl Session {
         let (mut file, mut has_begun) = (RdbStream::new(coordinator.replica.wall.now()), false);
         let sent = async {
             while let Some(piece) = file.next(&coordinator).await? {
-                if let Some(hold) = coordinator.replica.hold_replies(began)
+                if let Some(hold) = coordinator.node.persistence.hold_replies(began)
                     && !hold.await
                 {
                     return Err(io::Error::other("ERR the disk has failed"));

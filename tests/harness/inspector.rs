@@ -21,7 +21,7 @@ fn connect_as_peer(cluster: &Cluster, index: usize) -> RawClient {
     let hello = Hello {
         incarnation: Incarnation::new(start),
         sync_state: SyncState::InSync,
-        ..Replica::new(config, node, WallClock::System).hello()
+        ..ringkv::node::Node::new(Replica::new(config, node, WallClock::System)).hello()
     };
     let mut client = cluster.node(index).client();
     let mut bytes = Vec::new();

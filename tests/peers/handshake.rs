@@ -50,7 +50,7 @@ fn hello_of_node_3(cluster: &Cluster) -> Hello {
 fn configured_hello_of_node_3(cluster: &Cluster) -> Hello {
     let config = ringkv::config::ClusterConfig::load(&cluster.config).unwrap().cluster;
     let node = config.node("node-3").unwrap();
-    Replica::new(config, node, ringkv::time::WallClock::System).hello()
+    ringkv::node::Node::new(Replica::new(config, node, ringkv::time::WallClock::System)).hello()
 }
 
 fn handshake(client: &mut RawClient, hello: &Hello) -> Reply {

@@ -42,7 +42,7 @@ async fn the_directory_of_another_cluster_is_not_believed_even_after_a_restart_o
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_away_brings_back_the_id_that_all_others_have_lost() {
     let cluster = start(0).await;
-    let id = cluster.node(2).replica().cluster_id();
+    let id = cluster.node(2).local().history.cluster_id();
     assert!(id.is_some());
     cluster.indices().for_each(|node| cluster.stop(node));
     for node in [0, 1] {
@@ -50,10 +50,10 @@ async fn a_node_that_was_away_brings_back_the_id_that_all_others_have_lost() {
         cluster.start(node);
     }
     cluster.sleep_ms(60_000).await;
-    assert_eq!(cluster.node(0).replica().cluster_id(), None);
+    assert_eq!(cluster.node(0).local().history.cluster_id(), None);
     cluster.start(2);
     cluster.until_in_sync().await;
-    assert!(cluster.indices().all(|node| cluster.node(node).replica().cluster_id() == id));
+    assert!(cluster.indices().all(|node| cluster.node(node).local().history.cluster_id() == id));
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,9 +61,9 @@ async fn no_id_is_drawn_while_an_earlier_release_may_have_one_in_its_files() {
     let cluster =
         Setup { disks: Some(AppendFsync::Always), ..Setup::new(3, (3, 2, 1)) }.old_release(&[2]).start().await;
     cluster.sleep_ms(5000).await;
-    assert_eq!(cluster.node(0).replica().cluster_id(), None);
+    assert_eq!(cluster.node(0).local().history.cluster_id(), None);
     cluster.set_old_release(2, false);
     cluster.start(2);
     cluster.sleep_ms(5000).await;
-    assert!(cluster.indices().all(|node| cluster.node(node).replica().cluster_id().is_some()));
+    assert!(cluster.indices().all(|node| cluster.node(node).local().history.cluster_id().is_some()));
 }

@@ -13,7 +13,7 @@ const LIMIT: usize = 300_000;
 async fn start(nodes: u16, policy: MaxmemoryPolicy) -> Arc<TestCluster> {
     let setup = Setup::new(nodes, (nodes, nodes / 2 + 1, 1)).with(|config| config.maxmemory_policy = policy);
     let cluster = Setup { disks: Some(AppendFsync::EverySec), ..setup }.start().await;
-    cluster.indices().for_each(|node| cluster.node(node).replica().set_maxmemory(LIMIT as u64));
+    cluster.indices().for_each(|node| cluster.node(node).local().memory.set_limit(LIMIT as u64));
     cluster
 }
 
@@ -110,7 +110,7 @@ async fn keys_in_use_stay_with_more_nodes_than_replicas_and_with_unequal_limits(
     {
         let setup = Setup::new(limits.len().try_into().unwrap(), (3, 2, 1)).without_anti_entropy();
         let cluster = setup.with(|config| config.maxmemory_policy = policy).start().await;
-        cluster.indices().for_each(|node| cluster.node(node).replica().set_maxmemory(limits[node] as u64));
+        cluster.indices().for_each(|node| cluster.node(node).local().memory.set_limit(limits[node] as u64));
         for round in 0..12 {
             let sets: Vec<_> = (0..25).map(|number| format!("SET k{round}-{number} {value} NX EX 9999")).collect();
             cluster.update_all(0, &sets.iter().map(String::as_str).collect::<Vec<_>>()).await;
@@ -132,7 +132,7 @@ async fn keys_in_use_stay_when_the_limit_is_lowered_by_much() {
         fill(&cluster, round).await;
     }
     cluster.batch(1, hot.iter().map(|key| read(key)).collect()).await;
-    cluster.node(2).replica().set_maxmemory(LIMIT as u64 / 4);
+    cluster.node(2).local().memory.set_limit(LIMIT as u64 / 4);
     cluster.sleep_ms(200).await;
     assert!(used(&cluster, 2) <= LIMIT / 4 && hot.iter().all(|key| cluster.value_at(2, key).is_some()));
 }
@@ -156,16 +156,18 @@ async fn tombstones_count_toward_the_limit_while_a_node_is_away() {
         let tombstone_bytes = || node.replica().store.tombstone_bytes();
         for round in 0..6 {
             churn(&cluster, round).await;
-            assert!(tombstone_bytes() < LIMIT * 3 / 2 && !node.replica().is_full(), "{policy}");
+            assert!(tombstone_bytes() < LIMIT * 3 / 2 && !node.local().memory.is_full(), "{policy}");
         }
         cluster.crash(2);
         for round in 6..14 {
             churn(&cluster, round).await;
         }
         let evicts = policy != MaxmemoryPolicy::NoEviction;
-        assert_eq!((tombstone_bytes() <= LIMIT * 3 / 2, node.replica().is_full()), (evicts, !evicts), "{policy}");
+        assert_eq!((tombstone_bytes() <= LIMIT * 3 / 2, node.local().memory.is_full()), (evicts, !evicts), "{policy}");
         cluster.start(2);
-        cluster.wait_until("the tombstones have gone", |_| tombstone_bytes() == 0 && !node.replica().is_full()).await;
+        cluster
+            .wait_until("the tombstones have gone", |_| tombstone_bytes() == 0 && !node.local().memory.is_full())
+            .await;
     }
 }
 
@@ -209,10 +211,10 @@ async fn volatile_policies_evict_only_keys_with_an_expiry_and_then_the_node_is_f
         for node in cluster.indices() {
             assert!(volatile.iter().all(|key| cluster.value_at(node, key).is_none()));
             assert!(lasting.iter().all(|key| cluster.value_at(node, key).is_some()));
-            assert!(cluster.node(node).replica().is_full());
+            assert!(cluster.node(node).local().memory.is_full());
         }
         assert!(cluster.flush(0).await.is_done());
-        assert_eq!((used(&cluster, 1), cluster.node(1).replica().is_full()), (0, false));
+        assert_eq!((used(&cluster, 1), cluster.node(1).local().memory.is_full()), (0, false));
     }
 }
 
@@ -221,11 +223,11 @@ async fn peers_refuse_writes_for_a_full_node_until_it_has_room_or_is_gone() {
     let cluster = start(3, MaxmemoryPolicy::NoEviction).await;
     fill(&cluster, 0).await;
     for (limit, refuses) in [(5_000, true), (0, false), (5_000, true)] {
-        cluster.node(2).replica().set_maxmemory(limit);
+        cluster.node(2).local().memory.set_limit(limit);
         cluster.sleep_ms(1_100).await;
-        assert_eq!(cluster.node(0).replica().refuses_writes(), refuses);
+        assert_eq!(cluster.node(0).local().refuses_writes(), refuses);
     }
     cluster.crash(2);
     cluster.until_unlinked(2).await;
-    assert!(!cluster.node(0).replica().refuses_writes());
+    assert!(!cluster.node(0).local().refuses_writes());
 }

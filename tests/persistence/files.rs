@@ -6,6 +6,7 @@ use std::path::Path;
 
 use ringkv::config::{AppendFsync, ClusterConfig, DiskConfig};
 use ringkv::disk::{Disk, OpenError, SimulatedDirectory, Writer};
+use ringkv::node::Node;
 use ringkv::record::Record;
 use ringkv::replica::Replica;
 use ringkv::ring::NodeNumber;
@@ -21,21 +22,22 @@ use crate::support::cluster::{Setup, slot};
 /// Keys of slots that a snapshot reaches in different steps.
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
-struct Node {
-    replica: Replica,
+struct TestNode {
+    local: Node,
     writer: Writer,
 }
 
-impl Node {
+impl TestNode {
     fn open(directory: &SimulatedDirectory) -> Result<Self, OpenError> {
         Self::open_with(directory, Setup::new(1, (1, 1, 1)).config, true)
     }
 
     fn open_with(directory: &SimulatedDirectory, cluster: ClusterConfig, appendonly: bool) -> Result<Self, OpenError> {
         let clock = WallClock::Simulated(SimulatedClock::new(UnixMs(1_700_000_000_000), Instant::now()));
-        let mut replica = Replica::new(cluster, NodeNumber(0), clock);
+        let replica = Replica::new(cluster, NodeNumber(0), clock);
         let config = DiskConfig { appendonly, ..disk_config(AppendFsync::Always) };
-        Ok(Self { writer: replica.open_disk(Box::new(directory.clone()), config)?, replica })
+        let (local, writer) = Node::restore(replica, None, Some((Box::new(directory.clone()), config)))?;
+        Ok(Self { local, writer: writer.unwrap() })
     }
 
     fn disk(&self) -> &Disk {
@@ -43,7 +45,7 @@ impl Node {
     }
 
     fn step(&mut self) -> bool {
-        self.replica.write_to_disk(&mut self.writer)
+        self.local.write_to_disk(&mut self.writer)
     }
 
     fn save(&mut self) {
@@ -52,12 +54,12 @@ impl Node {
     }
 
     fn stop(self) {
-        self.replica.close_disk(self.writer).unwrap();
+        self.local.close_disk(self.writer).unwrap();
     }
 
     /// Gives all keys one value, in one transaction.
     fn set(&self, value: &Value) {
-        set(&self.replica, value);
+        set(&self.local.replica, value);
     }
 
     /// The value of all keys, which has to be the same.
@@ -68,7 +70,7 @@ impl Node {
     }
 
     fn value(&self, key: &str) -> Option<Value> {
-        self.replica.store.read(slot(key), key.as_bytes(), UnixMs(0), |found| found.live()?.to_value())
+        self.local.replica.store.read(slot(key), key.as_bytes(), UnixMs(0), |found| found.live()?.to_value())
     }
 }
 
@@ -118,7 +120,7 @@ fn after_any_error_and_power_cut_the_state_is_whole_and_no_older_than_what_was_s
     let versions = versions_of_a_hash(19);
     for seed in 0..240 {
         let (directory, appendonly) = (SimulatedDirectory::default(), seed % 3 != 0);
-        let mut node = Node::open_with(&directory, Setup::new(1, (1, 1, 1)).config, appendonly).unwrap();
+        let mut node = TestNode::open_with(&directory, Setup::new(1, (1, 1, 1)).config, appendonly).unwrap();
         directory.fail_after(Some(seed / 3));
         for (number, value) in versions.iter().enumerate().take(if seed % 2 == 0 { 20 } else { 12 + seed % 7 }) {
             if number == 11 && seed % 5 < 3 {
@@ -134,11 +136,11 @@ fn after_any_error_and_power_cut_the_state_is_whole_and_no_older_than_what_was_s
         directory.cut_power(seed as u64);
         directory.fail_after(None);
 
-        let loaded = Node::open(&directory).unwrap_or_else(|error| panic!("seed {seed}: {error}")).get();
+        let loaded = TestNode::open(&directory).unwrap_or_else(|error| panic!("seed {seed}: {error}")).get();
         let count = loaded.as_ref().map_or(0, |loaded| 1 + versions.iter().position(|value| value == loaded).unwrap());
         assert!(count >= synced, "seed {seed}: {count} of {synced} transactions");
         directory.cut_power(seed as u64);
-        assert!(Node::open(&directory).unwrap().get() == loaded, "seed {seed}: the second start differs");
+        assert!(TestNode::open(&directory).unwrap().get() == loaded, "seed {seed}: the second start differs");
     }
 }
 
@@ -148,7 +150,7 @@ fn a_start_after_a_failed_sync_does_not_trust_the_page_cache() {
     let versions = versions_of_a_hash(2);
     for finishes_snapshot in [false, true] {
         let directory = SimulatedDirectory::default();
-        let mut node = Node::open(&directory).unwrap();
+        let mut node = TestNode::open(&directory).unwrap();
         node.set(&versions[0]);
         node.step();
         node.set(&versions[1]);
@@ -159,17 +161,17 @@ fn a_start_after_a_failed_sync_does_not_trust_the_page_cache() {
         assert!(!node.disk().is_well());
         directory.fail_after(None);
 
-        let mut node = Node::open(&directory).unwrap();
+        let mut node = TestNode::open(&directory).unwrap();
         assert!(node.get().as_ref() == Some(&versions[1]) && node.disk().status().is_saving());
         node.set(&versions[2]);
         node.disk().request_sync();
         while node.step() && finishes_snapshot {}
         assert_eq!(directory.files().keys().any(|name| name == "snapshot-00000003"), finishes_snapshot);
         directory.cut_power(0);
-        let node = Node::open(&directory).unwrap();
+        let node = TestNode::open(&directory).unwrap();
         assert!(node.get().as_ref() == Some(&versions[2]));
         node.stop();
-        assert!(!Node::open(&directory).unwrap().disk().status().is_saving(), "an orderly stop needs no snapshot");
+        assert!(!TestNode::open(&directory).unwrap().disk().status().is_saving(), "an orderly stop needs no snapshot");
     }
 }
 
@@ -180,9 +182,9 @@ fn parts_replace_each_other_without_a_loss_whichever_step_fails() {
     let lasting = (0..100).map(|number| format!("k{number}")).find(|key| slot(key) < slot("b")).unwrap();
     for seed in 0..200 {
         let directory = SimulatedDirectory::default();
-        let mut node = Node::open(&directory).unwrap();
+        let mut node = TestNode::open(&directory).unwrap();
         node.writer.set_part_bytes(1);
-        set_keys(&node.replica, &[&lasting], &versions[0]);
+        set_keys(&node.local.replica, &[&lasting], &versions[0]);
         node.set(&versions[0]);
         node.save();
         directory.fail_after(Some(seed / 2));
@@ -198,7 +200,7 @@ fn parts_replace_each_other_without_a_loss_whichever_step_fails() {
         directory.fail_after(None);
         for _ in 0..2 {
             directory.cut_power(seed as u64);
-            let node = Node::open(&directory).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            let node = TestNode::open(&directory).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             assert!(versions[synced - 1..].contains(&node.get().unwrap()), "seed {seed}");
             assert!(node.value(&lasting).as_ref() == versions.first(), "seed {seed}");
         }
@@ -208,9 +210,9 @@ fn parts_replace_each_other_without_a_loss_whichever_step_fails() {
 #[test]
 fn a_snapshot_needs_no_room_for_a_second_one_and_each_of_its_parts_is_missed() {
     let directory = SimulatedDirectory::default();
-    let mut node = Node::open(&directory).unwrap();
+    let mut node = TestNode::open(&directory).unwrap();
     node.writer.set_part_bytes(50_000);
-    (0..1_000).for_each(|number| set_keys(&node.replica, &[&format!("k{number}")], &vec![0; 1_000].into()));
+    (0..1_000).for_each(|number| set_keys(&node.local.replica, &[&format!("k{number}")], &vec![0; 1_000].into()));
     node.save();
     let before = size(&directory);
     node.disk().request_snapshot();
@@ -219,22 +221,25 @@ fn a_snapshot_needs_no_room_for_a_second_one_and_each_of_its_parts_is_missed() {
     }
     node.stop();
     let files = directory.files();
-    assert!(files.len() > 15 && Node::open(&directory).unwrap().replica.store.counts().live_keys == 1_000);
+    assert!(files.len() > 15 && TestNode::open(&directory).unwrap().local.replica.store.counts().live_keys == 1_000);
     for missing in files.keys() {
         let mut others = files.clone();
         others.remove(missing);
-        assert!(matches!(Node::open(&SimulatedDirectory::with_files(others)), Err(OpenError::Damaged(_))), "{missing}");
+        assert!(
+            matches!(TestNode::open(&SimulatedDirectory::with_files(others)), Err(OpenError::Damaged(_))),
+            "{missing}"
+        );
     }
 }
 
 #[test]
 fn the_writer_never_takes_a_part_of_a_transaction() {
     let directory = SimulatedDirectory::default();
-    let Node { replica, mut writer } = Node::open(&directory).unwrap();
+    let TestNode { local, mut writer } = TestNode::open(&directory).unwrap();
     std::thread::scope(|scope| {
-        let client = scope.spawn(|| (0..20_000).for_each(|number| set(&replica, &text(&number.to_string()))));
+        let client = scope.spawn(|| (0..20_000).for_each(|number| set(&local.replica, &text(&number.to_string()))));
         while !client.is_finished() {
-            replica.write_to_disk(&mut writer);
+            local.write_to_disk(&mut writer);
             assert_eq!(writer.disk().synced() % KEYS.len() as u64, 0);
         }
     });
@@ -245,26 +250,26 @@ fn small_changes_of_large_values_take_little_room() {
     let strings = (0..=20).map(|more| text(&"s".repeat(100_000 + more))).collect();
     for versions in [versions_of_a_hash(20), strings] {
         let directory = SimulatedDirectory::default();
-        let mut node = Node::open(&directory).unwrap();
+        let mut node = TestNode::open(&directory).unwrap();
         node.set(&versions[0]);
         node.save();
         let before = size(&directory);
         versions[1..].iter().for_each(|value| node.set(value));
         node.stop();
         assert!(size(&directory) - before < 20 * KEYS.len() * 300, "{}", size(&directory) - before);
-        assert!(Node::open(&directory).unwrap().get().as_ref() == versions.last());
+        assert!(TestNode::open(&directory).unwrap().get().as_ref() == versions.last());
     }
 }
 
 /// A snapshot with `1`, a log with `2`, and the last log with `3`.
 fn small_directory() -> BTreeMap<String, Vec<u8>> {
     let directory = SimulatedDirectory::default();
-    let mut node = Node::open(&directory).unwrap();
+    let mut node = TestNode::open(&directory).unwrap();
     node.set(&text("1"));
     node.save();
     node.set(&text("2"));
     node.stop();
-    let node = Node::open(&directory).unwrap();
+    let node = TestNode::open(&directory).unwrap();
     node.set(&text("3"));
     node.stop();
     assert!(directory.files().keys().eq(["log-00000002", "log-00000003", "snapshot-00000002"]));
@@ -282,7 +287,7 @@ fn any_flipped_or_missing_byte_is_told_or_harmless_except_a_cut_of_the_last_log(
                 let mut files = files.clone();
                 files.insert(name.clone(), changed);
                 let directory = SimulatedDirectory::with_files(files.clone());
-                match Node::open(&directory).map(|node| node.get().unwrap()) {
+                match TestNode::open(&directory).map(|node| node.get().unwrap()) {
                     Ok(value) => assert!(value == text("3") || is_torn && value == text("2"), "{name} {at}"),
                     Err(OpenError::Damaged(_)) => assert!(directory.files() == files, "{name} {at}"),
                     Err(error) => panic!("{name} {at}: {error}"),
@@ -297,16 +302,16 @@ fn a_missing_file_is_told_and_once_that_is_accepted_the_rest_is_loaded_and_kept(
     for missing in ["log-00000002", "snapshot-00000002"] {
         let mut files = small_directory();
         files.remove(missing);
-        assert!(matches!(Node::open(&SimulatedDirectory::with_files(files.clone())), Err(OpenError::Damaged(_))));
+        assert!(matches!(TestNode::open(&SimulatedDirectory::with_files(files.clone())), Err(OpenError::Damaged(_))));
 
         let accepted = files.clone().into_iter().chain([("accept-damage".to_owned(), Vec::new())]);
         let directory = SimulatedDirectory::with_files(accepted.collect());
-        let mut node = Node::open(&directory).unwrap();
+        let mut node = TestNode::open(&directory).unwrap();
         while node.step() {}
         let aside =
             directory.files().into_iter().filter_map(|(name, bytes)| Some((name.split_once('/')?.1.to_owned(), bytes)));
         assert!(aside.eq(files) && !directory.files().contains_key("accept-damage"));
-        assert_eq!(Node::open(&directory).unwrap().get(), Some(text("3")));
+        assert_eq!(TestNode::open(&directory).unwrap().get(), Some(text("3")));
     }
 }
 
@@ -316,7 +321,7 @@ fn a_directory_of_another_cluster_is_refused_and_left_alone() {
     let renamed = Setup::new(1, (1, 1, 1)).with(|config| "other".clone_into(&mut config.name));
     for (setup, differs) in [(renamed, "cluster"), (Setup::new(2, (1, 1, 1)), "members")] {
         let directory = SimulatedDirectory::with_files(files.clone());
-        let opened = Node::open_with(&directory, setup.config, true);
+        let opened = TestNode::open_with(&directory, setup.config, true);
         assert!(matches!(opened, Err(OpenError::Foreign { name, .. }) if name == differs));
         assert!(directory.files() == files);
     }
@@ -326,10 +331,10 @@ fn a_directory_of_another_cluster_is_refused_and_left_alone() {
 async fn incarnations_rise_although_the_clock_stands_and_many_logs_are_replaced() {
     let directory = SimulatedDirectory::default();
     let start = |seed| {
-        let mut node = Node::open(&directory).unwrap();
+        let mut node = TestNode::open(&directory).unwrap();
         while node.step() {}
         directory.cut_power(seed);
-        node.replica.incarnation()
+        node.local.replica.incarnation()
     };
     assert!((0..40).map(start).is_sorted_by(|earlier, later| earlier < later));
     assert!(directory.files().len() < 12);
@@ -338,22 +343,22 @@ async fn incarnations_rise_although_the_clock_stands_and_many_logs_are_replaced(
 #[test]
 fn a_long_log_is_replaced_by_a_snapshot() {
     let directory = SimulatedDirectory::default();
-    let mut node = Node::open(&directory).unwrap();
+    let mut node = TestNode::open(&directory).unwrap();
     for number in 0..24 {
         node.set(&vec![number; 1 << 20].into());
         while node.step() {}
     }
     assert!(size(&directory) < 10 << 20, "{}", size(&directory));
-    assert!(Node::open(&directory).unwrap().get() == Some(vec![23; 1 << 20].into()));
+    assert!(TestNode::open(&directory).unwrap().get() == Some(vec![23; 1 << 20].into()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn replies_wait_while_the_logs_have_no_room_until_the_snapshot_has_replaced_them() {
-    let mut node = Node::open(&SimulatedDirectory::default()).unwrap();
+    let mut node = TestNode::open(&SimulatedDirectory::default()).unwrap();
     node.disk().configure(|config| config.appendfsync = AppendFsync::No);
-    let hold_after = |node: &Node, megabytes: usize, byte: u8| {
-        set_keys(&node.replica, &["a"], &vec![byte; megabytes << 20].into());
-        node.replica.hold_replies(Instant::now())
+    let hold_after = |node: &TestNode, megabytes: usize, byte: u8| {
+        set_keys(&node.local.replica, &["a"], &vec![byte; megabytes << 20].into());
+        node.local.persistence.hold_replies(Instant::now())
     };
     assert!(hold_after(&node, 62, 1).is_none() && !node.step());
     assert!(hold_after(&node, 62, 2).is_none() && node.step());
@@ -368,6 +373,6 @@ fn the_sample_of_format_2_is_loaded_whole() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/persistence/format-2");
     let read = |file: fs::DirEntry| (file.file_name().into_string().unwrap(), fs::read(file.path()).unwrap());
     let files = fs::read_dir(sample).unwrap().map(|file| read(file.unwrap())).collect();
-    let node = Node::open(&SimulatedDirectory::with_files(files)).unwrap();
+    let node = TestNode::open(&SimulatedDirectory::with_files(files)).unwrap();
     assert_eq!(KEYS.map(|key| node.value(key).unwrap()), ["1", "2", "3"].map(text));
 }

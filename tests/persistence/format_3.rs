@@ -21,7 +21,7 @@ async fn set_in_all(cluster: &TestCluster, key: &str) {
 async fn fill(cluster: &TestCluster) {
     set_in_all(cluster, "first").await;
     assert!(cluster.flush_database(0, 1).await.is_done());
-    cluster.node(0).replica().disk.as_ref().unwrap().request_snapshot();
+    cluster.node(0).local().persistence.disk().unwrap().request_snapshot();
     cluster.sleep_ms(1000).await;
     set_in_all(cluster, "second").await;
     assert!(cluster.flush_database(0, 0).await.is_done());

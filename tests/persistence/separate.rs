@@ -73,7 +73,7 @@ async fn the_first_node_is_kept_out_after_a_flush_a_restart_or_a_run_without_a_d
         }
         start_until_counting(&cluster, &[1, 2]).await;
         assert_kept_out(&cluster, &[0], &[1, 2]).await;
-        assert!(cluster.indices().all(|node| cluster.node(node).replica().separate_nodes() == ["node-1"]));
+        assert!(cluster.indices().all(|node| cluster.node(node).local().history.separate_nodes() == ["node-1"]));
     }
 }
 
@@ -84,12 +84,12 @@ async fn a_write_that_ends_after_the_handshake_keeps_the_node_from_following() {
     cluster.start(0);
     let node = cluster.node(0);
     let replica = node.replica();
-    replica.handshake(&cluster.node(1).replica().hello()).unwrap();
+    node.local().handshake(&cluster.node(1).local().hello()).unwrap();
     assert!(replica.topology.is_paused() && !replica.topology.is_unreplicated(), "no further write begins");
     let version = Version::new(replica.clock.tick(replica.wall.now()), index(0), replica.incarnation());
     cluster.deliver(0, 0, PeerRequest::Write { record: Record::new(b"k0", Some(b"alone"), None), version });
     assert_kept_out(&cluster, &[0], &[1, 2]).await;
-    assert_eq!(replica.membership.state().epoch, 0);
+    assert_eq!(node.local().membership.state().epoch, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -165,7 +165,7 @@ async fn a_new_cluster_that_serves_before_all_have_started_gets_one_id_whatever_
     start_until_counting(&cluster, &[0]).await;
     cluster.network.heal_all();
     cluster.set_disk_hangs(2, true);
-    cluster.wait_until("there is an id", |cluster| cluster.node(0).replica().cluster_id().is_some()).await;
+    cluster.wait_until("there is an id", |cluster| cluster.node(0).local().history.cluster_id().is_some()).await;
     cluster.set_disk_hangs(2, false);
     cluster.start(2);
     cluster.until_in_sync().await;
@@ -184,6 +184,6 @@ async fn a_flush_of_nodes_that_were_declared_dead_stays_with_them() {
     cluster.wait_until("it goes on", |cluster| cluster.state().is_stable()).await;
     assert!(cluster.flush(1).await.is_done());
     cluster.network.heal_all();
-    cluster.wait_until("they know", |cluster| cluster.node(1).replica().membership.state().has_left(index(1))).await;
+    cluster.wait_until("they know", |cluster| cluster.node(1).local().membership.state().has_left(index(1))).await;
     assert_eq!(cluster.count(0).await, Ok(40));
 }

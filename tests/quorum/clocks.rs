@@ -279,9 +279,9 @@ async fn a_process_that_starts_with_the_incarnation_of_the_former_one_gets_anoth
 async fn an_absurd_incarnation_is_refused_and_locks_no_node_out() {
     let cluster = three().start().await;
     let absurd = Incarnation::new(u64::MAX);
-    let hello = Hello { incarnation: absurd, ..cluster.node(1).replica().hello() };
+    let hello = Hello { incarnation: absurd, ..cluster.node(1).local().hello() };
 
-    let refusal = cluster.node(0).replica().handshake(&hello).unwrap_err();
+    let refusal = cluster.node(0).local().handshake(&hello).unwrap_err();
 
     assert!(refusal.to_string().contains("node-2") && refusal.to_string().contains("years ahead"), "{refusal}");
     cluster.start(1);

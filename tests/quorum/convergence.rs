@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 
 use ringkv::coordinator::{Operation, OperationKind};
 use ringkv::database::Database;
+use ringkv::node::repair::anti_entropy;
 use ringkv::peer::{NodeCommunicator, Payload};
 use ringkv::record::Record;
-use ringkv::replica::repair::anti_entropy;
 use ringkv::ring::Slot;
 use ringkv::store::StoredRecord;
 
@@ -97,7 +97,7 @@ async fn a_replica_that_was_cut_off_converges_without_any_read() {
     assert_eq!(repairs(&cluster, 2), 50, "each record that was missed, once");
     assert_eq!((repairs(&cluster, 0), repairs(&cluster, 1)), (0, 0));
     cluster.sleep_ms(2_000).await;
-    let agreement = cluster.node(0).replica().agreement(index(2));
+    let agreement = cluster.node(0).local().repairs.agreement(index(2));
     assert_eq!((agreement.equal, agreement.differing), (16384, 0));
     assert!(agreement.agreed_at.is_some() && agreement.agreed_at == agreement.compared_at);
 }
@@ -150,7 +150,7 @@ async fn equal_replicas_exchange_one_message_per_peer_and_round() {
     let coordinator = cluster.node(0).coordinator;
     let counting = CountingPeers::around(&coordinator.peers);
     let peers: Arc<dyn NodeCommunicator> = counting.clone();
-    let comparing = anti_entropy::run(Arc::clone(&coordinator.replica), peers, Some(Duration::from_secs(1)));
+    let comparing = anti_entropy::run(Arc::clone(&coordinator.node), peers, Some(Duration::from_secs(1)));
 
     let _ = tokio::time::timeout(Duration::from_millis(9_500), comparing).await;
 
@@ -166,7 +166,7 @@ async fn replicas_are_not_compared_when_anti_entropy_is_off() {
     cluster.network.heal_all();
     cluster.sleep_ms(20_000).await;
     assert_eq!(cluster.version_at(2, "k"), None);
-    assert_eq!(cluster.node(2).replica().agreement(index(0)).compared_at, None);
+    assert_eq!(cluster.node(2).local().repairs.agreement(index(0)).compared_at, None);
 }
 
 /// One slot holds so many keys that they are listed in pages, both to a node that was cut off and to one that restarted.
@@ -189,7 +189,7 @@ async fn a_huge_slot_is_copied_in_pages() {
     cluster.start(1);
     cluster.until_in_sync().await;
     assert!(are_equal(&cluster, &keys));
-    let progress = cluster.node(1).replica().sync_progress();
+    let progress = cluster.node(1).local().repairs.sync_progress();
     assert_eq!((progress.slots_total, progress.slots_left, progress.records_fetched), (16384, 0, 6_000));
     assert!(progress.ended.is_some_and(|ended| ended > progress.began));
 }

@@ -87,10 +87,10 @@ async fn a_change_says_what_it_waits_for_and_can_be_cancelled() {
 async fn a_change_waits_for_room_at_the_new_node() {
     let cluster = filled(3, (3, 2, 1)).await;
     cluster.request(0, &join(3, None)).await.unwrap();
-    cluster.node(3).replica().set_maxmemory(1);
+    cluster.node(3).local().memory.set_limit(1);
     cluster.sleep_ms(1500).await;
     assert!(cluster.progress(0).await.ends_with("node-4 has reached its maxmemory"));
-    cluster.node(3).replica().set_maxmemory(0);
+    cluster.node(3).local().memory.set_limit(0);
     cluster.until_stable().await;
 }
 
@@ -131,7 +131,7 @@ async fn a_pause_ends_although_its_driver_has_died() {
 async fn a_change_names_the_nodes_of_an_earlier_release() {
     let cluster = three().old_release(&[1]).start().await;
     assert!(cluster.request(0, &join(3, None)).await.unwrap_err().ends_with("upgrade node-2"));
-    assert!(cluster.indices().all(|node| !cluster.node(node).replica().membership.is_active()));
+    assert!(cluster.indices().all(|node| !cluster.node(node).local().membership.is_active()));
 }
 
 #[tokio::test(start_paused = true)]

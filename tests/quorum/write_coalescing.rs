@@ -18,7 +18,7 @@ fn counted(cluster: &TestCluster) -> (Arc<ConsistentHashingKvStore>, Arc<Countin
     let coordinator = cluster.node(0).coordinator;
     let counting = CountingPeers::around(&coordinator.peers);
     let peers: Arc<dyn NodeCommunicator> = counting.clone();
-    (Arc::new(ConsistentHashingKvStore::new(Arc::clone(&coordinator.replica), peers)), counting)
+    (Arc::new(ConsistentHashingKvStore::new(Arc::clone(&coordinator.node), peers)), counting)
 }
 
 /// The replies to operations that are submitted at the same time.

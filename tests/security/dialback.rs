@@ -14,7 +14,8 @@ use crate::secret::EARLIER_REPLY;
 fn handshake(cluster: &Cluster, secret: Option<&str>) -> (RawClient, Reply) {
     let secret = secret.map(|secret| Secret::new(secret.to_owned()));
     let config = ClusterConfig { secret, ..ClusterConfig::load(&cluster.config).unwrap().cluster };
-    let (hello, mut bytes) = (Replica::new(config, NodeNumber(1), WallClock::System).hello(), Vec::new());
+    let (hello, mut bytes) =
+        (ringkv::node::Node::new(Replica::new(config, NodeNumber(1), WallClock::System)).hello(), Vec::new());
     Hello { incarnation: Incarnation::FIRST, ..hello }.encode(&mut bytes);
     let mut client = RawClient::connect(cluster.ports[0]);
     client.send(bytes);

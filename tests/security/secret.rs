@@ -83,7 +83,8 @@ fn an_earlier_release_gets_the_secret_only_between_presenting_it_and_its_upgrade
     listener.assert_learns_nothing();
 
     let config = ClusterConfig::load(&cluster.config).unwrap().cluster;
-    let (hello, mut bytes) = (Replica::new(config, NodeNumber(1), WallClock::System).hello(), Vec::new());
+    let (hello, mut bytes) =
+        (ringkv::node::Node::new(Replica::new(config, NodeNumber(1), WallClock::System)).hello(), Vec::new());
     Hello { capabilities: Capabilities::PROTOCOL_5, ..hello }.encode(&mut bytes);
     let mut earlier = cluster.node(0).client();
     earlier.send(bytes);

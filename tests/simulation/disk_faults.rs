@@ -34,7 +34,7 @@ impl FaultInjector {
     pub(crate) fn begin_snapshots(&mut self) {
         self.log("all nodes begin snapshots".to_owned());
         for node in self.cluster().running() {
-            self.cluster().node(node).replica().disk.as_ref().unwrap().request_snapshot();
+            self.cluster().node(node).local().persistence.disk().unwrap().request_snapshot();
         }
     }
 

@@ -108,7 +108,7 @@ async fn a_restarted_node_fetches_only_what_it_has_missed_however_long_ago() {
     cluster.start(2);
     cluster.until_in_sync().await;
     assert_eq!(cluster.node(2).replica().store.counts().live_keys, 503);
-    assert_eq!(cluster.node(2).replica().sync_progress().records_fetched, 2);
+    assert_eq!(cluster.node(2).local().repairs.sync_progress().records_fetched, 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -158,7 +158,7 @@ async fn a_new_or_damaged_disk_is_filled_by_the_others_after_a_power_cut_of_all(
         let (cluster, mut rng) = (setup(AppendFsync::Always).seed(seed).start().await, SeededRng::new(seed));
         let keys = ["a", "b", "c", "d", "e", "f"];
         for value in ["old", "new"] {
-            cluster.node(0).replica().disk.as_ref().unwrap().request_snapshot();
+            cluster.node(0).local().persistence.disk().unwrap().request_snapshot();
             cluster.sleep_ms(1_000).await;
             for key in keys {
                 set(&cluster, key, value).await;

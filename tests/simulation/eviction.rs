@@ -25,11 +25,11 @@ impl FaultInjector {
             }
             // The limit ends even if the faults do first.
             tokio::spawn(async move {
-                let replica = process.replica();
-                replica.configure_memory(Some(u64::from(u32::MAX)), Some(policy));
-                replica.set_maxmemory(replica.store.used_bytes() as u64 * percent / 100);
+                let (memory, replica) = (&process.local().memory, process.replica());
+                memory.configure(Some(u64::from(u32::MAX)), Some(policy));
+                memory.set_limit(replica.store.used_bytes() as u64 * percent / 100);
                 tokio::time::sleep(duration).await;
-                replica.set_maxmemory(0);
+                memory.set_limit(0);
             });
         });
     }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use ringkv::config::MaxmemoryPolicy;
 use ringkv::database::Database;
 use ringkv::mutation::Mutation;
+use ringkv::node::repair::anti_entropy;
 use ringkv::peer::{
     ConditionalWrite, OmittedValues, Payload, PeerRequest, TransactionRequest, TransactionWrite, UpdateRequest,
 };
 use ringkv::record::Record;
-use ringkv::replica::repair::anti_entropy;
 use ringkv::ring::Slot;
 use ringkv::store::NewValue;
 use ringkv::version::{Base, Hlc, Version};
@@ -210,7 +210,7 @@ async fn old_value_moves_between_two_comparisons() -> Result<(), String> {
     cluster.sleep_ms(10_000).await;
     let interval = Some(Duration::from_secs(1));
     tokio::spawn(anti_entropy::run(
-        Arc::clone(&first.coordinator.replica),
+        Arc::clone(&first.coordinator.node),
         Arc::clone(&first.coordinator.peers),
         interval,
     ));
@@ -251,7 +251,7 @@ async fn replica_that_is_behind_evicts() -> Result<(), String> {
     assert!(cluster.set(0, "k", "lasting").await.is_done());
     cluster.network.heal_all();
     cluster.until_in_sync().await;
-    cluster.node(2).replica().set_maxmemory(1);
+    cluster.node(2).local().memory.set_limit(1);
     cluster.sleep_ms(1_000).await;
     match cluster.get(0, "k").await {
         read if read == ClientReply::value("lasting") => Ok(()),

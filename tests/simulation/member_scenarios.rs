@@ -55,11 +55,11 @@ async fn a_node_that_was_replaced_while_it_was_cut_off_is_refused_and_told() {
     let (clock, incarnation) = (cluster.node(0).replica().clock.last(), cluster.node(2).replica().incarnation());
     let (version, mut reply) = (Version::new(clock.next(), index(2), incarnation), Vec::new());
     let late = PeerRequest::Write { record: Record::new(b"k0", Some(b"late"), None), version };
-    cluster.node(0).replica().handle(index(2), late, &mut reply);
+    cluster.node(0).local().handle(index(2), late, &mut reply);
     assert!(reply.starts_with(b"-ERR the nodes are in different epochs"));
     assert_eq!(cluster.value_at(0, "k0").as_deref(), Some("v"));
     cluster.network.heal_all();
-    cluster.wait_until("it knows", |cluster| cluster.node(2).replica().membership.state().has_left(index(2))).await;
+    cluster.wait_until("it knows", |cluster| cluster.node(2).local().membership.state().has_left(index(2))).await;
 }
 
 #[tokio::test(start_paused = true)]

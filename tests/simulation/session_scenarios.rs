@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ringkv::cli::ServeOptions;
 use ringkv::config::ServerConfig;
-use ringkv::server::Node;
+use ringkv::server::RunningNode;
 use ringkv::store::StoredRecord;
 use ringkv::value::List;
 use tokio::runtime::{Builder, Runtime};
@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Two nodes, both of which have to accept a write.
 struct Pair {
-    nodes: [(Node, Runtime); 2],
+    nodes: [(RunningNode, Runtime); 2],
     _ports: Ports,
 }
 
@@ -37,13 +37,13 @@ impl Pair {
             let options =
                 ServeOptions { cluster, node: index(number), server, config_file: None, log: None, joined: None };
             let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-            (runtime.block_on(Node::start(options)).unwrap(), runtime)
+            (runtime.block_on(RunningNode::start(options)).unwrap(), runtime)
         });
         Self { nodes, _ports: ports }
     }
 
     /// Lets the nodes take turns until the condition holds for them.
-    fn run_until(&self, what: &str, is_true: impl Fn([&Node; 2]) -> bool) -> Result<(), String> {
+    fn run_until(&self, what: &str, is_true: impl Fn([&RunningNode; 2]) -> bool) -> Result<(), String> {
         let began = Instant::now();
         for (_, runtime) in self.nodes.iter().cycle().take_while(|_| began.elapsed() < TIMEOUT) {
             runtime.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
@@ -61,7 +61,7 @@ impl Pair {
     }
 }
 
-fn job_count(node: &Node) -> usize {
+fn job_count(node: &RunningNode) -> usize {
     let replica = &node.server.coordinator.replica;
     replica.store.read(slot("jobs"), b"jobs", replica.wall.now(), |found| {
         List::open(found.live().and_then(StoredRecord::value)).unwrap().len()
@@ -71,7 +71,7 @@ fn job_count(node: &Node) -> usize {
 /// A consumer leaves when one node has popped its element and the other has not.
 pub(crate) fn client_leaves_during_its_pop() -> Result<(), String> {
     let pair = Pair::start();
-    let is_in_sync = |node: &Node| node.server.coordinator.replica.syncing.count() == 0;
+    let is_in_sync = |node: &RunningNode| node.server.coordinator.replica.syncing.count() == 0;
     pair.run_until("the nodes are in sync", |nodes| nodes.into_iter().all(is_in_sync)).unwrap();
     let consumer = pair.send(0, "WAIT 1 0\r\nBLPOP jobs 0");
     pair.run_until("the consumer waits", |[first, _]| first.server.clients.blocked.count() == 1).unwrap();

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringkv::mutation::Mutation;
+use ringkv::node::repair::anti_entropy;
 use ringkv::peer::{OmittedValues, PeerRequest, UpdateRequest};
 use ringkv::record::Record;
-use ringkv::replica::repair::anti_entropy;
 use ringkv::store::{AcceptResult, NewValue, UpdateWrite, WriteResult};
 use ringkv::version::Version;
 
@@ -43,7 +43,7 @@ async fn commit_stamps(cluster: &TestCluster, node: usize) {
 /// Lets one node compare replicas and drop tombstones.
 fn start_repairs(cluster: &TestCluster, node: usize, interval_ms: u64) {
     let (coordinator, interval) = (cluster.node(node).coordinator, Some(Duration::from_millis(interval_ms)));
-    tokio::spawn(anti_entropy::run(Arc::clone(&coordinator.replica), Arc::clone(&coordinator.peers), interval));
+    tokio::spawn(anti_entropy::run(Arc::clone(&coordinator.node), Arc::clone(&coordinator.peers), interval));
 }
 
 /// Whether no node has a record of the key, not even a tombstone.

@@ -42,7 +42,7 @@ pub(in crate::command) fn check_claim(
 ) -> Option<Result<(), String>> {
     // No other step makes the connection a peer's.
     let Ok(Hello { node, .. }) = Hello::parse_args(args) else { return Some(Ok(())) };
-    let question = DialbackQuestion::about(args, server.node.id.clone());
+    let question = DialbackQuestion::about(args, server.node_config.id.clone());
     kept.take_if(|claim| claim.node != node || claim.question != question);
     let claim = kept.get_or_insert_with(|| Box::new(PeerClaim { node, question, confirmation: None }));
     claim.confirmation.clone().or_else(|| (!needs_dialback(server)).then_some(Ok(())))

@@ -45,7 +45,7 @@ pub(crate) fn get(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 /// CONFIG RESETSTAT: resets the counters of INFO.
 pub(crate) fn reset_statistics(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.server.metrics.reset(&context.server.statistics);
-    context.server.replica.memory.evicted_keys.store(0, Ordering::Relaxed);
+    context.server.node.memory.evicted_keys.store(0, Ordering::Relaxed);
     Ok(context.ok())
 }
 
@@ -72,21 +72,21 @@ fn shown_name<'a>(name: &'a str, pattern: &'a [u8]) -> &'a [u8] {
 
 /// All settings by name, without the cluster's secret. Of the password it only says that one is set.
 pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
-    let replica = &server.replica;
+    let (node, replica) = (&server.node, &server.replica);
     let (cluster, server_config, runtime_config) = (&replica.config, &server.settings, &server.runtime_config);
     let yes_or_no = |on: bool| if on { "yes" } else { "no" }.to_owned();
     let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs()).to_string();
-    let addr = &server.node.addr;
+    let addr = &server.node_config.addr;
     let host = addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host);
-    let disk = replica.disk.as_ref().map(|disk| disk.config());
+    let disk = node.persistence.disk().map(|disk| disk.config());
     let (save, disk) = (disk.as_ref().map(|disk| disk.save_rules().to_string()), disk.unwrap_or_default());
     let mut settings = vec![
         ("save", save.unwrap_or_default()),
         ("appendonly", yes_or_no(disk.appendonly)),
         ("appendfsync", disk.appendfsync.to_string()),
         ("dir", std::path::absolute(&disk.dir).unwrap_or(disk.dir).display().to_string()),
-        ("maxmemory", replica.memory.limit().to_string()),
-        ("maxmemory-policy", replica.memory.policy().to_string()),
+        ("maxmemory", node.memory.limit().to_string()),
+        ("maxmemory-policy", node.memory.policy().to_string()),
         ("databases", runtime_config.databases().to_string()),
         ("maxclients", runtime_config.max_clients().to_string()),
         ("proto-max-bulk-len", runtime_config.max_value_bytes().to_string()),
@@ -105,18 +105,18 @@ pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("cluster-enabled", yes_or_no(runtime_config.cluster_enabled())),
         // A slot without enough nodes does not affect the other slots.
         ("cluster-require-full-coverage", "no".to_owned()),
-        ("notify-keyspace-events", server.replica.subscriptions.events.latest().1.to_string()),
+        ("notify-keyspace-events", server.node.subscriptions.events.latest().1.to_string()),
         ("supervised", server_config.supervised.to_string()),
         ("http", server_config.http.clone().unwrap_or_default()),
         ("replication-factor", replica.topology.quorum.replicas.to_string()),
         ("write-quorum", replica.topology.quorum.write.to_string()),
         ("read-quorum", replica.topology.quorum.read.to_string()),
-        ("virtual-nodes", replica.membership.state().settings.virtual_nodes.to_string()),
+        ("virtual-nodes", node.membership.state().settings.virtual_nodes.to_string()),
         ("request-timeout-ms", cluster.request_timeout_ms.to_string()),
         ("max-clock-drift-ms", cluster.max_clock_drift_ms.to_string()),
         ("sync-timeout-ms", cluster.sync_timeout_ms.to_string()),
         ("hint-ttl-ms", cluster.hint_ttl_ms.to_string()),
-        ("move-rate", replica.membership.state().move_rate.unwrap_or(cluster.move_rate).to_string()),
+        ("move-rate", node.membership.state().move_rate.unwrap_or(cluster.move_rate).to_string()),
         ("read-repair-chance", cluster.read_repair_chance.to_string()),
         ("hint-bytes-max", server_config.hint_bytes_max.to_string()),
         ("anti-entropy-interval-ms", server_config.anti_entropy_interval_ms.to_string()),

@@ -87,9 +87,9 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             SettingChange::MaxmemoryPolicy(chosen) => policy = Some(chosen),
         }
     }
-    let replica = Arc::clone(&server.replica);
+    let node = Arc::clone(&server.node);
     let mut change_memory =
-        (maxmemory.is_some() || policy.is_some()).then_some(move || replica.configure_memory(maxmemory, policy));
+        (maxmemory.is_some() || policy.is_some()).then_some(move || node.memory.configure(maxmemory, policy));
     if let Some(change) = change_memory.take_if(|_| server.replica.store.counts().keys <= QUICK_KEYS) {
         change();
     }
@@ -148,9 +148,9 @@ fn parse_change(
         "appendonly" | "appendfsync" | "save" if !value.eq_ignore_ascii_case(current_value.as_bytes()) => {
             let change = parse_disk_change(name, &String::from_utf8_lossy(value))?;
             return server
-                .replica
-                .disk
-                .as_ref()
+                .node
+                .persistence
+                .disk()
                 .map(|_| SettingChange::Disk(change))
                 .ok_or_else(|| NO_DIRECTORY.to_owned());
         }
@@ -196,7 +196,7 @@ fn parse_disk_change(name: &str, text: &str) -> Result<DiskChange, String> {
 }
 
 fn change_disk(server: &Server, change: DiskChange) {
-    let Some(disk) = &server.replica.disk else { return };
+    let Some(disk) = server.node.persistence.disk() else { return };
     disk.configure(|config| match change {
         DiskChange::AppendOnly(on) => config.appendonly = on,
         DiskChange::AppendFsync(when) => config.appendfsync = when,
@@ -356,7 +356,7 @@ mod tests {
         let crate::command::Flow::Defer(command) = flow else { panic!("counted on the serving thread") };
         assert_eq!(bench.server.replica.store.used_bytes(), 0);
         assert_eq!(bench.run_deferred(*command).await, b"+OK\r\n");
-        assert!(bench.server.replica.is_at_memory_limit());
+        assert!(bench.server.node.memory.is_at_limit());
         assert_eq!(value(&mut bench, "maxmemory-policy"), "volatile-lfu");
     }
 

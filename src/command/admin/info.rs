@@ -162,15 +162,15 @@ impl<'a> Report<'a> {
         let hundredths = (10_000 * memory.resident).checked_div(memory.resident_peak).unwrap_or(0);
         self.field("used_memory_peak_perc", format_args!("{}.{:02}%", hundredths / 100, hundredths % 100));
         self.bytes("total_system_memory", memory.system);
-        let replica = &self.server.replica;
+        let node = &self.server.node;
         // The size of the data, which the limit applies to, is counted only while there is a limit.
-        if replica.memory.limit() > 0 {
-            self.field("used_memory_dataset", replica.counted_bytes());
-            self.field("maxmemory_dataset", replica.memory.key_limit());
-            self.field("maxmemory_reached", u8::from(replica.is_full()));
+        if node.memory.limit() > 0 {
+            self.field("used_memory_dataset", node.memory.counted_bytes());
+            self.field("maxmemory_dataset", node.memory.key_limit());
+            self.field("maxmemory_reached", u8::from(node.memory.is_full()));
         }
-        self.bytes("maxmemory", replica.memory.limit() as u64);
-        self.field("maxmemory_policy", replica.memory.policy());
+        self.bytes("maxmemory", node.memory.limit() as u64);
+        self.field("maxmemory_policy", node.memory.policy());
     }
 
     fn add_stats(&mut self) {
@@ -187,10 +187,10 @@ impl<'a> Report<'a> {
         self.counter("protocol_errors", &statistics.protocol_errors);
         let expired_keys = self.server.replica.store.expired_keys();
         self.field("expired_keys", lookups.expired_since_reset(expired_keys));
-        self.counter("evicted_keys", &self.server.replica.memory.evicted_keys);
+        self.counter("evicted_keys", &self.server.node.memory.evicted_keys);
         self.field("keyspace_hits", lookups.hits());
         self.field("keyspace_misses", lookups.misses());
-        let subscriptions = &self.server.replica.subscriptions;
+        let subscriptions = &self.server.node.subscriptions;
         self.field("pubsub_channels", subscriptions.name_count(SubscriptionKind::Channel));
         self.field("pubsub_patterns", subscriptions.name_count(SubscriptionKind::Pattern));
         self.field("pubsubshard_channels", subscriptions.name_count(SubscriptionKind::ShardChannel));
@@ -231,25 +231,25 @@ impl<'a> Report<'a> {
     }
 
     fn add_ring(&mut self) {
-        let replica = &self.server.replica;
+        let (node, replica) = (&self.server.node, &self.server.replica);
         let config = &replica.config;
         self.field("node_id", replica.topology.name(replica.number));
         self.field("cluster_name", &config.name);
-        if let Some(id) = replica.cluster_id() {
+        if let Some(id) = node.history.cluster_id() {
             self.field("cluster_id", id);
         }
-        let separate = replica.separate_nodes();
+        let separate = node.history.separate_nodes();
         if !separate.is_empty() {
             self.field("separate_nodes", separate.join(" "));
         }
         self.field("replication_factor", replica.topology.quorum.replicas);
         self.field("write_quorum", replica.topology.quorum.write);
         self.field("read_quorum", replica.topology.quorum.read);
-        let state = replica.membership.state();
+        let state = node.membership.state();
         self.field("virtual_nodes", state.settings.virtual_nodes);
         self.field("topology_epoch", state.epoch);
         self.field("topology_changing", u8::from(!state.is_stable()));
-        if let Some(percent) = replica.membership.copied_percent() {
+        if let Some(percent) = node.membership.copied_percent() {
             self.field("topology_copied_percent", percent);
         }
         self.counter("records_moved", &replica.convergence.records_moved);

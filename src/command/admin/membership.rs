@@ -10,7 +10,7 @@ use crate::codec::reply;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::config::{SECRET_BYTES_MAX, check_announced, check_name};
-use crate::replica::membership::Proposer;
+use crate::node::membership::{self, Proposer};
 use crate::topology::{ChangeOptions, ChangeRequest, NewMember, Setting, TopologyFile, join_proof};
 
 /// `CLUSTER JOIN name address [TLS address] [REPLACE member] [ZONE zone] [MAXMEMORY bytes] [CONFIGURED | WITHSECRET]
@@ -67,7 +67,7 @@ pub(crate) fn join(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 
 /// `CLUSTER LEAVE name [name ...] [DRAIN seconds] [ANYWAY]`.
 pub(crate) fn leave(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let state = context.server.replica.membership.state();
+    let state = context.server.node.membership.state();
     let (mut words, mut names, mut options) = (words(context)?.into_iter(), Vec::new(), ChangeOptions::default());
     while let Some(word) = words.next() {
         let may_be_option = !names.is_empty() && state.named(&word).is_none();
@@ -102,14 +102,14 @@ pub(crate) fn recover(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     }
     let coordinator = &context.server.coordinator;
     let outcome =
-        Proposer { replica: &coordinator.replica, peers: &*coordinator.peers }.preview(&ChangeRequest::Recover(names));
+        Proposer { node: &coordinator.node, peers: &*coordinator.peers }.preview(&ChangeRequest::Recover(names));
     reply::bulk(&mut context.batch.out, outcome.map_err(CommandError::text)?.as_bytes());
     Ok(Flow::Next)
 }
 
 /// `CLUSTER CANCEL`.
 pub(crate) fn cancel(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let state = context.server.replica.membership.state();
+    let state = context.server.node.membership.state();
     if state.change.is_none() && !state.was_cancelled {
         return Err(CommandError::text("ERR no change is under way"));
     }
@@ -124,7 +124,7 @@ pub(crate) fn progress(context: &mut Context<'_>) -> Result<Flow, CommandError> 
         let mut out = Vec::new();
         reply::bulk(
             &mut out,
-            Proposer { replica: &coordinator.replica, peers: &*coordinator.peers }.describe().await.as_bytes(),
+            Proposer { node: &coordinator.node, peers: &*coordinator.peers }.describe().await.as_bytes(),
         );
         out
     }))
@@ -134,7 +134,7 @@ pub(crate) fn progress(context: &mut Context<'_>) -> Result<Flow, CommandError> 
 #[inline(never)]
 pub(crate) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let peer = context.state.peer.ok_or(CommandError::HandshakeRequired("rmember"))?;
-    context.server.replica.serve_membership(peer, context.request.arg(1)).encode(&mut context.batch.out);
+    membership::serve(&context.server.node, peer, context.request.arg(1)).encode(&mut context.batch.out);
     Ok(Flow::Next)
 }
 
@@ -156,15 +156,19 @@ fn invalid(reason: impl std::fmt::Display) -> CommandError {
 fn request(context: &Context<'_>, request: ChangeRequest, options: ChangeOptions) -> Result<Flow, CommandError> {
     let (coordinator, reached_at) = (Arc::clone(&context.server.coordinator), reached_at(context));
     // It would come back in epoch 0 and acknowledge writes alone.
-    if coordinator.replica.config.replication_factor == 1 && coordinator.replica.disk.is_none() {
+    if coordinator.replica.config.replication_factor == 1 && coordinator.node.persistence.disk().is_none() {
         return Err(CommandError::text(
             "ERR a cluster that began with one copy of each key can change only if its nodes have a --dir",
         ));
     }
     Ok(Flow::task(async move {
         let (replica, mut out) = (&*coordinator.replica, Vec::new());
-        match (Proposer { replica, peers: &*coordinator.peers }.request(&request, options, reached_at).await, &request)
-        {
+        match (
+            Proposer { node: &coordinator.node, peers: &*coordinator.peers }
+                .request(&request, options, reached_at)
+                .await,
+            &request,
+        ) {
             (Err(error), _) => reply::error(&mut out, &error),
             (Ok(state), ChangeRequest::Join(new)) => {
                 let number = state.named(&new.name).expect("it has joined").number();

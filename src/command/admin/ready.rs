@@ -12,8 +12,8 @@
 use crate::codec::reply;
 use crate::command::context::{Context, Flow};
 use crate::command::server::Server;
+use crate::node::SyncProgress;
 use crate::peer::LinkState;
-use crate::replica::SyncProgress;
 use crate::ring::{NodeNumber, SLOT_COUNT};
 use crate::topology::{Quorum, Role};
 
@@ -28,15 +28,15 @@ pub(crate) fn ready(context: &mut Context<'_>) -> Flow {
 
 /// Why clients should be sent to other nodes; `None` if this node is ready.
 pub(crate) fn not_ready_reason(server: &Server) -> Option<String> {
-    let replica = &server.replica;
+    let (node, replica) = (&server.node, &server.replica);
     let topology = &*replica.topology;
     let (Quorum { write: write_quorum, read: read_quorum, .. }, id) = (topology.quorum, topology.name(replica.number));
-    match replica.membership.state().member(replica.number).map(|member| member.role) {
+    match node.membership.state().member(replica.number).map(|member| member.role) {
         Some(Role::Active | Role::Leaving) => {}
         Some(Role::Joining) => return Some(format!("LOADING {id} has not copied its slots yet")),
         Some(Role::Draining) | None => return Some("ERR this node has left the cluster".to_owned()),
     }
-    let SyncProgress { slots_total, slots_left, .. } = replica.sync_progress();
+    let SyncProgress { slots_total, slots_left, .. } = node.repairs.sync_progress();
     if slots_left > 0 {
         let percent = 100 * slots_total.saturating_sub(slots_left) / slots_total.max(1);
         return Some(format!("LOADING {id} has not caught up with the other nodes yet, {percent} %"));

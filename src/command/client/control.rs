@@ -90,7 +90,7 @@ pub(crate) fn shutdown(context: &mut Context<'_>) -> Result<Flow, CommandError> 
     if has_option(b"abort") {
         return Err(CommandError::NoShutdown);
     }
-    if let Some(disk) = &context.server.replica.disk {
+    if let Some(disk) = context.server.node.persistence.disk() {
         let status = disk.status();
         if !status.is_logging
             && !has_option(b"force")

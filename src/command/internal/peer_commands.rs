@@ -34,7 +34,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         CommandId::RNotify => return notifications::serve_peer(context),
         CommandId::RUsers => return acl::serve_peer(context),
         CommandId::RScript => scripting::serve_peer(context),
-        _ if context.server.replica.membership.is_active() => return Ok(serve_fenced(context, spec, peer)),
+        _ if context.server.node.membership.is_active() => return Ok(serve_fenced(context, spec, peer)),
         _ => return Ok(serve(context, spec, peer)),
     }
     Ok(Flow::Next)
@@ -44,7 +44,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
 #[inline(never)]
 fn serve_fenced(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) -> Flow {
     let Context { server, request, .. } = *context;
-    match server.replica.membership.fence(peer, || PeerRequest::parse(request).ok()) {
+    match server.node.membership.fence(peer, || PeerRequest::parse(request).ok()) {
         Ok(_admission) => serve(context, spec, peer),
         Err(refusal) => {
             refusal.encode(&mut context.batch.out);
@@ -93,7 +93,9 @@ fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) -> Flo
             let args = (0..context.request.len()).map(|index| context.request.bytes(index));
             return slow_deltas::serve(peer, args.collect(), Vec::new());
         }
-        Ok(request) => replica.serve(peer, request, Some(context.slot), context.now, &mut context.batch.out),
+        Ok(request) => {
+            context.server.node.serve(peer, request, Some(context.slot), context.now, &mut context.batch.out)
+        }
         Err(error) => reply::error(&mut context.batch.out, &format!("ERR {error}")),
     }
     Flow::Next
@@ -116,7 +118,7 @@ fn handshake(context: &mut Context<'_>) -> Flow {
     };
     let (users, out) = (&**context.server.users(), &mut context.batch.out);
     let result = confirmation.inspect_err(|why| reply::error(out, &format!("NOPERM {why}"))).and_then(|()| {
-        context.state.handshake.reply(&**replica, Some(users), &args, out).map_err(|error| error.to_string())
+        context.state.handshake.reply(&*context.server.node, Some(users), &args, out).map_err(|error| error.to_string())
     });
     let rejected_peers = &context.server.rejected_peers;
     match &result {

@@ -60,7 +60,7 @@ pub(super) fn serve(peer: NodeNumber, args: Vec<Bytes>, mut values: Vec<ArrivedV
                     Err(error) => return reply::error(out, &format!("ERR the delta was not applied: {error}")),
                 }
             }
-            let (membership, now) = (&replica.membership, replica.wall.now());
+            let (membership, now) = (&server.node.membership, replica.wall.now());
             let admission = membership.is_active().then(|| membership.fence(peer, || None)).transpose();
             match (admission, request) {
                 (Err(refusal), _) => refusal.encode(out),

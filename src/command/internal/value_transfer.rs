@@ -88,7 +88,7 @@ fn serve_with_values(
             replica.serve_transaction(request, values, now).encode(out);
         }
         (Ok(PeerRequest::Membership(_)), _) => reply::error(out, "ERR RMEMBER has no large values"),
-        (Ok(request), _) => replica.serve(peer, request, None, now, out),
+        (Ok(request), _) => context.server.node.serve(peer, request, None, now, out),
         (Err(error), _) => reply::error(out, &format!("ERR {error}")),
     }
     Flow::Next

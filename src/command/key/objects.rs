@@ -16,7 +16,7 @@ use crate::ring::Slot;
 #[inline(never)]
 pub(crate) fn frequency(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let (coordinator, key) = (&context.server.coordinator, context.request.arg(2));
-    if !coordinator.replica.memory.policy().is_lfu() {
+    if !coordinator.node.memory.policy().is_lfu() {
         return context.read_one(table::resolve(context.request.args())?).expect("it reads one key");
     }
     let slot = Slot::of_key(key);

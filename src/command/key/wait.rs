@@ -31,7 +31,7 @@ pub(crate) fn parse_durable(context: &mut Context<'_>) -> Result<Flow, CommandEr
         return Err(CommandError::text("ERR value is out of range, must be positive"));
     }
     let flow = parse_from(context, 2, Some(is_local))?;
-    if is_local && !context.server.replica.disk.as_ref().is_some_and(|disk| disk.config().appendonly) {
+    if is_local && !context.server.node.persistence.disk().is_some_and(|disk| disk.config().appendonly) {
         return Err(CommandError::text("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."));
     }
     Ok(flow)

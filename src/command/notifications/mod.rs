@@ -32,7 +32,7 @@ const KEYS_AT_ONCE: usize = 1024;
 impl Context<'_> {
     /// Whether this is a plain write that has events to publish.
     pub(super) fn is_notified_write(&self, spec: &CommandSpec) -> bool {
-        let Some(classes) = self.server.replica.subscriptions.events.active() else { return false };
+        let Some(classes) = self.server.node.subscriptions.events.active() else { return false };
         let letters = match spec.id {
             CommandId::Set if self.request.len() > 3 => "$ng",
             CommandId::Set | CommandId::MSet => "$n",

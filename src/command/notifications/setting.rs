@@ -29,7 +29,7 @@ pub(in crate::command) fn set_classes(
     classes: EventClasses,
 ) -> impl Future<Output = ()> + use<> {
     let coordinator = Arc::clone(&context.server.coordinator);
-    let (changed_at, _) = coordinator.replica.subscriptions.events.latest();
+    let (changed_at, _) = coordinator.node.subscriptions.events.latest();
     merge(&coordinator, context.now.0.max(changed_at.saturating_add(1)), classes);
     async move {
         offer(&coordinator, &mut Confirmations::new()).await;
@@ -54,7 +54,7 @@ pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, 
 }
 
 fn merge(coordinator: &ConsistentHashingKvStore, changed_at: u64, classes: EventClasses) {
-    coordinator.replica.subscriptions.events.merge(changed_at, classes, |active| {
+    coordinator.node.subscriptions.events.merge(changed_at, classes, |active| {
         coordinator.replica.store.observers().keep_removed(active.contains('x') || active.contains('e'));
     });
 }
@@ -69,7 +69,7 @@ async fn keep_offering(coordinator: &ConsistentHashingKvStore) {
 
 /// Sends the latest change, if any, to the linked nodes that have not confirmed it.
 async fn offer(coordinator: &ConsistentHashingKvStore, confirmed: &mut Confirmations) {
-    let (changed_at @ 1.., classes) = coordinator.replica.subscriptions.events.latest() else { return };
+    let (changed_at @ 1.., classes) = coordinator.node.subscriptions.events.latest() else { return };
     let (mut message, mut exchanges) = (PeerMessage::new(), Vec::new());
     message.push_with(|out| {
         reply::array(out, 3);

@@ -98,7 +98,7 @@ pub(crate) fn unsubscribe_from_all(server: &Server, client: &Client, state: &mut
     let observers = server.replica.store.observers();
     observers.remove_tracker(client.id);
     observers.tracking.set_receiver(client.id, None);
-    let subscriptions = &server.replica.subscriptions;
+    let subscriptions = &server.node.subscriptions;
     for (kind, names) in [
         (SubscriptionKind::Channel, channels),
         (SubscriptionKind::Pattern, patterns),
@@ -178,7 +178,7 @@ fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
         let is_new = subscriber.names(kind).insert(name.clone());
         confirm(context, &subscriber, (kind, word), Some(&name));
         if is_new {
-            confirm_at = server.replica.subscriptions.subscribe(kind, name, &subscriber.feed);
+            confirm_at = server.node.subscriptions.subscribe(kind, name, &subscriber.feed);
         }
         next += 1;
     }
@@ -205,7 +205,7 @@ fn unsubscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
     };
     for name in &names {
         if subscriber.names(kind).remove(name) {
-            server.replica.subscriptions.unsubscribe(kind, name, &subscriber.feed);
+            server.node.subscriptions.unsubscribe(kind, name, &subscriber.feed);
         }
         write_messages_of(context, &subscriber);
         confirm(context, &subscriber, (kind, word), Some(name));

@@ -52,7 +52,7 @@ fn a_clients_own_message_comes_before_the_reply_that_depends_on_it() {
     assert_eq!(asked(&mut bench, "PUBLISH c x"), ">3 $7 message $1 c $1 x :1 ");
     let publish = |bench: &TestBench| {
         let message = Message { is_sharded: false, channel: b"c", payload: b"y" };
-        assert_eq!(bench.server.replica.subscriptions.deliver(message), 1);
+        assert_eq!(bench.server.node.subscriptions.deliver(message), 1);
     };
     publish(&bench);
     assert_eq!(asked(&mut bench, "UNSUBSCRIBE c"), ">3 $7 message $1 c $1 y >3 $11 unsubscribe $1 c :0 ");

@@ -169,7 +169,7 @@ fn prepare(
     if is_read_only && source.starts_with(b"#!") && !script::flags(&source).map_err(CommandError::Script)?.no_writes {
         return Err(CommandError::text("ERR Can not execute a script with write flag using *_ro command."));
     }
-    let options = run::options(is_read_only, server.replica.is_any_node_full(), state.login.limits());
+    let options = run::options(is_read_only, server.node.memory.is_any_node_full(), state.login.limits());
     words.splice(..3, run::header(source, options, database, key_count));
     Ok(())
 }

@@ -192,7 +192,7 @@ impl<'a> TransactionContext<'a> {
     /// Has a message published if the update takes effect, and replies with the number of this node's subscribers.
     fn publish(&mut self, message: Message<'_>, out: &mut Vec<u8>) {
         self.messages.push(message.into());
-        reply::count(out, self.scope.map_or(0, |scope| scope.replica.subscriptions.receiver_count(message)));
+        reply::count(out, self.scope.map_or(0, |scope| scope.node.subscriptions.receiver_count(message)));
     }
 
     /// The version of a key's record; `None` if it has no value, or is no key of the update.
@@ -301,7 +301,7 @@ impl<'a> TransactionContext<'a> {
             Id::Echo => reply::bulk(out, args[1]),
             Id::Time => config_get::write_time(self.read_clock(), out),
             id if id == Id::Dump || read_query::reads_part(id) => self.update(spec, args, keys, protocol, out)?,
-            Id::ObjectFreq if self.scope.is_some_and(|scope| scope.replica.memory.policy().is_lfu()) => {
+            Id::ObjectFreq if self.scope.is_some_and(|scope| scope.node.memory.policy().is_lfu()) => {
                 self.write_frequency(keys[0], protocol, out);
             }
             Id::MGet => {

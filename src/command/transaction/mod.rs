@@ -160,7 +160,7 @@ impl Context<'_> {
 
 /// Whether a queued command may add data to a key whose replicas have become full since.
 fn lacks_memory(server: &Server, args: &[&[u8]]) -> bool {
-    let is_full = |position: usize| server.replica.is_slot_full(Slot::of_key(args[position]));
+    let is_full = |position: usize| server.node.memory.is_slot_full(Slot::of_key(args[position]));
     table::resolve(args.iter().copied())
         .is_ok_and(|spec| spec.flags.contains(Flags::DENYOOM) && spec.key_positions(args).into_iter().any(is_full))
 }

@@ -18,6 +18,7 @@ use crate::coordinator::batch::in_flight_messages::ReplyMap;
 use crate::coordinator::batch::message_builder::{ReplyTarget, RequestKind};
 use crate::coordinator::batch::operation_state::OperationState;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
+use crate::node::Node;
 use crate::peer::{Exchange, LinkState, LinkStatus, NodeCommunicator, PeerMessage, PeerReply, PeerResponse};
 use crate::replica::Replica;
 use crate::ring::{NodeId, NodeNumber, Slot};
@@ -69,8 +70,8 @@ fn coordinator(peers: Arc<Peers>) -> (ConsistentHashingKvStore, Vec<Operation>) 
         write_quorum: 2,
         ..ClusterConfig::single_node()
     };
-    let replica = Arc::new(Replica::new(cluster, NodeNumber(0), WallClock::System));
-    let coordinator = ConsistentHashingKvStore::new(replica, peers);
+    let node = Arc::new(Node::new(Replica::new(cluster, NodeNumber(0), WallClock::System)));
+    let coordinator = ConsistentHashingKvStore::new(node, peers);
     let replicas = |slot| coordinator.replica.topology.replicas(slot).as_slice();
     let mut operations = Vec::<Operation>::new();
     for number in 0..100 {

@@ -74,7 +74,7 @@ impl ConsistentHashingKvStore {
                 pending.exchanges.push((node, exchange));
             }
         }
-        pending.here = self.replica.subscriptions.deliver(message);
+        pending.here = self.node.subscriptions.deliver(message);
         pending
     }
 
@@ -140,7 +140,7 @@ impl ConsistentHashingKvStore {
                 *found.entry(name).or_default() += count;
             }
         };
-        add(self.replica.subscriptions.find(&query).ok_or_else(|| self.name(self.replica.number).to_owned())?);
+        add(self.node.subscriptions.find(&query).ok_or_else(|| self.name(self.replica.number).to_owned())?);
         for (node, exchange) in exchanges {
             let Ok(response) = timeout_at(deadline, exchange).await else { continue };
             match response.replies.into_iter().next() {

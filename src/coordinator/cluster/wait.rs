@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::written_slots::WrittenSlots;
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::node::LogReports;
 use crate::peer::{DigestState, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse};
 use crate::ring::{NodeNumber, Slot};
 use crate::topology::Quorum;
@@ -102,7 +103,7 @@ impl ConsistentHashingKvStore {
             }
             pause = (2 * pause).min(PAUSE_MAX);
         }
-        let synced = self.replica.sync_logs(&*self.peers, &nodes, deadline).await;
+        let synced = LogReports { node: &self.node, peers: &*self.peers }.sync(&nodes, deadline).await;
         let synced: Vec<NodeNumber> = synced.into_iter().map(|(node, _)| node).collect();
         // Of a key that this node does not keep, one of the replicas stands for the local copy.
         let count = |slot: Slot| {

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::choice::reads_to_keep;
 use super::{CHECK_INTERVAL, DELETE_SAMPLE, Evictor, HORIZON_SAMPLE};
 use crate::config::MaxmemoryPolicy;
+use crate::node::Removals;
 use crate::peer::RemovalRequest;
 use crate::store::{EvictionCursor, Selection};
 use crate::version::Version;
@@ -24,9 +25,10 @@ impl Evictor {
     /// earlier release are left out. False if the wait has ended early, because memory ran short or a new horizon has come.
     pub(super) async fn keep_everywhere(&self, needed: Version, up_to: Version) -> bool {
         let (replica, excess) = (&self.coordinator.replica, self.bytes_above(100));
+        let node = &self.coordinator.node;
         let requests = replica.topology.numbers().map(|node| (node, RemovalRequest::Keep { needed, up_to })).collect();
         let deadline = Instant::now() + replica.config.request_timeout() * WAITING_TIMEOUTS;
-        let is_urgent = || self.bytes_above(100) > excess + replica.memory.key_limit() / GROWTH_DIVISOR;
+        let is_urgent = || self.bytes_above(100) > excess + node.memory.key_limit() / GROWTH_DIVISOR;
         let interruption = async {
             while !is_urgent() && self.new_horizon().is_none() {
                 sleep(CHECK_INTERVAL).await;
@@ -34,16 +36,16 @@ impl Evictor {
         };
         tokio::select! {
             biased;
-            _ = replica.ask_until_ready(&*self.coordinator.peers, requests, deadline) => true,
+            _ = Removals { node, peers: &*self.coordinator.peers }.ask_until_ready(requests, deadline) => true,
             () = interruption => false,
         }
     }
 
     /// Does what evicting nodes ask for, this one included, until the future is dropped.
     pub(super) async fn serve_keep_requests(mut self) {
-        let replica = Arc::clone(&self.coordinator.replica);
+        let node = Arc::clone(&self.coordinator.node);
         loop {
-            let (up_to, policy) = (replica.memory.keeping.next().await, replica.memory.policy());
+            let (up_to, policy) = (node.memory.keeping.next().await, node.memory.policy());
             let is_volatile = !policy.covers_all_keys() && policy != MaxmemoryPolicy::NoEviction;
             let mut reads = 0;
             if policy.is_lfu() {
@@ -51,7 +53,7 @@ impl Evictor {
                 reads = reads_to_keep(&mut self.sample((selection, false), HORIZON_SAMPLE).await);
             }
             self.rewrite(Selection::ReadUpTo { up_to, reads, is_volatile }).await;
-            replica.memory.keeping.finish(up_to);
+            node.memory.keeping.finish(up_to);
         }
     }
 

@@ -75,10 +75,10 @@ pub(super) async fn run(coordinator: Arc<ConsistentHashingKvStore>, parse: Parse
 }
 
 async fn evict(mut evictor: Evictor) {
-    let replica = Arc::clone(&evictor.coordinator.replica);
+    let (node, replica) = (Arc::clone(&evictor.coordinator.node), Arc::clone(&evictor.coordinator.replica));
     loop {
         evictor.apply_horizon().await;
-        let (memory, policy) = (&replica.memory, replica.memory.policy());
+        let (memory, policy) = (&node.memory, node.memory.policy());
         if memory.limit() == 0 || policy == MaxmemoryPolicy::NoEviction {
             memory.changed.notified().await;
             continue;
@@ -105,15 +105,15 @@ impl Evictor {
 
     /// The bytes in use beyond a percentage of the limit; none without a limit.
     fn bytes_above(&self, percent: usize) -> usize {
-        match self.coordinator.replica.memory.key_limit() {
+        match self.coordinator.node.memory.key_limit() {
             0 => 0,
-            limit => self.coordinator.replica.counted_bytes().saturating_sub((limit / 100).saturating_mul(percent)),
+            limit => self.coordinator.node.memory.counted_bytes().saturating_sub((limit / 100).saturating_mul(percent)),
         }
     }
 
     /// How many times more work than usual is done at once, to keep up with the clients.
     fn urgency(&self) -> usize {
-        (1 + self.bytes_above(100) / (self.coordinator.replica.memory.key_limit() / STEP_DIVISOR).max(1))
+        (1 + self.bytes_above(100) / (self.coordinator.node.memory.key_limit() / STEP_DIVISOR).max(1))
             .min(STEP_FACTOR_MAX)
     }
 
@@ -141,7 +141,7 @@ impl Evictor {
 
     /// Deletes keys if the limit is reached. False if that is needed and not possible.
     async fn delete_keys(&mut self, selection: Selection, policy: MaxmemoryPolicy) -> bool {
-        let replica = Arc::clone(&self.coordinator.replica);
+        let (node, replica) = (Arc::clone(&self.coordinator.node), Arc::clone(&self.coordinator.replica));
         let goes_by_age = replica.topology.quorum.replicas > 1
             && matches!(policy, MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::VolatileLfu);
         // Little room is made at a time, so that new records get blocks that are still in the cache.
@@ -149,7 +149,7 @@ impl Evictor {
             if goes_by_age {
                 self.keep_from_deletes().await;
             }
-            if !replica.is_at_memory_limit() || replica.memory.policy() != policy {
+            if !node.memory.is_at_limit() || node.memory.policy() != policy {
                 return true;
             }
             let mut sample = self.sample((selection, !goes_by_age), DELETE_SAMPLE * self.urgency()).await;
@@ -165,8 +165,8 @@ impl Evictor {
                 deleted => Some(deleted),
             };
             let Some(deleted) = deleted else { return false };
-            replica.memory.evicted_keys.fetch_add(deleted as u64, Ordering::Relaxed);
-            replica.memory.is_exhausted.store(false, Ordering::Relaxed);
+            node.memory.evicted_keys.fetch_add(deleted as u64, Ordering::Relaxed);
+            node.memory.is_exhausted.store(false, Ordering::Relaxed);
             self.apply_horizon().await;
             if deleted == 0 {
                 // The keys were read, or this replica is behind the others.
@@ -192,7 +192,8 @@ impl Evictor {
     /// how many.
     fn delete_locally(&self, keys: &[Candidate]) -> usize {
         let (coordinator, replica) = (&self.coordinator, &self.coordinator.replica);
-        if !replica.is_disk_well() || replica.subscriptions.events.active().is_some() {
+        let node = &self.coordinator.node;
+        if !replica.is_disk_well() || node.subscriptions.events.active().is_some() {
             return 0;
         }
         let now = replica.wall.now();
@@ -228,9 +229,9 @@ impl Evictor {
 
     /// Raises the horizon if the limit is reached. False if that is needed and not possible.
     async fn raise_horizon(&mut self, policy: MaxmemoryPolicy) -> bool {
-        let replica = Arc::clone(&self.coordinator.replica);
+        let (node, replica) = (Arc::clone(&self.coordinator.node), Arc::clone(&self.coordinator.replica));
         let keeps_read_keys = policy != MaxmemoryPolicy::AllKeysRandom;
-        if !replica.is_at_memory_limit() {
+        if !node.memory.is_at_limit() {
             if keeps_read_keys
                 && self.bytes_above(KEEP_FROM) > 0
                 && !std::mem::replace(&mut self.has_kept, true)
@@ -245,20 +246,20 @@ impl Evictor {
             // Much has been written meanwhile, and there is no time to save what is in use.
             horizon = self.estimate_horizons(HORIZON_TARGET).await.map_or(horizon, |(later, _)| later);
         }
-        if replica.is_at_memory_limit() && replica.memory.policy() == policy && self.new_horizon().is_none() {
+        if node.memory.is_at_limit() && node.memory.policy() == policy && self.new_horizon().is_none() {
             if is_on(Mutation::EvictionOfOneNode) {
                 Slot::all().for_each(|slot| drop(replica.store.discard(slot, horizon, replica.wall.now())));
                 return true;
             }
-            return replica.raise_horizon(horizon, replica.wall.now()) == PeerReply::Ok;
+            return node.memory.raise_horizon(horizon, replica.wall.now()) == PeerReply::Ok;
         }
         true
     }
 
     /// The horizons that would bring the memory down to a percentage of the limit, and to [`KEEP_TARGET`].
     async fn estimate_horizons(&mut self, percent: usize) -> Option<(Version, Version)> {
-        let replica = Arc::clone(&self.coordinator.replica);
-        let (selection, tombstone_bytes) = match replica.counted_tombstone_bytes() {
+        let (node, replica) = (Arc::clone(&self.coordinator.node), Arc::clone(&self.coordinator.replica));
+        let (selection, tombstone_bytes) = match node.memory.counted_tombstone_bytes() {
             0 => (Selection::All, 0),
             _ => (Selection::WithTombstones, replica.store.tombstone_bytes()),
         };
@@ -277,7 +278,7 @@ impl Evictor {
     /// Passes a new horizon on to the peers, and then drops what is before it. A peer that misses this gets it as any
     /// flush marker: in the handshake, or when replicas compare.
     async fn apply_horizon(&mut self) {
-        let replica = Arc::clone(&self.coordinator.replica);
+        let (node, replica) = (Arc::clone(&self.coordinator.node), Arc::clone(&self.coordinator.replica));
         let Some(horizon) = self.new_horizon() else { return };
         for peer in replica.topology.numbers().filter(|&node| node != replica.number) {
             let mut message = PeerMessage::new();
@@ -289,7 +290,7 @@ impl Evictor {
         }
         for slot in Slot::all() {
             let (records, evicted) = replica.store.flush_slot(slot);
-            replica.memory.evicted_keys.fetch_add(evicted.into(), Ordering::Relaxed);
+            node.memory.evicted_keys.fetch_add(evicted.into(), Ordering::Relaxed);
             self.pace(records).await;
         }
         drop(replica.flush_committed(horizon.into(), replica.wall.now()));

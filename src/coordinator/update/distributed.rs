@@ -111,7 +111,7 @@ async fn delete_all(coordinator: &ConsistentHashingKvStore, deletions: Vec<Opera
 
 /// Waits until this node's own acks since `began` are on disk, as far as they have to be.
 async fn is_durable(coordinator: &ConsistentHashingKvStore, began: Instant) -> bool {
-    match coordinator.replica.hold_replies(began) {
+    match coordinator.node.persistence.hold_replies(began) {
         Some(hold) => hold.await,
         None => true,
     }

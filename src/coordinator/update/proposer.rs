@@ -228,7 +228,7 @@ impl ConsistentHashingKvStore {
     /// Sends replies to the node that has forwarded the updates, once this node's part in them since `began` is on disk
     /// as far as it has to be. If it never is, their clients are told that the outcome is unknown.
     fn send_replies(&self, to: NodeNumber, replies: Vec<UpdateReply>, began: Instant) {
-        let Some(hold) = self.replica.hold_replies(began) else {
+        let Some(hold) = self.node.persistence.hold_replies(began) else {
             return self.updates.replies.send(&*self.peers, to, replies);
         };
         self.updates.held.lock().push((hold, to, replies));

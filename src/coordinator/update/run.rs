@@ -28,8 +28,8 @@ pub const OPEN_UPDATE: &[u8] = b"ROPEN";
 impl<'a> RunScope<'a> {
     /// The scope of a run without locks.
     pub(super) fn new(coordinator: &'a ConsistentHashingKvStore, may_block: bool, listings: &'a KeyListings) -> Self {
-        let ConsistentHashingKvStore { replica, node_commands, .. } = coordinator;
-        Self { replica, cluster: coordinator, node_commands, locks: None, may_block, listings, times: None }
+        let ConsistentHashingKvStore { node, replica, node_commands, .. } = coordinator;
+        Self { node, replica, cluster: coordinator, node_commands, locks: None, may_block, listings, times: None }
     }
 }
 
@@ -79,7 +79,7 @@ impl UpdateRef<'_> {
     ) -> RunResult {
         let reply_at = out.len();
         let mut context = UpdateContext::new(self.args, self.keys, current, now, self.protocol, out);
-        (context.events, context.is_interruptible) = (scope.replica.subscriptions.events.active(), !scope.may_block);
+        (context.events, context.is_interruptible) = (scope.node.subscriptions.events.active(), !scope.may_block);
         (self.update_fn)(&mut context, Some(scope));
         if let Err(refusal) = check_storable(scope.replica, &context) {
             context.changes.clear();

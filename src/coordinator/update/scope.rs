@@ -11,6 +11,7 @@ use super::time_readings::TimeReadings;
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, ScanRange};
 use crate::database::Database;
+use crate::node::Node;
 use crate::replica::Replica;
 use crate::store::LockingReader;
 use crate::value::Kind;
@@ -43,6 +44,8 @@ pub type Serving<'a> = Pin<Box<dyn Future<Output = Vec<u8>> + 'a>>;
 #[derive(Clone, Copy)]
 pub struct RunScope<'a> {
     /// The node.
+    pub node: &'a Node,
+    /// Its replica.
     pub replica: &'a Replica,
     /// The keys of all nodes, for a run that may block.
     pub cluster: &'a dyn ClusterReader,

@@ -79,7 +79,7 @@ pub enum PeerRequest<'a> {
     },
     /// A request about what the receiver holds: see [`DiskRequest`].
     Disk(DiskRequest),
-    /// A step in a change of the members: `RMEMBER json`, see `replica/membership/messages.rs`.
+    /// A step in a change of the members: `RMEMBER json`, see `node/membership/messages.rs`.
     Membership(&'a [u8]),
     /// A request about tombstones, or keys that expire or are evicted: `RREMOVAL`.
     Removal(RemovalRequest<'a>),

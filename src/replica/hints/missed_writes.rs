@@ -72,7 +72,7 @@ impl MissedWrites {
     }
 
     /// Each version with its request.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Version, &[u8])> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Version, &[u8])> {
         let starts = std::iter::once(0).chain(self.ends.iter().map(|&(_, end)| end));
         starts.zip(&self.ends).map(|(start, &(version, end))| (version, &self.bytes[start..end]))
     }

@@ -46,6 +46,8 @@ pub struct Hints {
     peer_bytes_max: usize,
     /// Memory of all hints, in bytes. Changed under the lock of the queue that changes.
     bytes: AtomicUsize,
+    /// No hint up to this version is sent any more: a tombstone that deletes its value may be gone.
+    floor: Mutex<Version>,
 }
 
 #[derive(Debug, Default)]
@@ -78,7 +80,7 @@ impl Replica {
     /// Which hints may be stored and sent now.
     fn hint_validity(&self) -> Validity {
         let ttl_ms = if is_on(Mutation::HintsOutliveTombstones) { u64::MAX } else { self.config.hint_ttl_ms };
-        let flush_marker = self.store.flush_marker().max(self.memory.early_drop.hint_floor());
+        let flush_marker = self.store.flush_marker().max(*self.hints.floor.lock());
         Validity { now: self.clocks.monotonic_now(), ttl_ms, flush_marker }
     }
 }
@@ -86,7 +88,18 @@ impl Replica {
 impl Hints {
     /// No hints yet, for a cluster of so many nodes.
     pub(super) fn new(nodes: usize) -> Self {
-        Self { peers: NodeTable::new(nodes), peer_bytes_max: BYTES_MAX, bytes: AtomicUsize::new(0) }
+        Self {
+            peers: NodeTable::new(nodes),
+            peer_bytes_max: BYTES_MAX,
+            bytes: AtomicUsize::new(0),
+            floor: Mutex::default(),
+        }
+    }
+
+    /// Gives up the hints up to `version`, and those that come later with such a version.
+    pub(crate) fn raise_floor(&self, version: Version) {
+        let mut floor = self.floor.lock();
+        *floor = version.max(*floor);
     }
 
     /// Whether this node keeps hints.
@@ -185,7 +198,7 @@ mod tests {
         copies
     }
 
-    fn copy(at_ms: u64) -> Vec<u8> {
+    pub(crate) fn copy(at_ms: u64) -> Vec<u8> {
         copies(&[at_ms]).iter().flat_map(|(_, copy)| copy.to_vec()).collect()
     }
 

@@ -7,9 +7,14 @@ use super::clocks::{ClockState, ClockStatus};
 use crate::peer::Release;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
-use crate::time::LastClockStep;
+use crate::time::{LastClockStep, UnixMs};
 
 impl Replica {
+    /// What the machine's clock shows, even if it is wrong.
+    pub(crate) fn machine_time(&self) -> UnixMs {
+        self.clocks.system_now()
+    }
+
     /// When the clock that this node uses was last set.
     pub(crate) fn last_clock_step(&self) -> &LastClockStep {
         self.clocks.last_step()
@@ -33,7 +38,7 @@ impl Replica {
         ClockStatus { state, off_by_ms: measurements.off_by_ms, hybrid_ahead_ms }
     }
 
-    pub(in crate::replica) fn are_clocks_disputed(&self) -> bool {
+    pub(crate) fn are_clocks_disputed(&self) -> bool {
         self.clocks.are_disputed(&self.clocks.measurements.lock())
     }
 
@@ -44,7 +49,7 @@ impl Replica {
         self.clock.set_max_drift(limit_ms);
     }
 
-    pub(in crate::replica) fn record_clock_offset(&self, peer: NodeNumber, offset_ms: i64) {
+    pub(crate) fn record_clock_offset(&self, peer: NodeNumber, offset_ms: i64) {
         // A node of the first release uses its own clock.
         if self.capabilities.release >= Release::Second {
             self.clocks.record_offset(peer, offset_ms);
@@ -54,7 +59,7 @@ impl Replica {
     }
 
     /// Forgets the clocks of peers that were not measured lately. Call regularly.
-    pub(in crate::replica) fn compare_clocks(&self) {
+    pub(crate) fn compare_clocks(&self) {
         self.clocks.compare();
         self.log_clock_state();
     }

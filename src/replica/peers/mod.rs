@@ -1,9 +1,8 @@
-//! What a node knows of its peers: their releases, their clocks and their history.
+//! What a replica knows of its peers: their processes, their releases and their clocks.
 
 mod clock_comparison;
 mod clock_drift_warning;
 pub(super) mod clocks;
-pub mod cluster_id;
-pub(super) mod history;
-pub(super) mod peer_capabilities;
+pub(super) mod contact;
+mod peer_capabilities;
 pub(super) mod releases;

@@ -39,6 +39,16 @@ impl Replica {
         Self { fast_paths, ..self }
     }
 
+    /// What this node tells its peers that it supports.
+    pub(crate) fn capabilities(&self) -> Capabilities {
+        self.capabilities
+    }
+
+    /// Whether this node drops tombstones without waiting for the proof by digests.
+    pub(crate) fn drops_tombstones_early(&self) -> bool {
+        self.fast_paths.early_tombstone_drop
+    }
+
     /// Whether both this node and `peer` have `release` or a later one; false before the first handshake.
     pub fn peer_has(&self, peer: NodeNumber, release: Release) -> bool {
         self.peers[peer.as_usize()].capabilities.has(release)
@@ -79,12 +89,17 @@ impl Replica {
     }
 
     /// Refuses a node of the first release that could not store what this one holds: it would serve its slots without
-    /// those keys.
-    pub(in crate::replica) fn check_release(&self, peer: NodeNumber, theirs: Release) -> Result<(), HandshakeError> {
+    /// those keys. `of_members` is what it lacks for the epochs so far.
+    pub(crate) fn check_release(
+        &self,
+        peer: NodeNumber,
+        theirs: Release,
+        of_members: Option<&'static str>,
+    ) -> Result<(), HandshakeError> {
         if theirs >= self.capabilities.release.min(Release::Second) {
             return Ok(());
         }
-        match self.unknown_to_first_release() {
+        match self.unknown_to_first_release().or(of_members) {
             Some(feature) => Err(HandshakeError::LacksFeature { node: self.topology.name(peer).into(), feature }),
             None => Ok(()),
         }
@@ -97,8 +112,7 @@ impl Replica {
             (self.holds_other_databases(), "databases"),
             (self.store.has_database_markers(), "database-flushes"),
         ];
-        let data = in_use.into_iter().find_map(|(is_used, name)| is_used.then_some(name));
-        data.or_else(|| self.membership.needed_feature())
+        in_use.into_iter().find_map(|(is_used, name)| is_used.then_some(name))
     }
 
     /// Records what `peer` has just reported. Logs when it changes between this release and another one.

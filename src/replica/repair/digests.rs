@@ -9,11 +9,11 @@ use crate::version::DigestKind;
 
 impl Replica {
     /// The slots that `peer` keeps as well, in order.
-    pub(in crate::replica) fn shared_with(&self, peer: NodeNumber) -> &[Slot] {
+    pub(crate) fn shared_with(&self, peer: NodeNumber) -> &[Slot] {
         self.shared.with(peer)
     }
 
-    pub(super) fn shared_group(&self, peer: NodeNumber, group: u8) -> &[Slot] {
+    pub(crate) fn shared_group(&self, peer: NodeNumber, group: u8) -> &[Slot] {
         self.shared.group(peer, group)
     }
 
@@ -26,7 +26,7 @@ impl Replica {
     }
 
     /// The digests of the slots that this node shares with `peer`.
-    pub(in crate::replica) fn digests(&self, peer: NodeNumber, scope: DigestScope, now: UnixMs) -> Vec<Digest> {
+    pub(crate) fn digests(&self, peer: NodeNumber, scope: DigestScope, now: UnixMs) -> Vec<Digest> {
         // If the peer does not know yet what this node supports, the sums differ, and the slots are compared one by one.
         let kind = self.digest_kind(&[peer]);
         let term = |&slot: &Slot| self.digest(slot, kind, now);

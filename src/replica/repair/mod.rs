@@ -1,13 +1,6 @@
-//! How replicas become equal again: catch-up, anti-entropy, and when tombstones can go.
+//! What a replica keeps for repairs: which slots are syncing, the digests of those that it shares, and counters.
 
-pub mod anti_entropy;
-pub mod catch_up;
-pub(super) mod compare;
-pub mod convergence;
+pub(super) mod convergence;
 mod digests;
-pub(super) mod fetch;
-pub(super) mod progress;
-mod rate_limiter;
 pub(super) mod shared;
 pub(super) mod syncing_slots;
-pub(super) mod tombstone_gc;

@@ -87,7 +87,7 @@ impl SyncingSlots {
     }
 
     /// Starts again with `slots` syncing. Nothing may be served meanwhile.
-    pub(in crate::replica) fn restart(&self, slots: impl Iterator<Item = Slot>) {
+    pub(crate) fn restart(&self, slots: impl Iterator<Item = Slot>) {
         let next = Self::new(slots);
         self.has_restarted.store(true, Ordering::Release);
         for (word, next) in self.words.iter().zip(&next.words) {
@@ -108,21 +108,21 @@ impl SyncingSlots {
         self.count.load(Ordering::Acquire)
     }
 
-    pub(super) fn count_at_start(&self) -> usize {
+    pub(crate) fn count_at_start(&self) -> usize {
         self.count_at_start.load(Ordering::Acquire)
     }
 
     /// Whether some slot counts, or none had to catch up.
-    pub(in crate::replica) fn has_any_in_sync(&self) -> bool {
+    pub(crate) fn has_any_in_sync(&self) -> bool {
         self.count() < self.count_at_start().max(1)
     }
 
     /// Notes that the node starts with data, so it is never [`SyncState::Empty`].
-    pub(in crate::replica) fn set_loaded(&mut self) {
+    pub(crate) fn set_loaded(&mut self) {
         self.is_loaded = true;
     }
 
-    pub(in crate::replica) fn is_loaded(&self) -> bool {
+    pub(crate) fn is_loaded(&self) -> bool {
         self.is_loaded
     }
 

@@ -35,7 +35,7 @@ impl Replica {
         Ok(self.clock.last())
     }
 
-    pub(super) fn pause_promises_for_peer(&self, from: NodeNumber, now: UnixMs) -> PeerReply {
+    pub(crate) fn pause_promises_for_peer(&self, from: NodeNumber, now: UnixMs) -> PeerReply {
         self.pause_promises(from, now).map_or_else(|refusal| refusal, |reading| PeerReply::Integer(reading.0))
     }
 
@@ -50,7 +50,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn serve_flush(
+    pub(crate) fn serve_flush(
         &self,
         from: NodeNumber,
         marker: FlushMarker,
@@ -82,7 +82,7 @@ impl Replica {
     }
 
     /// Applies the flush markers that this node has missed.
-    pub(in crate::replica) fn apply_missed_flushes(&self, theirs: &FlushMarkers, now: UnixMs) {
+    pub(crate) fn apply_missed_flushes(&self, theirs: &FlushMarkers, now: UnixMs) {
         let ours = self.store.flush_markers();
         let mut committed = theirs.committed.iter().filter(|&marker| !ours.committed.includes(marker));
         let mut started = theirs
@@ -98,12 +98,12 @@ impl Replica {
     }
 
     /// Drops the pauses that are over. Call regularly.
-    pub(in crate::replica) fn expire_promise_pauses(&self, now: UnixMs) {
+    pub(crate) fn expire_promise_pauses(&self, now: UnixMs) {
         self.promise_pauses.expire(now);
     }
 
     /// Refreshes some of the keys that a flush has skipped here and may have dropped elsewhere.
-    pub(in crate::replica) fn refresh_skipped_keys(&self) {
+    pub(crate) fn refresh_skipped_keys(&self) {
         for key in self.store.skipped_by_flush(REFRESHED_AT_ONCE) {
             self.forwarded.refresh(vec![Bytes::copy_from_slice(&key)]);
         }

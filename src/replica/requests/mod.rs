@@ -3,7 +3,6 @@
 mod databases;
 mod flush;
 pub(super) mod payloads;
-mod publish;
 mod reads;
 mod scan;
-pub(super) mod serve;
+pub(super) mod writes;

@@ -103,7 +103,7 @@ pub struct LargeRecord {
 
 impl LargeRecord {
     /// Appends it as a reply in one piece.
-    pub(in crate::replica) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         PeerReply::encode_record(self.version, self.expires_at, Some(Payload::of(&self.value).as_ref()), out);
     }
 }
@@ -120,7 +120,7 @@ pub enum Trees {
 }
 
 /// Appends what a key shows as a reply to a peer. A large record is returned instead.
-pub(in crate::replica) fn encode_lookup(lookup: Lookup<'_>, trees: Trees, out: &mut Vec<u8>) -> Option<LargeRecord> {
+pub(crate) fn encode_lookup(lookup: Lookup<'_>, trees: Trees, out: &mut Vec<u8>) -> Option<LargeRecord> {
     let Some((record, value)) = lookup.live().and_then(|record| Some((record, record.value()?))) else {
         match lookup.version() {
             None => PeerReply::Missing.encode(out),

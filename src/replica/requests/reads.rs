@@ -48,7 +48,7 @@ impl Replica {
     }
 
     /// Appends the reply to a read that is brief for the keys that `marks` names.
-    pub(super) fn read_brief(&self, from: NodeNumber, marks: &[u8], keys: &[&[u8]], now: UnixMs, out: &mut Vec<u8>) {
+    pub(crate) fn read_brief(&self, from: NodeNumber, marks: &[u8], keys: &[&[u8]], now: UnixMs, out: &mut Vec<u8>) {
         let [key] = keys else { return self.read_many(marks, keys, now, out) };
         if let Some(large) = self.read((from, Slot::of_key(key)), key, Trees::SummarizedWithStrings, now, out) {
             large.encode(out);
@@ -56,7 +56,7 @@ impl Replica {
     }
 
     /// Appends the one reply to a read of several keys.
-    pub(super) fn read_many(&self, marks: &[u8], keys: &[&[u8]], now: UnixMs, out: &mut Vec<u8>) {
+    pub(crate) fn read_many(&self, marks: &[u8], keys: &[&[u8]], now: UnixMs, out: &mut Vec<u8>) {
         let mut results = ReadResultsWriter::new(keys.len(), out);
         let mut slots = [Slot::FIRST; PREFETCH_KEYS_MAX];
         for (chunk, keys) in keys.chunks(PREFETCH_KEYS_MAX).enumerate() {

@@ -82,7 +82,7 @@ impl Replica {
     }
 
     /// The reply to a peer that asks for a random key.
-    pub(super) fn random_key_for_peer(&self, random: [u64; 2], nodes: &[NodeNumber], now: UnixMs) -> PeerReply {
+    pub(crate) fn random_key_for_peer(&self, random: [u64; 2], nodes: &[NodeNumber], now: UnixMs) -> PeerReply {
         let key = self.random_key(random, nodes, now);
         let to_scanned_key = |key| ScannedKey { key, version: Version::default(), is_gone: false };
         let flush_markers = self.store.applied_markers();

@@ -51,7 +51,7 @@ struct Table {
 }
 
 impl Table {
-    fn entry(&mut self, version: Version, now: Instant) -> &mut Entry {
+    pub(crate) fn entry(&mut self, version: Version, now: Instant) -> &mut Entry {
         let entry = self.entries.entry(version).or_insert_with(|| {
             self.order.push_back(version);
             Entry { under_way: 0, end: None, is_abandoned: false, changed_at: now }
@@ -140,7 +140,7 @@ impl Adoptions {
     }
 
     /// Forgets the entries that have not changed for `age`.
-    pub(in crate::replica) fn sweep(&self, age: Duration, now: Instant) {
+    pub(crate) fn sweep(&self, age: Duration, now: Instant) {
         let mut table = self.table.lock();
         for _ in 0..table.order.len() {
             if table.rotate(now, |entry| now.duration_since(entry.changed_at) >= age) {

@@ -58,7 +58,7 @@ impl LaggingKeys {
     }
 
     /// Whether a key lags, given whether its copy `has_reached` a version.
-    pub(in crate::replica) fn contains(&self, key: &[u8], has_reached: impl FnOnce(Version) -> bool) -> bool {
+    pub(crate) fn contains(&self, key: &[u8], has_reached: impl FnOnce(Version) -> bool) -> bool {
         let table = self.table.lock();
         let (has_overflowed, expected) = (table.overflowed_at.is_some(), table.keys.get(key).copied());
         drop(table);

@@ -1,8 +1,6 @@
 //! A replica's part in transactions: it notes their keys, and accepts or reverts their writes all at once. See
 //! `store/updates/intents.rs` for the rules.
 
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
@@ -110,7 +108,7 @@ impl Replica {
         keys.map(Slot::of_key).all(|slot| {
             let counts = |&&node: &&NodeNumber| match node == self.number {
                 true => self.may_ack(slot),
-                false => self.peers[node.as_usize()].is_linked.load(Ordering::Relaxed) && !self.is_peer_syncing(node),
+                false => self.is_linked(node) && !self.is_peer_syncing(node),
             };
             self.topology.replicas(slot).iter().filter(counts).count() >= needed
         })
@@ -190,7 +188,7 @@ impl Replica {
     }
 
     /// Has all transactions settled that their proposers have left.
-    pub(in crate::replica) fn settle_abandoned(&self, now: UnixMs) {
+    pub(crate) fn settle_abandoned(&self, now: UnixMs) {
         let patience_ms = self.config.request_timeout_ms;
         for keys in self.store.abandoned_transactions(self.is_abandoned(patience_ms, 0, now)) {
             self.settle(keys, patience_ms, now);
@@ -219,8 +217,7 @@ impl Replica {
     fn is_abandoned(&self, patience_ms: u64, sending_ms: u64, now: UnixMs) -> impl Fn(Version, UnixMs, usize) -> bool {
         move |ballot, begun_at, keys| {
             let proposer = ballot.node();
-            let is_reachable =
-                proposer == self.number || self.peers[proposer.as_usize()].is_linked.load(Ordering::Relaxed);
+            let is_reachable = proposer == self.number || self.is_linked(proposer);
             let allowed_ms = patience_ms + keys as u64 / KEYS_PER_MS + if is_reachable { sending_ms } else { 0 };
             self.check_incarnation(ballot).is_err() || now.0.abs_diff(begun_at.0) >= allowed_ms
         }

@@ -98,7 +98,7 @@ impl Replica {
         self.lagging_keys.contains(key, |version| self.has_reached(key, version))
     }
 
-    pub(in crate::replica) fn sweep_lagging_keys(&self, now: UnixMs) {
+    pub(crate) fn sweep_lagging_keys(&self, now: UnixMs) {
         self.lagging_keys.sweep(self.config.request_timeout_ms, now, |key, version| self.has_reached(key, version));
     }
 

@@ -1,6 +1,6 @@
 //! Tombstone GC in a slot.
 //!
-//! `replica/repair/tombstone_gc.rs` proves that tombstones are obsolete. The slot remembers the newest version that it has
+//! `node/repair/tombstone_gc.rs` proves that tombstones are obsolete. The slot remembers the newest version that it has
 //! deleted, and a key without a record refuses whatever a peer sends that is not newer. So even a message that is later
 //! than any message should be cannot bring a deleted key back.
 

@@ -108,7 +108,7 @@ async fn members_that_were_declared_dead_end_when_they_return_and_keep_their_dat
     cluster.request(0, &recover(&[1, 2])).await.unwrap();
     cluster.wait_until("the switch", |cluster| cluster.state().is_stable()).await;
     cluster.network.heal_all();
-    let knows = |node| cluster.node(node).replica().membership.state().has_left(index(node));
+    let knows = |node| cluster.node(node).local().membership.state().has_left(index(node));
     cluster.wait_until("they know", |_| knows(1) && knows(2)).await;
     cluster.sleep_ms(500).await;
     assert_eq!([0, 1].map(|node| cluster.value_at(node, "k0").unwrap()), ["v", "theirs"]);

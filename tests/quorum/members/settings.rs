@@ -49,7 +49,7 @@ async fn times_change_under_load_and_a_restarted_node_learns_them() {
 async fn the_secret_changes_although_nodes_restart() {
     let cluster = Setup { disks: Some(AppendFsync::Always), ..three() }.start().await;
     for secret in ["first-secret", "second-secret"].map(|text| Secret::new(text.to_owned())) {
-        let (former, request) = (cluster.node(1).replica().hello(), set(&format!("secret={}", secret.reveal())));
+        let (former, request) = (cluster.node(1).local().hello(), set(&format!("secret={}", secret.reveal())));
         cluster.request(0, &request).await.unwrap();
         assert!(!serde_json::to_string(&*cluster.state()).unwrap().contains(secret.reveal()));
         // Node 2 misses the switch, and comes back with the former secret.
@@ -62,11 +62,11 @@ async fn the_secret_changes_although_nodes_restart() {
         cluster.start(1);
         cluster.until_in_sync().await;
         assert!(cluster.indices().all(|node| cluster.node(node).replica().config.secret.as_ref() == Some(&secret)));
-        assert_eq!(cluster.node(0).replica().handshake(&former).err(), Some(HandshakeError::Secret));
+        assert_eq!(cluster.node(0).local().handshake(&former).err(), Some(HandshakeError::Secret));
     }
     cluster.request(0, &set("secret=third")).await.unwrap();
     cluster.change(ChangeRequest::Cancel).await;
-    assert_eq!(cluster.node(1).replica().hello().secret.unwrap(), b"second-secret");
+    assert_eq!(cluster.node(1).local().hello().secret.unwrap(), b"second-secret");
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +101,7 @@ async fn a_change_that_takes_a_node_above_its_maxmemory_needs_anyway() {
     set_all(&cluster, 0, Some(&value)).await;
     let refusal = cluster.request(0, &join_with(4, |new| new.maxmemory = 100 << 10)).await.unwrap_err();
     assert!(refusal.starts_with("OOM node-5 would go from 0.0 KiB to 2"), "{refusal}");
-    cluster.node(1).replica().set_maxmemory(380 << 10);
+    cluster.node(1).local().memory.set_limit(380 << 10);
     for request in [leave(3), set("replication_factor=4")] {
         let refusal = cluster.request(0, &request).await.unwrap_err();
         assert!(refusal.contains(" to 400.") && refusal.contains("above its maxmemory of 380.0 KiB"), "{refusal}");

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use ringkv::config::{AppendFsync, DiskConfig, SaveRules};
 use ringkv::disk::{SimulatedDirectory, Writer};
+use ringkv::node::Node;
 use ringkv::replica::Replica;
+use ringkv::topology::TopologyFile;
 use tokio::time::Instant;
 
 use super::{ClusterNode, TestCluster};
@@ -31,20 +33,23 @@ impl TestDisk {
         Arc::new(Self { directory: Mutex::new(has_directory.then(SimulatedDirectory::default)), ..Self::default() })
     }
 
-    pub(super) fn open(&self, replica: &mut Replica, appendfsync: AppendFsync) {
-        let open = |directory| {
-            let mut writer = replica.open_disk(Box::new(directory), disk_config(appendfsync)).unwrap();
+    /// The node around `replica`, with what this disk holds.
+    pub(super) fn open(&self, replica: Replica, saved: Option<TopologyFile>, appendfsync: AppendFsync) -> Node {
+        let directory = self.directory.lock().unwrap().clone();
+        let directory = directory.map(|directory| (Box::new(directory) as _, disk_config(appendfsync)));
+        let (node, mut writer) = Node::restore(replica, saved, directory).unwrap();
+        if let Some(writer) = &mut writer {
             writer.set_part_bytes(PART_BYTES);
-            writer
-        };
-        *self.writer.lock().unwrap() = self.directory.lock().unwrap().clone().map(open);
+        }
+        *self.writer.lock().unwrap() = writer;
+        node
     }
 
     /// Drives the writer until the process ends.
     pub(super) async fn run(self: Arc<Self>, node: ClusterNode) {
-        while node.replica().disk.is_some() && !node.died.is_cancelled() {
+        while node.local().persistence.disk().is_some() && !node.died.is_cancelled() {
             if !self.hangs.load(Ordering::Relaxed) {
-                node.replica().write_to_disk(self.writer.lock().unwrap().as_mut().unwrap());
+                node.local().write_to_disk(self.writer.lock().unwrap().as_mut().unwrap());
             }
             tokio::time::sleep(STEP).await;
         }
@@ -62,7 +67,7 @@ impl ClusterNode {
         let began = Instant::now();
         let served = async {
             let reply = work.await;
-            match self.replica().hold_replies(began) {
+            match self.local().persistence.hold_replies(began) {
                 Some(hold) => hold.await.then_some(reply),
                 None => Some(reply),
             }
@@ -106,7 +111,7 @@ impl TestCluster {
     pub(crate) fn stop(&self, node: usize) {
         let Some(stopped) = self.find(node) else { return };
         self.crash(node);
-        stopped.replica().close_disk(self.disks[node].writer.lock().unwrap().take().unwrap()).unwrap();
+        stopped.local().close_disk(self.disks[node].writer.lock().unwrap().take().unwrap()).unwrap();
     }
 
     /// Ends all faults of disks, and waits until the running nodes count for writes.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ringkv::config::AppendFsync;
-use ringkv::replica::Replica;
-use ringkv::replica::membership::Proposer;
+use ringkv::node::Node;
+use ringkv::node::membership::Proposer;
 use ringkv::topology::{ChangeOptions, ChangeRequest, ClusterState, NewMember, Setting, TopologyFile};
 
 use super::{ClientReply, ClusterNode, Setup, TestCluster, index, slot, write};
@@ -45,8 +45,9 @@ pub(crate) fn recover(dead: &[usize]) -> ChangeRequest {
 }
 
 /// What a node with a directory has saved there.
-pub(super) fn topology_file(replica: &Replica) -> TopologyFile {
-    let state = Arc::unwrap_or_clone(replica.membership.state());
+pub(super) fn topology_file(node: &Node) -> TopologyFile {
+    let replica = &node.replica;
+    let state = Arc::unwrap_or_clone(node.membership.state());
     TopologyFile::new(replica.config.first(), replica.number, state).with_secret(replica.config.secret.clone())
 }
 
@@ -54,7 +55,7 @@ impl TestCluster {
     /// The latest epoch that a running node has installed, or that is on a disk.
     pub(crate) fn state(&self) -> Arc<ClusterState> {
         let (nodes, saved) = (self.nodes.lock().unwrap(), self.saved_states.lock().unwrap());
-        let installed = nodes.iter().flatten().map(|node| node.replica().membership.state());
+        let installed = nodes.iter().flatten().map(|node| node.local().membership.state());
         let latest =
             saved.values().map(|file| Arc::new(file.state.clone())).chain(installed).max_by_key(|state| state.epoch);
         latest.unwrap_or_else(|| Arc::new(ClusterState::initial(&self.config)))
@@ -63,7 +64,7 @@ impl TestCluster {
     /// What a process of `node` starts with: the epoch on its disk, or that of a seed if it has joined.
     pub(super) fn state_at_start(&self, node: usize) -> Option<TopologyFile> {
         let saved = self.saved_states.lock().unwrap().get(&node).cloned();
-        let seeds = || self.running().into_iter().map(|seed| topology_file(self.node(seed).replica()));
+        let seeds = || self.running().into_iter().map(|seed| topology_file(self.node(seed).local()));
         let secret = || seeds().max_by_key(|file| file.state.epoch)?.secret;
         let of_seed =
             || TopologyFile::new(&self.config, index(node), Arc::unwrap_or_clone(self.state())).with_secret(secret());
@@ -86,8 +87,7 @@ impl TestCluster {
         options: ChangeOptions,
     ) -> Result<(), String> {
         let ClusterNode { coordinator, died } = self.find(node).ok_or("it is down")?;
-        let asked =
-            Proposer { replica: &coordinator.replica, peers: &*coordinator.peers }.request(request, options, None);
+        let asked = Proposer { node: &coordinator.node, peers: &*coordinator.peers }.request(request, options, None);
         let state = died.run_until_cancelled(asked).await.ok_or("it has died")??;
         if let ChangeRequest::Join(new) = request {
             let new = state.named(&new.name).unwrap().number().as_usize();
@@ -110,14 +110,14 @@ impl TestCluster {
     /// CLUSTER PROGRESS.
     pub(crate) async fn progress(&self, node: usize) -> String {
         let coordinator = self.node(node).coordinator;
-        Proposer { replica: &coordinator.replica, peers: &*coordinator.peers }.describe().await
+        Proposer { node: &coordinator.node, peers: &*coordinator.peers }.describe().await
     }
 
     /// Waits until all running nodes are in one stable epoch. Nodes that have left are stopped meanwhile.
     pub(crate) async fn until_stable(&self) {
         self.wait_until("the cluster is stable", |cluster| {
             let state = cluster.state();
-            let is_there = |&node: &usize| cluster.node(node).replica().membership.state() == state;
+            let is_there = |&node: &usize| cluster.node(node).local().membership.state() == state;
             let (left, staying): (Vec<_>, Vec<_>) =
                 cluster.running().into_iter().partition(|&node| cluster.has_left(node));
             let have_all_arrived = staying.iter().all(is_there);

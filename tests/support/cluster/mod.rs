@@ -20,11 +20,13 @@ use ringkv::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, QuorumError, UpdateCommand, run_updates,
 };
 use ringkv::database::Database;
+use ringkv::node::history::cluster_id;
+use ringkv::node::{Node, janitor, membership};
 use ringkv::peer::{
     InMemoryCommunicator, InMemoryNetwork, LinkOptions, LinkState, LocalNode, NodeCommunicator, PeerReply, PeerRequest,
     Release,
 };
-use ringkv::replica::{FastPaths, HintStatus, Replica, janitor, membership, peers::cluster_id};
+use ringkv::replica::{FastPaths, HintStatus, Replica};
 use ringkv::ring::{NodeNumber, Slot};
 use ringkv::time::{SimulatedClock, UnixMs, WallClock};
 use ringkv::topology::{Quorum, Topology, TopologyFile};
@@ -54,6 +56,10 @@ pub(crate) struct ClusterNode {
 }
 
 impl ClusterNode {
+    pub(crate) fn local(&self) -> &Node {
+        &self.coordinator.node
+    }
+
     pub(crate) fn replica(&self) -> &Replica {
         &self.coordinator.replica
     }
@@ -98,25 +104,22 @@ impl TestCluster {
         let wall = WallClock::Simulated(self.clocks[node].clone());
         let replica = Replica::new(self.config.clone(), index(node), wall);
         let release = if self.is_old_release(node) { Release::First } else { self.release };
-        let mut replica =
+        let replica =
             replica.with_hint_bytes_max(self.hint_bytes_max).with_release(release).with_fast_paths(self.fast_paths);
-        if let Some(file) = self.state_at_start(node) {
-            replica = replica.with_state(file.state, file.secret);
-        }
-        self.disks[node].open(&mut replica, self.appendfsync);
-        let replica = Arc::new(replica);
+        let local = Arc::new(self.disks[node].open(replica, self.state_at_start(node), self.appendfsync));
+        let replica = &local.replica;
         let options = LinkOptions::new(self.config.request_timeout(), replica.wall.clone());
         let others: Vec<NodeNumber> = replica.topology.numbers().collect();
-        let local: Arc<dyn LocalNode> = replica.clone();
-        let peers = Arc::new(InMemoryCommunicator::new(&self.network, index(node), &others, &options, &local));
+        let linked: Arc<dyn LocalNode> = local.clone();
+        let peers = Arc::new(InMemoryCommunicator::new(&self.network, index(node), &others, &options, &linked));
         let died = CancellationToken::new();
         peers.start(&TaskTracker::new(), &died);
         let peers: Arc<dyn NodeCommunicator> = peers;
 
-        spawn_until(&died, janitor::run(Arc::clone(&replica)));
-        spawn_until(&died, cluster_id::run(Arc::clone(&replica), Arc::clone(&peers)));
-        spawn_until(&died, membership::run(Arc::clone(&replica), Arc::clone(&peers), self.anti_entropy, None));
-        let coordinator = Arc::new(ConsistentHashingKvStore::new(replica, peers));
+        spawn_until(&died, janitor::run(Arc::clone(&local)));
+        spawn_until(&died, cluster_id::run(Arc::clone(&local), Arc::clone(&peers)));
+        spawn_until(&died, membership::run(Arc::clone(&local), Arc::clone(&peers), self.anti_entropy, None));
+        let coordinator = Arc::new(ConsistentHashingKvStore::new(local, peers));
         spawn_until(&died, run_updates(Arc::clone(&coordinator), transfers::parse));
         let reads = Arc::clone(&coordinator);
         spawn_until(&died, async move { reads.run_read_repair().await });
@@ -129,8 +132,8 @@ impl TestCluster {
         if let Some(gone) = self.nodes.lock().expect("no test panics with it")[node].take() {
             self.network.crash(index(node));
             gone.died.cancel();
-            if gone.replica().disk.is_some() {
-                self.saved_states.lock().unwrap().insert(node, members::topology_file(gone.replica()));
+            if gone.local().persistence.disk().is_some() {
+                self.saved_states.lock().unwrap().insert(node, members::topology_file(gone.local()));
             }
         }
     }
@@ -324,7 +327,7 @@ impl TestCluster {
     /// Hands `node` a request as if it came from the peer `from`, and ignores the reply.
     pub(crate) fn deliver(&self, from: usize, node: usize, request: PeerRequest<'_>) {
         let node = self.node(node);
-        node.replica().serve(index(from), request, None, node.replica().wall.now(), &mut Vec::new());
+        node.local().serve(index(from), request, None, node.replica().wall.now(), &mut Vec::new());
     }
 
     /// The replicas of a key, in order.

@@ -5,7 +5,8 @@
 
 use std::fmt::Write as _;
 
-use crate::replica::{ClockStatus, HintStatus, PeerAgreement};
+use crate::node::PeerAgreement;
+use crate::replica::{ClockStatus, HintStatus};
 use crate::time::UnixMs;
 
 use super::Report;
@@ -13,11 +14,11 @@ use super::Report;
 impl Report<'_> {
     pub(super) fn add_convergence(&mut self) {
         let coordinator = &self.server.coordinator;
-        let replica = &coordinator.replica;
+        let (node, replica) = (&coordinator.node, &coordinator.replica);
         let peers = replica.topology.numbers().filter(|&node| node != replica.number);
         for (position, peer) in peers.enumerate() {
             let id = replica.topology.name(peer);
-            let known = peer_fields(replica.agreement(peer), coordinator.hint_status(peer), self.now);
+            let known = peer_fields(node.repairs.agreement(peer), coordinator.hint_status(peer), self.now);
             // Clients keep all sections' fields in one map, and `# Ring` has a field `peer0` already.
             self.field(format_args!("peer{position}_convergence"), format_args!("id={id}{known}"));
         }
@@ -51,11 +52,11 @@ impl Report<'_> {
     }
 
     fn add_catch_up(&mut self) {
-        let replica = &self.server.replica;
+        let (node, replica) = (&self.server.node, &self.server.replica);
         let (owned, syncing) = (super::slots_owned(replica), replica.syncing.count());
         self.field("slots_syncing", syncing);
         self.field("sync_percent", sync_percent(owned.into(), syncing));
-        let progress = replica.sync_progress();
+        let progress = node.repairs.sync_progress();
         let took_ms = progress.ended.unwrap_or(self.now).0.saturating_sub(progress.began.0);
         self.field("sync_duration_ms", took_ms);
         self.field("sync_records", progress.records_fetched);

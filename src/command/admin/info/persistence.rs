@@ -10,13 +10,13 @@ use super::{Report, sync_percent};
 
 impl Report<'_> {
     pub(super) fn add_persistence(&mut self) {
-        let replica = &self.server.replica;
+        let (node, replica) = (&self.server.node, &self.server.replica);
         let (owned, syncing) = (super::slots_owned(replica).into(), replica.syncing.count());
         self.field("loading", u8::from(syncing > 0));
         self.field("async_loading", 0);
-        self.add_disk(replica.disk.as_deref());
+        self.add_disk(node.persistence.disk().map(|disk| &**disk));
         if syncing > 0 {
-            let (progress, percent) = (replica.sync_progress(), sync_percent(owned, syncing));
+            let (progress, percent) = (node.repairs.sync_progress(), sync_percent(owned, syncing));
             self.field("loading_start_time", progress.began.0 / 1000);
             self.field("loading_loaded_bytes", progress.bytes_fetched);
             self.field("loading_loaded_perc", format_args!("{percent}.00"));

@@ -3,25 +3,26 @@
 use crate::command::catalog::spec::{CommandSpec, Flags};
 use crate::command::context::Context;
 use crate::command::errors::CommandError;
-use crate::replica::DISK_UNWELL;
+use crate::node::DISK_UNWELL;
 use crate::ring::Slot;
 
 /// The error for a command that may add data, as clients know it from Redis.
 pub(in crate::command) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// Refuses a client's write that cannot be taken at present. Needed only while
-/// [`Replica::refuses_writes`](crate::replica::Replica::refuses_writes).
+/// [`Node::refuses_writes`](crate::node::Node::refuses_writes).
 pub(crate) fn check_write(context: &Context<'_>, spec: &CommandSpec) -> Result<(), CommandError> {
-    let replica = &context.server.replica;
+    let node = &context.server.node;
     if spec.is_internal() || context.resume_at > 0 {
         return Ok(());
     }
-    if spec.flags.contains(Flags::WRITE) && replica.is_only_disk_unwell() {
+    if spec.flags.contains(Flags::WRITE) && node.persistence.is_only_disk_unwell() {
         return Err(CommandError::text(DISK_UNWELL));
     }
     if spec.flags.contains(Flags::DENYOOM) {
         let args: Vec<&[u8]> = context.request.args().collect();
-        if spec.key_positions(&args).into_iter().any(|position| replica.is_slot_full(Slot::of_key(args[position]))) {
+        if spec.key_positions(&args).into_iter().any(|position| node.memory.is_slot_full(Slot::of_key(args[position])))
+        {
             return Err(CommandError::text(OUT_OF_MEMORY));
         }
     }

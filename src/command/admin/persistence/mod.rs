@@ -17,7 +17,7 @@ pub(crate) use limits::check_write;
 const IN_PROGRESS: &str = "ERR Background save already in progress";
 
 fn disk<'a>(context: &Context<'a>) -> Result<&'a Arc<Disk>, CommandError> {
-    let disk = context.server.replica.disk.as_ref();
+    let disk = context.server.node.persistence.disk();
     disk.ok_or_else(|| CommandError::text("ERR this node keeps its data in memory only; start it with --dir"))
 }
 

@@ -1,7 +1,7 @@
 //! Publishes the events of expired and evicted keys.
 //!
 //! Every replica drops such a key, and the first that is in sync tells of it. But its copy may be behind, as after it has
-//! hung, so it first asks the other replicas (`replica/memory/witness.rs`).
+//! hung, so it first asks the other replicas (`node/removals/witness.rs`).
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::node::Removals;
 use crate::peer::{LinkState, Release, RemovalRequest, RemovedKey, Witness};
 use crate::pubsub::KeyEvent;
 use crate::ring::{NodeNumber, Slot};
@@ -121,7 +122,8 @@ impl ConsistentHashingKvStore {
     async fn publish_confirmed(&self, removals: Vec<Doubtful>) -> Vec<Doubtful> {
         let keys: Vec<_> = removals.iter().map(|it| RemovedKey { key: &it.key, version: it.version }).collect();
         let mut votes = vec![Votes::default(); keys.len()];
-        for reply in self.replica.ask_replicas(&*self.peers, &keys, RemovalRequest::Witness).await {
+        let witnesses = Removals { node: &self.node, peers: &*self.peers };
+        for reply in witnesses.ask_replicas(&keys, RemovalRequest::Witness).await {
             votes[reply.position].add(Witness::of(reply.letter), removals[reply.position].event);
         }
         let mut undecided = Vec::new();
@@ -154,7 +156,7 @@ impl ConsistentHashingKvStore {
     fn publish_removal(&self, key: &[u8], version: Version, event: KeyEvent) {
         let mut messages = Vec::new();
         if self.replica.store.observers().mark_published(key, version) {
-            event.add_messages(key, self.replica.subscriptions.events.active().unwrap_or_default(), &mut messages);
+            event.add_messages(key, self.node.subscriptions.events.active().unwrap_or_default(), &mut messages);
         }
         for message in &messages {
             drop(self.start_publish(message.as_message()));

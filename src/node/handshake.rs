@@ -1,0 +1,134 @@
+//! What links need from the node that they serve: its part in the handshake, and what it does with requests.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Node;
+use crate::clock::latest_possible;
+use crate::peer::{
+    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerRequest, PeerResponse, Release,
+    ReplyHold, Watermark, check_compatible,
+};
+use crate::replica::MissedWrites;
+use crate::ring::{NodeId, NodeNumber};
+use crate::time::UnixMs;
+
+impl LocalNode for Node {
+    fn hello(&self) -> Hello {
+        let replica = &self.replica;
+        let settings = replica.config.first().peer_settings();
+        Hello {
+            cluster: replica.config.name.clone(),
+            cluster_id: self.history.cluster_id(),
+            history: (replica.capabilities().release >= Release::Second).then(|| self.history.own()),
+            node: replica.topology.name(replica.number).into(),
+            protocol_version: BASE_PROTOCOL,
+            capabilities: replica.capabilities(),
+            fingerprint: replica.topology.initial().ring.fingerprint().0,
+            topology: self.membership.state_for_hello(),
+            settings: settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+            incarnation: replica.incarnation(),
+            sync_state: replica.syncing.state(),
+            flush_markers: replica.store.flush_markers(),
+            secret: replica.config.secret.as_ref().map(|secret| secret.reveal().as_bytes().to_vec()),
+        }
+    }
+
+    fn handshake(&self, theirs: &Hello) -> Result<(NodeNumber, HelloReply), HandshakeError> {
+        match (check_compatible(&self.hello(), theirs), self.next_secret()) {
+            (Err(HandshakeError::Secret), secret @ Some(_)) => {
+                check_compatible(&Hello { secret, ..self.hello() }, theirs)?;
+            }
+            (checked, _) => checked?,
+        }
+
+        let now = self.replica.wall.now();
+        // A restarted peer must exceed the highest incarnation that it ever had: the largest number of all would lock
+        // it out.
+        if UnixMs(theirs.incarnation.get()) > latest_possible(now) {
+            return Err(HandshakeError::FutureIncarnation(theirs.node.clone()));
+        }
+        let Self { replica, history, membership, .. } = self;
+        history.check_cluster_id(theirs.cluster_id)?;
+        let (peer, state) = membership.identify(theirs)?;
+        history.check_both(&membership.state(), peer, theirs, &state)?;
+        membership.learn(peer, theirs.incarnation.get(), &state);
+        replica.check_release(peer, theirs.capabilities.release, membership.needed_feature())?;
+        history.adopt_cluster_id(theirs.cluster_id)?;
+        history.share(theirs, &state);
+        let remembered = replica.note_hello(peer, theirs);
+        history.apply_flushes_of(&membership.state(), peer, &theirs.flush_markers, now);
+        if theirs.incarnation >= remembered {
+            replica.set_peer_sync_state(peer, theirs.sync_state);
+        }
+        Ok((peer, replica.welcome(peer, remembered, history.cluster_id())))
+    }
+
+    fn finish_handshake(&self, peer: NodeNumber, hello_reply: &HelloReply) -> Result<(), HandshakeError> {
+        let Self { replica, history, membership, .. } = self;
+        let expected = replica.topology.name(peer);
+        if hello_reply.node.as_str() != expected {
+            return Err(HandshakeError::WrongNode { expected: expected.into(), found: hello_reply.node.clone() });
+        }
+        replica.check_release(peer, hello_reply.capabilities.release, membership.needed_feature())?;
+        // An earlier release lets a separate node in.
+        let state = membership.state();
+        history.check_own(&state, hello_reply.cluster_id, &state)?;
+        history.adopt_cluster_id(hello_reply.cluster_id)?;
+        let now = replica.wall.now();
+        replica.note_hello_reply(peer, hello_reply, now)?;
+        history.apply_flushes_of(&membership.state(), peer, &hello_reply.flush_markers, now);
+        replica.set_peer_sync_state(peer, hello_reply.sync_state);
+        Ok(())
+    }
+
+    fn handshake_failed(&self, peer: NodeNumber, error: &HandshakeError) {
+        if matches!(error, HandshakeError::RefusedAsSeparate(_)) {
+            self.history.note_separate(peer);
+        }
+    }
+
+    fn request_timeout(&self) -> Option<Duration> {
+        Some(self.replica.config.request_timeout())
+    }
+
+    fn next_secret(&self) -> Option<Vec<u8>> {
+        self.membership.state().next_secret(self.replica.config.secret.as_ref()).map(|secret| secret.reveal().into())
+    }
+
+    fn watermark(&self) -> Watermark {
+        self.replica.watermark()
+    }
+
+    fn reply_hold(&self) -> Option<ReplyHold> {
+        self.persistence.hold_replies(Instant::now())
+    }
+
+    fn handle(&self, from: NodeNumber, request: PeerRequest<'_>, out: &mut Vec<u8>) {
+        let is_fenced = self.membership.is_active() && !matches!(request, PeerRequest::Membership(_));
+        match is_fenced.then(|| self.membership.fence(from, || Some(request.clone()))).transpose() {
+            Ok(_admission) => self.serve(from, request, None, self.replica.wall.now(), out),
+            Err(refusal) => refusal.encode(out),
+        }
+    }
+
+    fn message_unacked(&self, peer: NodeNumber, response: PeerResponse) {
+        let requests = response.unacked.map_or_else(Default::default, |requests| *requests);
+        self.replica.store_hints(peer, &MissedWrites::from_unacked(requests, response.replies.len()), |_| true);
+    }
+
+    fn link_changed(&self, peer: NodeNumber, state: LinkState) {
+        self.replica.set_linked(peer, state == LinkState::Up);
+        self.memory.set_peer_full(peer, false);
+        self.replica.cluster_changed.notify_waiters();
+    }
+
+    fn clock_measured(&self, peer: NodeNumber, offset_ms: i64) {
+        self.replica.record_clock_offset(peer, offset_ms);
+    }
+
+    fn name_of(&self, peer: NodeNumber) -> NodeId {
+        self.replica.topology.name(peer).into()
+    }
+}

@@ -1,0 +1,59 @@
+//! Whether the nodes have the memory for a change. Each needs most right before the switch, with its present and its next slots.
+
+use std::collections::BTreeMap;
+
+use crate::node::Memory;
+use crate::replica::Replica;
+use crate::ring::{HashRing, NodeNumber, Slot};
+use crate::topology::ClusterState;
+
+/// What one node knows of the memory that a change takes, in bytes: what it holds itself, and its part of what others get.
+pub(super) type Forecast = BTreeMap<NodeNumber, u64>;
+
+/// This node's forecast for the change that `next` would begin.
+pub(super) fn forecast(replica: &Replica, next: &ClusterState) -> Forecast {
+    let (topology, after) = (&*replica.topology, HashRing::of(&next.switched(0).layout()));
+    let is_asked = |node: &&NodeNumber| next.member(**node).is_some_and(|member| member.process.is_some());
+    let mut forecast = Forecast::new();
+    for slot in Slot::all().filter(|&slot| topology.replicas(slot).contains(replica.number)) {
+        let (replicas, bytes) = (topology.replicas(slot), replica.store.slot_bytes(slot) as u64);
+        *forecast.entry(replica.number).or_default() += bytes;
+        for &node in after.preference_list(slot).iter().filter(|&&node| !replicas.contains(node)) {
+            *forecast.entry(node).or_default() += bytes / replicas.iter().filter(is_asked).count().max(1) as u64;
+        }
+    }
+    forecast
+}
+
+/// Checks the `maxmemory` of some members against the forecasts of all.
+///
+/// # Errors
+///
+/// The error for the client, with the figures of each node that would get too much.
+pub(super) fn check(
+    next: &ClusterState,
+    limits: &BTreeMap<NodeNumber, u64>,
+    forecasts: &BTreeMap<NodeNumber, Forecast>,
+) -> Result<(), String> {
+    let excess = |(node, &limit): (&NodeNumber, &u64)| {
+        let held = forecasts.get(node).and_then(|own| own.get(node)).copied().unwrap_or(0);
+        let needed = forecasts.values().filter_map(|forecast| forecast.get(node).copied()).fold(0, u64::saturating_add);
+        let process = Memory::process_share(usize::try_from(limit).unwrap_or(usize::MAX)) as u64;
+        let [held, needed] = [held, needed].map(|bytes| bytes.saturating_add(process));
+        let name = &next.member(*node).filter(|_| needed > limit.max(held))?.name;
+        let [held, needed, limit] = [held, needed, limit].map(amount);
+        Some(format!("{name} would go from {held} to {needed}, above its maxmemory of {limit}"))
+    };
+    match limits.iter().filter_map(excess).collect::<Vec<_>>().join("; ").as_str() {
+        "" => Ok(()),
+        excess => Err(format!("OOM {excess}; raise maxmemory, add a node first, or repeat with --anyway (ANYWAY)")),
+    }
+}
+
+/// A number of bytes, for people.
+pub(super) fn amount(bytes: u64) -> String {
+    let (shift, unit) =
+        [(30, "GiB"), (20, "MiB")].into_iter().find(|(shift, _)| bytes >> shift > 0).unwrap_or((10, "KiB"));
+    let tenths = (10 * u128::from(bytes)) >> shift;
+    format!("{}.{} {unit}", tenths / 10, tenths % 10)
+}

@@ -1,0 +1,323 @@
+//! A next replica's part in a change: it copies its slots from all their registered replicas, and follows their writes
+//! until the switch. Afterwards each node drops the slots that it does not keep.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::driver::POLL_INTERVAL;
+use super::feeds::{Pull, awaits_transactions};
+use super::messages::Request;
+use super::pace::{Meter, Pace};
+use super::stage::Stage;
+use crate::mutation::{Mutation, is_on};
+use crate::node::repair::fetch::{Fetcher, Purpose};
+use crate::node::repair::tombstone_gc::{grace_ms, in_flight_ms};
+use crate::node::{LogReports, Node};
+use crate::peer::{Exchange, ListedRecord, NodeCommunicator, PeerReply, PeerRequest, PeerResponse};
+use crate::replica::Replica;
+use crate::ring::{NodeNumber, Slot};
+use crate::store::GcPolicy;
+use crate::topology::ClusterState;
+use crate::version::{DigestKind, Incarnation, Version};
+
+/// How often a feed with nothing left is asked again, as a fraction of `request_timeout`.
+const IDLE_DIVISOR: u32 = 32;
+/// Once all slots are listed, the copies have to gain on the writes. So the rate doubles each time that this fraction of the
+/// time of the listing has passed, or `request_timeout` if that is longer.
+const DOUBLING_DIVISOR: u32 = 8;
+/// If writes come faster than they can be copied, a switch is tried all the same after so many doublings: during its pause
+/// there are none.
+const DOUBLINGS_BEFORE_SWITCH: u32 = 4;
+/// A batch has no more values than the rate allows in this fraction of a second.
+const BATCHES_PER_SECOND_MIN: u64 = 8;
+/// Of how many of its next slots a source is told the digests.
+const DIGESTS_MAX: usize = 512;
+/// Records that are dropped before other tasks run.
+const DROPPED_AT_ONCE: usize = 2000;
+
+/// A replica from which this node copies.
+struct Source {
+    node: NodeNumber,
+    incarnation: u64,
+    /// The number of the next batch.
+    batch: u64,
+    /// The epoch in whose pause that batch is first asked for. Otherwise it may have been made before the last write.
+    final_in: Option<u64>,
+    /// Whether that batch was asked for.
+    is_asked: bool,
+    /// The slots of its feed, in order.
+    slots: Vec<Slot>,
+    /// How many slots it has not listed yet; `None` if the last batch has left nothing at all.
+    slots_left: Option<usize>,
+    /// The epoch whose last writes were copied from it.
+    finished_in: Option<u64>,
+}
+
+struct Copier<'a> {
+    local: &'a Node,
+    replica: &'a Replica,
+    peers: &'a dyn NodeCommunicator,
+    fetcher: Fetcher,
+    /// The epochs in which the change and this copier began.
+    began: (u64, u64),
+    /// Whether it copies beyond `maxmemory`.
+    is_forced: bool,
+    pace: Pace,
+    /// Whether the pace has delayed the current round.
+    was_delayed: bool,
+    meter: Meter,
+    started_at: Instant,
+    /// When all slots were listed.
+    listed_at: Option<Instant>,
+}
+
+/// Does what `state` asks of this node, until it is dropped.
+pub(super) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>, state: Arc<ClusterState>) {
+    let replica = &*local.replica;
+    // A node that was removed in its absence may have the only copy of something.
+    if state.member(replica.number).is_none() {
+        return;
+    }
+    let Some(change) = &state.change else {
+        sleep(replica.config.request_timeout()).await;
+        // Hints and late messages may bring further records.
+        loop {
+            drop_unneeded(replica, true).await;
+            sleep(Duration::from_millis(in_flight_ms(&replica.config))).await;
+        }
+    };
+    // The switch may have been decided, and then what was loaded from the disk is needed.
+    if !state.is_registered(replica.number, replica.incarnation().get()) {
+        return;
+    }
+    if local.membership.view.lock().prepared_for != Some(change.began) {
+        // Requests that were begun in epoch 0, without a fence, are over by then.
+        sleep(replica.config.request_timeout()).await;
+        drop_unneeded(replica, false).await;
+        local.membership.change_view(|view| view.prepared_for = Some(change.began));
+    }
+    let fetcher = Fetcher::new(Arc::clone(&local), Arc::clone(&peers), Purpose::Move);
+    let (sources, now) = (sources(replica, &state), Instant::now());
+    let copier = Copier {
+        local: &local,
+        replica,
+        peers: &*peers,
+        fetcher,
+        began: (change.began, state.epoch),
+        is_forced: change.is_forced,
+        pace: Pace::new(now),
+        was_delayed: false,
+        meter: Meter::new(slots_left(&sources), now),
+        started_at: now,
+        listed_at: None,
+    };
+    copier.run(sources).await;
+}
+
+fn slots_left(sources: &[Source]) -> usize {
+    sources.iter().filter_map(|source| source.slots_left).sum()
+}
+
+fn sources(replica: &Replica, state: &ClusterState) -> Vec<Source> {
+    let (now, next) = (&*replica.topology, state.switched(0).topology(&replica.config));
+    let mut slots = BTreeMap::<NodeNumber, Vec<Slot>>::new();
+    for slot in Slot::all().filter(|&slot| now.must_copy(&next, replica.number, slot)) {
+        now.replicas(slot).iter().for_each(|&node| slots.entry(node).or_default().push(slot));
+    }
+    slots.remove(&replica.number);
+    let source = |(node, slots): (_, Vec<_>)| {
+        let incarnation = state.member(node)?.process?;
+        Some(Source {
+            node,
+            incarnation,
+            batch: 1,
+            final_in: None,
+            is_asked: false,
+            slots_left: Some(slots.len()),
+            slots,
+            finished_in: None,
+        })
+    };
+    slots.into_iter().filter_map(source).collect()
+}
+
+impl Copier<'_> {
+    async fn run(mut self, mut sources: Vec<Source>) {
+        let (membership, request_timeout) = (&self.local.membership, self.replica.config.request_timeout());
+        let (slots, mut is_synced) = (slots_left(&sources), false);
+        loop {
+            if !sources.is_empty() && !is_synced && !self.is_forced && self.local.memory.is_full() {
+                self.local.membership.change_view(|view| view.stage = Stage::Full);
+                sleep(request_timeout).await;
+                continue;
+            }
+            let finishing = Some(membership.view.lock()).filter(|view| view.is_finishing).map(|view| view.state.epoch);
+            let is_busy = self.round(&mut sources, finishing).await;
+            let left = slots_left(&sources);
+            let is_near = left == 0 && {
+                self.listed_at.get_or_insert_with(Instant::now);
+                sources.iter().all(|source| source.slots_left.is_none())
+                    || self.doublings() >= DOUBLINGS_BEFORE_SWITCH && !self.was_delayed
+            };
+            // The bulk goes to the disk before the pause.
+            is_synced = is_synced || is_near && self.sync_log(&sources).await;
+            let is_finished = finishing.is_some()
+                && sources.iter().all(|source| source.finished_in == finishing)
+                && !awaits_transactions(self.local)
+                && self.sync_log(&sources).await;
+            self.local.membership.change_view(|view| {
+                view.speed = Some(self.meter.speed(left, Instant::now()));
+                view.stage = match is_synced {
+                    _ if is_finished && finishing == Some(view.state.epoch) => Stage::Finished,
+                    true => Stage::Copied,
+                    false => Stage::Copying(99 * slots.saturating_sub(left) / slots.max(1)),
+                };
+            });
+            match finishing {
+                Some(epoch) if is_finished => membership.until(|state| state.epoch > epoch).await,
+                _ if is_busy => {}
+                Some(_) => sleep(POLL_INTERVAL).await,
+                None => {
+                    _ = timeout(
+                        request_timeout / IDLE_DIVISOR,
+                        membership.wait_for(|view| view.is_finishing.then_some(())),
+                    )
+                    .await;
+                }
+            }
+        }
+    }
+
+    /// Copies a batch from each source. Returns whether the next round can follow at once.
+    async fn round(&mut self, sources: &mut [Source], finishing: Option<u64>) -> bool {
+        self.was_delayed = false;
+        let bytes = self.wait_for_pace().await.and_then(|rate| usize::try_from(rate / BATCHES_PER_SECOND_MIN).ok());
+        let mut is_busy = false;
+        if slots_left(sources) > 0 {
+            // One after the other, so that each can leave out what the others have brought.
+            for source in sources {
+                let response = self.pull(source, finishing, bytes).await;
+                is_busy |= self.merge(source, response).await;
+            }
+            return is_busy;
+        }
+        let due = sources.iter_mut().filter(|source| finishing.is_none() || source.finished_in != finishing);
+        let exchanges: Vec<_> = due.map(|source| (self.pull(source, finishing, bytes), source)).collect();
+        for (exchange, source) in exchanges {
+            is_busy |= self.merge(source, exchange.await).await;
+        }
+        is_busy
+    }
+
+    fn pull(&self, source: &mut Source, finishing: Option<u64>, bytes: Option<usize>) -> Exchange {
+        if !std::mem::replace(&mut source.is_asked, true) {
+            source.final_in = finishing;
+        }
+        let ((change, feed), is_final) = (self.began, finishing.is_some());
+        let (store, now) = (&self.replica.store, self.replica.wall.now());
+        let unlisted = &source.slots[source.slots.len().saturating_sub(source.slots_left.unwrap_or(0))..];
+        let digests =
+            unlisted.iter().take(DIGESTS_MAX).map(|&slot| (slot.number(), store.digest(slot, DigestKind::Keyed, now)));
+        let digests = digests
+            .filter(|(_, digest)| digest.sum != 0 && !digest.is_busy)
+            .map(|(slot, digest)| (slot, digest.sum))
+            .collect();
+        let mut message = Request::Pull(Pull { change, feed, batch: source.batch, is_final, bytes, digests }).message();
+        // Its reply has the flush markers.
+        message.push(&PeerRequest::SlotDigests { slots: vec![Slot::FIRST], kind: DigestKind::Versions });
+        self.peers.exchange(source.node, message)
+    }
+
+    /// Fetches what is missing here of a batch. Unless all of it is here then, the batch is asked for again. Returns
+    /// whether it had records and more are waiting.
+    async fn merge(&mut self, source: &mut Source, response: PeerResponse) -> bool {
+        let Ok([PeerReply::Keys { records, next }, PeerReply::Digests { flush_markers, .. }]) =
+            <[_; 2]>::try_from(response.replies)
+        else {
+            return false;
+        };
+        self.replica.apply_missed_flushes(&flush_markers, self.replica.wall.now());
+        let needs_intents = source.final_in.is_some() && next.is_none() && self.local.membership.is_recovering();
+        let has_records = !records.is_empty();
+        if response.incarnation.get() != source.incarnation
+            || !self.fetch((source.node, response.incarnation), records).await
+            || needs_intents && !self.fetcher.fetch_intents(source.node).await
+        {
+            return false;
+        }
+        (source.batch, source.is_asked) = (source.batch + 1, false);
+        source.slots_left = next.map(|slots| slots as usize);
+        source.finished_in = source.final_in.filter(|_| next.is_none());
+        has_records && next.is_some()
+    }
+
+    /// Fetches those of `records` that are missing here, within `move_rate`. Returns whether all are here.
+    async fn fetch(&mut self, source: (NodeNumber, Incarnation), mut records: Vec<ListedRecord>) -> bool {
+        let (store, now, mut is_complete) = (&self.replica.store, self.replica.wall.now(), true);
+        self.pace.add_listed(records.len());
+        records.retain(|ListedRecord { key, version, .. }| store.needs_copy(Slot::of_key(key), key, *version, now));
+        while !records.is_empty() {
+            let rate = self.wait_for_pace().await;
+            let count = rate.map_or(records.len(), |rate| self.pace.take(&records, rate));
+            self.meter.add(&records[..count]);
+            is_complete &= self.fetcher.fetch_listed(source, records.drain(..count).collect()).await;
+        }
+        is_complete
+    }
+
+    /// Waits until more may be copied, and returns the rate; there is none during a pause.
+    async fn wait_for_pace(&mut self) -> Option<u64> {
+        let membership = &self.local.membership;
+        loop {
+            let set = Some(membership.view.lock()).filter(|view| view.paused_at.is_none())?.state.move_rate;
+            let rate =
+                set.unwrap_or(self.replica.config.move_rate).saturating_mul(2_u64.saturating_pow(self.doublings()));
+            let delay = self.pace.delay(rate, Instant::now());
+            if delay.is_zero() {
+                return Some(rate);
+            }
+            self.was_delayed = true;
+            let changed =
+                membership.wait_for(|view| (view.paused_at.is_some() || view.state.move_rate != set).then_some(()));
+            _ = timeout(delay, changed).await;
+        }
+    }
+
+    fn doublings(&self) -> u32 {
+        let Some(listed_at) = self.listed_at else { return 0 };
+        let period = ((listed_at - self.started_at) / DOUBLING_DIVISOR).max(self.replica.config.request_timeout());
+        (listed_at.elapsed().as_millis() / period.as_millis()).try_into().unwrap_or(u32::MAX)
+    }
+
+    /// Makes the copies durable if this node has a log, because their sources may drop them. Returns whether they are.
+    async fn sync_log(&self, sources: &[Source]) -> bool {
+        let (replica, deadline) = (self.replica, Instant::now() + self.replica.config.request_timeout());
+        let has_log = self.local.persistence.disk().is_some_and(|disk| disk.status().is_logging);
+        sources.is_empty()
+            || !has_log
+            || !LogReports { node: self.local, peers: self.peers }.sync(&[replica.number], deadline).await.is_empty()
+    }
+}
+
+/// Drops the records of slots that this node does not keep. Tombstones of keys with one replica are dropped by age if
+/// the cluster `is_stable`, because anti-entropy does not run for them.
+async fn drop_unneeded(replica: &Replica, is_stable: bool) {
+    let (topology, mut dropped) = (&*replica.topology, 0);
+    for slot in Slot::all().filter(|&slot| replica.store.record_count(slot) > 0) {
+        let now = replica.wall.now();
+        if !topology.replicas(slot).contains(replica.number) && !is_on(Mutation::LeftoversStay) {
+            let above_all = Version::new(replica.clock.last().next(), replica.number, replica.incarnation());
+            dropped += replica.store.discard(slot, above_all, now).records();
+        } else if is_stable && topology.quorum.replicas == 1 {
+            let policy = GcPolicy { grace_ms: grace_ms(&replica.config), gc_before: now };
+            dropped += replica.store.gc_tombstones(slot, policy, now).scanned;
+        }
+        if dropped >= DROPPED_AT_ONCE {
+            dropped = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! A node's part in changes of the members and the quorums. `docs/internals/membership.md` has the rules.
+//!
+//! The next replicas copy their slots while the present ones serve them (`copying.rs`, `feeds.rs`). Then all members
+//! pause for a moment, the last writes are copied, and one decision switches the placement (`driver.rs`). Each node
+//! installs what was decided (`install.rs`), and refuses processes that may have another placement (`view.rs`).
+//!
+//! In a cluster that has never changed, none of this sends a message or sets a timer.
+
+mod capacity;
+mod copying;
+mod driver;
+mod feeds;
+mod install;
+mod messages;
+mod pace;
+mod progress;
+mod proposer;
+mod requests;
+mod stage;
+mod state;
+mod view;
+
+pub(super) use install::restore_topology;
+pub use install::run;
+pub use messages::serve;
+pub use proposer::Proposer;
+pub use requests::CANCELLED;
+pub use state::Membership;
+pub(super) use state::other_epoch;

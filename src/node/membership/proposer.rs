@@ -1,0 +1,182 @@
+//! Asks all members for a step, and has them decide the next epoch.
+
+use std::cell::LazyCell;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::messages::{Request, Status, Step, take_step};
+use super::progress::Statuses;
+use crate::config::REQUEST_TIMEOUT_MS;
+use crate::node::Node;
+use crate::peer::{Exchange, LinkState, NodeCommunicator, PeerReply, PeerResponse, Release};
+use crate::ring::NodeNumber;
+use crate::topology::{Attempt, ClusterState, MemberState, Role, Votes};
+
+/// Ticks grow with `request_timeout` up to this one.
+const TICK_TIMEOUT_MAX: Duration = Duration::from_secs(2);
+
+/// A node that speaks to all members.
+#[derive(Clone, Copy)]
+pub struct Proposer<'a> {
+    /// The node.
+    pub node: &'a Node,
+    /// Its links.
+    pub peers: &'a dyn NodeCommunicator,
+}
+
+impl Proposer<'_> {
+    /// `request_timeout`, or the next one if that is longer: one that is too short for a switch can still be raised.
+    pub(super) fn timeout(self) -> Duration {
+        let next = self.node.membership.state().next_settings().times.get(REQUEST_TIMEOUT_MS.key).copied();
+        self.node.replica.config.request_timeout().max(Duration::from_millis(next.unwrap_or(0)))
+    }
+
+    /// The time between two attempts. It differs between nodes, so that two proposers do not keep meeting.
+    pub(super) fn tick(self) -> Duration {
+        self.timeout().min(TICK_TIMEOUT_MAX) * (8 + u32::from(self.node.replica.number.0 % 8)) / 64
+    }
+
+    pub(super) fn is_up(self, node: NodeNumber) -> bool {
+        node == self.node.replica.number || self.peers.link_state(node) == LinkState::Up
+    }
+
+    /// Registers the processes that have replied, and does without those that are down and do not stay.
+    pub(super) fn register(self, next: &mut ClusterState, statuses: &Statuses) {
+        let dead = next.dead().to_vec();
+        for member in &mut next.members {
+            if dead.contains(&member.number()) {
+                member.process = None;
+            } else if let Some(status) = statuses.get(&member.number()) {
+                member.process = Some(status.incarnation);
+            } else if !member.role.stays() && !self.is_up(member.number()) {
+                member.process = None;
+            }
+        }
+        next.members.retain(|member| member.role != Role::Draining || self.is_up(member.number()));
+    }
+
+    /// Tries once to have `wanted` decided as the epoch after `state`. Returns what was decided, which may be the proposal
+    /// of another node.
+    pub(super) async fn decide(self, state: &ClusterState, mut wanted: ClusterState) -> Option<ClusterState> {
+        let replica = &self.node.replica;
+        let stays = |member: &MemberState| {
+            member.role.stays() && wanted.member(member.number()).is_some_and(|next| next.role.stays())
+        };
+        let excused = state.members.iter().filter(|member| !stays(member) && !self.is_up(member.number()));
+        let dead = [state.dead(), wanted.dead()].concat();
+        let excused: Vec<NodeNumber> = excused.map(MemberState::number).chain(dead.iter().copied()).collect();
+        for member in wanted.members.iter_mut().filter(|member| excused.contains(&member.number())) {
+            member.process = None;
+        }
+        let ballot =
+            self.node.membership.change_view(|view| view.acceptor.draw(replica.number, replica.incarnation().get()));
+        let attempt = Attempt { state, ballot, excused, dead };
+        let promises = self.vote(&attempt, Step::Promise(ballot)).await?;
+        let next = Attempt::choose(&votes(&promises), wanted);
+        self.vote(&attempt, Step::Accept(ballot, Box::new(next.clone()))).await?;
+        self.node.membership.change_view(|view| view.offer(&next));
+        // It is decided even if this node takes longer to install it.
+        let _ = timeout(self.timeout(), self.node.membership.until(|state| state.epoch >= next.epoch)).await;
+        Some(next)
+    }
+
+    /// The votes of a quorum for one phase, this node's first; `None` if there is none.
+    async fn vote(self, attempt: &Attempt<'_>, step: Step) -> Option<Statuses> {
+        let own = take_step(self.node, attempt.state.epoch, &step);
+        if own.state.epoch != attempt.state.epoch || own.vote.promised() != attempt.ballot {
+            return None;
+        }
+        let has_quorum = |statuses: &Statuses| {
+            statuses.contains_key(&self.node.replica.number) && attempt.has_quorum(&votes(statuses))
+        };
+        let statuses = self.ask(attempt.state, step, Instant::now() + self.timeout(), has_quorum).await;
+        if has_quorum(&statuses) {
+            return Some(statuses);
+        }
+        // The next ballot has to be above those of the others.
+        let largest = statuses.values().map(|status| status.vote.promised()).max()?;
+        take_step(self.node, attempt.state.epoch, &Step::Promise(largest));
+        None
+    }
+
+    /// The reports of all members that reply.
+    pub(super) async fn survey(self, state: &ClusterState) -> Statuses {
+        self.ask(state, Step::Report, Instant::now() + self.timeout(), |_| false).await
+    }
+
+    /// Has all members take a step, and collects their replies until these are enough or the time is up.
+    pub(super) async fn ask(
+        self,
+        state: &ClusterState,
+        step: Step,
+        deadline: Instant,
+        is_enough: impl Fn(&Statuses) -> bool,
+    ) -> Statuses {
+        self.ask_some(state, step, state.members.iter().map(MemberState::number).collect(), deadline, is_enough).await
+    }
+
+    /// The same for this node and `nodes`.
+    pub(super) async fn ask_some(
+        self,
+        state: &ClusterState,
+        step: Step,
+        nodes: Vec<NodeNumber>,
+        deadline: Instant,
+        is_enough: impl Fn(&Statuses) -> bool,
+    ) -> Statuses {
+        let own = Some(take_step(self.node, state.epoch, &step)).filter(|own| own.state.epoch == state.epoch);
+        let mut statuses: Statuses = own.map(|own| (self.node.replica.number, own)).into_iter().collect();
+        let mut exchanges = self.send(state, step, nodes.into_iter());
+        while !exchanges.is_empty() && !is_enough(&statuses) {
+            let Ok((node, response)) = timeout_at(deadline, next_response(&mut exchanges)).await else { break };
+            let status = self.receive(node, response).filter(|status| status.state.epoch == state.epoch);
+            statuses.extend(status.map(|status| (node, status)));
+        }
+        statuses
+    }
+
+    /// Sends a step to those of `nodes` that know this request, which this node itself does not need.
+    pub(super) fn send(
+        self,
+        state: &ClusterState,
+        step: Step,
+        nodes: impl Iterator<Item = NodeNumber>,
+    ) -> Vec<(NodeNumber, Exchange)> {
+        let incarnation = self.node.replica.incarnation().get();
+        let message = LazyCell::new(|| Request::Step { incarnation, state: Box::new(state.clone()), step }.message());
+        let nodes = nodes.filter(|&node| self.node.replica.peer_has(node, Release::Second));
+        nodes.map(|node| (node, self.peers.exchange(node, message.clone()))).collect()
+    }
+
+    /// Learns from the reply to a step; `None` if there is no valid one.
+    pub(super) fn receive(self, node: NodeNumber, mut response: PeerResponse) -> Option<Status> {
+        let PeerReply::Text(json) = response.replies.pop()? else { return None };
+        let status = serde_json::from_slice::<Status>(&json).map_err(|error| error.to_string());
+        let status = status.and_then(|status| status.state.check().map(|()| status));
+        let status = status.inspect_err(|error| tracing::warn!(%error, "a peer has sent an invalid topology")).ok()?;
+        // A former member of the same name may answer at that address.
+        status.state.member(node)?;
+        self.node.membership.learn(node, status.incarnation, &status.state);
+        Some(status)
+    }
+}
+
+fn votes(statuses: &Statuses) -> Votes<'_> {
+    statuses.iter().map(|(&node, status)| (node, (status.incarnation, &status.vote))).collect()
+}
+
+async fn next_response(exchanges: &mut Vec<(NodeNumber, Exchange)>) -> (NodeNumber, PeerResponse) {
+    poll_fn(|context| {
+        for position in 0..exchanges.len() {
+            if let Poll::Ready(response) = Pin::new(&mut exchanges[position].1).poll(context) {
+                return Poll::Ready((exchanges.swap_remove(position).0, response));
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}

@@ -1,0 +1,221 @@
+//! What a node knows of its cluster's epochs, and the fence that follows from it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+use serde::Serialize;
+use tokio::sync::Notify;
+
+use super::stage::Stage;
+use super::view::{PeerEpoch, View};
+use crate::peer::{HandshakeError, Hello, PeerReply, PeerRequest, UpdateRequest};
+use crate::replica::Replica;
+use crate::ring::NodeNumber;
+use crate::store::Feed;
+use crate::topology::ClusterState;
+
+/// What a node knows of its cluster's epochs.
+pub struct Membership {
+    replica: Arc<Replica>,
+    pub(super) view: Mutex<View>,
+    /// Whether a later epoch than 0 is known.
+    is_active: AtomicBool,
+    /// Whether peers may have the next placement already.
+    is_switching: AtomicBool,
+    /// The peers whose requests are served. It is locked for reading while one is, so that a peer has no effect here
+    /// once it was taken out.
+    admitted: RwLock<Vec<NodeNumber>>,
+    pub(super) feeds: Mutex<Feeds>,
+    /// Notified when the view has changed.
+    changed: Notify,
+}
+
+impl Membership {
+    pub(in crate::node) fn new(replica: Arc<Replica>) -> Self {
+        Self {
+            view: Mutex::new(View::new(ClusterState::initial(replica.config.first()))),
+            is_active: AtomicBool::new(false),
+            is_switching: AtomicBool::new(false),
+            admitted: RwLock::default(),
+            feeds: Mutex::default(),
+            changed: Notify::new(),
+            replica,
+        }
+    }
+
+    /// Goes on from the epoch in the node's directory, whose topology is in force already.
+    pub(in crate::node) fn restore(&self, state: ClusterState) {
+        self.change_view(|view| view.install(&Arc::new(state)));
+    }
+
+    /// The epoch that is installed here.
+    pub fn state(&self) -> Arc<ClusterState> {
+        Arc::clone(&self.view.lock().state)
+    }
+
+    /// How much of its next slots this node has copied; `None` without a change, or while it catches up or is full.
+    pub fn copied_percent(&self) -> Option<usize> {
+        let view = self.view.lock();
+        view.state.change.as_ref()?;
+        match view.stage {
+            Stage::Syncing | Stage::Full => None,
+            Stage::Copying(percent) => Some(percent),
+            Stage::Copied | Stage::Drained | Stage::Finished => Some(100),
+        }
+    }
+
+    /// Whether the requests of peers have to go through [`Self::fence`].
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Acquire)
+    }
+
+    /// The name of what the first release lacks for the epochs so far, if there are any.
+    pub(in crate::node) fn needed_feature(&self) -> Option<&'static str> {
+        let feature = || if self.view.lock().newest().is_extended() { "member-settings" } else { "membership" };
+        self.is_active().then(feature)
+    }
+
+    /// Whether some slots may have no quorum until the switch, because members are declared dead.
+    pub(in crate::node) fn is_recovering(&self) -> bool {
+        let state = self.state();
+        let (replicas, write) = (state.settings.replication_factor, state.settings.write_quorum);
+        // An update needs both W and N - W + 1 replicas.
+        state.dead().len() > (replicas - write).min(write - 1).into()
+    }
+
+    /// Whether requests for this node's share of all slots have to be refused, because their sender may have switched.
+    pub(in crate::node) fn is_switching(&self) -> bool {
+        self.is_switching.load(Ordering::Acquire)
+    }
+
+    /// Checks whether the request of `from` that `parse` returns may be served, which it may while the result lives.
+    ///
+    /// # Errors
+    ///
+    /// The reply if the two nodes may place keys differently.
+    pub fn fence<'r>(
+        &self,
+        from: NodeNumber,
+        parse: impl FnOnce() -> Option<PeerRequest<'r>>,
+    ) -> Result<Option<parking_lot::RwLockReadGuard<'_, Vec<NodeNumber>>>, PeerReply> {
+        let admitted = self.admitted.read();
+        match admitted.binary_search(&from) {
+            Ok(_) => Ok(Some(admitted)),
+            Err(_) if parse().is_some_and(|request| is_independent_of_placement(&request)) => Ok(None),
+            Err(_) => Err(other_epoch()),
+        }
+    }
+
+    /// The epoch, if this node is in sync and no change of the members is under way.
+    pub(in crate::node) fn stable_epoch(&self) -> Option<u64> {
+        let state = self.state();
+        (state.change.is_none() && self.replica.syncing.count() == 0).then_some(state.epoch)
+    }
+
+    /// Changes the view, and puts in force what follows from it.
+    pub(super) fn change_view<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
+        let process = (self.replica.number, self.replica.incarnation().get());
+        let mut view = self.view.lock();
+        let result = change(&mut view);
+        if view.newest().epoch > 0 {
+            let admitted = view.admitted(process);
+            if *self.admitted.read() != admitted {
+                *self.admitted.write() = admitted;
+            }
+            self.replica.expect_joined_nodes();
+            self.is_active.store(true, Ordering::Release);
+            self.is_switching.store(view.is_finishing, Ordering::Release);
+            self.replica.topology.set_paused(view.is_paused(process));
+            if view.must_switch() {
+                self.replica.topology.require_permits();
+            }
+            self.changed.notify_waiters();
+        }
+        result
+    }
+
+    /// The installed epoch for a [`Hello`], unless it is 0.
+    pub(in crate::node) fn state_for_hello(&self) -> Option<Vec<u8>> {
+        Some(self.state()).filter(|state| state.epoch > 0).map(|state| to_json(&*state))
+    }
+
+    /// The number and the epoch of a node that has connected. A name may have been given again since that epoch, so it
+    /// is looked up there.
+    pub(in crate::node) fn identify(&self, theirs: &Hello) -> Result<(NodeNumber, ClusterState), HandshakeError> {
+        let name = || theirs.node.clone();
+        let state = match &theirs.topology {
+            Some(json) => serde_json::from_slice(json).map_err(|error| HandshakeError::Malformed(error.to_string()))?,
+            None => ClusterState::initial(&self.replica.config),
+        };
+        state.check().map_err(HandshakeError::Malformed)?;
+        let peer = state.named(theirs.node.as_str()).ok_or_else(|| HandshakeError::UnknownNode(name()))?.number();
+        // It may have been admitted by members that were declared dead, and so have a number that is not its own here.
+        let ours = self.state();
+        let is_stranger =
+            ours.member(peer).map_or(peer.0 >= ours.next_number, |member| member.name != theirs.node.as_str());
+        // With a later epoch it asks for the current one, and then ends.
+        if state.epoch == 0 && self.replica.topology.member(peer).is_none() || state.epoch < ours.epoch && is_stranger {
+            return Err(HandshakeError::Removed(name()));
+        }
+        Ok((peer, state))
+    }
+
+    /// Notes that a process of `peer` has installed `state`.
+    pub(in crate::node) fn learn(&self, peer: NodeNumber, incarnation: u64, state: &ClusterState) {
+        self.change_view(|view| {
+            let known = view.peers.entry(peer).or_default();
+            *known = PeerEpoch { incarnation, epoch: state.epoch, switched_at: state.switched_at }.max(*known);
+            view.offer(state);
+        });
+    }
+
+    /// Waits until the installed epoch is as wanted.
+    pub async fn until(&self, is_wanted: impl Fn(&ClusterState) -> bool) {
+        self.wait_for(|view| is_wanted(&view.state).then_some(())).await;
+    }
+
+    pub(super) async fn wait_for<T>(&self, find: impl Fn(&View) -> Option<T>) -> T {
+        loop {
+            let changed = self.changed.notified();
+            let found = find(&self.view.lock());
+            match found {
+                Some(found) => return found,
+                None => changed.await,
+            }
+        }
+    }
+}
+
+pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("it consists of numbers, strings and lists")
+}
+
+fn is_independent_of_placement(request: &PeerRequest<'_>) -> bool {
+    matches!(
+        request,
+        PeerRequest::Watermark(_)
+            | PeerRequest::Heartbeat
+            | PeerRequest::Publish(_)
+            | PeerRequest::Subscriptions(_)
+            | PeerRequest::Update(UpdateRequest::ForwardReply { .. } | UpdateRequest::ForwardResult { .. })
+    )
+}
+
+/// The reply to a request that is not served because of a change.
+pub(in crate::node) fn other_epoch() -> PeerReply {
+    PeerReply::Refused("ERR the nodes are in different epochs of the topology".to_owned())
+}
+
+/// The feeds by reader.
+pub(super) type Feeds = BTreeMap<NodeNumber, OpenFeed>;
+
+pub(super) struct OpenFeed {
+    pub(super) feed: Feed,
+    /// The epoch in which its reader began.
+    pub(super) began: u64,
+    /// The latest batch, with its number.
+    pub(super) latest: (u64, PeerReply),
+}

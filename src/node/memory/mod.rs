@@ -1,0 +1,207 @@
+//! A node's `maxmemory`: the settings, and whether it or a peer is full.
+//!
+//! Only coordinators refuse writes. A replica that is full still takes what peers send, or replicas would differ for
+//! ever. `coordinator/eviction` makes room.
+
+mod keeping;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::config::MaxmemoryPolicy;
+use crate::peer::PeerReply;
+use crate::replica::Replica;
+use crate::ring::{NodeNumber, NodeTable, Slot};
+use crate::time::UnixMs;
+use crate::version::Version;
+
+use keeping::Keeping;
+
+/// A node is at its limit if it has less room than this, which is too little for a key.
+const ROOM_BYTES_MIN: usize = 32;
+/// What a node takes without any keys: its code, its slots and what the allocator keeps at hand.
+const PROCESS_BYTES: usize = 20 << 20;
+/// The keys may fill a limit up to this size alone, or a small one would leave them nothing.
+const KEYS_ONLY_BYTES: usize = 32 << 20;
+/// While keys are being evicted, writes are refused only this far above the limit, or half of it if that is more.
+const OVERSHOOT_BYTES_MIN: usize = 64 << 20;
+/// Tombstones that have to stay count beyond so many bytes: at most half of the limit, and at least a sixteenth.
+const FREE_TOMBSTONE_BYTES: usize = 16 << 20;
+
+/// The limit of a node's memory, and the state of eviction.
+pub struct Memory {
+    replica: Arc<Replica>,
+    /// Whether this node has ever had a limit or a full peer. Until then this is all that sessions look at.
+    is_in_use: AtomicBool,
+    limit: AtomicUsize,
+    policy: Mutex<MaxmemoryPolicy>,
+    /// Held while the slots begin or cease to count, so that they end up as the last change wants them.
+    changing: Mutex<()>,
+    /// Whether the last attempt found nothing to evict.
+    pub(crate) is_exhausted: AtomicBool,
+    /// Keys that eviction has removed at this node's request or by a horizon.
+    pub evicted_keys: AtomicU64,
+    /// Notified when there may be something to evict.
+    pub(crate) changed: Notify,
+    /// The keys in use that evicting nodes want written again.
+    pub(crate) keeping: Keeping,
+    /// Whether tombstones count toward the limit.
+    counts_tombstones: AtomicBool,
+    /// For each peer, whether it is reachable and last reported that its memory is full.
+    full_peers: NodeTable<AtomicBool>,
+}
+
+impl Memory {
+    pub(super) fn new(replica: Arc<Replica>) -> Self {
+        Self {
+            is_in_use: AtomicBool::new(false),
+            limit: AtomicUsize::new(0),
+            policy: Mutex::new(replica.config.maxmemory_policy),
+            changing: Mutex::default(),
+            is_exhausted: AtomicBool::new(false),
+            evicted_keys: AtomicU64::new(0),
+            changed: Notify::new(),
+            keeping: Keeping::default(),
+            counts_tombstones: AtomicBool::new(false),
+            full_peers: NodeTable::new(replica.config.nodes.len()),
+            replica,
+        }
+    }
+
+    /// `maxmemory` in bytes; 0 is no limit.
+    pub fn limit(&self) -> usize {
+        self.limit.load(Ordering::Relaxed)
+    }
+
+    /// How much of a `maxmemory` the process itself counts for.
+    pub(super) fn process_share(limit: usize) -> usize {
+        limit.saturating_sub(KEYS_ONLY_BYTES).min(PROCESS_BYTES)
+    }
+
+    /// How much of `maxmemory` is left for the keys; 0 is no limit.
+    pub fn key_limit(&self) -> usize {
+        let limit = self.limit();
+        limit - Self::process_share(limit)
+    }
+
+    /// What happens at the limit.
+    pub fn policy(&self) -> MaxmemoryPolicy {
+        *self.policy.lock()
+    }
+
+    /// Sets `maxmemory`; 0 is no limit.
+    pub fn set_limit(&self, bytes: u64) {
+        self.configure(Some(bytes), None);
+    }
+
+    /// Changes `maxmemory`, the policy, or both at one moment. Before that, the first limit and a change to or from LFU take
+    /// as long as a look at every key.
+    pub fn configure(&self, limit: Option<u64>, policy: Option<MaxmemoryPolicy>) {
+        let _changing = self.changing.lock();
+        // A node sets its limit when it starts, so the configured policy takes effect here.
+        let policy = policy.unwrap_or_else(|| self.policy());
+        self.replica.store.count_reads(policy.is_lfu());
+        if limit.is_some_and(|bytes| bytes > 0) {
+            self.replica.store.count_memory();
+            self.is_in_use.store(true, Ordering::Relaxed);
+        }
+        let mut current = self.policy.lock();
+        if std::mem::replace(&mut *current, policy) != policy {
+            self.is_exhausted.store(false, Ordering::Relaxed);
+        }
+        if let Some(bytes) = limit {
+            self.limit.store(usize::try_from(bytes).unwrap_or(usize::MAX), Ordering::Relaxed);
+        }
+        self.changed.notify_one();
+    }
+
+    /// The memory that counts toward the limit.
+    pub(crate) fn counted_bytes(&self) -> usize {
+        self.replica.store.used_bytes() + self.counted_tombstone_bytes()
+    }
+
+    /// The memory of tombstones that counts. While they are dropped as they come none does, so that they push no key out.
+    pub(crate) fn counted_tombstone_bytes(&self) -> usize {
+        if !self.counts_tombstones.load(Ordering::Relaxed) {
+            return 0;
+        }
+        let limit = self.key_limit();
+        self.replica.store.tombstone_bytes().saturating_sub(FREE_TOMBSTONE_BYTES.clamp(limit / 16, limit / 2))
+    }
+
+    /// Whether the keys of this node have reached its limit.
+    pub(crate) fn is_at_limit(&self) -> bool {
+        (1..self.counted_bytes() + ROOM_BYTES_MIN).contains(&self.key_limit())
+    }
+
+    /// Whether this node is at its limit, and eviction makes no room or cannot keep up.
+    pub fn is_full(&self) -> bool {
+        let limit = self.key_limit();
+        self.is_at_limit()
+            && (self.policy() == MaxmemoryPolicy::NoEviction
+                || self.is_exhausted.load(Ordering::Relaxed)
+                || self.counted_bytes().saturating_sub(limit) > (limit / 2).max(OVERSHOOT_BYTES_MIN))
+    }
+
+    /// Begins an eviction that is due before its next check. Pages that were once filled beyond the limit stay resident,
+    /// since eviction empties none of them.
+    #[inline]
+    pub(super) fn wake_eviction(&self) {
+        if self.is_in_use.load(Ordering::Relaxed) && self.is_at_limit() && !self.is_full() {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Whether any node is full, as far as known here.
+    #[inline]
+    pub(crate) fn is_any_node_full(&self) -> bool {
+        self.is_in_use.load(Ordering::Relaxed) && self.replica.topology.numbers().any(|node| self.is_node_full(node))
+    }
+
+    /// Whether a replica of `slot` is full, as far as known here.
+    pub(crate) fn is_slot_full(&self, slot: Slot) -> bool {
+        self.replica.topology.replicas(slot).iter().any(|&node| self.is_node_full(node))
+    }
+
+    fn is_node_full(&self, node: NodeNumber) -> bool {
+        if node == self.replica.number {
+            self.is_full()
+        } else {
+            self.full_peers[node.as_usize()].load(Ordering::Relaxed)
+        }
+    }
+
+    pub(super) fn set_peer_full(&self, peer: NodeNumber, is_full: bool) {
+        self.full_peers[peer.as_usize()].store(is_full, Ordering::Relaxed);
+        self.is_in_use.fetch_or(is_full, Ordering::Relaxed);
+    }
+
+    /// Says whether tombstones have had to stay for some time, as when a member is away. Only then do they count.
+    pub(super) fn set_counts_tombstones(&self, counts: bool) {
+        self.counts_tombstones.store(counts, Ordering::Relaxed);
+    }
+
+    /// Notes that everything up to `horizon` is evicted. The slots drop it one after the other.
+    pub(crate) fn raise_horizon(&self, horizon: Version, now: UnixMs) -> PeerReply {
+        if let Err(refusal) = self.replica.observe_version(horizon, None, now) {
+            return refusal;
+        }
+        self.replica.store.announce_flush(horizon, true);
+        self.changed.notify_one();
+        PeerReply::Ok
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_process_counts_only_toward_a_limit_that_leaves_the_keys_enough() {
+        let left = [0, 1, 32, 40, 52, 100].map(|limit| limit - (Memory::process_share(limit << 20) >> 20));
+        assert_eq!(left, [0, 1, 32, 32, 32, 80]);
+    }
+}

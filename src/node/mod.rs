@@ -1,0 +1,129 @@
+//! One node without its clients: its replica, and the parts that work around it.
+//!
+//! Each part is a type of its own, which knows the [`Replica`] and none of the other parts. Work that needs several of
+//! them, such as a handshake, a repair or a change of the members, takes the [`Node`].
+
+mod handshake;
+pub mod history;
+pub mod janitor;
+pub mod membership;
+mod memory;
+mod persistence;
+mod removals;
+pub mod repair;
+mod serve;
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::config::DiskConfig;
+use crate::disk::{Directory, Disk, NodeState, OpenError, Writer};
+use crate::mutation::{Mutation, is_on};
+use crate::pubsub::Subscriptions;
+use crate::replica::Replica;
+use crate::topology::TopologyFile;
+
+pub use history::NodeHistory;
+pub use membership::Membership;
+pub use memory::Memory;
+pub(crate) use persistence::{DISK_UNWELL, LogReports};
+pub use persistence::{DiskThread, Persistence};
+pub(crate) use removals::Removals;
+pub use repair::{PeerAgreement, Repairs, SyncProgress};
+
+/// The parts of a node that its coordinator, its links and its background work share.
+pub struct Node {
+    /// Its copy of the keys.
+    pub replica: Arc<Replica>,
+    /// What its clients are subscribed to.
+    pub subscriptions: Subscriptions,
+    /// The limit of its memory.
+    pub memory: Memory,
+    /// Its files, and how far the logs of its peers have come.
+    pub persistence: Persistence,
+    /// The epochs that the topology follows from.
+    pub membership: Membership,
+    /// Which cluster its data belong to.
+    pub history: NodeHistory,
+    /// How far it agrees with the other replicas.
+    pub repairs: Repairs,
+}
+
+impl Node {
+    /// A node without a directory, in the cluster that cluster.toml describes.
+    #[must_use]
+    pub fn new(replica: Replica) -> Self {
+        Self::around(replica, None)
+    }
+
+    /// A node that goes on from the epoch that it has `saved`, if any, and from what its `directory` holds. The caller
+    /// has to call [`Self::write_to_disk`] with the writer every few milliseconds.
+    ///
+    /// # Errors
+    /// If the directory must not or cannot be used. A disk that is full is no error: the node counts for no write.
+    pub fn restore(
+        mut replica: Replica,
+        saved: Option<TopologyFile>,
+        directory: Option<(Box<dyn Directory>, DiskConfig)>,
+    ) -> Result<(Self, Option<Writer>), OpenError> {
+        if let Some(saved) = &saved {
+            membership::restore_topology(&replica, saved);
+        }
+        let mut writer = directory.map(|(directory, config)| replica.load(directory, config)).transpose()?;
+        let node = Self::around(replica, writer.as_ref().map(|writer| Arc::clone(writer.disk())));
+        if let Some(saved) = saved {
+            node.membership.restore(saved.state);
+        }
+        if let Some(writer) = &mut writer {
+            writer.start(&node.state_for_disk());
+        }
+        Ok((node, writer))
+    }
+
+    fn around(replica: Replica, disk: Option<Arc<Disk>>) -> Self {
+        let replica = Arc::new(replica);
+        Self {
+            subscriptions: Subscriptions::default(),
+            memory: Memory::new(Arc::clone(&replica)),
+            history: NodeHistory::new(Arc::clone(&replica), disk.as_deref()),
+            persistence: Persistence::new(Arc::clone(&replica), disk),
+            membership: Membership::new(Arc::clone(&replica)),
+            repairs: Repairs::new(Arc::clone(&replica)),
+            replica,
+        }
+    }
+
+    /// Whether some writes of clients have to be refused at present. Sessions ask once for each batch, which
+    /// also begins an eviction that is due.
+    #[inline]
+    pub fn refuses_writes(&self) -> bool {
+        self.memory.wake_eviction();
+        self.persistence.is_only_disk_unwell() || self.memory.is_any_node_full()
+    }
+
+    /// Lets the writer do what is due. It blocks. Returns whether there is more to do at once.
+    pub fn write_to_disk(&self, writer: &mut Writer) -> bool {
+        writer.step(&self.state_for_disk())
+    }
+
+    /// Syncs the log, or writes a snapshot in its place, when nothing changes any more. It blocks.
+    ///
+    /// # Errors
+    /// Why the snapshot could not be written.
+    pub fn close_disk(&self, mut writer: Writer) -> Result<(), String> {
+        writer.stop(&self.state_for_disk())
+    }
+
+    fn state_for_disk(&self) -> NodeState<'_> {
+        let replica = &self.replica;
+        NodeState {
+            store: &replica.store,
+            incarnation: replica.incarnation(),
+            is_in_sync: replica.syncing.count() == 0 || is_on(Mutation::SyncingLogsPosition),
+            origin: self.history.origin(),
+            now: replica.wall.now(),
+            instant: Instant::now(),
+        }
+    }
+}

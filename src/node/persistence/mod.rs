@@ -1,0 +1,120 @@
+//! A node's disk, and what it remembers of the logs of its peers.
+//!
+//! Peers remember how far a node's log has come. If the node starts with less than that, its directory is *outdated*: an
+//! old copy, one that a run without it has passed, or one with a gap. It may hold values whose tombstones are gone, so
+//! the node drops what it has loaded of the slots that such a peer keeps, too. A peer knows of a later position only if
+//! its own state is later and its files are whole, so the latest whole copy of each slot always stays.
+
+mod disk_thread;
+mod reports;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::disk::Disk;
+use crate::peer::ReplyHold;
+use crate::replica::Replica;
+use crate::ring::{NodeNumber, NodeTable};
+use crate::version::{LogPosition, Version};
+
+pub use disk_thread::DiskThread;
+pub(crate) use reports::LogReports;
+pub(super) use reports::serve;
+
+/// The error for a write whose only replica cannot keep it.
+pub(crate) const DISK_UNWELL: &str =
+    "MISCONF this node cannot write to its disk, so nothing was written; see INFO persistence";
+/// A disk is slow if its thread is not heard of for this many `request_timeout`s.
+const SLOW_TIMEOUTS: u32 = 10;
+
+/// A node's files, if it has a directory, and how far the logs of its peers have come.
+pub struct Persistence {
+    replica: Arc<Replica>,
+    disk: Option<Arc<Disk>>,
+    peers: NodeTable<PeerLog>,
+}
+
+#[derive(Default)]
+struct PeerLog {
+    /// How far the peer's log has come, by its own reports.
+    position: Mutex<LogPosition>,
+    /// Whether the peer has said how far it remembers this node's log to have come.
+    has_checked_directory: AtomicBool,
+}
+
+impl Persistence {
+    pub(super) fn new(replica: Arc<Replica>, disk: Option<Arc<Disk>>) -> Self {
+        let peers = NodeTable::<PeerLog>::new(replica.config.nodes.len());
+        if let Some(disk) = &disk {
+            for node in replica.topology.numbers() {
+                *peers[node.as_usize()].position.lock() = disk.position_of(node);
+            }
+        }
+        Self { replica, disk, peers }
+    }
+
+    /// The node's files, if it has a directory.
+    #[inline]
+    pub fn disk(&self) -> Option<&Arc<Disk>> {
+        self.disk.as_ref()
+    }
+
+    /// What the replies to requests that were served since `began` have to wait for, if anything.
+    #[inline]
+    pub fn hold_replies(&self, began: Instant) -> Option<ReplyHold> {
+        self.disk.as_ref()?.hold_replies(began)
+    }
+
+    /// Whether this node's log does not work and its keys have no other replica, which would take writes in its place.
+    #[inline]
+    pub fn is_only_disk_unwell(&self) -> bool {
+        self.disk.as_deref().is_some_and(|disk| !disk.is_well()) && self.replica.topology.quorum.replicas == 1
+    }
+
+    /// Notices a disk that hangs. Call once in each `interval`.
+    pub(super) fn watch_disk(&self, interval: Duration) {
+        if let Some(disk) = &self.disk {
+            disk.watch(interval, (self.replica.config.request_timeout() * SLOW_TIMEOUTS).max(4 * interval));
+        }
+    }
+
+    /// The largest version that was loaded, if any was.
+    pub(super) fn loaded_up_to(&self) -> Option<Version> {
+        Some(self.disk.as_ref()?.loaded.newest).filter(|&newest| newest != Version::default())
+    }
+
+    /// Whether `peer` has had its say about what this node has loaded.
+    pub(super) fn is_directory_checked_with(&self, peer: NodeNumber) -> bool {
+        !self.replica.syncing.is_loaded() || self.peers[peer.as_usize()].has_checked_directory.load(Ordering::Acquire)
+    }
+
+    /// Remembers how far a peer has come.
+    pub(super) fn note_log_position(&self, peer: NodeNumber, position: LogPosition) {
+        let mut known = self.peers[peer.as_usize()].position.lock();
+        if let Some(disk) = self.disk.as_ref().filter(|_| position.incarnation > known.incarnation) {
+            disk.log_position(peer, position);
+        }
+        *known = position.max(*known);
+    }
+
+    /// Logs the positions of all peers, because tombstones were dropped on their strength. Logging every position would
+    /// keep idle nodes writing, since that moves this node's own.
+    pub(super) fn log_peer_positions(&self) {
+        let Some(disk) = &self.disk else { return };
+        for peer in self.replica.topology.numbers().filter(|&node| node != self.replica.number) {
+            disk.log_position(peer, *self.peers[peer.as_usize()].position.lock());
+        }
+    }
+
+    fn set_directory_checked_with(&self, peer: NodeNumber) {
+        self.peers[peer.as_usize()].has_checked_directory.store(true, Ordering::Release);
+    }
+
+    fn log_position(&self, peer: NodeNumber) -> LogPosition {
+        *self.peers[peer.as_usize()].position.lock()
+    }
+}

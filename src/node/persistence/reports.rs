@@ -1,0 +1,212 @@
+//! What nodes tell each other of their logs: how far these have come, and whether a directory is outdated.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, MissedTickBehavior, sleep};
+
+use crate::disk::Health;
+use crate::mutation::{Mutation, is_on};
+use crate::node::Node;
+use crate::peer::{
+    DiskReport, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, Release,
+};
+use crate::replica::listed;
+use crate::ring::{NodeNumber, Slot};
+use crate::time::UnixMs;
+use crate::version::{Hlc, Incarnation, LogPosition};
+
+/// How long to wait before nodes are asked again whether they have synced: at first, and at most.
+const POLL_FIRST: Duration = Duration::from_millis(1);
+const POLL_MAX: Duration = Duration::from_millis(32);
+/// Slots that are discarded before other tasks run.
+const DISCARDED_AT_ONCE: usize = 32;
+
+/// Asks nodes, this one included, about their logs.
+#[derive(Clone, Copy)]
+pub(crate) struct LogReports<'a> {
+    pub(crate) node: &'a Node,
+    pub(crate) peers: &'a dyn NodeCommunicator,
+}
+
+impl LogReports<'_> {
+    /// Where keys have one replica, no node can replace an outdated directory. Nodes follow each other's positions all the
+    /// same, to warn of one. Runs until it is dropped.
+    pub(in crate::node) async fn warn_if_outdated(self, interval: Duration) {
+        let (replica, peers) = (&self.node.replica, self.peers);
+        let Some(disk) = self.node.persistence.disk() else { return };
+        let loaded = disk.loaded.positions.get(&replica.number).copied().unwrap_or_default();
+        let (mut has_warned, mut is_due) = (false, tokio::time::interval(interval));
+        is_due.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                () = replica.cluster_changed.notified() => {}
+                _ = is_due.tick() => {}
+            }
+            let is_up = |&node: &NodeNumber| node != replica.number && peers.link_state(node) == LinkState::Up;
+            let up: Vec<NodeNumber> = replica.topology.numbers().filter(is_up).collect();
+            for (node, report) in self.ask(&up, DiskRequest::Report).await {
+                let is_outdated = loaded < report.yours && report.yours.incarnation < replica.incarnation();
+                if is_outdated && !std::mem::replace(&mut has_warned, true) {
+                    let peer = replica.topology.name(node);
+                    tracing::warn!(
+                        peer,
+                        "the directory is older than a peer remembers; it is used, as its keys have no other replica"
+                    );
+                }
+                // A peer that has just started first has to learn what is remembered of its earlier runs.
+                if peers.status(node).is_some_and(|status| status.age >= interval) {
+                    self.node.persistence.note_log_position(node, report.durable);
+                }
+            }
+        }
+    }
+
+    /// Asks the reachable peers that were not asked yet whether this node's directory is outdated. Returns whether
+    /// records were dropped.
+    pub(in crate::node) async fn check_directory(self) -> bool {
+        let (Some(disk), Some(up_to)) = (self.node.persistence.disk(), self.node.persistence.loaded_up_to()) else {
+            return false;
+        };
+        let is_due = |&node: &NodeNumber| {
+            node != self.node.replica.number
+                && !self.node.persistence.is_directory_checked_with(node)
+                && self.peers.link_state(node) == LinkState::Up
+        };
+        let due: Vec<NodeNumber> = self.node.replica.topology.numbers().filter(is_due).collect();
+        let (reports, mut has_dropped) = (self.gather(&due, DiskRequest::Report).await, false);
+        for &(node, report) in &reports {
+            if report.yours <= disk.position_of(self.node.replica.number) || is_on(Mutation::OldDirectoryIsBelieved) {
+                continue;
+            }
+            let (peer, kept_in) = (self.node.replica.topology.name(node), disk.set_aside());
+            tracing::warn!(peer, kept_in, "the directory is older than a peer remembers; shared keys are fetched anew");
+            for slots in self.node.replica.shared_with(node).chunks(DISCARDED_AT_ONCE) {
+                for &slot in slots.iter().filter(|&&slot| self.node.replica.syncing.contains(slot)) {
+                    drop(self.node.replica.store.discard(slot, up_to, self.node.replica.wall.now()));
+                }
+                tokio::task::yield_now().await;
+            }
+            has_dropped = true;
+        }
+        for (node, _) in reports {
+            self.node.persistence.set_directory_checked_with(node);
+        }
+        has_dropped
+    }
+
+    /// Has `nodes`, among which this one may be, sync their logs. Returns those that have made durable all that they
+    /// held when they were asked, by `deadline`, each with its incarnation.
+    pub(crate) async fn sync(self, nodes: &[NodeNumber], deadline: Instant) -> Vec<(NodeNumber, Incarnation)> {
+        let first = self.gather(nodes, DiskRequest::Sync).await;
+        let (mut reports, mut synced, mut pause) = (first.clone(), Vec::new(), POLL_FIRST);
+        loop {
+            let mut waiting = Vec::new();
+            for (node, report) in reports {
+                let wanted = first.iter().find(|(asked, _)| *asked == node).map(|(_, first)| first.current);
+                let is_same = |wanted: &LogPosition| wanted.incarnation == report.current.incarnation;
+                match wanted
+                    .filter(is_same)
+                    .filter(|&wanted| wanted != LogPosition::default() && report.log == LogState::On)
+                {
+                    Some(wanted) if report.durable >= wanted => synced.push((node, wanted.incarnation)),
+                    Some(_) => waiting.push(node),
+                    None => {}
+                }
+            }
+            if waiting.is_empty() || Instant::now() + pause >= deadline {
+                return synced;
+            }
+            sleep(pause).await;
+            pause = (2 * pause).min(POLL_MAX);
+            reports = self.gather(&waiting, DiskRequest::Report).await;
+        }
+    }
+
+    /// As [`Self::ask`], and remembers the peers' positions.
+    pub(in crate::node) async fn gather(
+        self,
+        nodes: &[NodeNumber],
+        request: DiskRequest,
+    ) -> Vec<(NodeNumber, DiskReport)> {
+        let reports = self.ask(nodes, request).await;
+        for (node, report) in reports.iter().filter(|(node, _)| *node != self.node.replica.number) {
+            self.node.persistence.note_log_position(*node, report.durable);
+        }
+        reports
+    }
+
+    /// The reports of those of `nodes` that reply. A node of an earlier release has no log and remembers nothing.
+    async fn ask(self, nodes: &[NodeNumber], request: DiskRequest) -> Vec<(NodeNumber, DiskReport)> {
+        let (mut reports, mut exchanges) = (Vec::new(), Vec::new());
+        for &node in nodes {
+            if self.node.replica.peer_has(node, Release::Second) {
+                let mut message = PeerMessage::new();
+                message.push(&PeerRequest::Disk(request));
+                exchanges.push((node, self.peers.exchange(node, message)));
+            } else if node != self.node.replica.number {
+                reports.push((node, DiskReport::default()));
+            } else if let PeerReply::Disk(report) = serve(self.node, node, request, self.node.replica.wall.now()) {
+                reports.push((node, *report));
+            }
+        }
+        for (node, exchange) in exchanges {
+            if let Some(PeerReply::Disk(report)) = exchange.await.replies.pop() {
+                reports.push((node, *report));
+            }
+        }
+        reports
+    }
+}
+
+/// Serves one request of the node `from`.
+pub(in crate::node) fn serve(local: &Node, from: NodeNumber, request: DiskRequest, now: UnixMs) -> PeerReply {
+    match request {
+        DiskRequest::Keys { slot, from: position, since, merged } => {
+            held_keys(local, from, (slot, position), (since, merged), now)
+        }
+        DiskRequest::Report | DiskRequest::Sync => {
+            let report = report(local, from);
+            if let Some(disk) = local.persistence.disk().filter(|_| request == DiskRequest::Sync) {
+                disk.request_sync();
+            }
+            PeerReply::Disk(Box::new(report))
+        }
+    }
+}
+
+fn report(local: &Node, to: NodeNumber) -> DiskReport {
+    let replica = &local.replica;
+    let yours = local.persistence.log_position(to);
+    let sequence = local.persistence.disk().map_or(0, |disk| disk.appended());
+    let current = LogPosition { incarnation: replica.incarnation(), sequence };
+    let (log, durable) = match local.persistence.disk().map(|disk| (disk.status(), disk.position_of(replica.number))) {
+        Some((status, durable)) if status.health != Health::Well => (LogState::Unwell, durable),
+        Some((status, durable)) if status.is_logging => (LogState::On, durable),
+        _ => (LogState::Off, current),
+    };
+    let cluster_id = local.history.cluster_id();
+    match replica.syncing.count() {
+        0 => DiskReport { log, current, durable, yours, is_full: local.memory.is_full(), cluster_id },
+        _ => DiskReport { log, yours, cluster_id, ..DiskReport::default() },
+    }
+}
+
+fn held_keys(
+    local: &Node,
+    to: NodeNumber,
+    page: (Slot, u32),
+    (since, merged): (Hlc, Incarnation),
+    now: UnixMs,
+) -> PeerReply {
+    let replica = &local.replica;
+    let is_syncing = replica.syncing.contains(page.0);
+    if is_syncing && (!replica.syncing.is_loaded() || merged == replica.incarnation()) {
+        return PeerReply::Syncing;
+    }
+    if is_syncing && !local.persistence.is_directory_checked_with(to) {
+        return PeerReply::Refused("ERR this node does not know yet whether its directory is outdated".to_owned());
+    }
+    let (page, older_sum) = replica.store.page_since(page, since, now);
+    PeerReply::Held { is_syncing, older_sum, next: page.next, records: listed(page.records) }
+}

@@ -1,0 +1,88 @@
+//! A node's part in the early drop of tombstones, which `repair/early_drop.rs` drives and explains.
+
+use std::sync::atomic::Ordering;
+
+use crate::mutation::{Mutation, is_on};
+use crate::node::Node;
+use crate::peer::{Holding, PeerReply, RemovedKey};
+use crate::record::Record;
+use crate::replica::Replica;
+use crate::ring::{NodeNumber, Slot};
+use crate::store::CopyResult;
+use crate::time::UnixMs;
+use crate::version::{LogPosition, Version};
+
+/// So many steps end a drain at once on a node without operations.
+const GENERATIONS_PER_CALL: usize = 3;
+
+pub(super) fn holding(replica: &Replica, RemovedKey { key, version }: RemovedKey<'_>) -> Holding {
+    match replica.store.pin_tombstone(Slot::of_key(key), key, version) {
+        Ok(()) => Holding::Held,
+        Err(Some(newest)) if newest < version => Holding::Lacking,
+        Err(_) => Holding::Other,
+    }
+}
+
+/// Stores a tombstone that is lacking, even if older ones were dropped here: that does not show that this one was.
+pub(super) fn hold(replica: &Replica, tombstone: RemovedKey<'_>, now: UnixMs) -> Holding {
+    let RemovedKey { key, version } = tombstone;
+    if holding(replica, tombstone) == Holding::Lacking && replica.observe_version(version, None, now).is_ok() {
+        let slot = Slot::of_key(key);
+        let is_repair = replica.store.is_superseded_by(slot, key, version);
+        // A promise may refuse it, and then it is still lacking.
+        let copied = replica.store.copy_fetched(slot, Record::new(key, None, None), version, now);
+        if is_repair && copied == CopyResult::Newest {
+            replica.convergence.repairs_by_anti_entropy.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+    holding(replica, tombstone)
+}
+
+/// Serves [`RemovalRequest::Drain`](crate::peer::RemovalRequest). Hints that wait are delivered first, not given up.
+pub(super) fn begin_drain(local: &Node, up_to: Version, now: UnixMs) -> PeerReply {
+    let replica = &local.replica;
+    let is_owed = |node: NodeNumber| !replica.is_linked(node) || replica.hint_status(node).count > 0;
+    if let Err(refusal) = replica.observe_version(up_to, None, now) {
+        return refusal;
+    }
+    if !is_on(Mutation::EarlyDropIgnoresHints) {
+        if replica.topology.numbers().any(|node| node != replica.number && is_owed(node)) {
+            return PeerReply::Syncing;
+        }
+        replica.hints.raise_floor(up_to);
+    }
+    let generation = replica.topology.generation_after_present_permits();
+    if has_drained(local, generation) { PeerReply::Ok } else { PeerReply::Integer(generation) }
+}
+
+/// Whether the operations and fetches have ended that were in flight when `generation` was named.
+pub(super) fn has_drained(local: &Node, generation: u64) -> bool {
+    let replica = &local.replica;
+    if is_on(Mutation::EarlyDropWithoutDrain) {
+        return true;
+    }
+    if local.repairs.is_fetching() {
+        return false;
+    }
+    (0..GENERATIONS_PER_CALL).any(|_| replica.topology.advance_generation() >= generation)
+}
+
+/// Drops tombstones that are proven useless. From now on a directory from before the `positions` is outdated.
+pub(super) fn drop_proven(
+    local: &Node,
+    positions: &[(NodeNumber, LogPosition)],
+    keys: &[RemovedKey<'_>],
+    now: UnixMs,
+) -> PeerReply {
+    let replica = &local.replica;
+    let is_peer = |node| node != replica.number && replica.topology.member(node).is_some();
+    for &(node, position) in positions.iter().filter(|(node, _)| is_peer(*node)) {
+        local.persistence.note_log_position(node, position);
+    }
+    local.persistence.log_peer_positions();
+    let with_slots: Vec<_> = keys.iter().map(|key| (Slot::of_key(key.key), key)).collect();
+    for of_slot in with_slots.chunk_by(|one, other| one.0 == other.0) {
+        replica.store.drop_tombstones(of_slot[0].0, of_slot.iter().map(|(_, key)| (key.key, key.version)), now);
+    }
+    PeerReply::Ok
+}

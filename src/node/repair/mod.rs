@@ -1,0 +1,13 @@
+//! How replicas become equal again: catch-up, anti-entropy, and when tombstones can go.
+
+pub mod anti_entropy;
+pub(super) mod catch_up;
+mod compare;
+mod early_drop;
+pub(super) mod fetch;
+mod progress;
+mod rate_limiter;
+pub(super) mod tombstone_gc;
+
+pub use compare::PeerAgreement;
+pub use progress::{Repairs, SyncProgress};

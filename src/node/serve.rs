@@ -1,0 +1,106 @@
+//! Passes each request of a peer to the part of the node that serves it.
+
+use super::{Node, membership, persistence, removals};
+use crate::flush::FlushMarker;
+use crate::peer::{PeerReply, PeerRequest};
+use crate::pubsub::{Message, SubscriptionQuery};
+use crate::replica::Trees;
+use crate::ring::{NodeNumber, Slot};
+use crate::time::UnixMs;
+
+impl Node {
+    /// Serves one request of the peer `from` and appends the reply to `out`. `slot` is that of the first argument, if
+    /// known.
+    pub fn serve(
+        &self,
+        from: NodeNumber,
+        request: PeerRequest<'_>,
+        slot: Option<Slot>,
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) {
+        let replica = &*self.replica;
+        let slot_of = |key| slot.unwrap_or_else(|| Slot::of_key(key));
+        match request {
+            PeerRequest::Write { record, version } => {
+                replica.write(slot_of(record.key), record, version, now).encode(out);
+            }
+            PeerRequest::RetryWrite { record, version } => {
+                replica.retry_write(record, version, now).encode(out);
+            }
+            PeerRequest::WriteMany(writes) => replica.write_many(&writes, now).encode(out),
+            PeerRequest::Copy { record, version } => {
+                replica.copy(record, version, now).encode(out);
+            }
+            PeerRequest::Revert { key, version } => replica.revert(key, version, now).encode(out),
+            PeerRequest::Read { key } | PeerRequest::ReadWhole { key } => {
+                let trees = if matches!(request, PeerRequest::Read { .. }) { Trees::Summarized } else { Trees::Whole };
+                if let Some(large) = replica.read((from, slot_of(key)), key, trees, now, out) {
+                    large.encode(out);
+                }
+            }
+            PeerRequest::ReadHeld { key } => {
+                if let Some(large) = replica.read_held(slot_of(key), key, now, out) {
+                    large.encode(out);
+                }
+            }
+            PeerRequest::Evict { horizon } => self.memory.raise_horizon(horizon, now).encode(out),
+            PeerRequest::Disk(request) => persistence::serve(self, from, request, now).encode(out),
+            PeerRequest::Removal(request) => removals::serve(self, request, now).encode(out),
+            PeerRequest::ReadMany(keys) => replica.read_many(&[], &keys, now, out),
+            PeerRequest::ReadBrief { marks, keys } => replica.read_brief(from, marks, &keys, now, out),
+            PeerRequest::Watermark(watermark) => {
+                replica.note_watermark(from, watermark, now);
+                PeerReply::Ok.encode(out);
+            }
+            PeerRequest::Keys { slot, from } => replica.keys(slot, from, now).encode(out),
+            PeerRequest::Digest(scope) => {
+                let (flush_markers, digests) = (replica.store.flush_markers(), replica.digests(from, scope, now));
+                PeerReply::Digests { flush_markers, digests }.encode(out);
+            }
+            PeerRequest::Membership(json) => membership::serve(self, from, json).encode(out),
+            PeerRequest::Count { .. } | PeerRequest::CountIn { .. } | PeerRequest::Scan(_)
+                if self.membership.is_switching() =>
+            {
+                membership::other_epoch().encode(out);
+            }
+            PeerRequest::Count { alive } => PeerReply::Integer(replica.count_keys(&alive)).encode(out),
+            PeerRequest::CountIn { alive, database } => {
+                PeerReply::Integer(replica.count_keys_in(&alive, database)).encode(out);
+            }
+            PeerRequest::UsesDatabases(marker) => {
+                PeerReply::Integer(replica.uses_databases(marker, now).into()).encode(out);
+            }
+            PeerRequest::Scan(scan) => replica.scan(&scan, now).encode(out),
+            PeerRequest::RandomKey { random, nodes } => replica.random_key_for_peer(random, &nodes, now).encode(out),
+            PeerRequest::Publish(message) => self.deliver(message).encode(out),
+            PeerRequest::Subscriptions(query) => self.find_subscriptions(&query).encode(out),
+            PeerRequest::SlotDigests { slots, kind } => replica.slot_digests(&slots, kind, now).encode(out),
+            PeerRequest::Clock if replica.syncing.count() > 0 => PeerReply::Syncing.encode(out),
+            PeerRequest::Clock | PeerRequest::MaxPromise => PeerReply::Integer(replica.clock.last().0).encode(out),
+            PeerRequest::Heartbeat => PeerReply::Integer(replica.machine_time().0).encode(out),
+            PeerRequest::PausePromises => replica.pause_promises_for_peer(from, now).encode(out),
+            PeerRequest::Flush { version, is_committed } => {
+                replica.serve_flush(from, version.into(), is_committed, now).encode(out);
+            }
+            PeerRequest::FlushDatabase { database, version, is_committed } => {
+                replica
+                    .serve_flush(from, FlushMarker { database: Some(database), version }, is_committed, now)
+                    .encode(out);
+            }
+            PeerRequest::Update(request) => replica.serve_update(from, request, &[], now, out),
+            PeerRequest::Transaction(request) => replica.serve_transaction(request, &[], now).encode(out),
+        }
+    }
+
+    fn deliver(&self, message: Message<'_>) -> PeerReply {
+        self.subscriptions.deliver_from_peer(message).map_or(PeerReply::Missing, PeerReply::Integer)
+    }
+
+    fn find_subscriptions(&self, query: &SubscriptionQuery<'_>) -> PeerReply {
+        match self.subscriptions.find(query) {
+            Some(found) => PeerReply::Subscribers(found),
+            None => PeerReply::Refused("ERR the names take too much memory".to_owned()),
+        }
+    }
+}
