@@ -5,6 +5,19 @@
 //! ```text
 //! server → http → session → command → script → coordinator → node → replica → disk → store, peer → topology → codec, value, ring
 //! ```
+//!
+//! # What is stable
+//!
+//! ringkv is a program. The items that the examples in this documentation use keep working from release to release:
+//!
+//! * [`ring`]: [`HashRing`](ring::HashRing), [`Slot`](ring::Slot), [`ScanPosition`](ring::ScanPosition), [`crc16`](ring::crc16) and
+//!   the names and numbers of nodes;
+//! * [`version`]: [`Version`](version::Version) and its parts;
+//! * [`codec`]: [`RequestDecoder`](codec::RequestDecoder) with its limits, requests and errors;
+//! * [`glob::matches`], [`config::parse_bytes`], [`command::integer::parse_i64`] and [`command::catalog::table::lookup`].
+//!
+//! If one of them moves, its old path stays and is deprecated. **All other items are internal.** They are public for this package's
+//! binary, tests and benchmarks, and any release may change or remove them.
 
 pub mod cli;
 pub mod clock;
@@ -13,6 +26,7 @@ pub mod command;
 pub mod config;
 pub mod coordinator;
 pub mod database;
+mod deprecated;
 pub mod disk;
 pub mod flush;
 mod fsync;

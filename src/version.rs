@@ -11,6 +11,8 @@ use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 
+pub use crate::deprecated::version::*;
+
 /// Bits of a [`Hlc`] that count events within one millisecond.
 const COUNTER_BITS: u32 = 16;
 /// The readings of the clock within one microsecond.

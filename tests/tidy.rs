@@ -6,13 +6,15 @@
 mod command_reference;
 #[path = "tidy/cycles.rs"]
 mod cycles;
+#[path = "tidy/released_examples.rs"]
+mod released_examples;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The layers: each may import those in later rows, none of the same row. A module in no row (the binary and the crate's root)
-/// may import anything and is imported by none.
+/// The layers: each may import those in later rows, none of the same row. A module in no row (the binary, the crate's root
+/// and the deprecated paths) may import anything.
 const LAYERS: &[&[&str]] = &[
     &["server", "cli"],
     &["http"],
@@ -138,7 +140,7 @@ fn a_layer_imports_only_layers_below_it() {
 
 #[test]
 fn every_module_of_the_crate_has_its_layer() {
-    let free = ["lib", "main"];
+    let free = ["lib", "main", "deprecated"];
     let unknown = |source: &SourceFile| row(&source.layer()).is_none() && !free.contains(&source.layer().as_str());
     let offenders: Vec<_> = sources("src").iter().filter(|source| unknown(source)).map(SourceFile::layer).collect();
     assert_none(&offenders);

@@ -29,3 +29,5 @@ pub use preference::PreferenceList;
 pub use scan_position::ScanPosition;
 pub use slot::{SLOT_COUNT, Slot};
 pub use token::Token;
+
+pub use crate::deprecated::ring::*;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use crate::codec::reply;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::command::glob::{Case, Glob};
 use crate::command::server::Server;
+use crate::glob::{Case, Glob};
 use crate::value::limits;
 
 use super::tls_settings;

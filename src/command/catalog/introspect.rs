@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use redis_protocol::resp3::types::BytesFrame;
 
 use crate::command::errors::CommandError;
-use crate::command::glob::{Case, Glob};
+use crate::glob::{Case, Glob};
 
 use super::frame::{array, bulk, bulk_copy, integer, map, set, simple};
 use super::spec::{Argument, ArgumentKind, CommandSpec, KeySearch, KeySpec};
