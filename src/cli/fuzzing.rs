@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 
 use tokio::time::Instant;
 
+use super::connection::Reply;
 use super::redis_conf::RedisConf;
-use super::transfer::resp::Reply;
 use crate::command::Users;
 use crate::config::{ClusterConfig, DiskConfig};
 use crate::disk::{Identity, SimulatedDirectory, Writer};

@@ -10,11 +10,11 @@ use crate::disk::{Directory, LockedDirectory};
 use crate::tls::{Connector, Tls};
 use crate::topology::{TopologyFile, join_proof};
 
+use super::connection::Access;
 use super::membership::{ask, block_on};
 use super::restart::{ALONE, alone, failure};
 use super::secrets::password;
 use super::serve::DEFAULT_PORT;
-use super::status::Access;
 use super::{FAILURE, Failure, ServeArguments, ServeOptions};
 
 /// Arguments of a node that joins.

@@ -7,13 +7,13 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::codec::{ReplyFrame, reply};
 use crate::config::Secret;
 use crate::node::membership::CANCELLED;
 use crate::topology::Setting;
 
+use super::connection::{Access, Reply, Request, send_request};
 use super::secrets::secret_file;
-use super::status::{Access, DEFAULT_ADDRESS, LoginArguments, send_request, survey};
+use super::status::{DEFAULT_ADDRESS, LoginArguments, survey};
 use super::{FAILURE, Failure, print};
 
 /// How long a node may take to have a change agreed on, and to say how far it has come.
@@ -187,17 +187,13 @@ pub(super) async fn members(seeds: Vec<String>, access: &Access) -> Vec<String> 
 
 /// The reply to a subcommand of CLUSTER.
 pub(super) async fn ask(address: &str, access: &Access, subcommand: &str, words: &[String]) -> Result<String, Failure> {
-    let mut request = Vec::new();
-    reply::array(&mut request, 2 + words.len());
-    for word in ["CLUSTER", subcommand].into_iter().chain(words.iter().map(String::as_str)) {
-        reply::bulk(&mut request, word.as_bytes());
-    }
+    let command = ["CLUSTER", subcommand].into_iter().chain(words.iter().map(String::as_str));
+    let request = Request::new(&command.map(str::as_bytes).collect::<Vec<_>>());
     let limit = if subcommand == "PROGRESS" { PROGRESS_TIMEOUT } else { REQUEST_TIMEOUT };
-    let reason = match timeout(limit, send_request(address, access, &request)).await {
-        Ok(Ok(ReplyFrame::Bulk(text) | ReplyFrame::Simple(text))) => {
-            return Ok(String::from_utf8_lossy(&text).into_owned());
-        }
-        Ok(Ok(ReplyFrame::Error(text))) => String::from_utf8_lossy(&text).into_owned(),
+    let reason = match timeout(limit, send_request(address, access, request)).await {
+        Ok(Ok(Reply::Bulk(text))) => return Ok(String::from_utf8_lossy(&text).into_owned()),
+        Ok(Ok(Reply::Simple(text))) => return Ok(text),
+        Ok(Ok(Reply::Error(text))) => text,
         Ok(Ok(_)) => "the reply is not that of a ringkv node".to_owned(),
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no answer within {} s", limit.as_secs()),

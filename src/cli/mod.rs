@@ -4,6 +4,7 @@
 //! ask running nodes. The binary passes in the function that serves, so this module does not depend on a node's parts.
 
 mod arguments;
+mod connection;
 mod environment;
 #[cfg(fuzzing)]
 pub mod fuzzing;

@@ -28,7 +28,7 @@ const SYSTEM_CA_FILES: [&str; 4] = [
 /// A connection to a server. What is written must be flushed.
 pub type ClientStream = tokio_rustls::client::TlsStream<TcpStream>;
 /// A connection to a server that blocks its thread.
-pub type BlockingStream = StreamOwned<ClientConnection, std::net::TcpStream>;
+pub type BlockingStream<Socket = std::net::TcpStream> = StreamOwned<ClientConnection, Socket>;
 
 /// The authorities that a client trusts, and its own certificate.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -105,7 +105,11 @@ impl Connector {
     ///
     /// # Errors
     /// The connection breaks, or the server is not trusted.
-    pub fn connect_blocking(&self, address: &str, mut socket: std::net::TcpStream) -> io::Result<BlockingStream> {
+    pub fn connect_blocking<Socket: io::Read + io::Write>(
+        &self,
+        address: &str,
+        mut socket: Socket,
+    ) -> io::Result<BlockingStream<Socket>> {
         let mut connection =
             ClientConnection::new(Arc::clone(&self.config), self.server_name(address)?).map_err(io::Error::other)?;
         while connection.is_handshaking() {

@@ -5,6 +5,7 @@ use std::path::Path;
 use clap::Args;
 
 use super::Failure;
+use crate::cli::connection::Access;
 use crate::cli::secrets::password;
 use crate::cli::tls_arguments::TlsArguments;
 use crate::config::{ClusterConfig, Secret, TlsConfig};
@@ -33,14 +34,6 @@ pub(in crate::cli) struct AccessArguments {
     user: Option<String>,
     #[command(flatten)]
     tls: TlsArguments,
-}
-
-/// The credentials and TLS settings of a connection to a node.
-#[derive(Clone, Debug, Default)]
-pub(in crate::cli) struct Access {
-    pub(in crate::cli) user: Option<String>,
-    pub(in crate::cli) password: Option<Secret>,
-    pub(in crate::cli) tls: Option<Connector>,
 }
 
 impl LoginArguments {

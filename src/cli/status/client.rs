@@ -1,26 +1,16 @@
 //! Asks all nodes for their INFO at once, so that nodes that hang cost one timeout together.
 
-use std::io;
+use std::collections::HashMap;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio_util::codec::Decoder;
 
-use super::access::Access;
-use super::refusal::{Refusal, TLS_ALERT};
-use crate::codec::{DecodeLimits, ReplyDecoder, ReplyFrame, reply};
+use crate::cli::connection::{Access, Refusal, Reply, Request, send_request};
 use crate::config::NODES_MAX;
 use crate::health::Survey;
 use crate::health::node_report::{NodeReport, sanitize};
 
-/// INFO ring convergence persistence memory.
-const REQUEST: &[u8] =
-    b"*5\r\n$4\r\nINFO\r\n$4\r\nring\r\n$11\r\nconvergence\r\n$11\r\npersistence\r\n$6\r\nmemory\r\n";
-/// Limit of a reply, which has a line of some hundred bytes for each of a thousand nodes.
-const REPLY_BYTES_MAX: usize = 4 << 20;
+const INFO: &[&[u8]] = &[b"INFO", b"ring", b"convergence", b"persistence", b"memory"];
 
 /// Why there is no report of an address.
 #[derive(PartialEq, Eq, Debug)]
@@ -29,15 +19,16 @@ enum NoReport {
     Silent(String),
     /// The node refuses this client for good.
     Refused(String),
-    /// The node replies with another error.
+    /// The node may be alive: it replies with another error, or this program has failed.
     Busy(String),
 }
 
 /// Asks `seeds`, and then all nodes that these know.
 pub(in crate::cli) async fn survey(seeds: &[String], access: &Access, timeout: Duration) -> Survey {
+    let ask = |address| report_of(address, access.clone(), timeout);
     let mut survey = Survey::default();
-    survey.query(seeds.to_vec(), access, timeout).await;
-    survey.query(survey.discovered(), access, timeout).await;
+    survey.query(seeds.to_vec(), ask).await;
+    survey.query(survey.discovered(), ask).await;
     survey
 }
 
@@ -58,26 +49,23 @@ impl Survey {
         unasked.take(NODES_MAX).cloned().collect()
     }
 
-    async fn query(&mut self, addresses: Vec<String>, access: &Access, timeout: Duration) {
+    /// Notes a report or an error for each address.
+    async fn query<Answer>(&mut self, addresses: Vec<String>, ask: impl Fn(String) -> Answer)
+    where
+        Answer: Future<Output = Result<NodeReport, NoReport>> + Send + 'static,
+    {
         let mut tasks = JoinSet::new();
-        for address in addresses {
-            let access = access.clone();
-            tasks.spawn(async move {
-                let reply = tokio::time::timeout(timeout, info(&address, &access)).await;
-                let reply = reply
-                    .unwrap_or_else(|_| Err(NoReport::Silent(format!("no answer within {} ms", timeout.as_millis()))));
-                let report = reply.and_then(|text| NodeReport::parse(&text).map_err(NoReport::Silent));
-                (address, if access.tls.is_some() { report.map(NodeReport::with_tls_addresses) } else { report })
+        let asked: HashMap<_, _> =
+            addresses.into_iter().map(|address| (tasks.spawn(ask(address.clone())).id(), address)).collect();
+        while let Some(joined) = tasks.join_next_with_id().await {
+            let (task, answer) = joined.unwrap_or_else(|error| {
+                (error.id(), Err(NoReport::Busy(format!("this program failed while it asked: {error}"))))
             });
-        }
-        while let Some(joined) = tasks.join_next().await {
-            match joined {
+            match answer {
                 // A node that was asked at two addresses counts once.
-                Ok((_, Ok(report))) if self.reports.values().any(|known| known.id == report.id) => {}
-                Ok((address, Ok(report))) => drop(self.reports.insert(address, report)),
-                Ok((address, Err(reason))) => self.note(address, reason),
-                // A task that panicked has no result.
-                Err(_) => {}
+                Ok(report) if self.reports.values().any(|known| known.id == report.id) => {}
+                Ok(report) => drop(self.reports.insert(asked[&task].clone(), report)),
+                Err(reason) => self.note(asked[&task].clone(), reason),
             }
         }
     }
@@ -93,12 +81,19 @@ impl Survey {
     }
 }
 
+async fn report_of(address: String, access: Access, timeout: Duration) -> Result<NodeReport, NoReport> {
+    let text = tokio::time::timeout(timeout, info(&address, &access)).await;
+    let text = text.map_err(|_| NoReport::Silent(format!("no answer within {} ms", timeout.as_millis())))??;
+    let report = NodeReport::parse(&text).map_err(NoReport::Silent)?;
+    Ok(if access.tls.is_some() { report.with_tls_addresses() } else { report })
+}
+
 /// The INFO of the node at `address`.
 async fn info(address: &str, access: &Access) -> Result<String, NoReport> {
-    match send_request(address, access, REQUEST).await {
-        Ok(ReplyFrame::Bulk(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
-        Ok(ReplyFrame::Error(words)) => Err(NoReport::Busy(sanitize(&String::from_utf8_lossy(&words)))),
-        Ok(ReplyFrame::Simple(_) | ReplyFrame::Integer(_) | ReplyFrame::Null | ReplyFrame::Array(_)) => {
+    match send_request(address, access, Request::new(INFO)).await {
+        Ok(Reply::Bulk(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
+        Ok(Reply::Error(text)) => Err(NoReport::Busy(sanitize(&text))),
+        Ok(Reply::Simple(_) | Reply::Integer(_) | Reply::Null | Reply::Array(_)) => {
             Err(NoReport::Silent("something else than INFO's text came back".to_owned()))
         }
         Err(error) if Refusal::is_cause_of(&error) => Err(NoReport::Refused(error.to_string())),
@@ -106,70 +101,10 @@ async fn info(address: &str, access: &Access) -> Result<String, NoReport> {
     }
 }
 
-/// The reply to `command`. If the node refuses this client, the error says what to do about it. Errors of AUTH other than
-/// a wrong password are ignored: a node without a password refuses AUTH and serves all the same.
-pub(in crate::cli) async fn send_request(address: &str, access: &Access, command: &[u8]) -> io::Result<ReplyFrame> {
-    let stream = TcpStream::connect(address).await?;
-    let reply = match &access.tls {
-        Some(tls) => exchange(tls.connect(address, stream).await.map_err(Refusal::explain)?, access, command).await,
-        None => exchange(stream, access, command).await,
-    };
-    match reply.map_err(Refusal::explain)? {
-        ReplyFrame::Error(words) if let Some(refusal) = Refusal::of_reply(&words) => Err(refusal.into()),
-        frame => Ok(frame),
-    }
-}
-
-async fn exchange(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    Access { user, password, .. }: &Access,
-    command: &[u8],
-) -> io::Result<ReplyFrame> {
-    let mut request = Vec::new();
-    if let Some(password) = password {
-        reply::array(&mut request, 2 + usize::from(user.is_some()));
-        reply::bulk(&mut request, b"AUTH");
-        if let Some(user) = user {
-            reply::bulk(&mut request, user.as_bytes());
-        }
-        reply::bulk(&mut request, password.reveal().as_bytes());
-    }
-    request.extend_from_slice(command);
-    // A node that has turned this client away already has said why, which is worth more than a broken pipe.
-    let sent = async { stream.write_all(&request).await.and(stream.flush().await) }.await;
-    let (mut awaits_auth_reply, mut auth_error) = (password.is_some(), None);
-    let mut decoder = ReplyDecoder::new(DecodeLimits {
-        bulk_bytes_max: REPLY_BYTES_MAX,
-        frame_bytes_max: REPLY_BYTES_MAX,
-        ..DecodeLimits::default()
-    });
-    let mut buffer = BytesMut::new();
-    loop {
-        if buffer.first() == Some(&TLS_ALERT) {
-            return Err(Refusal::ExpectsTls.into());
-        }
-        if let Some(frame) = decoder.decode(&mut buffer).map_err(io::Error::other)? {
-            let is_wrong = matches!(&frame, ReplyFrame::Error(words) if words.starts_with(b"WRONGPASS"));
-            if !std::mem::take(&mut awaits_auth_reply) || is_wrong {
-                return Ok(frame);
-            }
-            auth_error = Some(frame).filter(|frame| matches!(frame, ReplyFrame::Error(_)));
-            continue;
-        }
-        let error = match stream.read_buf(&mut buffer).await {
-            Ok(0) => {
-                sent.err().unwrap_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "closed before the answer"))
-            }
-            Ok(_) => continue,
-            Err(error) => error,
-        };
-        // A node that turns a client away says why, and closes the connection.
-        return auth_error.ok_or(error);
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -180,9 +115,10 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
-                let mut request = vec![0; REQUEST.len()];
+                let expected = Request::new(INFO).bytes;
+                let mut request = vec![0; expected.len()];
                 stream.read_exact(&mut request).await.unwrap();
-                assert_eq!(request, REQUEST);
+                assert_eq!(request, expected);
                 stream.write_all(reply).await.unwrap();
             }
         });
@@ -208,7 +144,7 @@ mod tests {
             (b"-NOAUTH Authentication required.\r\n".as_slice(), "NOAUTH Authentication required; give the password"),
             (b":1\r\n", "something else than INFO's text came back"),
             (b"$5\r\nhello\r\n", "no node of ringkv answers there"),
-            (b"$99999999\r\n", "invalid bulk length"),
+            (b"$x\r\n", "is not in the Redis protocol"),
             (b"$5\r\nhel", "closed before the answer"),
         ] {
             let address = server(reply).await;
@@ -224,6 +160,20 @@ mod tests {
         let addresses = [server(reply).await, server(reply).await];
         let survey = survey(&addresses, &Access::default(), Duration::from_secs(10)).await;
         assert_eq!((survey.reports.len(), survey.errors.len()), (1, 0));
+    }
+
+    #[tokio::test]
+    async fn a_task_that_panics_is_an_error_of_its_node() {
+        let ask = |address: String| async move {
+            assert!(address != "b:1", "a mistake");
+            Ok(NodeReport::parse("node_id:a").unwrap())
+        };
+        let mut survey = Survey::default();
+        survey.query(vec!["a:1".to_owned(), "b:1".to_owned()], ask).await;
+        assert!(survey.reports.contains_key("a:1"));
+        assert!(survey.errors["b:1"].contains("a mistake"), "{survey:?}");
+        // `--wait stoppable` must not take the node for dead.
+        assert!(survey.busy.contains("b:1"));
     }
 
     #[tokio::test]

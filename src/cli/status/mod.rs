@@ -8,7 +8,6 @@ mod access;
 mod client;
 mod json;
 mod ready;
-mod refusal;
 mod stop;
 mod table;
 mod wait;
@@ -24,12 +23,13 @@ use crate::health::UNAVAILABLE;
 use crate::health::node_report::sanitize;
 use crate::health::verdict::assess;
 
+use super::connection::Access;
 use super::{Failure, membership};
 use stop::StopTimes;
 use wait::Goal;
 
-pub(super) use access::{Access, LoginArguments};
-pub(super) use client::{send_request, survey};
+pub(super) use access::LoginArguments;
+pub(super) use client::survey;
 pub(super) use table::no_reply_reason;
 
 /// The address that is asked by default: that of a node without a file.

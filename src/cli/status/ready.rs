@@ -8,10 +8,8 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 
-use super::access::Access;
-use super::client::send_request;
 use super::{Failure, StatusArguments, show_once};
-use crate::codec::{ReplyFrame, reply};
+use crate::cli::connection::{Access, Reply, Request, send_request};
 
 /// The port of a node without a file.
 const DEFAULT_PORT: u16 = 6379;
@@ -51,12 +49,9 @@ fn reachable_address(bound: &str) -> String {
 
 /// Asks the node at `address`. Returns the exit code.
 pub(super) async fn check(address: &str, access: &Access, timeout: Duration) -> Result<u8, Failure> {
-    let mut request = Vec::new();
-    reply::array(&mut request, 1);
-    reply::bulk(&mut request, b"READY");
-    let reason = match tokio::time::timeout(timeout, send_request(address, access, &request)).await {
-        Ok(Ok(ReplyFrame::Simple(word))) if word.as_ref() == b"READY" => return show_once(("READY\n".to_owned(), 0)),
-        Ok(Ok(ReplyFrame::Error(words))) => String::from_utf8_lossy(&words).into_owned(),
+    let reason = match tokio::time::timeout(timeout, send_request(address, access, Request::new(&[b"READY"]))).await {
+        Ok(Ok(Reply::Simple(word))) if word == "READY" => return show_once(("READY\n".to_owned(), 0)),
+        Ok(Ok(Reply::Error(text))) => text,
         Ok(Ok(_)) => "something else than a node of ringkv answers".to_owned(),
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no answer within {} ms", timeout.as_millis()),

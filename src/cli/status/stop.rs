@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::access::Access;
 use super::client::survey;
 use super::{Failure, show_once};
 use crate::cli::FAILURE;
+use crate::cli::connection::Access;
 use crate::health::stop::awaited_before_stop;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::access::Access;
 use super::client::survey;
 use super::{Failure, show_once};
 use crate::cli::USAGE_ERROR;
+use crate::cli::connection::Access;
 use crate::health::Survey;
 use crate::health::node_report::{NodeReport, NodeState};
 use crate::health::verdict::SEPARATE;

@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args};
 
 use crate::cli::Failure;
 use crate::cli::secrets::password;
-use crate::cli::status::{Access, DEFAULT_ADDRESS, LoginArguments};
+use crate::cli::status::{DEFAULT_ADDRESS, LoginArguments};
 use crate::config::Secret;
 use crate::rdb::RdbVersion;
 use crate::tls::{ClientOptions, Connector};
@@ -15,6 +15,7 @@ use crate::tls::{ClientOptions, Connector};
 use super::client::Target;
 use super::endpoint::{Endpoint, Role, Url, address};
 use super::loader::Mode;
+use crate::cli::connection::Access;
 
 /// How to reach the cluster.
 #[derive(Args, Debug)]

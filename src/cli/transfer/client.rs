@@ -4,12 +4,10 @@ use std::io::{self, ErrorKind};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::connection::Connection;
 use super::endpoint::{Endpoint, Role};
-use super::resp::{Reply, Request};
 use super::{failure, progress, with_advice};
 use crate::cli::Failure;
-use crate::cli::status::Access;
+use crate::cli::connection::{Access, Connection, Reply, Request};
 
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -83,7 +81,7 @@ impl Client {
     pub(super) fn connect(mut endpoints: Vec<Endpoint>, retry_period: Duration) -> Result<Self, Failure> {
         let mut reasons = Vec::new();
         for _ in 0..endpoints.len() {
-            match Connection::open(&endpoints[0]) {
+            match endpoints[0].connect() {
                 Ok(connection) => {
                     return Ok(Self {
                         endpoints,
@@ -234,7 +232,7 @@ impl Client {
     }
 
     fn reconnect(&self) -> io::Result<Connection> {
-        let mut connection = Connection::open(&self.endpoints[0])?;
+        let mut connection = self.endpoints[0].connect()?;
         if let Some(quorum) = self.read_quorum {
             connection.require(&[b"QUORUM", b"READ", quorum.to_string().as_bytes()])?;
         }

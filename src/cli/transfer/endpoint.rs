@@ -1,6 +1,10 @@
 //! Where a server is and how to log in to it, and the URLs that say so.
 
-use crate::cli::status::Access;
+use std::io;
+
+use tokio_rustls::rustls;
+
+use crate::cli::connection::{Access, Connection, Login, Request};
 
 const DEFAULT_PORT: u16 = 6379;
 
@@ -21,6 +25,38 @@ pub(super) enum Role {
     Source,
     /// The same if it is a replica in a Redis Cluster, which serves keys only after READONLY.
     ShardReplica,
+}
+
+impl Endpoint {
+    /// A connection on which the server serves this client.
+    pub(super) fn connect(&self) -> io::Result<Connection> {
+        let opened = Connection::open(&self.address, self.access.tls.as_ref());
+        let mut connection = opened.map_err(|error| with_certificate_advice(error, self.role))?;
+        let login = connection.log_in(&self.access)?;
+        if login != Login::Accepted {
+            let ping = connection.first_call(login, &Request::new(&[b"PING"]))?;
+            // A Redis that cannot save refuses PING and writes, but serves reads.
+            if ping.error_code() != Some("MISCONF") {
+                ping.check()?;
+            }
+        }
+        if self.role == Role::ShardReplica {
+            connection.require(&[b"READONLY"])?;
+        }
+        Ok(connection)
+    }
+}
+
+/// Adds the options that help if the certificate of a source is not trusted.
+fn with_certificate_advice(error: io::Error, role: Role) -> io::Error {
+    let is_untrusted =
+        matches!(error.get_ref().and_then(|inner| inner.downcast_ref()), Some(rustls::Error::InvalidCertificate(_)));
+    if role == Role::Node || !is_untrusted {
+        return error;
+    }
+    let advice = "Name its authority with --from-cacert. If the certificate is for another name, add --from-sni NAME; \
+                  if it has no subjectAltName, add --from-any-name to trust the authority alone.";
+    io::Error::new(error.kind(), format!("{error}\n{advice}"))
 }
 
 /// Checks the form of an address.

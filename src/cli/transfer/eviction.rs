@@ -6,11 +6,10 @@ use std::time::Duration;
 use super::client::Target;
 use super::failure;
 use super::progress::Warnings;
-use super::resp::{Reply, Request};
 use super::summary::keys;
 use crate::cli::Failure;
-use crate::cli::status::{send_request, survey};
-use crate::codec::ReplyFrame;
+use crate::cli::connection::{Request, send_request};
+use crate::cli::status::survey;
 
 /// How long a node may take to reply.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -66,9 +65,8 @@ impl EvictionCounts {
 
 async fn evicted_keys(address: &str, target: &Target) -> Option<u64> {
     let request = Request::new(&[b"INFO", b"stats"]);
-    let reply = tokio::time::timeout(TIMEOUT, send_request(address, &target.access, &request.bytes)).await;
-    let Ok(Ok(ReplyFrame::Bulk(text))) = reply else { return None };
-    Reply::Bulk(text.to_vec()).info_field("evicted_keys")?.parse().ok()
+    let reply = tokio::time::timeout(TIMEOUT, send_request(address, &target.access, request)).await.ok()?.ok()?;
+    reply.info_field("evicted_keys")?.parse().ok()
 }
 
 #[cfg(test)]

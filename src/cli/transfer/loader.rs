@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use super::client::Client;
-use super::resp::{Reply, Request};
 use super::summary::{Omissions, Summary};
 use super::{describe_key, failure};
 use crate::cli::Failure;
+use crate::cli::connection::{Reply, Request};
 use crate::codec::DecodeLimits;
 use crate::rdb::{self, Entry, Item};
 use crate::time::WallClock;

@@ -5,7 +5,6 @@
 
 mod arguments;
 mod client;
-mod connection;
 mod dry_run;
 mod endpoint;
 mod eviction;
@@ -15,7 +14,6 @@ mod import;
 mod live;
 mod loader;
 mod progress;
-pub(super) mod resp;
 mod scan;
 mod servers;
 mod shards;

@@ -7,10 +7,10 @@ use ring::digest::{Context, SHA256};
 use super::client::Client;
 use super::loader::DATABASES;
 use super::progress::{self, Warnings};
-use super::resp::{Reply, Request};
 use super::snapshot::{Snapshot, SnapshotError};
 use super::{describe_key, failure};
 use crate::cli::Failure;
+use crate::cli::connection::{Reply, Request};
 use crate::rdb::{Entry, Item, Payload};
 use crate::time::{UnixMs, WallClock};
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::resp::Reply;
+use crate::cli::connection::Reply;
 
 pub(super) const SLOTS_HAVE_MOVED: &str = "the Redis Cluster has moved slots during the import, so keys may be missing. \
                                            Wait until it has finished, empty the cluster, and import again.";

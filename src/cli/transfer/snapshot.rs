@@ -2,11 +2,10 @@
 
 use std::io::{self, Read};
 
-use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::failure;
-use super::resp::{Request, read_line};
 use crate::cli::Failure;
+use crate::cli::connection::{Connection, Request, read_line};
 use crate::rdb::{Item, RdbError, Reader};
 
 /// Why a snapshot was not read to its end.
@@ -38,7 +37,7 @@ pub(super) struct Snapshot {
 impl Snapshot {
     /// Asks a node of ringkv for all keys of its cluster.
     pub(super) fn of_ringkv(endpoint: &Endpoint) -> io::Result<Self> {
-        let mut connection = Connection::open(endpoint)?;
+        let mut connection = endpoint.connect()?;
         connection.require(&[b"REPLCONF", b"capa", b"eof", b"rdb-only", b"1"])?;
         connection.send([&Request::new(&[b"SYNC"])])?;
         Self::begin(connection)

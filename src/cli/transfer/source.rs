@@ -6,11 +6,11 @@ use super::client::Client;
 use super::endpoint::{Endpoint, Role};
 use super::live::FullSync;
 use super::progress::{self, Warnings};
-use super::resp::Reply;
 use super::scan::Scan;
 use super::shards::{OwnShard, SLOTS_HAVE_MOVED, Shard, parse_shards};
 use super::{ImportArguments, failure};
 use crate::cli::Failure;
+use crate::cli::connection::Reply;
 use crate::rdb::{Item, Unsupported};
 
 const CLUSTER_NODES: &[&[u8]] = &[b"CLUSTER", b"NODES"];

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use super::plan::{Action, CopyOffsets, Plan, Write, replay_request, was_replayed};
 use crate::cli::Failure;
+use crate::cli::connection::{Reply, Request};
 use crate::cli::transfer::client::{Backoff, Client};
 use crate::cli::transfer::failure;
 use crate::cli::transfer::loader::Loader;
 use crate::cli::transfer::progress::Warnings;
-use crate::cli::transfer::resp::{Reply, Request};
 use crate::cli::transfer::scan::{Dumped, ExpiryQuery, unreadable};
 use crate::cli::transfer::shards::SLOTS_HAVE_MOVED;
 use crate::rdb::{Decoded, Entry, Item};

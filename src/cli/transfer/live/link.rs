@@ -5,10 +5,9 @@ use std::time::{Duration, Instant};
 
 use super::plan::{Write, number};
 use crate::cli::Failure;
+use crate::cli::connection::{Connection, IO_TIMEOUT, Reply, Request, malformed};
 use crate::cli::transfer::client::Backoff;
-use crate::cli::transfer::connection::{Connection, IO_TIMEOUT};
 use crate::cli::transfer::endpoint::Endpoint;
-use crate::cli::transfer::resp::{Reply, Request, malformed};
 use crate::cli::transfer::snapshot::{Snapshot, SnapshotError};
 use crate::cli::transfer::{failure, progress, with_advice};
 use crate::rdb::Item;
@@ -172,7 +171,7 @@ fn read_command(stream: &mut impl BufRead, database: &mut u64) -> io::Result<Vec
 }
 
 fn psync(endpoint: &Endpoint, replication_id: &str, offset: &str) -> io::Result<(Connection, Reply)> {
-    let mut connection = Connection::open(endpoint)?;
+    let mut connection = endpoint.connect()?;
     let mut reply = connection.call(&[b"REPLCONF", b"capa", b"eof"])?;
     if reply.error().is_none() {
         // Valkey sends its own format only to replicas that name a version. Other servers refuse the option.

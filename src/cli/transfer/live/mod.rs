@@ -19,9 +19,9 @@ use std::time::Instant;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::client::Client;
-use super::connection::IO_TIMEOUT;
 use super::loader::Loader;
 use super::progress::{self, Warnings};
+use crate::cli::connection::IO_TIMEOUT;
 use crate::cli::{FAILURE, Failure};
 
 use follower::Follower;

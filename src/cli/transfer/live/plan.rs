@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::cli::transfer::resp::{Reply, Request};
+use crate::cli::connection::{Reply, Request};
 
 /// Commands on the one key that follows their name, whose effect depends on nothing but its value.
 #[rustfmt::skip]

@@ -6,24 +6,31 @@ use crate::codec::reply;
 
 const LINE_BYTES_MAX: u64 = 64 << 10;
 const DEPTH_MAX: usize = 8;
+/// The first byte of a TLS alert, with which no reply begins.
+const TLS_ALERT: u8 = 0x15;
 /// The codes of errors that pass by themselves.
 const TRANSIENT_ERRORS: &[&str] =
     &["NOQUORUM", "INDETERMINATE", "TRYAGAIN", "LOADING", "BUSY", "MASTERDOWN", "NOMASTERLINK"];
 
+/// The server has answered plain text with a TLS alert.
+#[derive(Debug, thiserror::Error)]
+#[error("the port expects TLS")]
+pub(super) struct TlsExpected;
+
 /// Encoded commands that are sent, and repeated, together.
 #[derive(Default, Debug)]
-pub(super) struct Request {
-    pub(super) bytes: Vec<u8>,
-    pub(super) commands: usize,
+pub(in crate::cli) struct Request {
+    pub(in crate::cli) bytes: Vec<u8>,
+    pub(in crate::cli) commands: usize,
 }
 
 impl Request {
-    pub(super) fn new(words: &[&[u8]]) -> Self {
+    pub(in crate::cli) fn new(words: &[&[u8]]) -> Self {
         Self::default().and(words)
     }
 
     /// Appends a command.
-    pub(super) fn and(mut self, words: &[&[u8]]) -> Self {
+    pub(in crate::cli) fn and(mut self, words: &[&[u8]]) -> Self {
         reply::array(&mut self.bytes, words.len());
         for word in words {
             reply::bulk(&mut self.bytes, word);
@@ -71,7 +78,7 @@ impl Reply {
     }
 
     /// The text of the first error in this reply.
-    pub(super) fn error(&self) -> Option<&str> {
+    pub(in crate::cli) fn error(&self) -> Option<&str> {
         match self {
             Self::Error(text) => Some(text),
             Self::Array(parts) => parts.iter().find_map(Self::error),
@@ -80,43 +87,54 @@ impl Reply {
     }
 
     /// The same if the request may succeed later.
-    pub(super) fn transient_error(&self) -> Option<&str> {
+    pub(in crate::cli) fn transient_error(&self) -> Option<&str> {
         self.error().filter(|_| self.error_code().is_some_and(|code| TRANSIENT_ERRORS.contains(&code)))
     }
 
+    /// Fails if this reply is an error. A lasting refusal is `PermissionDenied`.
+    pub(in crate::cli) fn check(&self) -> io::Result<()> {
+        let kind = if self.transient_error().is_some() { ErrorKind::Other } else { ErrorKind::PermissionDenied };
+        self.error().map_or(Ok(()), |text| Err(io::Error::new(kind, text)))
+    }
+
     /// The first word of the first error in this reply.
-    pub(super) fn error_code(&self) -> Option<&str> {
+    pub(in crate::cli) fn error_code(&self) -> Option<&str> {
         self.error()?.split(' ').next()
     }
 
     /// What to tell the user of a reply that is not the expected one.
-    pub(super) fn problem(&self) -> &str {
+    pub(in crate::cli) fn problem(&self) -> &str {
         self.error().unwrap_or("the reply has an unexpected form")
     }
 
     /// The elements of an array of bulk strings.
-    pub(super) fn into_strings(self) -> Option<Vec<Vec<u8>>> {
+    pub(in crate::cli) fn into_strings(self) -> Option<Vec<Vec<u8>>> {
         let Self::Array(parts) = self else { return None };
         parts.into_iter().map(|part| if let Self::Bulk(bytes) = part { Some(bytes) } else { None }).collect()
     }
 
     /// The text of a bulk string.
-    pub(super) fn text(&self) -> Option<&str> {
+    pub(in crate::cli) fn text(&self) -> Option<&str> {
         let Self::Bulk(text) = self else { return None };
         str::from_utf8(text).ok()
     }
 
     /// A field of a reply to INFO.
-    pub(super) fn info_field(&self, name: &str) -> Option<&str> {
+    pub(in crate::cli) fn info_field(&self, name: &str) -> Option<&str> {
         self.text()?.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
     }
 }
 
 /// The next line that is not empty: a server that prepares a snapshot sends line feeds to keep the connection open.
-pub(super) fn read_line(source: &mut impl BufRead) -> io::Result<String> {
+pub(in crate::cli) fn read_line(source: &mut impl BufRead) -> io::Result<String> {
     loop {
         let mut line = Vec::new();
-        source.take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
+        let read = source.take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
+        // The connection may be reset after an alert.
+        if line.first() == Some(&TLS_ALERT) {
+            return Err(io::Error::new(ErrorKind::InvalidData, TlsExpected));
+        }
+        read?;
         match line.as_slice() {
             b"\n" => {}
             [text @ .., b'\r', b'\n'] => return Ok(String::from_utf8_lossy(text).into_owned()),
@@ -126,7 +144,7 @@ pub(super) fn read_line(source: &mut impl BufRead) -> io::Result<String> {
     }
 }
 
-pub(super) fn malformed() -> io::Error {
+pub(in crate::cli) fn malformed() -> io::Error {
     io::Error::new(ErrorKind::InvalidData, "the reply is cut off or is not in the Redis protocol")
 }
 

@@ -4,14 +4,12 @@ use std::io::{self, ErrorKind};
 
 use tokio_rustls::rustls::{self, AlertDescription, CertificateError};
 
+use super::resp::TlsExpected;
 use crate::health::node_report::sanitize;
-
-/// The first byte of a TLS alert, with which no reply begins.
-pub(super) const TLS_ALERT: u8 = 0x15;
 
 /// Why a node does not serve this client, and will not at the next attempt either.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Refusal {
+pub(in crate::cli) enum Refusal {
     #[error("{0}; give the password with RINGKV_PASSWORD, --password or --config")]
     NoPassword(String),
     #[error("{0}; check --user and the password, which is taken from RINGKV_PASSWORD, --password or --config")]
@@ -38,8 +36,8 @@ pub(super) enum Refusal {
 
 impl Refusal {
     /// The refusal that an error reply stands for, by its code.
-    pub(super) fn of_reply(words: &[u8]) -> Option<Self> {
-        let text = sanitize(String::from_utf8_lossy(words).trim_end_matches('.'));
+    pub(super) fn of_reply(reply: &str) -> Option<Self> {
+        let text = sanitize(reply.trim_end_matches('.'));
         Some(match text.split(' ').next()? {
             "NOAUTH" => Self::NoPassword(text),
             "WRONGPASS" => Self::WrongPassword(text),
@@ -51,6 +49,9 @@ impl Refusal {
 
     /// `error`, as a refusal if TLS has caused it.
     pub(super) fn explain(error: io::Error) -> io::Error {
+        if matches!(error.get_ref(), Some(cause) if cause.is::<TlsExpected>()) {
+            return Self::ExpectsTls.into();
+        }
         let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) else { return error };
         let refusal = match cause {
             rustls::Error::InvalidMessage(_) => Self::SpeaksNoTls,
@@ -68,7 +69,7 @@ impl Refusal {
     }
 
     /// Whether `error` was made of a refusal.
-    pub(super) fn is_cause_of(error: &io::Error) -> bool {
+    pub(in crate::cli) fn is_cause_of(error: &io::Error) -> bool {
         matches!(error.get_ref(), Some(cause) if cause.is::<Self>())
     }
 }
