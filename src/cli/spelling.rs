@@ -20,20 +20,7 @@ pub(super) fn is_near(word: &str, name: &str) -> bool {
 
 /// How many [`letters`] have to be added, removed, replaced or swapped with their neighbour to make `name` of `word`.
 pub(super) fn distance(word: &str, name: &str) -> usize {
-    let (word, name) = (letters(word), letters(name));
-    // `rows[i][j]` is the distance between the first `i` letters of the word and the first `j` of the name.
-    let mut rows: Vec<Vec<usize>> = vec![(0..=name.len()).collect()];
-    for i in 1..=word.len() {
-        let mut row = vec![i];
-        for j in 1..=name.len() {
-            let replaced = rows[i - 1][j - 1] + usize::from(word[i - 1] != name[j - 1]);
-            let edited = replaced.min(rows[i - 1][j] + 1).min(row[j - 1] + 1);
-            let is_swapped = i > 1 && j > 1 && word[i - 1] == name[j - 2] && word[i - 2] == name[j - 1];
-            row.push(if is_swapped { edited.min(rows[i - 2][j - 2] + 1) } else { edited });
-        }
-        rows.push(row);
-    }
-    rows[word.len()][name.len()]
+    strsim::osa_distance(&String::from_iter(letters(word)), &String::from_iter(letters(name)))
 }
 
 #[cfg(test)]
