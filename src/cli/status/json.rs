@@ -1,86 +1,104 @@
 //! The status as one line of JSON, for programs. Unknown values are null.
 
-use std::fmt::{Display, Write as _};
+use std::collections::BTreeMap;
+
+use serde::Serialize;
 
 use super::table;
 use crate::health::Survey;
 use crate::health::verdict::{Assessment, Row};
 
+/// The fields are written in this order.
+#[derive(Serialize)]
+struct ClusterStatus<'a> {
+    verdict: &'a str,
+    reason: &'a str,
+    exit_code: u8,
+    cluster: &'a str,
+    n: u16,
+    w: u16,
+    r: u16,
+    nodes: Vec<NodeStatus<'a>>,
+    warnings: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change: Option<&'a str>,
+}
+
+#[derive(Serialize)]
+struct NodeStatus<'a> {
+    id: &'a str,
+    address: &'a str,
+    state: &'a str,
+    answered: bool,
+    keys_held: Option<u64>,
+    slots_owned: Option<u16>,
+    sync_percent: Option<u8>,
+    clock_offset_ms: Option<i64>,
+    hints: Option<u64>,
+    hint_bytes: Option<u64>,
+    lag_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<&'a str>,
+}
+
+#[derive(Serialize)]
+struct Unavailable<'a> {
+    verdict: &'a str,
+    reason: &'a str,
+    exit_code: u8,
+    /// Why each address gave no report.
+    asked: &'a BTreeMap<String, String>,
+}
+
 /// The cluster at a glance, with the line about the `change` that is under way.
 pub(super) fn text(assessment: &Assessment, change: Option<&str>) -> String {
-    let Assessment { cluster, quorum: (n, w, r), rows, warnings, verdict } = assessment;
-    let nodes: Vec<String> = rows.iter().map(node).collect();
-    let warnings: Vec<String> = warnings.iter().map(|warning| string(warning)).collect();
-    format!(
-        "{{\"verdict\":{},\"reason\":{},\"exit_code\":{},\"cluster\":{},\"n\":{n},\"w\":{w},\"r\":{r},\"nodes\":[{}],\"warnings\":[{}]{}}}\n",
-        string(verdict.word()),
-        string(verdict.reason()),
-        verdict.exit_code(),
-        string(cluster),
-        nodes.join(","),
-        warnings.join(","),
-        optional("change", change)
-    )
+    let Assessment { cluster, quorum, rows, warnings, verdict } = assessment;
+    let (n, w, r) = *quorum;
+    line(&ClusterStatus {
+        verdict: verdict.word(),
+        reason: verdict.reason(),
+        exit_code: verdict.exit_code(),
+        cluster,
+        n,
+        w,
+        r,
+        nodes: rows.iter().map(node).collect(),
+        warnings,
+        change,
+    })
 }
 
 /// The output if no node replied.
 pub(super) fn no_reply(survey: &Survey) -> String {
-    let asked: Vec<String> =
-        survey.errors.iter().map(|(address, reason)| format!("{}:{}", string(address), string(reason))).collect();
-    let reason = string(&table::no_reply_reason(survey));
-    format!(
-        "{{\"verdict\":\"UNAVAILABLE\",\"reason\":{reason},\"exit_code\":{},\"asked\":{{{}}}}}\n",
-        super::UNAVAILABLE,
-        asked.join(",")
-    )
+    let reason = &table::no_reply_reason(survey);
+    line(&Unavailable { verdict: "UNAVAILABLE", reason, exit_code: super::UNAVAILABLE, asked: &survey.errors })
 }
 
-fn node(row: &Row) -> String {
-    let Row { id, address, zone, state, error, keys_held, slots_owned, sync_percent, clock_offset_ms, hints, lag_ms } =
-        row;
-    format!(
-        "{{\"id\":{},\"address\":{},\"state\":{},\"answered\":{},\"keys_held\":{},\"slots_owned\":{},\"sync_percent\":{},\
-         \"clock_offset_ms\":{},\"hints\":{},\"hint_bytes\":{},\"lag_ms\":{}{}}}",
-        string(id),
-        string(address),
-        string(state.word()),
-        error.is_none(),
-        or_null(*keys_held),
-        or_null(*slots_owned),
-        or_null(*sync_percent),
-        or_null(*clock_offset_ms),
-        or_null(hints.map(|(count, _)| count)),
-        or_null(hints.map(|(_, bytes)| bytes)),
-        or_null(*lag_ms),
-        optional("zone", zone.as_deref())
-    )
-}
-
-/// A further field, if there is such a thing.
-fn optional(name: &str, text: Option<&str>) -> String {
-    text.map(|text| format!(",\"{name}\":{}", string(text))).unwrap_or_default()
-}
-
-fn or_null(number: Option<impl Display>) -> String {
-    number.map_or_else(|| "null".to_owned(), |number| number.to_string())
-}
-
-fn string(text: &str) -> String {
-    let mut quoted = String::from("\"");
-    for character in text.chars() {
-        match character {
-            '"' | '\\' => quoted.extend(['\\', character]),
-            character if character.is_control() => drop(write!(quoted, "\\u{:04x}", u32::from(character))),
-            character => quoted.push(character),
-        }
+fn node(row: &Row) -> NodeStatus<'_> {
+    NodeStatus {
+        id: &row.id,
+        address: &row.address,
+        state: row.state.word(),
+        answered: row.error.is_none(),
+        keys_held: row.keys_held,
+        slots_owned: row.slots_owned,
+        sync_percent: row.sync_percent,
+        clock_offset_ms: row.clock_offset_ms,
+        hints: row.hints.map(|(count, _)| count),
+        hint_bytes: row.hints.map(|(_, bytes)| bytes),
+        lag_ms: row.lag_ms,
+        zone: row.zone.as_deref(),
     }
-    quoted.push('"');
-    quoted
+}
+
+fn line(status: &impl Serialize) -> String {
+    serde_json::to_string(status).expect("only a map whose keys are no strings would fail") + "\n"
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::health::UNAVAILABLE;
     use crate::health::node_report::NodeState;
     use crate::health::verdict::Verdict;
 
@@ -110,7 +128,14 @@ mod tests {
     }
 
     #[test]
-    fn strings_are_escaped() {
-        assert_eq!(string("a\\b\n\u{1b}"), "\"a\\\\b\\u000a\\u001b\"");
+    fn without_a_reply_each_address_has_its_reason_on_the_same_line() {
+        let survey = Survey { errors: [("h:1".to_owned(), "a\\b\n\u{1b}".to_owned())].into(), ..Survey::default() };
+        let text = no_reply(&survey);
+        assert!(text.starts_with("{\"verdict\":\"UNAVAILABLE\",\"reason\":\""), "{text}");
+        assert!(
+            text.ends_with(&format!(",\"exit_code\":{UNAVAILABLE},\"asked\":{{\"h:1\":\"a\\\\b\\n\\u001b\"}}}}\n")),
+            "{text}"
+        );
+        assert_eq!(text.lines().count(), 1);
     }
 }
