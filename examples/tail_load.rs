@@ -188,18 +188,6 @@ fn fail_on_errors(replies: &Replies) -> io::Result<()> {
     replies.error.as_ref().map_or(Ok(()), |error| Err(io::Error::other(error.clone())))
 }
 
-/// Pseudorandom numbers, the same in each run: xorshift.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self, below: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % below
-    }
-}
-
 fn key(number: u64) -> Vec<u8> {
     format!("key:{number:012}").into_bytes()
 }

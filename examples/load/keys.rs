@@ -58,9 +58,9 @@ impl Keys {
     }
 
     /// The number of a random key.
-    pub(crate) fn draw(&self, random: &mut Random) -> u64 {
+    pub(crate) fn draw(&self, random: &mut fastrand::Rng) -> u64 {
         match &self.zipf {
-            None => self.at(random.below(self.count)),
+            None => self.at(random.u32(..self.count).into()),
             Some(zipf) => self.at(zipf.rank(random) * SPREAD % self.count()),
         }
     }
@@ -116,8 +116,8 @@ impl Zipf {
         clippy::cast_sign_loss,
         reason = "below the number of keys, and not below 0"
     )]
-    fn rank(&self, random: &mut Random) -> u64 {
-        let draw = random.fraction();
+    fn rank(&self, random: &mut fastrand::Rng) -> u64 {
+        let draw = random.f64();
         if draw * self.sum < 1.0 {
             return 0;
         }
@@ -126,34 +126,5 @@ impl Zipf {
         }
         let rank = self.count * (self.eta * draw - self.eta + 1.0).powf(self.alpha);
         (rank as u64).min(self.count as u64 - 1)
-    }
-}
-
-/// Random enough to choose keys, and cheap: the generator `SplitMix64`.
-pub(crate) struct Random(u64);
-
-impl Random {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, limit: u32) -> u64 {
-        ((self.next() >> 32) * u64::from(limit)) >> 32
-    }
-
-    pub(crate) fn coin(&mut self) -> bool {
-        self.next() >> 63 == 0
-    }
-
-    /// From 0 to below 1.
-    fn fraction(&mut self) -> f64 {
-        f64::from(u32::try_from(self.next() >> 32).unwrap_or_default()) / (f64::from(u32::MAX) + 1.0)
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::command::{begin, encode, push};
-use super::keys::{Keys, NAME_BYTES, Random, write_name};
+use super::keys::{Keys, NAME_BYTES, write_name};
 use super::{Arguments, Command};
 
 /// How long WAIT waits before it replies with fewer replicas, which ends the load.
@@ -27,7 +27,7 @@ pub(crate) struct Requests {
     command: Command,
     fill: bool,
     keys: Arc<Keys>,
-    random: Random,
+    random: fastrand::Rng,
 }
 
 impl Requests {
@@ -47,7 +47,7 @@ impl Requests {
             command: if arguments.fill { Command::Set } else { arguments.command },
             fill: arguments.fill,
             keys,
-            random: Random::new(arguments.seed.wrapping_add(client.wrapping_mul(0x0123_4567_89ab_cdef))),
+            random: fastrand::Rng::with_seed(arguments.seed.wrapping_add(client.wrapping_mul(0x0123_4567_89ab_cdef))),
         }
     }
 
@@ -56,7 +56,7 @@ impl Requests {
         for number in first..first + count {
             let is_set = match self.command {
                 Command::Set => true,
-                Command::Mix => self.random.coin(),
+                Command::Mix => self.random.bool(),
                 Command::Get | Command::Mget => false,
             };
             let template = match self.command {

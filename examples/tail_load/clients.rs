@@ -9,7 +9,7 @@ use super::command::encode;
 use super::connection::Connection;
 use super::replies::Replies;
 use super::times::Times;
-use super::{Random, Server, Span, fail_on_errors, key};
+use super::{Server, Span, fail_on_errors, key};
 
 /// Connections of `fill`.
 const FILLERS: u64 = 4;
@@ -42,11 +42,11 @@ pub(crate) fn run(server: Server, span: &Span, count: usize, writes_alone: bool)
 
 async fn client(server: Server, deadline: Instant, seed: u64, writes_alone: bool) -> io::Result<Times> {
     let (mut connection, mut out) = (connect(server).await?, Vec::new());
-    let (mut random, mut times) = (Random(seed * 7919 + 1), Times::default());
+    let (mut random, mut times) = (fastrand::Rng::with_seed(seed * 7919 + 1), Times::default());
     let value = vec![b'v'; server.value_bytes];
     loop {
-        let key = key(random.next(server.among));
-        match writes_alone || random.next(2) == 0 {
+        let key = key(random.u64(..server.among));
+        match writes_alone || random.bool() {
             true => encode(&[b"SET", &key, &value], &mut out),
             false => encode(&[b"GET", &key], &mut out),
         }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::command::encode;
 use super::replies::Replies;
 use super::times::Times;
-use super::{Random, Server, Span, fail_on_errors, key};
+use super::{Server, Span, fail_on_errors, key};
 
 /// The size of the value that is requested and never read.
 const UNREAD_VALUE_BYTES: usize = 100_000;
@@ -69,10 +69,10 @@ pub(crate) fn deep(server: Server, span: &Span, pipeline: u64) -> io::Result<()>
     let mut stream = connect(server)?;
     let mut writer = stream.try_clone()?;
     let (round_sender, rounds) = mpsc::sync_channel::<()>(1);
-    let mut random = Random(11);
+    let mut random = fastrand::Rng::with_seed(11);
     let (mut batch, value) = (Vec::new(), vec![b'v'; server.value_bytes]);
     for number in 0..pipeline {
-        let key = key(random.next(server.among));
+        let key = key(random.u64(..server.among));
         match number % 2 {
             0 => encode(&[b"SET", &key, &value], &mut batch),
             _ => encode(&[b"GET", &key], &mut batch),

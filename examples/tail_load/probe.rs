@@ -10,7 +10,7 @@ use super::longest::Longest;
 use super::replies::Replies;
 use super::scheduler::{Process, Thread};
 use super::times::Times;
-use super::{Random, Server, Span, fail_on_errors, key};
+use super::{Server, Span, fail_on_errors, key};
 
 /// The time from one request, or one sleep, to the next.
 const PERIOD: Duration = Duration::from_millis(1);
@@ -24,13 +24,13 @@ pub(crate) fn probe(server: Server, process: u32, span: &Span) -> io::Result<()>
     let mut longest = Longest::new(["ran", "waited", "others_ran", "client_waited"]);
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, server.port))?;
     stream.set_nodelay(true)?;
-    let (mut random, mut times) = (Random(7), Times::default());
+    let (mut random, mut times) = (fastrand::Rng::with_seed(7), Times::default());
     let value = vec![b'p'; server.value_bytes];
     let (mut out, mut input, mut replies) = (Vec::new(), vec![0; server.value_bytes + 64], Replies::new(0));
     let mut round = 0_u32;
     while !(round.is_multiple_of(STOP_CHECK_ROUNDS) && span.is_over()) {
         round += 1;
-        let key = key(random.next(server.among));
+        let key = key(random.u64(..server.among));
         out.clear();
         match round.is_multiple_of(2) {
             true => encode(&[b"GET", &key], &mut out),

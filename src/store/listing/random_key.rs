@@ -44,14 +44,6 @@ mod tests {
     use crate::store::tests::single_node_store;
     use crate::version::{Hlc, Incarnation, Version};
 
-    /// Pseudo-random numbers: `SplitMix64` (Steele et al., 2014).
-    fn spread(number: u64) -> u64 {
-        let mut mixed = (number + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
-
     #[test]
     fn keys_are_picked_evenly_and_only_live_ones() {
         let now = UnixMs(1_000_000);
@@ -63,8 +55,9 @@ mod tests {
                 let _ = store.write(Slot::of_key(b"tag"), Record::new(key.as_bytes(), value, None), version, now);
             }
             let mut times = BTreeMap::<Bytes, u64>::new();
-            for draw in 0..50 * count {
-                let draw = spread(draw);
+            let mut random = fastrand::Rng::with_seed(count);
+            for _ in 0..50 * count {
+                let draw = random.u64(..);
                 if let Some(key) = store.random_key(Slot::of_key(b"tag"), draw, now) {
                     *times.entry(key).or_default() += 1;
                 }
