@@ -36,6 +36,8 @@ class Ringkv:
     threads: int | None = 1
     # How many nodes, the last ones, are killed before the measurement.
     dead: int = 0
+    # If it is not 0, the nodes reach each other through a proxy that makes a round trip take so many microseconds.
+    round_trip_us: int = 0
 
     def text(self) -> str:
         """Its description in the tables."""
@@ -47,12 +49,14 @@ class Ringkv:
         return f"{self.nodes} nodes{dead}, N={self.copies}{quorums}{threads}"
 
     def config(self, base_port: int) -> str:
-        """Its configuration file."""
+        """Its configuration file. The ports of the proxy follow those of the nodes."""
         lines = [
             "[cluster]", f"replication_factor = {self.copies}", f"write_quorum = {self.write_quorum}", f"read_quorum = {self.read_quorum}",
         ]
         for number in range(self.nodes):
             lines += ["[[nodes]]", f'id = "node-{number + 1}"', f'addr = "{HOST}:{base_port + number}"']
+            if self.round_trip_us:
+                lines.append(f'announce = "{HOST}:{base_port + self.nodes + number}"')
         return "\n".join(lines) + "\n"
 
 
@@ -100,10 +104,10 @@ class Server:
 class Servers:
     """The running servers, by kind."""
 
-    def __init__(self, directory: Path, core: int, threads: int | None, valkey: Path | None = None) -> None:
-        self.directory, self.core, self.threads, self.valkey = directory, core, threads, valkey
+    def __init__(self, directory: Path, core: int, threads: int | None, valkey: Path | None = None, proxy: Path | None = None) -> None:
+        self.directory, self.core, self.threads, self.valkey, self.proxy = directory, core, threads, valkey, proxy
         self.running: dict[Ringkv | Redis, Server] = {}
-        # The state directory of each ringkv cluster, and the processes of each redis-server.
+        # The state directory of each ringkv cluster, and the processes of each redis-server or proxy.
         self.clusters: dict[Ringkv | Redis, Path] = {}
         self.processes: dict[Ringkv | Redis, list[subprocess.Popen[bytes]]] = {}
         self.started = 0
@@ -149,7 +153,10 @@ class Servers:
         self.clusters[kind] = directory
         config = directory / "cluster.toml"
         for _ in range(START_TRIES):
-            config.write_text(kind.config(free_base_port(kind.nodes)))
+            base = free_base_port(2 * kind.nodes if kind.round_trip_us else kind.nodes)
+            config.write_text(kind.config(base))
+            if kind.round_trip_us:
+                self.launch_proxy(kind, base, directory)
             command = [*self.pinned(kind), SCRIPTS / "start_cluster.sh", "--in-memory", "--config", config, "--dir", directory]
             threads = kind.threads if kind.is_unpinned else self.threads
             command += ["--threads", str(threads)] if threads else []
@@ -165,6 +172,14 @@ class Servers:
             if "in use" not in said:
                 break
         raise SystemExit(f"start_cluster.sh failed:\n{said}")
+
+    def launch_proxy(self, kind: Ringkv, base: int, directory: Path) -> None:
+        """Starts examples/delay_proxy.rs before the nodes from port `base` on, in place of that of an earlier try."""
+        kill_all(self.processes.pop(kind, []))
+        routes = [f"{port + kind.nodes}:{port}" for port in range(base, base + kind.nodes)]
+        process = subprocess.Popen([self.proxy, str(kind.round_trip_us // 2), *routes], stdin=subprocess.DEVNULL, cwd=directory)
+        self.processes[kind] = [process]
+        (directory / "pid").write_text(str(process.pid))
 
     def start_redis(self, kind: Redis) -> Server:
         """Starts all processes of a redis-server, and waits until they form a cluster or the replicas are in sync."""
