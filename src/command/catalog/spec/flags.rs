@@ -1,47 +1,51 @@
 //! The properties of a command and its ACL categories, as sets of bits with the names that COMMAND INFO shows.
 
-/// A set of a command's properties.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Flags(u32);
+use bitflags::bitflags;
+
+bitflags! {
+    /// A set of a command's properties.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Flags: u32 {
+        /// May change data.
+        const WRITE = 1;
+        /// Only reads data.
+        const READONLY = 1 << 1;
+        /// Refused when memory is short.
+        const DENYOOM = 1 << 2;
+        /// For administrators.
+        const ADMIN = 1 << 3;
+        /// Not for scripts.
+        const NOSCRIPT = 1 << 4;
+        /// Served while the node is still syncing.
+        const LOADING = 1 << 5;
+        /// Served while data may be old.
+        const STALE = 1 << 6;
+        /// Takes constant or logarithmic time.
+        const FAST = 1 << 7;
+        /// Served before authentication.
+        const NO_AUTH = 1 << 8;
+        /// Served while a script blocks the others.
+        const ALLOW_BUSY = 1 << 9;
+        /// Only between nodes: served after a handshake, and hidden from clients.
+        const INTERNAL = 1 << 10;
+        /// Not within a transaction.
+        const NO_MULTI = 1 << 11;
+        /// About messages to subscribers.
+        const PUBSUB = 1 << 12;
+        /// Redis logs what it carries out instead.
+        const SKIP_SLOWLOG = 1 << 13;
+        /// What it carries out is shown to monitors instead.
+        const SKIP_MONITOR = 1 << 14;
+        /// It says itself how many of its arguments are keys: see [`super::CommandSpec::counted_keys`].
+        const COUNTED_KEYS = 1 << 15;
+        /// May wait for other clients.
+        const BLOCKING = 1 << 16;
+    }
+}
 
 impl Flags {
     /// No property.
-    pub const NONE: Self = Self(0);
-    /// May change data.
-    pub const WRITE: Self = Self(1);
-    /// Only reads data.
-    pub const READONLY: Self = Self(1 << 1);
-    /// Refused when memory is short.
-    pub const DENYOOM: Self = Self(1 << 2);
-    /// For administrators.
-    pub const ADMIN: Self = Self(1 << 3);
-    /// Not for scripts.
-    pub const NOSCRIPT: Self = Self(1 << 4);
-    /// Served while the node is still syncing.
-    pub const LOADING: Self = Self(1 << 5);
-    /// Served while data may be old.
-    pub const STALE: Self = Self(1 << 6);
-    /// Takes constant or logarithmic time.
-    pub const FAST: Self = Self(1 << 7);
-    /// Served before authentication.
-    pub const NO_AUTH: Self = Self(1 << 8);
-    /// Served while a script blocks the others.
-    pub const ALLOW_BUSY: Self = Self(1 << 9);
-    /// Only between nodes: served after a handshake, and hidden from clients.
-    pub const INTERNAL: Self = Self(1 << 10);
-    /// Not within a transaction.
-    pub const NO_MULTI: Self = Self(1 << 11);
-    /// About messages to subscribers.
-    pub const PUBSUB: Self = Self(1 << 12);
-    /// Redis logs what it carries out instead.
-    pub const SKIP_SLOWLOG: Self = Self(1 << 13);
-
-    /// What it carries out is shown to monitors instead.
-    pub const SKIP_MONITOR: Self = Self(1 << 14);
-    /// It says itself how many of its arguments are keys: see [`super::CommandSpec::counted_keys`].
-    pub const COUNTED_KEYS: Self = Self(1 << 15);
-    /// May wait for other clients.
-    pub const BLOCKING: Self = Self(1 << 16);
+    pub const NONE: Self = Self::empty();
 
     const NAMES: [(Self, &'static str); 17] = [
         (Self::BLOCKING, "blocking"),
@@ -63,77 +67,66 @@ impl Flags {
         (Self::SKIP_SLOWLOG, "skip_slowlog"),
     ];
 
-    /// The properties of both.
-    #[must_use]
-    pub const fn union(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    /// Whether every property of `other` is among these.
-    #[must_use]
-    pub const fn contains(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-
     /// The properties' names in COMMAND INFO.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         Self::NAMES.into_iter().filter(move |&(flag, _)| self.contains(flag)).map(|(_, name)| name)
     }
 }
 
-/// A set of ACL categories.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Categories(u32);
+bitflags! {
+    /// A set of ACL categories.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Categories: u32 {
+        /// Keys with values of any type.
+        const KEYSPACE = 1;
+        /// Reads data.
+        const READ = 1 << 1;
+        /// Changes data.
+        const WRITE = 1 << 2;
+        /// Values that are strings.
+        const STRING = 1 << 3;
+        /// For administrators.
+        const ADMIN = 1 << 4;
+        /// Constant or logarithmic time.
+        const FAST = 1 << 5;
+        /// Every command that is not fast.
+        const SLOW = 1 << 6;
+        /// To be permitted with care.
+        const DANGEROUS = 1 << 7;
+        /// The client's connection.
+        const CONNECTION = 1 << 8;
+        /// Values used as bitmaps.
+        const BITMAP = 1 << 9;
+        /// Messages to subscribers.
+        const PUBSUB = 1 << 10;
+        /// Transactions.
+        const TRANSACTION = 1 << 11;
+        /// Scripts.
+        const SCRIPTING = 1 << 12;
+        /// Hashes.
+        const HASH = 1 << 13;
+        /// Lists.
+        const LIST = 1 << 14;
+        /// Sets.
+        const SET = 1 << 15;
+        /// Sorted sets.
+        const SORTED_SET = 1 << 16;
+        /// Positions in sorted sets.
+        const GEO = 1 << 17;
+        /// Estimates of cardinality.
+        const HYPERLOGLOG = 1 << 18;
+        /// Streams.
+        const STREAM = 1 << 19;
+        /// May wait for other clients.
+        const BLOCKING = 1 << 20;
+    }
+}
 
 impl Categories {
     /// No category.
-    pub const NONE: Self = Self(0);
-    /// Keys with values of any type.
-    pub const KEYSPACE: Self = Self(1);
-    /// Reads data.
-    pub const READ: Self = Self(1 << 1);
-    /// Changes data.
-    pub const WRITE: Self = Self(1 << 2);
-    /// Values that are strings.
-    pub const STRING: Self = Self(1 << 3);
-    /// For administrators.
-    pub const ADMIN: Self = Self(1 << 4);
-    /// Constant or logarithmic time.
-    pub const FAST: Self = Self(1 << 5);
-    /// Every command that is not fast.
-    pub const SLOW: Self = Self(1 << 6);
-    /// To be permitted with care.
-    pub const DANGEROUS: Self = Self(1 << 7);
-    /// The client's connection.
-    pub const CONNECTION: Self = Self(1 << 8);
-    /// Values used as bitmaps.
-    pub const BITMAP: Self = Self(1 << 9);
-    /// Messages to subscribers.
-    pub const PUBSUB: Self = Self(1 << 10);
-    /// Transactions.
-    pub const TRANSACTION: Self = Self(1 << 11);
-
-    /// Scripts.
-    pub const SCRIPTING: Self = Self(1 << 12);
-    /// Hashes.
-    pub const HASH: Self = Self(1 << 13);
-    /// Lists.
-    pub const LIST: Self = Self(1 << 14);
-    /// Sets.
-    pub const SET: Self = Self(1 << 15);
-    /// Sorted sets.
-    pub const SORTED_SET: Self = Self(1 << 16);
-    /// Positions in sorted sets.
-    pub const GEO: Self = Self(1 << 17);
-    /// Estimates of cardinality.
-    pub const HYPERLOGLOG: Self = Self(1 << 18);
-    /// Streams.
-    pub const STREAM: Self = Self(1 << 19);
-    /// May wait for other clients.
-    pub const BLOCKING: Self = Self(1 << 20);
-
+    pub const NONE: Self = Self::empty();
     /// Every category.
-    pub const ALL: Self = Self((1 << Self::NAMES.len()) - 1);
+    pub const ALL: Self = Self::all();
 
     const NAMES: [(Self, &'static str); 21] = [
         (Self::SCRIPTING, "@scripting"),
@@ -158,18 +151,6 @@ impl Categories {
         (Self::STREAM, "@stream"),
         (Self::BLOCKING, "@blocking"),
     ];
-
-    /// The categories of both.
-    #[must_use]
-    pub const fn union(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    /// Whether every category of `other` is among these.
-    #[must_use]
-    pub const fn contains(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
 
     /// The categories' names, `@` included.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
