@@ -1,4 +1,7 @@
-//! Dispatches requests to the code that serves them: one match arm per command, with a single call each.
+//! Dispatches requests to the code that serves them.
+//!
+//! A command on data is served as its specification says. Only a command that needs the node or the connection has a
+//! match arm, with a single call. So have GET, SET and the other plain reads and writes, which need no update.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +29,6 @@ use super::key::{databases, objects, scan, wait};
 use super::metrics::error_code;
 use super::scripting::functions;
 use super::server::Server;
-use super::string::lcs;
 use super::{acl, pubsub};
 
 /// A request to dispatch.
@@ -266,10 +268,9 @@ impl Context<'_> {
             Id::Set => self.write(spec),
             Id::SetEx => self.write_expiring(spec, ExpiryUnit::Ex),
             Id::PSetEx => self.write_expiring(spec, ExpiryUnit::Px),
-            Id::GetEx if self.request.len() > 2 => self.read_and_write(spec),
-            Id::GetEx => self.read_or_expire(spec),
+            Id::GetEx if self.request.len() == 2 => Ok(self.read(ReadQuery::Value)),
             Id::BitField | Id::BitFieldRo => self.bitfield(spec),
-            Id::Lcs => lcs::lcs(self),
+            Id::Lcs => self.lcs(),
             Id::MSetNx => self.write_many_if_absent(spec),
             Id::MGet => Ok(self.read_many()),
             Id::MSet => self.write_many(),
@@ -321,17 +322,14 @@ impl Context<'_> {
             Id::ClientUnpause => control::unpause(self),
             Id::Quorum => control::quorum(self),
             Id::CommandInfo => Ok(self.command_info()),
-            Id::GetDel | Id::GetSet => self.read_and_write(spec),
             Id::WaitAof => wait::parse_durable(self),
-            Id::ObjectFreq => objects::frequency(self),
+            Id::ObjectFreq => objects::frequency(self, spec),
             Id::Move => databases::serve_move(self, spec),
-            _ if spec.flags.contains(Flags::BLOCKING) => self.block(spec),
+            _ if let Some(blocking) = spec.blocking => self.block(spec, blocking),
+            _ if let Some(parse) = spec.read => self.read_one(spec, parse),
+            _ if spec.counts_lookup => self.read_and_write(spec),
             _ if spec.flags.contains(Flags::PUBSUB) => pubsub::dispatch(self, spec),
-            // Updates, and what reads one key; otherwise the commands for operators.
-            _ => match self.update(spec).or_else(|| self.read_one(spec)) {
-                Some(served) => served,
-                None => self.run_admin(spec),
-            },
+            _ => self.update(spec).unwrap_or_else(|| self.run_admin(spec)),
         }
     }
 

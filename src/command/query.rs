@@ -12,7 +12,7 @@ use crate::peer::Release;
 use crate::ring::Slot;
 use crate::store::{KeyEditor, StoredRecord, ascending_slots};
 
-use super::catalog::spec::{CommandId, CommandSpec};
+use super::catalog::spec::CommandSpec;
 use super::context::{Context, Flow};
 use super::updates::apply_update;
 
@@ -22,8 +22,7 @@ impl Context<'_> {
         let keys: SmallVec<[&[u8]; 4]> = positions.iter().map(|&position| args[position]).collect();
         let slots: SmallVec<[Slot; 4]> =
             std::iter::once(slot).chain(keys[1..].iter().map(|key| Slot::of_key(key))).collect();
-        // It finds out about further keys only when it runs.
-        let reads_any_key = spec.id == CommandId::SortRo;
+        let reads_any_key = spec.uses_unnamed_keys;
         if reads_any_key && self.batch.has_pending() || slots.iter().any(|&slot| self.batch.has_write_of(slot)) {
             return Flow::Barrier;
         }

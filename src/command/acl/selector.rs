@@ -1,48 +1,11 @@
 //! A selector: commands, keys and channels that may be used together.
 
-use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
+use crate::command::catalog::spec::{Access, CommandId, CommandSpec, Flags, KeySearch};
 use crate::glob::{self, Case};
 
 use super::command_rules::CommandRules;
 use super::permissions::Denial;
 use super::rule::{RuleError, RuleSource, is_word};
-
-/// The kinds of access to the value of a key. A command such as EXISTS does neither, so any matching pattern allows it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Access {
-    read: bool,
-    write: bool,
-}
-
-impl Access {
-    const FULL: Self = Self { read: true, write: true };
-
-    /// What a request needs of a key with these flags in its command's description.
-    fn needed(id: CommandId, flags: &[&str], args: &[&[u8]]) -> Self {
-        let has_option = |from: usize, word: &[u8]| args[from..].iter().any(|arg| arg.eq_ignore_ascii_case(word));
-        match id {
-            CommandId::Get => Self { read: true, write: false },
-            CommandId::Set => Self { read: has_option(3, b"get"), write: true },
-            CommandId::BitField => Self { read: true, write: has_option(2, b"set") || has_option(2, b"incrby") },
-            _ => Self::at_most(id, flags),
-        }
-    }
-
-    /// As [`Self::needed`], whatever the arguments are.
-    fn at_most(id: CommandId, flags: &[&str]) -> Self {
-        match id {
-            CommandId::Set | CommandId::BitField => Self::FULL,
-            _ => Self {
-                read: flags.contains(&"access"),
-                write: flags.iter().any(|flag| matches!(*flag, "insert" | "update" | "delete")),
-            },
-        }
-    }
-
-    fn covers(self, needed: Self) -> bool {
-        (self.read || !needed.read) && (self.write || !needed.write)
-    }
-}
 
 /// A glob pattern. Nearly all are a prefix and a star, which needs no matcher.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -144,11 +107,13 @@ impl Selector {
             return Ok(());
         }
         spec.keys_with_access(args).try_for_each(|(position, flags)| {
-            let (name, needed) = (name_of(args[position]), Access::needed(spec.id, flags, args));
+            let name = name_of(args[position]);
+            let needed = spec.key_access.map_or_else(|| Access::at_most(flags), |needed| needed(args));
             let is_allowed = self.keys.iter().any(|(pattern, access)| access.covers(needed) && pattern.matches(name));
             if is_allowed { Ok(()) } else { Err(Denial::Key(position)) }
         })?;
-        if matches!(spec.id, CommandId::Sort | CommandId::SortRo) { self.check_sort(&args[2..]) } else { Ok(()) }
+        let has_patterns = spec.key_specs().any(|keys| keys.search == KeySearch::SortPatterns);
+        if has_patterns { self.check_sort(&args[2..]) } else { Ok(()) }
     }
 
     /// The first prefix among the patterns of keys, or the empty one.
@@ -157,10 +122,10 @@ impl Selector {
     }
 
     /// Whether a command may use all keys with a prefix as `flags` say, whatever its other arguments are.
-    pub(super) fn allows_prefix(&self, prefix: &[u8], id: CommandId, flags: &[&str]) -> bool {
+    pub(super) fn allows_prefix(&self, prefix: &[u8], flags: &[&str]) -> bool {
         self.keys
             .iter()
-            .any(|(pattern, access)| pattern.prefix() == Some(prefix) && access.covers(Access::at_most(id, flags)))
+            .any(|(pattern, access)| pattern.prefix() == Some(prefix) && access.covers(Access::at_most(flags)))
     }
 
     fn check_channels(&self, id: CommandId, args: &[&[u8]]) -> Result<(), Denial> {

@@ -39,7 +39,7 @@ impl Shortcuts {
             by_command[spec.id as usize] = match only_key(spec) {
                 _ if spec.is_internal() || spec.flags.contains(Flags::PUBSUB) => Allowed::Unknown,
                 _ if selector.all_keys => Allowed::Always,
-                Some(key) if selector.allows_prefix(&prefix, spec.id, key.access) => Allowed::WithPrefix,
+                Some(key) if selector.allows_prefix(&prefix, key.access) => Allowed::WithPrefix,
                 _ => Allowed::Unknown,
             };
         }

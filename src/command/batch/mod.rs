@@ -19,6 +19,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, Requests, reply};
+use crate::command::catalog::table;
 use crate::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, Outcomes, PendingPublish, UpdateCommand,
     WrittenSlots,
@@ -379,7 +380,7 @@ impl RequestBatch {
             if pending.kind == ReplyKind::Updated {
                 let reply = updated.next().expect("each update has a reply");
                 push_encoded(&mut writer.out, &mut writer.large, &reply);
-                if pending.command.reads_and_writes() {
+                if table::spec_of(pending.command).counts_lookup {
                     self.timer.add_lookup_from_reply(&reply);
                 }
                 count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);

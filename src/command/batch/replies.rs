@@ -79,7 +79,7 @@ pub(super) fn render(
             {
                 push_large(out, large, value.clone());
             }
-            Some(Outcome::Read(found)) => read_query::reply_from_quorum(query, found.as_ref(), pending.protocol, out),
+            Some(Outcome::Read(found)) => reply_from_quorum(query, found.as_ref(), pending.protocol, out),
             Some(Outcome::Failed(error)) => reply::error(out, &error.to_string()),
             Some(Outcome::Written(_)) | None => unreachable!("a read ends as a read"),
         },
@@ -132,4 +132,17 @@ pub(super) fn first_failure(outcomes: &[Outcome]) -> Option<&QuorumError> {
         Outcome::Failed(error) => Some(error),
         Outcome::Read(_) | Outcome::Written(_) => None,
     })
+}
+
+/// Replies with what a quorum read has found.
+fn reply_from_quorum(query: ReadQuery, found: Option<&ReadRecord>, protocol: Protocol, out: &mut Vec<u8>) {
+    match found.and_then(|found| Some((found.value.as_ref()?, found.expires_at))) {
+        None => read_query::write_reply(query, None, protocol, out),
+        Some((ReadValue::Whole(value), expires_at)) => {
+            read_query::write_reply(query, Some((value.as_ref(), expires_at)), protocol, out);
+        }
+        Some((ReadValue::Summary(summary), expires_at)) => {
+            read_query::write_metadata(query, (summary.kind, summary.bytes), expires_at, protocol, out)
+        }
+    }
 }

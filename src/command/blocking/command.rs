@@ -8,17 +8,15 @@ use memchr::memchr;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, Request};
-use crate::command::catalog::spec::{CommandId, CommandSpec, Group};
-use crate::command::collections::stream::read_layout;
+use crate::command::catalog::spec::{Blocking, CommandSpec, Flags, KeySearch, PutBack};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::ring::Slot;
 
-use super::parse_timeout;
-
 /// A command that waits until one of its keys has something for it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct BlockingCommand {
     pub(super) spec: &'static CommandSpec,
+    blocking: &'static Blocking,
     pub(super) words: Vec<Bytes>,
     /// The words that are the keys it waits for.
     pub(super) keys: Range<usize>,
@@ -27,41 +25,60 @@ pub(crate) struct BlockingCommand {
     pub(super) protocol: Protocol,
 }
 
+impl PartialEq for BlockingCommand {
+    /// Compares the words, from which all else follows.
+    fn eq(&self, other: &Self) -> bool {
+        (&self.words, self.protocol) == (&other.words, other.protocol)
+    }
+}
+
+impl Eq for BlockingCommand {}
+
 impl BlockingCommand {
     /// Reads a request; `None` if its keys or its timeout are malformed.
-    pub(super) fn parse(spec: &'static CommandSpec, request: &Request<'_>, protocol: Protocol) -> Option<Self> {
+    pub(super) fn parse(
+        spec: &'static CommandSpec,
+        blocking: &'static Blocking,
+        request: &Request<'_>,
+        protocol: Protocol,
+    ) -> Option<Self> {
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
-        let last = args.len() - 1;
-        let (keys, timeout) = match spec.id {
-            CommandId::XRead | CommandId::XReadGroup => {
-                let layout = read_layout(&args).ok()?;
-                let timeout = (layout.block_ms != Some(0)).then(|| Duration::from_millis(layout.block_ms.unwrap_or(0)));
-                (layout.first_key..layout.first_key + layout.streams, timeout)
-            }
-            CommandId::BLMPop | CommandId::BZMPop => {
-                let positions = spec.key_positions(&args);
-                (*positions.first()?..positions.last().filter(|&&key| key < last)? + 1, parse_timeout(args[1]).ok()?)
-            }
-            CommandId::BLMove | CommandId::BRPopLPush => (1..2, parse_timeout(args[last]).ok()?),
-            _ => (1..last, parse_timeout(args[last]).ok()?),
-        };
+        let timeout = (blocking.timeout)(&args).ok()?;
+        let mut positions = spec.keys?.positions_in(&args);
+        let first = positions.next()?;
+        // Every such command has an argument behind its keys.
+        let keys = Some(first..first + 1 + positions.len()).filter(|keys| keys.end < args.len())?;
         // They are kept for long, and their buffer is not.
         let words = args.into_iter().map(Bytes::copy_from_slice).collect();
-        Some(Self { spec, words, keys, timeout, protocol })
+        Some(Self { spec, blocking, words, keys, timeout, protocol })
+    }
+
+    /// Whether it reads all of its streams, and has an ID for each. Any other command pops from one of its keys.
+    pub(super) fn reads_streams(&self) -> bool {
+        self.finds_keys_by(KeySearch::Streams)
+    }
+
+    /// Whether it changes what it finds, as all but XREAD do.
+    pub(super) fn writes(&self) -> bool {
+        self.spec.flags.contains(Flags::WRITE)
+    }
+
+    fn finds_keys_by(&self, search: KeySearch) -> bool {
+        self.spec.keys.is_some_and(|keys| keys.search == search)
     }
 
     pub(super) fn waits(&self) -> bool {
-        self.spec.group != Group::Stream || self.timeout != Some(Duration::ZERO)
+        !self.reads_streams() || self.timeout != Some(Duration::ZERO)
     }
 
     /// Whether it reads streams that no node has all. Then each is read alone, so that none has to travel.
     pub(super) fn is_divided(&self, coordinator: &ConsistentHashingKvStore) -> bool {
-        self.spec.group == Group::Stream && !coordinator.have_same_replicas(self.slots())
+        self.reads_streams() && !coordinator.have_same_replicas(self.slots())
     }
 
     /// The slots that it may change.
     pub(crate) fn updated_slots(&self) -> SmallVec<[Slot; 2]> {
-        if self.spec.id == CommandId::XRead { SmallVec::new() } else { self.slots() }
+        if self.writes() { self.slots() } else { SmallVec::new() }
     }
 
     fn slots(&self) -> SmallVec<[Slot; 2]> {
@@ -71,13 +88,13 @@ impl BlockingCommand {
     /// The same command for the key at this position alone.
     pub(super) fn for_key(&self, key: usize) -> Vec<Bytes> {
         let mut words = self.words[..self.keys.start].to_vec();
-        if matches!(self.spec.id, CommandId::BLMPop | CommandId::BZMPop) {
+        if self.finds_keys_by(KeySearch::Counted) {
             words[self.keys.start - 1] = Bytes::from_static(b"1");
         }
         words.push(self.words[key].clone());
-        match self.spec.group {
-            Group::Stream => words.push(self.words[key + self.keys.len()].clone()),
-            _ => words.extend_from_slice(&self.words[self.keys.end..]),
+        match self.reads_streams() {
+            true => words.push(self.words[key + self.keys.len()].clone()),
+            false => words.extend_from_slice(&self.words[self.keys.end..]),
         }
         words
     }
@@ -88,14 +105,10 @@ impl BlockingCommand {
         taken.reverse();
         // The first string of the reply is the name of the key.
         taken.pop()?;
-        let (name, option): (&'static str, Option<&'static str>) = match self.spec.id {
-            CommandId::BLPop => ("LPUSH", None),
-            CommandId::BLMPop if self.words[self.keys.end].eq_ignore_ascii_case(b"LEFT") => ("LPUSH", None),
-            CommandId::BRPop | CommandId::BLMPop => ("RPUSH", None),
-            CommandId::BZPopMin | CommandId::BZPopMax | CommandId::BZMPop => ("ZADD", Some("NX")),
-            _ => return None,
-        };
-        Some([name.into(), key.clone()].into_iter().chain(option.map(Bytes::from)).chain(taken).collect())
+        let args: SmallVec<[&[u8]; 8]> = self.words.iter().map(|word| &**word).collect();
+        let PutBack { name, options } = self.blocking.put_back?(&args);
+        let options = options.iter().copied().map(Bytes::from);
+        Some([name.into(), key.clone()].into_iter().chain(options).chain(taken).collect())
     }
 }
 
@@ -130,7 +143,8 @@ mod tests {
     fn parse(line: &str) -> Option<BlockingCommand> {
         let requests = testing::request(line);
         let request = requests.first();
-        BlockingCommand::parse(table::resolve(request.args()).unwrap(), &request, Protocol::Resp2)
+        let spec = table::resolve(request.args()).unwrap();
+        BlockingCommand::parse(spec, spec.blocking.unwrap(), &request, Protocol::Resp2)
     }
 
     fn line(words: &[Bytes]) -> String {
@@ -144,6 +158,10 @@ mod tests {
             ("BLMOVE a b LEFT RIGHT 0", "BLMOVE a b LEFT RIGHT 0"),
             ("BZMPOP 0 2 a b MIN COUNT 3", "BZMPOP 0 1 b MIN COUNT 3"),
             ("XREAD BLOCK 5 STREAMS a b 1 2", "XREAD BLOCK 5 STREAMS b 2"),
+            (
+                "XREADGROUP GROUP streams block STREAMS count streams 0 >",
+                "XREADGROUP GROUP streams block STREAMS streams >",
+            ),
         ] {
             let command = parse(whole).unwrap();
             assert_eq!(line(&command.for_key(command.keys.end - 1)), last);

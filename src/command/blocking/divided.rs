@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use crate::codec::{Protocol, reply};
-use crate::command::catalog::spec::CommandId;
 use crate::command::collections::replies::check_reply_bytes;
 use crate::command::server::Server;
 use crate::command::{parse_update, updates};
@@ -15,9 +14,9 @@ use super::command::BlockingCommand;
 /// Carries out such a command without waiting. It ends at the first stream that fails.
 pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Bytes {
     let keys = &command.words[command.keys.clone()];
-    let records = match command.spec.id {
-        CommandId::XRead => server.coordinator.read_all(quorum, keys).await,
-        _ => Ok(Vec::new()),
+    let records = match command.writes() {
+        false => server.coordinator.read_all(quorum, keys).await,
+        true => Ok(Vec::new()),
     };
     let mut outcomes = match records {
         Ok(records) => records.into_iter().map(Outcome::Read),

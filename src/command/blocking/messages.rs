@@ -13,17 +13,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::codec::{Protocol, reply};
-use crate::command::catalog::spec::{Flags, Group};
+use crate::codec::reply;
 use crate::command::catalog::table;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
-use crate::command::parse_update;
 use crate::command::server::Server;
-use crate::handler::CurrentValue;
 use crate::peer::PeerMessage;
 use crate::ring::{NodeNumber, Slot};
+use crate::store::StoredRecord;
 
 use super::queues::{WAKE_TIMEOUT, Waiter, WaiterId};
 
@@ -77,13 +75,11 @@ fn handle(server: &Server, id: WaiterId, key: &Bytes, message: WaitMessage) -> R
     let (blocked, replica) = (&server.clients.blocked, &server.replica);
     match message {
         WaitMessage::Wait(words) => {
-            let spec = table::resolve(words.iter().map(|word| &**word))?;
-            let command = parse_update(words, Protocol::Resp2).map_err(CommandError::text)?;
-            if !spec.flags.contains(Flags::BLOCKING) || spec.group == Group::Stream && command.keys.len() > 1 {
-                return Err(CommandError::Syntax);
-            }
+            let args: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
+            let blocking = table::resolve(args.iter().copied())?.blocking.ok_or(CommandError::Syntax)?;
+            let awaited = (blocking.awaited)(&args)?;
             let expires_at = Instant::now() + replica.config.request_timeout() * ENTRY_TIMEOUTS;
-            blocked.queues.lock().insert(key.clone(), id, Waiter { spec, command, expires_at, woken_at: None });
+            blocked.queues.lock().insert(key.clone(), id, Waiter { awaited, expires_at, woken_at: None });
         }
         WaitMessage::Done => blocked.queues.lock().remove(key, id),
         WaitMessage::Wake => {
@@ -111,7 +107,7 @@ pub async fn wake_clients(server: Arc<Server>) {
             let now = replica.wall.now();
             let record = replica.store.read(Slot::of_key(&key), &key, now, |lookup| lookup.live().cloned());
             let mut queues = queues.lock();
-            let Some(woken) = queues.wake(&key, record.as_ref().and_then(CurrentValue::of), now, Instant::now()) else {
+            let Some(woken) = queues.wake(&key, record.as_ref().and_then(StoredRecord::value), Instant::now()) else {
                 replica.store.awaited_keys.remove(&key);
                 continue;
             };

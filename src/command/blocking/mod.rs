@@ -14,33 +14,38 @@ mod divided;
 mod messages;
 mod queues;
 pub(super) mod specs;
-mod timeout;
 mod wait;
 
-use super::catalog::spec::CommandSpec;
+use super::catalog::spec::{Blocking, CommandSpec, Release};
 use super::context::{Context, Flow};
 use super::errors::CommandError;
+use super::updates::require_release;
 
 pub use clients::BlockedClients;
 pub(super) use clients::Unblock;
 pub(crate) use command::BlockingCommand;
 pub(super) use messages::serve_peer;
 pub use messages::wake_clients;
-pub use timeout::parse_timeout;
 pub(crate) use wait::serve_blocking;
 
 impl Context<'_> {
     /// Serves a command that may wait.
-    pub(super) fn block(&mut self, spec: &'static CommandSpec) -> Result<Flow, CommandError> {
+    pub(super) fn block(
+        &mut self,
+        spec: &'static CommandSpec,
+        blocking: &'static Blocking,
+    ) -> Result<Flow, CommandError> {
         let coordinator = &self.server.coordinator;
-        let command = BlockingCommand::parse(spec, self.request, self.state.protocol);
+        let command = BlockingCommand::parse(spec, blocking, self.request, self.state.protocol);
         match command.filter(|command| command.waits() || command.is_divided(coordinator)) {
             // It does not wait, or its handler says what is wrong with it.
             None => self.update(spec).expect("a blocking command has a handler"),
             // The replies before it must not wait with it.
             Some(_) if !self.batch.is_empty() => Ok(Flow::Barrier),
             Some(command) => {
-                self.require_collections()?;
+                // Nodes of the first release keep no wait queues.
+                self.server.replica.require(Release::Second, "collections").map_err(CommandError::text)?;
+                require_release(&self.server.replica, spec)?;
                 Ok(Flow::Block(Box::new(command)))
             }
         }

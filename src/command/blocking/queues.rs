@@ -6,14 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::command::catalog::spec::{CommandId, CommandSpec, Group};
-use crate::coordinator::UpdateCommand;
-use crate::handler::CurrentValue;
+use crate::command::catalog::spec::Awaited;
 use crate::ring::NodeNumber;
-use crate::time::UnixMs;
-use crate::value::Kind;
-
-use super::command::is_nil;
+use crate::value::ValueRef;
 
 /// How long the clients behind a woken one wait for it to take its elements. After that its node is taken to be gone.
 pub(super) const WAKE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -30,30 +25,10 @@ pub(super) struct WaiterId {
 /// A client in the queue of one key.
 #[derive(Debug)]
 pub(super) struct Waiter {
-    pub(super) spec: &'static CommandSpec,
-    /// Its command for this key alone.
-    pub(super) command: UpdateCommand,
+    pub(super) awaited: Awaited,
     /// When the entry is dropped, unless it is renewed.
     pub(super) expires_at: Instant,
     pub(super) woken_at: Option<Instant>,
-}
-
-impl Waiter {
-    /// Whether its command would end if the key held `current`. As in Redis, a value of another kind ends only the wait
-    /// of a consumer group, whose stream is gone then.
-    fn is_ready(&self, current: Option<CurrentValue<'_>>, now: UnixMs) -> bool {
-        let kind = current.map(|current| current.value.kind());
-        match self.spec.group {
-            Group::List => kind == Some(Kind::List),
-            Group::SortedSet => kind == Some(Kind::SortedSet),
-            _ if kind != Some(Kind::Stream) => self.spec.id == CommandId::XReadGroup,
-            _ => {
-                let mut reply = Vec::new();
-                self.command.evaluate(&[current], now, &mut reply);
-                !is_nil(&reply)
-            }
-        }
-    }
 }
 
 /// The wait queues that one node keeps.
@@ -85,21 +60,15 @@ impl WaitQueues {
 
     /// The clients to wake if the key holds `current`: all that only read, and of those that take something one at a
     /// time. `None` if no client waits for the key any more.
-    pub(super) fn wake(
-        &mut self,
-        key: &[u8],
-        current: Option<CurrentValue<'_>>,
-        now: UnixMs,
-        at: Instant,
-    ) -> Option<Vec<WaiterId>> {
+    pub(super) fn wake(&mut self, key: &[u8], current: Option<ValueRef<'_>>, at: Instant) -> Option<Vec<WaiterId>> {
         let Some(queue) = self.0.get_mut(key).filter(|queue| !queue.is_empty()) else {
             self.0.remove(key);
             return None;
         };
         let (mut woken, mut is_taken) = (Vec::new(), false);
         for (&id, waiter) in queue {
-            let takes = waiter.spec.id != CommandId::XRead;
-            if waiter.woken_at.is_none() && !(takes && is_taken) && waiter.is_ready(current, now) {
+            let takes = waiter.awaited.is_taken();
+            if waiter.woken_at.is_none() && !(takes && is_taken) && waiter.awaited.is_met_by(current) {
                 waiter.woken_at = Some(at);
                 woken.push(id);
             }
@@ -112,9 +81,6 @@ impl WaitQueues {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::Protocol;
-    use crate::command::catalog::table;
-    use crate::command::parse_update;
     use crate::command::testing::{NOW, TestBench};
     use crate::ring::Slot;
 
@@ -124,24 +90,22 @@ mod tests {
         bench.ask("RPUSH k a");
         let list = bench.server.coordinator.read_local(Slot::of_key(b"k"), b"k", NOW, |lookup| lookup.live().cloned());
         let list = list.flatten().unwrap();
-        let (mut queues, start, list) = (WaitQueues::default(), Instant::now(), CurrentValue::of(&list));
+        let (mut queues, start, list) = (WaitQueues::default(), Instant::now(), list.value());
         let id = |began| WaiterId { began, node: NodeNumber(0), client: 0 };
-        for (began, name) in [(3, "BLPOP"), (0, "BZPOPMIN"), (1, "BLPOP"), (2, "BRPOP")] {
-            let command = parse_update([name, "k", "0"].map(Bytes::from).into(), Protocol::Resp2).unwrap();
-            let spec = table::lookup(name.as_bytes()).unwrap();
+        for (began, awaited) in [(3, Awaited::List), (0, Awaited::SortedSet), (1, Awaited::List), (2, Awaited::List)] {
             queues.insert(
                 "k".into(),
                 id(began),
-                Waiter { spec, command, expires_at: start + 4 * WAKE_TIMEOUT, woken_at: None },
+                Waiter { awaited, expires_at: start + 4 * WAKE_TIMEOUT, woken_at: None },
             );
         }
-        assert_eq!(queues.wake(b"k", None, NOW, start), Some(vec![]));
-        assert_eq!(queues.wake(b"k", list, NOW, start), Some(vec![id(1)]));
-        assert_eq!(queues.wake(b"k", list, NOW, start), Some(vec![]), "it is the turn of the first");
+        assert_eq!(queues.wake(b"k", None, start), Some(vec![]));
+        assert_eq!(queues.wake(b"k", list, start), Some(vec![id(1)]));
+        assert_eq!(queues.wake(b"k", list, start), Some(vec![]), "it is the turn of the first");
         queues.remove(b"k", id(1));
-        assert_eq!(queues.wake(b"k", list, NOW, start), Some(vec![id(2)]));
-        assert_eq!(queues.wake(b"k", list, NOW, start + WAKE_TIMEOUT), Some(vec![id(3)]));
+        assert_eq!(queues.wake(b"k", list, start), Some(vec![id(2)]));
+        assert_eq!(queues.wake(b"k", list, start + WAKE_TIMEOUT), Some(vec![id(3)]));
         assert_eq!(queues.sweep(start + 4 * WAKE_TIMEOUT), ["k"]);
-        assert_eq!(queues.wake(b"k", list, NOW, start + 4 * WAKE_TIMEOUT), None, "no entry was renewed");
+        assert_eq!(queues.wake(b"k", list, start + 4 * WAKE_TIMEOUT), None, "no entry was renewed");
     }
 }

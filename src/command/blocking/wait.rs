@@ -9,7 +9,6 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::codec::reply;
-use crate::command::catalog::spec::{CommandId, Group};
 use crate::command::client::registry::Client;
 use crate::command::server::Server;
 use crate::command::{parse_update, updates};
@@ -17,6 +16,7 @@ use crate::coordinator::Outcome;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, Slot};
 use crate::topology::Quorum;
+use crate::value::Kind;
 
 use super::clients::{Unblock, WakeSignal};
 use super::command::{BlockingCommand, is_nil, strings_of};
@@ -160,12 +160,12 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
 async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingCommand) -> Option<Bytes> {
     for key in command.keys.clone() {
         let id = key + command.keys.len();
-        if command.spec.group != Group::Stream {
+        if !command.reads_streams() {
             let reply = attempt(server, quorum, command, command.for_key(key)).await;
             if !is_nil(&reply) {
                 return Some(reply);
             }
-        } else if command.spec.id == CommandId::XRead && command.words[id] == "$" {
+        } else if !command.writes() && command.words[id] == "$" {
             // What is new is judged from now on, and not again with each attempt.
             let mut last = ["XREVRANGE", "", "+", "-", "COUNT", "1"].map(Bytes::from);
             last[1] = command.words[key].clone();
@@ -176,10 +176,10 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
             command.words[id] = strings_of(&reply).first().map_or("0-0".into(), |id| Bytes::copy_from_slice(id));
         }
     }
-    let reply = match command.spec.group {
-        Group::Stream if command.is_divided(&server.coordinator) => divided::read(server, quorum, command).await,
-        Group::Stream => attempt(server, quorum, command, command.words.clone()).await,
-        _ => return None,
+    let reply = match command.reads_streams() {
+        true if command.is_divided(&server.coordinator) => divided::read(server, quorum, command).await,
+        true => attempt(server, quorum, command, command.words.clone()).await,
+        false => return None,
     };
     Some(reply).filter(|reply| !is_nil(reply))
 }
@@ -192,12 +192,13 @@ async fn lost_group(
     key: &Bytes,
     reply: &[u8],
 ) -> Option<&'static str> {
-    if command.spec.id != CommandId::XReadGroup || !(reply.starts_with(b"-NOGROUP") || reply.starts_with(b"-WRONGTYPE"))
+    if !(command.reads_streams() && command.writes())
+        || !(reply.starts_with(b"-NOGROUP") || reply.starts_with(b"-WRONGTYPE"))
     {
         return None;
     }
-    let groups = attempt(server, quorum, command, vec!["XINFO".into(), "GROUPS".into(), key.clone()]).await;
-    Some(match groups.starts_with(b"-ERR") || groups.starts_with(b"-WRONGTYPE") {
+    let kinds = server.coordinator.read_kinds(quorum, std::slice::from_ref(key)).await;
+    Some(match kinds.is_ok_and(|kinds| kinds != [Some(Kind::Stream)]) {
         true => "UNBLOCKED the stream key no longer exists",
         false => "NOGROUP the consumer group this client was blocked on no longer exists",
     })
@@ -209,7 +210,7 @@ async fn attempt(server: &Server, quorum: Quorum, command: &BlockingCommand, wor
         Ok(update) => update,
         Err(error) => return reply::encoded_error(&error),
     };
-    if command.spec.id != CommandId::XRead {
+    if command.writes() {
         return updates::run(server, update).await;
     }
     match server.coordinator.read_all(quorum, &update.keys).await {

@@ -44,8 +44,12 @@ pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
         admin::persistence::specs::COMMANDS,
         blocking::specs::COMMANDS,
         key::specs::MOVE,
+        key::specs::STEPS,
         notifications::specs::COMMANDS,
         internal::specs::COMMANDS,
     ];
     families.into_iter().flatten()
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,177 +1,46 @@
 //! The specification of a command.
 //!
-//! One description serves the dispatcher (arity, keys), clients that route by COMMAND INFO, and people who read COMMAND
+//! One description serves the dispatcher (arity, keys, handler, events), clients that route by COMMAND INFO, and people who read COMMAND
 //! DOCS and HELP. Properties that Redis derives are derived here too ([`CommandSpec::categories`]), so a description
 //! cannot contradict itself. Descriptions are constants, written with the chainable functions below.
 
+mod blocking;
+mod events;
 mod flags;
+mod group;
+mod id;
 mod keys;
 
 use smallvec::SmallVec;
 
+use crate::command::key::read_query::ParseRead;
 use crate::command::updates::Handler;
 
 pub use super::argument::{Argument, ArgumentKind};
 pub use flags::{Categories, Flags};
+pub use group::Group;
+pub use id::CommandId;
 pub use keys::{KeySearch, KeySpec};
 
-/// Identifies a command. Containers, their subcommands and plain commands have one each.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-#[expect(missing_docs, reason = "a variant says no more than the command's name; the table has the summaries")]
-#[rustfmt::skip]
-pub enum CommandId {
-    // Keys and values.
-    Get, Set, MGet, MSet, StrLen, Del, Unlink, Exists, Type, Ttl, PTtl, ExpireTime, PExpireTime,
-    Incr, Decr, IncrBy, DecrBy,
-    Expire, PExpire, ExpireAt, PExpireAt, Persist, Touch, Dump, Restore,
-    SetNx, SetEx, PSetEx, GetSet, GetDel, GetEx, MSetNx, Append, GetRange, SubStr, SetRange,
-    Lcs,
-    IncrByFloat,
-    SetBit, GetBit, BitCount, BitPos, BitOp, BitField, BitFieldRo,
-    Rename, RenameNx, Copy,
-    Object, ObjectEncoding, ObjectFreq, ObjectHelp, ObjectIdleTime, ObjectRefCount, Memory, MemoryHelp, MemoryUsage,
-    Scan, Keys, RandomKey,
-    Wait,
-    Move, Sort, SortRo,
-    // Hashes.
-    HDel, HExists, HGet, HGetAll, HIncrBy, HIncrByFloat, HKeys, HLen, HMGet, HMSet, HRandField, HScan, HSet, HSetNx,
-    HStrLen, HVals,
-    // Lists.
-    BLMove, BLMPop, BLPop, BRPop, BRPopLPush, LIndex, LInsert, LLen, LMove, LMPop, LPop, LPos, LPush, LPushX, LRange,
-    LRem, LSet, LTrim, RPop, RPopLPush, RPush, RPushX,
-    // Sets.
-    SAdd, SCard, SDiff, SDiffStore, SInter, SInterCard, SInterStore, SIsMember, SMembers, SMIsMember, SMove, SPop,
-    SRandMember, SRem, SScan, SUnion, SUnionStore,
-    // Sorted sets, and positions in them.
-    BZMPop, BZPopMax, BZPopMin, ZAdd, ZCard, ZCount, ZDiff, ZDiffStore, ZIncrBy, ZInter, ZInterCard, ZInterStore,
-    ZLexCount, ZMPop, ZMScore, ZPopMax, ZPopMin, ZRandMember, ZRange, ZRangeByLex, ZRangeByScore, ZRangeStore, ZRank,
-    ZRem, ZRemRangeByLex, ZRemRangeByRank, ZRemRangeByScore, ZRevRange, ZRevRangeByLex, ZRevRangeByScore, ZRevRank,
-    ZScan, ZScore, ZUnion, ZUnionStore,
-    GeoAdd, GeoDist, GeoHash, GeoPos, GeoRadius, GeoRadiusByMember, GeoRadiusByMemberRo, GeoRadiusRo, GeoSearch,
-    GeoSearchStore,
-    // HyperLogLogs.
-    PfAdd, PfCount, PfMerge,
-    // Streams.
-    XAck, XAdd, XAutoClaim, XClaim, XDel, XLen, XPending, XRange, XRead, XReadGroup, XRevRange, XSetId, XTrim,
-    XGroup, XGroupCreate, XGroupCreateConsumer, XGroupDelConsumer, XGroupDestroy, XGroupHelp, XGroupSetId,
-    XInfo, XInfoConsumers, XInfoGroups, XInfoHelp, XInfoStream,
-    // The disk.
-    Save, BgSave, BgRewriteAof, LastSave, WaitAof, ReplConf, Sync,
-    // Users.
-    AclCat, AclDelUser, AclDryRun, AclGenPass, AclGetUser, AclLoad, AclLog, AclSave, AclSetUser,
-    // The server.
-    DbSize, FlushAll, FlushDb, Time, Info,
-    Config, ConfigGet, ConfigHelp, ConfigResetStat,
-    Latency, LatencyHelp, LatencyHistogram, LatencyHistory, LatencyLatest, LatencyReset,
-    Monitor, SlowLog, SlowLogGet, SlowLogHelp, SlowLogLen, SlowLogReset,
-    Command, CommandCount, CommandDocs, CommandGetKeys, CommandHelp, CommandInfo, CommandList,
-    // The connection.
-    Ping, Echo, Hello, Auth, Select, Quit, Reset,
-    Multi, Exec, Discard, Watch, Unwatch,
-    Client, ClientGetName, ClientHelp, ClientId, ClientInfo, ClientKill, ClientList, ClientNoEvict, ClientNoTouch,
-    ClientSetInfo, ClientSetName,
-    // The cluster.
-    ReadOnly, ReadWrite,
-    Cluster, ClusterCountKeysInSlot, ClusterHelp, ClusterInfo, ClusterKeySlot, ClusterMyId, ClusterNodes,
-    ClusterShards, ClusterSlots,
-    // Administration, and later additions to the groups above.
-    Acl, AclHelp, AclList, AclUsers, AclWhoAmI, ConfigRewrite, ConfigSet, Shutdown, Quorum, Ready,
-    ClientCaching, ClientGetRedir, ClientPause, ClientReply, ClientTracking, ClientTrackingInfo, ClientUnblock,
-    ClientUnpause, ClusterGetKeysInSlot, ClusterLinks, ClusterReplicas,
-    ClusterCancel, ClusterJoin, ClusterLeave, ClusterProgress, ClusterRecover, ClusterSet,
-    // Publish/subscribe.
-    Publish, SPublish, Subscribe, PSubscribe, SSubscribe, Unsubscribe, PUnsubscribe, SUnsubscribe,
-    PubSub, PubSubChannels, PubSubHelp, PubSubNumPat, PubSubNumSub, PubSubShardChannels, PubSubShardNumSub,
-    // Scripts.
-    Eval, EvalSha, EvalRo, EvalShaRo,
-    Script, ScriptExists, ScriptFlush, ScriptHelp, ScriptKill, ScriptLoad,
-    Function, FunctionFlush, FunctionHelp, FunctionList,
-    // Between nodes.
-    RHello, RSet, RDel, RCopy, RRevert, RGet, RMark, RKeys, RDigest, RCount, RClock, RBeat, RFlush,
-    RPrepare, RAccept, RBase, RCall, RDone, RCas,
-    RScan,
-    RHold, RPlace, RTake, RSettle,
-    RSums,
-    RPick,
-    RSets, RAgain, RGets, RBrief, RValue, RTxn, RExec, REval, RScript,
-    RPublish, RSubs,
-    RBlock, RUsers, RDisk, REvict, RNotify, RMember, RRemoval,
-}
+pub(crate) use crate::peer::Release;
+pub(crate) use crate::pubsub::KeyEvent;
+pub(crate) use blocking::{Awaited, Blocking, FromArguments, PutBack};
+pub(crate) use events::{EventList, Events};
+pub(crate) use keys::Access;
 
-impl CommandId {
-    /// Whether the command changes a key and replies with its previous value, which counts as a read.
-    pub(crate) fn reads_and_writes(self) -> bool {
-        matches!(self, Self::GetDel | Self::GetEx | Self::GetSet)
-    }
-}
-
-/// The group of a command in the documentation.
+/// Whether consecutive commands on one key may travel as one update. They must have one key, set no expiry and reply
+/// with one element at most. Every node has to agree on this, so it never changes for a released command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Group {
-    /// Keys with values of any type.
-    Generic,
-    /// Values that are strings.
-    String,
-    /// Values used as bitmaps.
-    Bitmap,
-    /// Hashes.
-    Hash,
-    /// Lists.
-    List,
-    /// Sets.
-    Set,
-    /// Sorted sets.
-    SortedSet,
-    /// Positions in sorted sets.
-    Geo,
-    /// Estimates of cardinality.
-    HyperLogLog,
-    /// Streams.
-    Stream,
-    /// The server as a whole.
-    Server,
-    /// The client's connection.
-    Connection,
-    /// Slots and nodes.
-    Cluster,
-    /// Messages to subscribers.
-    PubSub,
-    /// Several commands as one.
-    Transactions,
-    /// Scripts.
-    Scripting,
-    /// Commands between nodes, which are hidden from clients.
-    Internal,
-}
-
-impl Group {
-    /// The name in COMMAND DOCS.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Generic => "generic",
-            Self::String => "string",
-            Self::Bitmap => "bitmap",
-            Self::Hash => "hash",
-            Self::List => "list",
-            Self::Set => "set",
-            Self::SortedSet => "sorted-set",
-            Self::Geo => "geo",
-            Self::HyperLogLog => "hyperloglog",
-            Self::Stream => "stream",
-            Self::Server => "server",
-            Self::Connection => "connection",
-            Self::Cluster => "cluster",
-            Self::PubSub => "pubsub",
-            Self::Transactions => "transactions",
-            Self::Scripting => "scripting",
-            Self::Internal => "internal",
-        }
-    }
+pub(crate) enum Series {
+    Never,
+    /// Only if the key is its only argument, since a count makes its reply long.
+    WithoutOptions,
+    Always,
 }
 
 /// The description of one command or subcommand.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the properties are independent, and each is set by name")]
 pub struct CommandSpec {
     /// Which command it is.
     pub id: CommandId,
@@ -204,6 +73,25 @@ pub struct CommandSpec {
     pub subcommands: &'static [CommandSpec],
     /// What it does to its keys, if it is a plain function of their values.
     pub(crate) handler: Option<Handler>,
+    /// What it reads, if that is one property of one key. It is then served like GET, under the lock of the key's slot.
+    /// If it also has a handler, that is used where the key's string would have to come from another node.
+    pub(crate) read: Option<ParseRead>,
+    /// Its keyspace events. Every write on keys says what they are, if only [`Events::None`].
+    pub(crate) events: Option<Events>,
+    /// Whether its handler keeps the [rules](crate::command::collections::in_place) for changing a value in place.
+    pub(crate) in_place: bool,
+    /// Whether it may be part of a series.
+    pub(crate) series: Series,
+    /// How it waits, if it may.
+    pub(crate) blocking: Option<&'static Blocking>,
+    /// Whether its handler may ask for keys that its arguments do not name.
+    pub(crate) uses_unnamed_keys: bool,
+    /// Whether it writes a key and replies with the previous value, which counts as a hit or a miss.
+    pub(crate) counts_lookup: bool,
+    /// What a request needs of its keys, if that is not all that [`KeySpec::access`] allows for.
+    pub(crate) key_access: Option<FromArguments<Access>>,
+    /// The release that every node of the cluster needs for it, since any of them may have to carry it out.
+    pub(crate) needs: Release,
 }
 
 impl PartialEq for CommandSpec {
@@ -274,6 +162,19 @@ impl CommandSpec {
         args[3..].get(..count).filter(|_| self.flags.contains(Flags::COUNTED_KEYS))
     }
 
+    /// Whether it writes, and its first argument is the only key that it can use.
+    #[inline]
+    pub(crate) fn writes_one_key(&self) -> bool {
+        matches!(self.keys, Some(KeySpec { search: KeySearch::Fixed, first: 1, last: 1, then: None, .. }))
+            && self.flags.contains(Flags::WRITE)
+            && !self.uses_unnamed_keys
+    }
+
+    /// Whether a request of `len` arguments, the name included, may be part of a series.
+    pub(crate) fn fits_series(&self, len: usize) -> bool {
+        self.series == Series::Always || self.series == Series::WithoutOptions && len == 2
+    }
+
     /// Whether others notice it: it writes or publishes. Redis calls the latter "may replicate".
     #[must_use]
     pub fn has_effect(&self) -> bool {
@@ -324,6 +225,15 @@ impl CommandSpec {
             batch_timed: false,
             subcommands: &[],
             handler: None,
+            read: None,
+            events: None,
+            in_place: false,
+            series: Series::Never,
+            blocking: None,
+            uses_unnamed_keys: false,
+            counts_lookup: false,
+            key_access: None,
+            needs: Release::First,
         }
     }
 
@@ -355,6 +265,43 @@ impl CommandSpec {
 
     pub(crate) const fn handler(self, handler: Handler) -> Self {
         Self { handler: Some(handler), ..self }
+    }
+
+    pub(crate) const fn read(self, read: ParseRead) -> Self {
+        Self { read: Some(read), ..self }
+    }
+
+    pub(crate) const fn events(self, events: Events) -> Self {
+        Self { events: Some(events), ..self }
+    }
+
+    pub(crate) const fn in_place(self) -> Self {
+        Self { in_place: true, ..self }
+    }
+
+    pub(crate) const fn series(self, series: Series) -> Self {
+        Self { series, ..self }
+    }
+
+    /// Also adds [`Flags::BLOCKING`], so it follows [`Self::flags`].
+    pub(crate) const fn blocking(self, blocking: &'static Blocking) -> Self {
+        Self { blocking: Some(blocking), flags: self.flags.union(Flags::BLOCKING), ..self }
+    }
+
+    pub(crate) const fn uses_unnamed_keys(self) -> Self {
+        Self { uses_unnamed_keys: true, ..self }
+    }
+
+    pub(crate) const fn counts_lookup(self) -> Self {
+        Self { counts_lookup: true, ..self }
+    }
+
+    pub(crate) const fn key_access(self, key_access: FromArguments<Access>) -> Self {
+        Self { key_access: Some(key_access), ..self }
+    }
+
+    pub(crate) const fn needs(self, needs: Release) -> Self {
+        Self { needs, ..self }
     }
 
     pub(crate) const fn subcommands(self, subcommands: &'static [Self]) -> Self {

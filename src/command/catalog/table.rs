@@ -176,6 +176,16 @@ pub fn everything() -> impl Iterator<Item = &'static CommandSpec> {
     families::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
 }
 
+/// The specification of a command or subcommand that has been resolved before.
+pub(crate) fn spec_of(id: CommandId) -> &'static CommandSpec {
+    static BY_ID: LazyLock<Vec<Option<&CommandSpec>>> = LazyLock::new(|| {
+        let mut specs = vec![None; everything().map(|spec| spec.id as usize + 1).max().unwrap_or(0)];
+        everything().for_each(|spec| specs[spec.id as usize] = Some(spec));
+        specs
+    });
+    BY_ID[id as usize].expect("the id of a request comes from its specification")
+}
+
 /// Every command that clients may see, containers but not their subcommands.
 pub fn visible() -> impl Iterator<Item = &'static CommandSpec> {
     families::all().filter(|spec| !spec.is_internal())
@@ -249,6 +259,7 @@ mod tests {
         let (mut names, mut ids) = (HashSet::new(), HashSet::new());
         for spec in everything() {
             assert!(names.insert(spec.name) && ids.insert(spec.id), "{}", spec.name);
+            assert_eq!(spec_of(spec.id).name, spec.name);
             assert!(spec.subcommands.is_empty() || spec.name.len() <= NAME_BYTES_MAX, "{}", spec.name);
             assert_eq!(spec.name, spec.name.to_ascii_lowercase());
         }

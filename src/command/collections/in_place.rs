@@ -1,27 +1,13 @@
-//! The commands that may change a large collection where it is, if nothing needs its old value.
+//! Commands whose specification says `in_place` change a large collection where it is, if nothing needs its old value.
 //!
 //! That saves copying a path of each tree, which is most of a write. Such a change cannot be taken back, so the handler
 //! must have one key, open it once with `edit`, and neither fail nor be interrupted after its first write.
 
-use crate::command::catalog::spec::CommandId as Id;
 use crate::value::limits::COLLECTION_BYTES_MAX;
 
 /// The size below which a command of so many bytes cannot make a collection too large, which would have to be taken back.
 pub(in crate::command) fn collection_bytes_max(command_bytes: usize) -> usize {
     (COLLECTION_BYTES_MAX / 2).saturating_sub(2 * command_bytes)
-}
-
-/// Whether the handler of a command keeps these rules.
-#[rustfmt::skip]
-pub(in crate::command) fn is_allowed(id: Id) -> bool {
-    matches!(
-        id,
-        Id::HSet | Id::HMSet | Id::HSetNx | Id::HDel | Id::HIncrBy | Id::HIncrByFloat
-        | Id::LPush | Id::RPush | Id::LPushX | Id::RPushX | Id::LPop | Id::RPop | Id::LSet | Id::LTrim
-        | Id::SAdd | Id::SRem
-        | Id::ZAdd | Id::ZIncrBy | Id::GeoAdd | Id::ZRem | Id::ZPopMin | Id::ZPopMax
-        | Id::ZRemRangeByRank | Id::ZRemRangeByScore | Id::ZRemRangeByLex
-    )
 }
 
 #[cfg(test)]

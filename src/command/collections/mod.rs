@@ -7,6 +7,7 @@ mod double;
 pub(super) mod replies;
 mod sample;
 mod scan;
+mod timeout;
 
 pub(super) mod geo;
 pub(super) mod hash;
@@ -19,4 +20,4 @@ pub(super) mod sort;
 pub(super) mod sorted_set;
 pub(super) mod stream;
 
-pub use super::blocking::parse_timeout;
+pub use timeout::parse_timeout;

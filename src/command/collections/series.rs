@@ -15,7 +15,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::in_place;
 use crate::codec::{Protocol, reply};
-use crate::command::catalog::spec::CommandId as Id;
+use crate::command::catalog::spec::CommandSpec;
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::updates::apply_update;
@@ -53,13 +53,9 @@ fn are_alike(one: &UpdateCommand, next: &UpdateCommand) -> bool {
 }
 
 /// The command of these words, if it may be part of a series. It has one key, and no reply that holds many elements.
-fn command_of<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> Option<Id> {
+fn command_of<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> Option<&'static CommandSpec> {
     let len = words.len();
-    table::resolve(words).ok().map(|spec| spec.id).filter(|&id| match id {
-        Id::LPop | Id::RPop | Id::SPop | Id::ZPopMin | Id::ZPopMax => len == 2,
-        Id::XAdd => true,
-        _ => in_place::is_allowed(id),
-    })
+    table::resolve(words).ok().filter(|spec| spec.fits_series(len))
 }
 
 /// How many of the first updates form a series, and about how many bytes their words take.
@@ -121,7 +117,7 @@ fn split_reply(reply: Bytes, count: usize, replies: &mut Vec<Bytes>) {
 }
 
 /// The next command of a series, with its key.
-fn take_command<'a>(reader: &mut Reader<'a>, key: &'a [u8]) -> Option<(Id, Words<'a>)> {
+fn take_command<'a>(reader: &mut Reader<'a>, key: &'a [u8]) -> Option<(&'static CommandSpec, Words<'a>)> {
     let count = reader.number().ok()?;
     let mut words = Words::new();
     words.extend([reader.bytes().ok()?, key]);
@@ -136,14 +132,14 @@ fn apply(context: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {
     let (mut reader, reply_at, mut last_change) = (Reader(context.args[2]), context.out.len(), None);
     context.out.push(REPLIES_MARK);
     while !reader.0.is_empty() && context.interruption.is_none() {
-        let Some((id, words)) = take_command(&mut reader, context.args[1]) else {
+        let Some((spec, words)) = take_command(&mut reader, context.args[1]) else {
             context.messages.clear();
             context.out.truncate(reply_at);
             return reply::error(context.out, &CommandError::Syntax.to_string());
         };
         context.out.extend_from_slice(&[0; size_of::<u32>()]);
         let start = context.out.len();
-        apply_command(id, &words, &mut last_change, context);
+        apply_command(spec, &words, &mut last_change, context);
         let length = u32::try_from(context.out.len() - start).expect("a reply has one element at most");
         context.out[start - size_of::<u32>()..start].copy_from_slice(&length.to_le_bytes());
     }
@@ -151,13 +147,18 @@ fn apply(context: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {
 }
 
 /// Runs one command on what the `last_change` of the series has left, and replaces that if it writes.
-fn apply_command(id: Id, words: &[&[u8]], last_change: &mut Option<Change>, series: &mut UpdateContext<'_>) {
+fn apply_command(
+    spec: &CommandSpec,
+    words: &[&[u8]],
+    last_change: &mut Option<Change>,
+    series: &mut UpdateContext<'_>,
+) {
     let version = series.current[0].map(|current| current.version).unwrap_or_default();
     // Keyspace events are made by comparing with the old value.
     let has_events = series.events.is_some();
     let (current, trees) = match last_change {
         Some(Change::Put { value: Value::Tree(trees), expires_at }) => {
-            match in_place::is_allowed(id)
+            match spec.in_place
                 && !has_events
                 && ValueRef::Tree(trees).byte_len() < in_place::collection_bytes_max(BYTES_MAX)
             {

@@ -7,10 +7,6 @@ const VERSION: Argument = Argument::string("version");
 const BALLOT: Argument = Argument::string("ballot");
 const EXPIRY: Argument = Argument::string("expiry");
 const UPDATE_ID: Argument = Argument::integer("call");
-/// In the steps of RENAME and COPY: a time in Unix milliseconds, or `-` for none.
-const EXPIRY_OF_STEP: Argument = Argument::string("expiry");
-/// The temporary expiry of a value that is being renamed.
-const TEMP_EXPIRY: Argument = Argument::string("mark");
 const WRITE: Flags = INTERNAL.union(Flags::WRITE).union(Flags::FAST);
 const READ: Flags = INTERNAL.union(Flags::READONLY);
 
@@ -94,22 +90,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             Argument::string("nodes"),
             Argument::block("rest", &[Argument::integer("position"), Argument::integer("end")]).optional(),
         ]),
-    command(CommandId::RHold, "rhold", 2, "Returns what a key holds, as a step of an update.")
-        .flags(WRITE)
-        .keys(KeySpec::first(&["RO", "access"]))
-        .arguments(&[Argument::key()]),
-    command(CommandId::RPlace, "rplace", -5, "Writes what is moved under its new name.")
-        .flags(WRITE)
-        .keys(KeySpec::first(&["OW", "update"]))
-        .arguments(&[Argument::key(), VALUE, EXPIRY_OF_STEP, TEMP_EXPIRY, Argument::word("nx", "NX").optional()]),
-    command(CommandId::RTake, "rtake", 4, "Deletes what was moved under its old name, if it is still there.")
-        .flags(WRITE)
-        .keys(KeySpec::first(&["RM", "delete"]))
-        .arguments(&[Argument::key(), VALUE, EXPIRY_OF_STEP]),
-    command(CommandId::RSettle, "rsettle", -3, "Gives what was moved its true expiry, or deletes it.")
-        .flags(WRITE)
-        .keys(KeySpec::first(&["RW", "update"]))
-        .arguments(&[Argument::key(), TEMP_EXPIRY, EXPIRY_OF_STEP.optional()]),
     command(CommandId::RExec, "rexec", -2, "Carries out the commands of a transaction, as an update.")
         .flags(WRITE)
         .arguments(&[Argument::string("layout"), Argument::string("word").optional().multiple()]),

@@ -6,13 +6,9 @@ use smallvec::SmallVec;
 
 use crate::codec::{LARGE_BULK_BYTES, Request, reply};
 use crate::command::batch::{PartialReply, ReplyKind};
-use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::catalog::spec::CommandSpec;
 use crate::command::context::{Context, Flow};
-use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
-use crate::command::string::bitfield;
-use crate::command::string::read::read_strings;
-use crate::command::string::value_query::ValueQuery;
 use crate::command::updates;
 use crate::record::Record;
 use crate::ring::Slot;
@@ -21,7 +17,7 @@ use crate::time::UnixMs;
 use crate::topology::Quorum;
 
 use super::expiry::{ExpiryUnit, parse_set_options};
-use super::read_query::{self, ReadQuery};
+use super::read_query::{self, ParseRead, ReadQuery};
 
 /// Maximum number of keys of one command in one batch, before other clients are served.
 const KEYS_PER_BATCH_MAX: usize = 1024;
@@ -38,65 +34,22 @@ impl Context<'_> {
         Flow::Next
     }
 
-    /// As [`Self::read`], for any command that reads one key; `None` if `spec` is not such a command. The key of OBJECT
-    /// and MEMORY follows the subcommand.
-    pub(crate) fn read_one(&mut self, spec: &CommandSpec) -> Option<Result<Flow, CommandError>> {
-        let (request, argument) = (self.request, usize::from(spec.keys?.first));
+    /// As [`Self::read`], for any command that reads one key as `parse` says. The key of OBJECT and MEMORY follows the
+    /// subcommand.
+    pub(crate) fn read_one(&mut self, spec: &CommandSpec, parse: ParseRead) -> Result<Flow, CommandError> {
+        updates::require_release(&self.server.replica, spec)?;
+        if spec.handler.is_some() && self.may_forward_query(self.slot) {
+            return self.update(spec).expect("it has a handler");
+        }
+        let (request, argument) = (self.request, spec.keys.map_or(1, |keys| usize::from(keys.first)));
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
-        let query = match ReadQuery::parse(spec, &args, self.now).transpose()? {
-            Ok(query) => query,
-            Err(error) => return Some(Err(error)),
-        };
+        let query = parse(&args, self.now)?;
         let slot = if argument == 1 { self.slot } else { Slot::of_key(args[argument]) };
         if self.batch.has_update_of(slot) {
-            return Some(Ok(Flow::Barrier));
-        }
-        self.read_key(request, argument, slot, query);
-        Some(Ok(Flow::Next))
-    }
-
-    /// BITFIELD and `BITFIELD_RO`. A BITFIELD that only reads is served as a `BITFIELD_RO`.
-    pub(crate) fn bitfield(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
-        let request = self.request;
-        let operations = bitfield::parse_operations(request.args().skip(2))?;
-        let Some(fields) = bitfield::read_only_fields(&operations) else {
-            let refused = Err(CommandError::BitfieldReadOnly);
-            return if spec.id == CommandId::BitField { self.update(spec).unwrap_or(refused) } else { refused };
-        };
-        if self.may_forward_query(self.slot) {
-            return Ok(self.query(spec, self.slot, &request.args().collect::<Vec<_>>(), &[1]));
-        }
-        if let [field] = fields[..] {
-            return Ok(self.read(ReadQuery::Part(ValueQuery::Field(field))));
-        }
-        let slot = self.slot;
-        if self.batch.has_write_of(slot) {
             return Ok(Flow::Barrier);
         }
-        let out = &mut self.batch.out;
-        let local_reply =
-            self.server.coordinator.read_local_with(self.state.quorum, slot, request.arg(1), self.now, |lookup| {
-                lookup
-                    .live()
-                    .map_or(Some(&[][..]), StoredRecord::string)
-                    .map(|value| bitfield::write_reply(&fields, value, out))
-            });
-        Ok(match local_reply {
-            Some(Some(())) => Flow::Next,
-            Some(None) => return Err(CommandError::WrongType),
-            None => {
-                let key = request.bytes(1);
-                Flow::defer(move |DeferredContext { server, quorum, batch, .. }| {
-                    Box::pin(async move {
-                        match read_strings(&server.coordinator, quorum, [key]).await? {
-                            [Some(value)] => bitfield::write_reply(&fields, &value, &mut batch.out),
-                            [None] => reply::error(&mut batch.out, &CommandError::WrongType.to_string()),
-                        }
-                        Ok(())
-                    })
-                })
-            }
-        })
+        self.read_key(request, argument, slot, query);
+        Ok(Flow::Next)
     }
 
     #[inline]
@@ -255,14 +208,6 @@ impl Context<'_> {
     pub(crate) fn write_expiring(&mut self, spec: &CommandSpec, unit: ExpiryUnit) -> Result<Flow, CommandError> {
         let expires_at = unit.expiry(self.request.arg(2), self.now, spec.name)?;
         Ok(self.write_single(3, Some(expires_at)))
-    }
-
-    /// GETEX. Without options it is a GET.
-    pub(crate) fn read_or_expire(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
-        match self.request.len() {
-            2 => Ok(self.read(ReadQuery::Value)),
-            _ => self.update(spec).expect("GETEX has a rule"),
-        }
     }
 
     /// MSETNX. A wrong number of arguments is reported before keys in different slots are.

@@ -7,17 +7,19 @@
 use std::sync::Arc;
 
 use crate::codec::reply;
-use crate::command::catalog::table;
+use crate::command::catalog::spec::CommandSpec;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::ring::Slot;
 
+use super::read_query::ReadQuery;
+
 /// OBJECT FREQ key: the counter of this node's copy, which the command leaves as it is; 0 if only other nodes have one.
 #[inline(never)]
-pub(crate) fn frequency(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+pub(crate) fn frequency(context: &mut Context<'_>, spec: &CommandSpec) -> Result<Flow, CommandError> {
     let (coordinator, key) = (&context.server.coordinator, context.request.arg(2));
     if !coordinator.node.memory.policy().is_lfu() {
-        return context.read_one(table::resolve(context.request.args())?).expect("it reads one key");
+        return context.read_one(spec, |_, _| Ok(ReadQuery::Frequency));
     }
     let slot = Slot::of_key(key);
     if context.batch.has_write_of(slot) {

@@ -1,18 +1,18 @@
 //! The replies of read commands, made from the record that was found.
 
 use crate::codec::{Protocol, reply};
-use crate::command::catalog::spec::{CommandId, CommandSpec};
-use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::integer::{parse_i64, saturating_i64};
-use crate::command::string::value_query::{self, ValueQuery};
+use crate::command::string::value_query::ValueQuery;
 use crate::command::work::Work;
 use crate::handler::UpdateContext;
-use crate::peer::{ReadRecord, ReadValue, Summary};
 use crate::rdb;
 use crate::store::{Lookup, StoredRecord};
 use crate::time::UnixMs;
 use crate::value::{Kind, ValueRef};
+
+/// Makes the query of a command from its arguments and the time.
+pub(crate) type ParseRead = fn(&[&[u8]], UnixMs) -> Result<ReadQuery, CommandError>;
 
 /// The property of a key's record that a command reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,30 +67,15 @@ impl ReadQuery {
         !matches!(self, Self::Value | Self::ValueOrNil | Self::Part(_) | Self::Payload | Self::Encoding)
     }
 
-    /// What the command `spec` with these arguments reads from its only key, at the time `now`; `None` if it is not such
-    /// a command.
-    pub(crate) fn parse(spec: &CommandSpec, args: &[&[u8]], now: UnixMs) -> Result<Option<Self>, CommandError> {
-        use CommandId as Id;
-        Ok(Some(match spec.id {
-            Id::Get => Self::Value,
-            Id::StrLen => Self::Length,
-            Id::GetRange | Id::SubStr => Self::Part(value_query::range(args)?),
-            Id::GetBit => Self::Part(value_query::bit(args)?),
-            Id::BitCount => Self::Part(value_query::count(args)),
-            Id::BitPos => Self::Part(value_query::position(args)?),
-            Id::Type => Self::Type,
-            Id::Ttl => Self::Remaining(TimeUnit::Seconds, now),
-            Id::PTtl => Self::Remaining(TimeUnit::Milliseconds, now),
-            Id::ExpireTime => Self::ExpiresAt(TimeUnit::Seconds),
-            Id::PExpireTime => Self::ExpiresAt(TimeUnit::Milliseconds),
-            Id::Dump => Self::Payload,
-            Id::ObjectEncoding => Self::Encoding,
-            Id::ObjectFreq => Self::Frequency,
-            Id::ObjectIdleTime => Self::IdleTime,
-            Id::ObjectRefCount => Self::References,
-            Id::MemoryUsage => memory_usage(args)?,
-            _ => return Ok(None),
-        }))
+    /// What it takes to reply from this value.
+    #[inline]
+    pub(crate) fn work(self, value: ValueRef<'_>) -> Work {
+        match (self, value) {
+            (Self::Value | Self::ValueOrNil, ValueRef::String(string)) => Work::Pass(string.len()),
+            (Self::Part(part), ValueRef::String(string)) => Work::Pass(part.byte_count(string)),
+            (Self::Payload, _) => Work::Bytes(value.byte_len()),
+            _ => Work::Elements(0),
+        }
     }
 }
 
@@ -108,33 +93,11 @@ pub(crate) fn reply_from_store(query: ReadQuery, lookup: Lookup<'_>, protocol: P
     }
 }
 
-/// Replies with what a quorum read has found.
-pub(crate) fn reply_from_quorum(query: ReadQuery, found: Option<&ReadRecord>, protocol: Protocol, out: &mut Vec<u8>) {
-    match found.and_then(|found| Some((found.value.as_ref()?, found.expires_at))) {
-        None => write_reply(query, None, protocol, out),
-        Some((ReadValue::Whole(value), expires_at)) => {
-            write_reply(query, Some((value.as_ref(), expires_at)), protocol, out);
-        }
-        Some((ReadValue::Summary(summary), expires_at)) => write_metadata(query, *summary, expires_at, protocol, out),
-    }
-}
-
-/// Whether the command reads a part of a string.
-pub(in crate::command) fn reads_part(id: CommandId) -> bool {
-    matches!(id, CommandId::GetRange | CommandId::SubStr | CommandId::GetBit | CommandId::BitCount | CommandId::BitPos)
-}
-
-/// The handler of those commands, and of DUMP and OBJECT ENCODING, which need all of a collection and so are queries.
-pub(crate) fn apply(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let spec = table::resolve(context.args.iter().copied())?;
-    let query = ReadQuery::parse(spec, context.args, context.now)?.ok_or(CommandError::Syntax)?;
+/// Answers a query as a handler does. That is for those that may need a whole value, and so are sent to it.
+pub(crate) fn apply(query: ReadQuery, context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let live = context.current[0].map(|current| (current.value, current.expires_at));
-    match (query, live) {
-        (ReadQuery::Payload, Some((value, _))) => Work::Bytes(value.byte_len()).announce(context)?,
-        (ReadQuery::Part(part), Some((ValueRef::String(string), _))) => {
-            Work::Pass(part.byte_count(string)).announce(context)?;
-        }
-        _ => {}
+    if let Some((value, _)) = live {
+        query.work(value).announce(context)?;
     }
     write_reply(query, live, context.protocol, context.out);
     Ok(())
@@ -164,30 +127,33 @@ pub(crate) fn write_reply(
             let encoding = value.encoding().unwrap_or_else(|| encoding(string.unwrap_or_default()));
             reply::bulk(out, encoding.as_bytes());
         }
-        _ => write_metadata(query, Summary { kind: value.kind(), bytes: value.byte_len() }, expires_at, protocol, out),
+        _ => write_metadata(query, (value.kind(), value.byte_len()), expires_at, protocol, out),
     }
 }
 
 /// Replies to a query that does not need the content of a value, or needs a string and has found none.
-fn write_metadata(query: ReadQuery, value: Summary, expires_at: Option<UnixMs>, protocol: Protocol, out: &mut Vec<u8>) {
+pub(crate) fn write_metadata(
+    query: ReadQuery,
+    (kind, bytes): (Kind, usize),
+    expires_at: Option<UnixMs>,
+    protocol: Protocol,
+    out: &mut Vec<u8>,
+) {
     // Redis rounds to the nearest second.
     let in_unit =
         |unit, ms: u64| saturating_i64(if unit == TimeUnit::Seconds { ms.saturating_add(500) / 1000 } else { ms });
     match query {
-        ReadQuery::Type => reply::simple(out, value.kind.name()),
+        ReadQuery::Type => reply::simple(out, kind.name()),
         ReadQuery::Remaining(unit, now) => {
             reply::integer(out, expires_at.map_or(-1, |at| in_unit(unit, at.0.saturating_sub(now.0))));
         }
         ReadQuery::ExpiresAt(unit) => reply::integer(out, expires_at.map_or(-1, |at| in_unit(unit, at.0))),
         ReadQuery::Frequency => reply::error(out, &CommandError::FrequencyNotTracked.to_string()),
         ReadQuery::IdleTime => reply::error(out, &CommandError::IdleTimeNotTracked.to_string()),
-        ReadQuery::Length if value.kind == Kind::String => reply::integer(out, saturating_i64(value.bytes as u64)),
+        ReadQuery::Length if kind == Kind::String => reply::integer(out, saturating_i64(bytes as u64)),
         ReadQuery::References => reply::integer(out, 1),
         ReadQuery::Footprint { key_bytes } => {
-            reply::integer(
-                out,
-                saturating_i64(StoredRecord::footprint(key_bytes, value.bytes, expires_at.is_some()) as u64),
-            );
+            reply::integer(out, saturating_i64(StoredRecord::footprint(key_bytes, bytes, expires_at.is_some()) as u64));
         }
         ReadQuery::ValueOrNil => reply::null(out, protocol),
         ReadQuery::Value | ReadQuery::Length | ReadQuery::Part(_) | ReadQuery::Payload | ReadQuery::Encoding => {

@@ -1,13 +1,19 @@
 //! The specifications of the commands on keys.
 
+mod steps;
+
 use crate::command::catalog::common::{
     LOADING_STALE, NONDETERMINISTIC, PER_KEY, READ_FAST, VALUE, WRITE_DENYOOM, WRITE_FAST,
 };
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+    Access, Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
 };
+use crate::command::string::updates::set;
 
-use super::updates::moves::move_key;
+use super::read_query::{self, ReadQuery, TimeUnit};
+use super::updates::{expire, keys, moves, restore};
+
+pub(crate) use steps::STEPS;
 
 const KEY: &[Argument] = &[Argument::key()];
 const KEYS: &[Argument] = &[Argument::key().multiple()];
@@ -37,7 +43,9 @@ pub(crate) const READS_AND_WRITES: &[CommandSpec] = &[
         .flags(READ_FAST)
         .also_in(Categories::STRING)
         .keys(KeySpec::first(&["RO", "access"]))
-        .arguments(KEY),
+        .arguments(KEY)
+        .read(|_, _| Ok(ReadQuery::Value))
+        .key_access(|_| Access::READ),
     CommandSpec::new(
         CommandId::Set,
         "set",
@@ -54,59 +62,77 @@ pub(crate) const READS_AND_WRITES: &[CommandSpec] = &[
         CONDITION.optional(),
         Argument::word("get", "GET").optional(),
         EXPIRATION.optional(),
-    ]),
+    ])
+    .handler(set::set)
+    .events(Events::Custom(set::set_events))
+    .key_access(set::key_access),
     CommandSpec::new(CommandId::MGet, "mget", -2, "Returns the values of several keys, nil for each that is missing.")
         .documented(Group::String, "1.0.0", PER_KEY)
         .flags(READ_FAST)
         .also_in(Categories::STRING)
         .tips(&[MULTI_SHARD])
         .keys(KeySpec::every(1, &["RO", "access"]))
-        .arguments(KEYS),
+        .arguments(KEYS)
+        .handler(keys::get_all),
     CommandSpec::new(CommandId::MSet, "mset", -3, "Writes the values of several keys, each on its own.")
         .documented(Group::String, "1.0.1", PER_KEY)
         .flags(WRITE_DENYOOM)
         .also_in(Categories::STRING)
         .tips(&[MULTI_SHARD, "response_policy:all_succeeded"])
         .keys(KeySpec::every(2, &["OW", "update"]))
-        .arguments(&[Argument::block("key_value", &[Argument::key(), VALUE]).multiple()]),
+        .arguments(&[Argument::block("key_value", &[Argument::key(), VALUE]).multiple()])
+        .handler(keys::set_all)
+        .events(Events::Replace('$', "set")),
     CommandSpec::new(CommandId::StrLen, "strlen", 2, "Returns the length of a key's value in bytes.")
         .documented(Group::String, "2.2.0", "O(1)")
         .flags(READ_FAST)
         .also_in(Categories::STRING)
         .keys(KeySpec::first(&["RO"]))
-        .arguments(KEY),
+        .arguments(KEY)
+        .read(|_, _| Ok(ReadQuery::Length)),
     CommandSpec::new(CommandId::Del, "del", -2, "Deletes keys and returns how many of them existed.")
         .documented(Group::Generic, "1.0.0", PER_KEY)
         .flags(Flags::WRITE)
         .also_in(Categories::KEYSPACE)
         .tips(MULTI_SHARD_SUM)
         .keys(KeySpec::every(1, &["RM", "delete"]))
-        .arguments(KEYS),
+        .arguments(KEYS)
+        .handler(keys::delete)
+        .events(Events::Remove('g', "del")),
     CommandSpec::new(CommandId::Unlink, "unlink", -2, "Does the same as DEL.")
         .documented(Group::Generic, "4.0.0", PER_KEY)
         .flags(WRITE_FAST)
         .also_in(Categories::KEYSPACE)
         .tips(MULTI_SHARD_SUM)
         .keys(KeySpec::every(1, &["RM", "delete"]))
-        .arguments(KEYS),
+        .arguments(KEYS)
+        .handler(keys::delete)
+        .events(Events::Remove('g', "del")),
     CommandSpec::new(CommandId::Exists, "exists", -2, "Counts the keys that exist; one named twice counts twice.")
         .documented(Group::Generic, "1.0.0", PER_KEY)
         .flags(READ_FAST)
         .also_in(Categories::KEYSPACE)
         .tips(MULTI_SHARD_SUM)
         .keys(KeySpec::every(1, &["RO"]))
-        .arguments(KEYS),
+        .arguments(KEYS)
+        .handler(keys::count_existing),
     CommandSpec::new(CommandId::Type, "type", 2, "Returns `string` for a key that exists, else `none`.")
         .documented(Group::Generic, "1.0.0", "O(1)")
         .flags(READ_FAST)
         .also_in(Categories::KEYSPACE)
         .keys(KeySpec::first(&["RO"]))
-        .arguments(KEY),
-    expiry_query(CommandId::Ttl, "ttl", "1.0.0", "Returns how many seconds a key has left.").tips(NONDETERMINISTIC),
+        .arguments(KEY)
+        .read(|_, _| Ok(ReadQuery::Type)),
+    expiry_query(CommandId::Ttl, "ttl", "1.0.0", "Returns how many seconds a key has left.")
+        .tips(NONDETERMINISTIC)
+        .read(|_, now| Ok(ReadQuery::Remaining(TimeUnit::Seconds, now))),
     expiry_query(CommandId::PTtl, "pttl", "2.6.0", "Returns how many milliseconds a key has left.")
-        .tips(NONDETERMINISTIC),
-    expiry_query(CommandId::ExpireTime, "expiretime", "7.0.0", "Returns when a key expires, in Unix seconds."),
-    expiry_query(CommandId::PExpireTime, "pexpiretime", "7.0.0", "Returns when a key expires, in Unix milliseconds."),
+        .tips(NONDETERMINISTIC)
+        .read(|_, now| Ok(ReadQuery::Remaining(TimeUnit::Milliseconds, now))),
+    expiry_query(CommandId::ExpireTime, "expiretime", "7.0.0", "Returns when a key expires, in Unix seconds.")
+        .read(|_, _| Ok(ReadQuery::ExpiresAt(TimeUnit::Seconds))),
+    expiry_query(CommandId::PExpireTime, "pexpiretime", "7.0.0", "Returns when a key expires, in Unix milliseconds.")
+        .read(|_, _| Ok(ReadQuery::ExpiresAt(TimeUnit::Milliseconds))),
 ];
 
 /// The source of RENAME and RENAMENX.
@@ -121,49 +147,54 @@ const EXPIRE_CONDITION: Argument = Argument::one_of(
 .optional();
 
 pub(crate) const ANY_TYPE: &[CommandSpec] = &[
-    expiry(CommandId::Expire, "expire", "1.0.0", "Lets a key expire in so many seconds.").arguments(&[
-        Argument::key(),
-        Argument::integer("seconds"),
-        EXPIRE_CONDITION,
-    ]),
-    expiry(CommandId::PExpire, "pexpire", "2.6.0", "Lets a key expire in so many milliseconds.").arguments(&[
-        Argument::key(),
-        Argument::integer("milliseconds"),
-        EXPIRE_CONDITION,
-    ]),
-    expiry(CommandId::ExpireAt, "expireat", "1.2.0", "Lets a key expire at a Unix time in seconds.").arguments(&[
-        Argument::key(),
-        Argument::new("unix-time-seconds", ArgumentKind::UnixTime),
-        EXPIRE_CONDITION,
-    ]),
-    expiry(CommandId::PExpireAt, "pexpireat", "2.6.0", "Lets a key expire at a Unix time in milliseconds.").arguments(
-        &[Argument::key(), Argument::new("unix-time-milliseconds", ArgumentKind::UnixTime), EXPIRE_CONDITION],
-    ),
+    expiry(CommandId::Expire, "expire", "1.0.0", "Lets a key expire in so many seconds.")
+        .arguments(&[Argument::key(), Argument::integer("seconds"), EXPIRE_CONDITION])
+        .handler(expire::expire),
+    expiry(CommandId::PExpire, "pexpire", "2.6.0", "Lets a key expire in so many milliseconds.")
+        .arguments(&[Argument::key(), Argument::integer("milliseconds"), EXPIRE_CONDITION])
+        .handler(expire::pexpire),
+    expiry(CommandId::ExpireAt, "expireat", "1.2.0", "Lets a key expire at a Unix time in seconds.")
+        .arguments(&[Argument::key(), Argument::new("unix-time-seconds", ArgumentKind::UnixTime), EXPIRE_CONDITION])
+        .handler(expire::expire_at),
+    expiry(CommandId::PExpireAt, "pexpireat", "2.6.0", "Lets a key expire at a Unix time in milliseconds.")
+        .arguments(&[
+            Argument::key(),
+            Argument::new("unix-time-milliseconds", ArgumentKind::UnixTime),
+            EXPIRE_CONDITION,
+        ])
+        .handler(expire::pexpire_at),
     CommandSpec::new(CommandId::Persist, "persist", 2, "Lets a key live for ever.")
         .documented(Group::Generic, "2.2.0", "O(1)")
         .flags(WRITE_FAST)
         .also_in(Categories::KEYSPACE)
         .keys(KeySpec::first(&["RW", "update"]))
-        .arguments(KEY),
+        .arguments(KEY)
+        .handler(expire::persist)
+        .events(Events::Expiry),
     CommandSpec::new(CommandId::Touch, "touch", -2, "Counts the keys that exist, as EXISTS does.")
         .documented(Group::Generic, "3.2.1", "O(N), N being the number of keys")
         .flags(READ_FAST)
         .also_in(Categories::KEYSPACE)
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .keys(KeySpec::every(1, &["RO"]))
-        .arguments(&[Argument::key().multiple()]),
+        .arguments(&[Argument::key().multiple()])
+        .handler(keys::count_existing),
     CommandSpec::new(CommandId::Rename, "rename", 3, "Gives a key another name, whatever had that before.")
         .documented(Group::Generic, "1.0.0", "O(1)")
         .flags(Flags::WRITE)
         .also_in(Categories::KEYSPACE)
         .keys(RENAMED.then(&KeySpec::second(&["OW", "update"])))
-        .arguments(RENAME_ARGUMENTS),
+        .arguments(RENAME_ARGUMENTS)
+        .handler(moves::rename)
+        .events(Events::Custom(moves::rename_events)),
     CommandSpec::new(CommandId::RenameNx, "renamenx", 3, "Gives a key another name, unless a key has that.")
         .documented(Group::Generic, "1.0.0", "O(1)")
         .flags(WRITE_FAST)
         .also_in(Categories::KEYSPACE)
         .keys(RENAMED.then(&KeySpec::second(&["OW", "insert"])))
-        .arguments(RENAME_ARGUMENTS),
+        .arguments(RENAME_ARGUMENTS)
+        .handler(moves::rename_nx)
+        .events(Events::Custom(moves::rename_events)),
     CommandSpec::new(CommandId::Copy, "copy", -3, "Writes a key's value under another name, too.")
         .documented(Group::Generic, "6.2.0", "O(1)")
         .flags(WRITE_DENYOOM)
@@ -174,14 +205,17 @@ pub(crate) const ANY_TYPE: &[CommandSpec] = &[
             Argument::key_of(1, "destination"),
             Argument::integer("destination-db").token("DB").optional(),
             Argument::word("replace", "REPLACE").optional(),
-        ]),
+        ])
+        .handler(moves::copy)
+        .events(Events::Replace('g', "copy_to")),
     CommandSpec::new(CommandId::Dump, "dump", 2, "Returns a key's value in a form that RESTORE takes, Redis' too.")
         .documented(Group::Generic, "2.6.0", "O(1)")
         .flags(Flags::READONLY)
         .also_in(Categories::KEYSPACE)
         .tips(NONDETERMINISTIC)
         .keys(KeySpec::first(&["RO", "access"]))
-        .arguments(KEY),
+        .arguments(KEY)
+        .handler(|context| read_query::apply(ReadQuery::Payload, context)),
     CommandSpec::new(CommandId::Restore, "restore", -4, "Writes a value that DUMP returned, here or in Redis.")
         .documented(Group::Generic, "2.6.0", "O(1)")
         .flags(WRITE_DENYOOM)
@@ -195,7 +229,9 @@ pub(crate) const ANY_TYPE: &[CommandSpec] = &[
             Argument::word("absttl", "ABSTTL").optional(),
             Argument::integer("seconds").token("IDLETIME").optional(),
             Argument::integer("frequency").token("FREQ").optional(),
-        ]),
+        ])
+        .handler(restore::restore)
+        .events(Events::Replace('g', "restore")),
     CommandSpec::new(CommandId::Object, "object", -2, "Groups the commands on what a value is made of.")
         .documented(Group::Generic, "2.2.3", "That of the subcommand")
         .subcommands(OBJECT),
@@ -210,8 +246,10 @@ const OBJECT: &[CommandSpec] = &[
         "object|encoding",
         "2.2.3",
         "Returns how Redis would keep such a value: as `int`, `embstr` or `raw`.",
-    ),
-    object(CommandId::ObjectFreq, "object|freq", "4.0.0", "Returns how often this node's copy of a key is read."),
+    )
+    .handler(|context| read_query::apply(ReadQuery::Encoding, context)),
+    object(CommandId::ObjectFreq, "object|freq", "4.0.0", "Returns how often this node's copy of a key is read.")
+        .read(|_, _| Ok(ReadQuery::Frequency)),
     CommandSpec::new(CommandId::ObjectHelp, "object|help", 2, "Lists the subcommands of OBJECT.")
         .documented(Group::Generic, "6.2.0", "O(1)")
         .flags(LOADING_STALE)
@@ -221,8 +259,10 @@ const OBJECT: &[CommandSpec] = &[
         "object|idletime",
         "2.2.3",
         "Is refused for a key that exists: nothing remembers accesses.",
-    ),
-    object(CommandId::ObjectRefCount, "object|refcount", "2.2.3", "Returns 1 for a key that exists."),
+    )
+    .read(|_, _| Ok(ReadQuery::IdleTime)),
+    object(CommandId::ObjectRefCount, "object|refcount", "2.2.3", "Returns 1 for a key that exists.")
+        .read(|_, _| Ok(ReadQuery::References)),
 ];
 
 const MEMORY: &[CommandSpec] = &[
@@ -233,7 +273,8 @@ const MEMORY: &[CommandSpec] = &[
         .documented(Group::Server, "4.0.0", "O(1)")
         .flags(Flags::READONLY)
         .keys(KeySpec::second(&["RO"]))
-        .arguments(&[Argument::key(), Argument::integer("count").token("SAMPLES").optional()]),
+        .arguments(&[Argument::key(), Argument::integer("count").token("SAMPLES").optional()])
+        .read(|args, _| read_query::memory_usage(args)),
 ];
 
 const PATTERN: Argument = Argument::new("pattern", ArgumentKind::Pattern);
@@ -275,7 +316,10 @@ pub(crate) const MOVE: &[CommandSpec] =
         .also_in(Categories::KEYSPACE)
         .keys(KeySpec::first(&["RW", "access", "update"]))
         .arguments(&[Argument::key(), Argument::integer("db")])
-        .handler(move_key)];
+        .handler(moves::move_key)
+        .events(Events::Custom(moves::move_events))
+        .uses_unnamed_keys()
+        .needs(Release::Second)];
 
 const FLUSH_MODE: &[Argument] =
     &[Argument::one_of("mode", &[Argument::word("async", "ASYNC"), Argument::word("sync", "SYNC")]).optional()];
@@ -305,6 +349,7 @@ const fn expiry(id: CommandId, name: &'static str, since: &'static str, summary:
         .flags(WRITE_FAST)
         .also_in(Categories::KEYSPACE)
         .keys(KeySpec::first(&["RW", "update"]))
+        .events(Events::Expiry)
 }
 
 const fn object(id: CommandId, name: &'static str, since: &'static str, summary: &'static str) -> CommandSpec {
@@ -323,4 +368,5 @@ const fn flush(id: CommandId, name: &'static str, summary: &'static str) -> Comm
         .flags(Flags::WRITE)
         .also_in(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .arguments(FLUSH_MODE)
+        .events(Events::None)
 }

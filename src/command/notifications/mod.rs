@@ -1,10 +1,9 @@
 //! Keyspace notifications.
 //!
-//! They are messages of the update that makes the change (`events.rs`), so one node publishes them, once, and only if
+//! They are messages of the update that makes the change, so one node publishes them, once, and only if
 //! the update succeeds. A plain write does not know what it replaces, and has no order among the updates of its key.
 //! While its events are wanted, it is therefore carried out as an update.
 
-mod events;
 mod setting;
 pub(super) mod specs;
 
@@ -22,7 +21,6 @@ use super::deferred::DeferredContext;
 use super::errors::CommandError;
 use super::updates;
 
-pub(super) use events::add_events;
 pub(crate) use setting::start_notifications;
 pub(super) use setting::{serve_peer, set_classes};
 

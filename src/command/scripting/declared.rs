@@ -125,18 +125,12 @@ fn split_arguments<'a>(tokens: &'a [Token<'a>], first: usize) -> Vec<CallArgumen
 
 /// Those arguments of `redis.call` that are keys; `None` if the text does not show which.
 fn key_arguments<'a>(arguments: &[CallArgument<'a>]) -> Option<Vec<CallArgument<'a>>> {
-    use CommandId as Id;
     let ((_, [[b'"' | b'\'', name @ .., _]]), rest) = arguments.split_first()? else { return None };
     let spec = table::lookup(name)?;
-    match spec.id {
-        Id::Time => Some(Vec::new()),
-        Id::Del | Id::Unlink | Id::Exists | Id::MGet => Some(rest.to_vec()),
-        Id::Move | Id::Sort | Id::SortRo => None,
-        _ => spec
-            .keys
-            .filter(|keys| keys.are_keys() && *keys == KeySpec::first(keys.access))
-            .and(rest.first())
-            .map(|&key| vec![key]),
+    match spec.keys.filter(|keys| keys.are_keys() && !spec.uses_unnamed_keys) {
+        Some(keys) if keys == KeySpec::first(keys.access) => rest.first().map(|&key| vec![key]),
+        Some(keys) if keys == KeySpec::every(1, keys.access) => Some(rest.to_vec()),
+        _ => (spec.id == CommandId::Time).then(Vec::new),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The specifications of the commands on scripts and functions.
 
 use crate::command::catalog::common::LOADING_STALE;
-use crate::command::catalog::spec::{Argument, Categories, CommandId, CommandSpec, Flags, Group};
+use crate::command::catalog::spec::{Argument, Categories, CommandId, CommandSpec, Events, Flags, Group};
 
 const RUNS: Flags = Flags::NOSCRIPT.union(Flags::STALE).union(Flags::SKIP_MONITOR).union(Flags::COUNTED_KEYS);
 const SCRIPT: Argument = Argument::string("script");
@@ -63,7 +63,8 @@ pub(crate) const FUNCTIONS: &[CommandSpec] = &[CommandSpec::new(
 .documented(Group::Scripting, "7.0.0", "O(1)")
 .subcommands(&[
     function(CommandId::FunctionFlush, "function|flush", -2, "Deletes all functions; there are none.")
-        .flags(Flags::WRITE.union(Flags::NOSCRIPT)),
+        .flags(Flags::WRITE.union(Flags::NOSCRIPT))
+        .events(Events::None),
     function(CommandId::FunctionHelp, "function|help", 2, "Lists the subcommands.").flags(LOADING_STALE),
     function(CommandId::FunctionList, "function|list", -2, "Lists the libraries of functions; there are none.")
         .flags(Flags::NOSCRIPT),

@@ -8,12 +8,10 @@
 mod table;
 
 use crate::codec::{Protocol, reply};
-use crate::command::context::{Context, Flow};
-use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
-
-use super::read::read_strings;
+use crate::command::work::Work;
+use crate::handler::UpdateContext;
 
 use table::{LcsTable, Match};
 
@@ -36,20 +34,16 @@ pub(crate) struct LcsOptions {
     match_length_min: usize,
 }
 
-/// LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN].
-pub(crate) fn lcs(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let request = context.request;
-    let options = parse_options(request.args().skip(3))?;
-    let keys = [request.bytes(1), request.bytes(2)];
-    Ok(Flow::defer(move |DeferredContext { server, state, quorum, batch, .. }| {
-        Box::pin(async move {
-            match read_strings(&server.coordinator, quorum, keys).await? {
-                [Some(one), Some(other)] => compare(&one, &other, options, state.protocol, &mut batch.out).await,
-                _ => reply::error(&mut batch.out, NO_STRINGS),
-            }
-            Ok(())
-        })
-    }))
+/// LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN], in a transaction or a script, which cannot wait.
+pub(crate) fn lcs(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let string = |key: usize| context.current[key].map_or(Some(&[][..]), |current| current.value.as_string());
+    let (one, other) = string(0).zip(string(1)).ok_or(CommandError::text(NO_STRINGS))?;
+    let options = parse_options(context.args[3..].iter().copied())?;
+    Work::Steps((one.len() + 1).saturating_mul(other.len() + 1)).announce(context)?;
+    let mut table = LcsTable::new(one, other, !options.length)?;
+    while !table.advance(PAIRS_PER_YIELD) {}
+    write_reply(&table, options, context.protocol, context.out);
+    Ok(())
 }
 
 /// Reads the arguments of LCS after its keys.
@@ -84,17 +78,6 @@ pub(crate) async fn compare(one: &[u8], other: &[u8], options: LcsOptions, proto
         tokio::task::yield_now().await;
     }
     write_reply(&table, options, protocol, out);
-}
-
-/// As [`compare`], for a caller that cannot wait. It has to be on a thread of its own if the values are long.
-pub(crate) fn compare_at_once(one: &[u8], other: &[u8], options: LcsOptions, protocol: Protocol, out: &mut Vec<u8>) {
-    match LcsTable::new(one, other, !options.length) {
-        Ok(mut table) => {
-            while !table.advance(PAIRS_PER_YIELD) {}
-            write_reply(&table, options, protocol, out);
-        }
-        Err(error) => reply::error(out, &error.to_string()),
-    }
 }
 
 fn write_reply(table: &LcsTable<'_>, options: LcsOptions, protocol: Protocol, out: &mut Vec<u8>) {
@@ -132,6 +115,7 @@ fn write_position(out: &mut Vec<u8>, position: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::Flow;
     use crate::command::testing::TestBench;
 
     // The replies were recorded from redis-server 7.0.15.

@@ -2,28 +2,42 @@
 
 use crate::command::catalog::common::{KEY, OFFSET, PER_KEY, READ_FAST, START, VALUE, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
 };
+use crate::command::key::read_query::{self, ReadQuery};
+
+use super::updates::{bitfield, bits, counters, floats, set, strings};
+use super::{lcs, value_query};
 
 const WRITE_DENYOOM_FAST: Flags = WRITE_DENYOOM.union(Flags::FAST);
 
 pub(crate) const COUNTERS: &[CommandSpec] = &[
     counter(CommandId::Incr, "incr", 2, "Adds one to a key's integer and returns the sum; a missing key counts as 0.")
-        .arguments(&[Argument::key()]),
+        .arguments(&[Argument::key()])
+        .handler(counters::incr)
+        .events(Events::Edit('$', "incrby")),
     counter(
         CommandId::Decr,
         "decr",
         2,
         "Takes one from a key's integer and returns the rest; a missing key counts as 0.",
     )
-    .arguments(&[Argument::key()]),
+    .arguments(&[Argument::key()])
+    .handler(counters::decr)
+    .events(Events::Edit('$', "incrby")),
     counter(CommandId::IncrByFloat, "incrbyfloat", 3, "Adds to a key's decimal fraction and returns the sum.")
         .documented(Group::String, "2.6.0", "O(1)")
-        .arguments(&[Argument::key(), Argument::new("increment", ArgumentKind::Double)]),
+        .arguments(&[Argument::key(), Argument::new("increment", ArgumentKind::Double)])
+        .handler(floats::incr_by_float)
+        .events(Events::Edit('$', "incrbyfloat")),
     counter(CommandId::IncrBy, "incrby", 3, "Adds to a key's integer and returns the sum.")
-        .arguments(&[Argument::key(), Argument::integer("increment")]),
+        .arguments(&[Argument::key(), Argument::integer("increment")])
+        .handler(counters::incr_by)
+        .events(Events::Edit('$', "incrby")),
     counter(CommandId::DecrBy, "decrby", 3, "Takes from a key's integer and returns the rest.")
-        .arguments(&[Argument::key(), Argument::integer("decrement")]),
+        .arguments(&[Argument::key(), Argument::integer("decrement")])
+        .handler(counters::decr_by)
+        .events(Events::Edit('$', "incrby")),
 ];
 
 const SECONDS: Argument = Argument::integer("seconds");
@@ -48,49 +62,70 @@ pub(crate) const STRINGS: &[CommandSpec] = &[
         .documented(Group::String, "1.0.0", "O(1)")
         .flags(WRITE_DENYOOM_FAST)
         .keys(KeySpec::first(&["OW", "insert"]))
-        .arguments(&[KEY, VALUE]),
+        .arguments(&[KEY, VALUE])
+        .handler(set::set_nx)
+        .events(Events::Replace('$', "set")),
     string(CommandId::SetEx, "setex", 4, "Writes a key's value, which expires after so many seconds.")
         .documented(Group::String, "2.0.0", "O(1)")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["OW", "update"]))
-        .arguments(&[KEY, SECONDS, VALUE]),
+        .arguments(&[KEY, SECONDS, VALUE])
+        .handler(set::set_ex)
+        .events(Events::Custom(set::expiring_events)),
     string(CommandId::PSetEx, "psetex", 4, "Writes a key's value, which expires after so many milliseconds.")
         .documented(Group::String, "2.6.0", "O(1)")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["OW", "update"]))
-        .arguments(&[KEY, MILLISECONDS, VALUE]),
+        .arguments(&[KEY, MILLISECONDS, VALUE])
+        .handler(set::pset_ex)
+        .events(Events::Custom(set::expiring_events)),
     string(CommandId::GetSet, "getset", 3, "Writes a key's value and returns the one before.")
         .documented(Group::String, "1.0.0", "O(1)")
         .flags(WRITE_DENYOOM_FAST)
         .keys(KeySpec::first(&["RW", "access", "update"]))
-        .arguments(&[KEY, VALUE]),
+        .arguments(&[KEY, VALUE])
+        .handler(set::get_set)
+        .events(Events::Replace('$', "set"))
+        .counts_lookup(),
     string(CommandId::GetDel, "getdel", 2, "Deletes a key and returns the value that it had.")
         .documented(Group::String, "6.2.0", "O(1)")
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "access", "delete"]))
-        .arguments(&[KEY]),
+        .arguments(&[KEY])
+        .handler(set::get_del)
+        .events(Events::Remove('g', "del"))
+        .counts_lookup(),
     string(CommandId::GetEx, "getex", -2, "Returns a key's value, and changes when it expires if told to.")
         .documented(Group::String, "6.2.0", "O(1)")
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "access", "update"]))
-        .arguments(&[KEY, EXPIRATION.optional()]),
+        .arguments(&[KEY, EXPIRATION.optional()])
+        .handler(set::get_ex)
+        .events(Events::Expiry)
+        .counts_lookup(),
     string(CommandId::MSetNx, "msetnx", -3, "Writes the values of several keys of one slot unless any of them exists.")
         .documented(Group::String, "1.0.1", PER_KEY)
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::every(2, &["OW", "insert"]))
-        .arguments(&[Argument::block("key_value", &[KEY, VALUE]).multiple()]),
+        .arguments(&[Argument::block("key_value", &[KEY, VALUE]).multiple()])
+        .handler(set::mset_nx)
+        .events(Events::Replace('$', "set")),
     string(CommandId::Append, "append", 3, "Adds to the end of a key's value and returns its new length.")
         .documented(Group::String, "2.0.0", PER_BYTE)
         .flags(WRITE_DENYOOM_FAST)
         .keys(KeySpec::first(&["RW", "insert"]))
-        .arguments(&[KEY, VALUE]),
+        .arguments(&[KEY, VALUE])
+        .handler(strings::append)
+        .events(Events::Edit('$', "append")),
     range(CommandId::GetRange, "getrange", "2.4.0", "Returns a part of a key's value, the end included."),
     range(CommandId::SubStr, "substr", "1.0.0", "Does the same as GETRANGE."),
     string(CommandId::SetRange, "setrange", 4, "Writes over a part of a key's value and returns its new length.")
         .documented(Group::String, "2.2.0", PER_BYTE)
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "update"]))
-        .arguments(&[KEY, Argument::integer("offset"), VALUE]),
+        .arguments(&[KEY, Argument::integer("offset"), VALUE])
+        .handler(strings::set_range)
+        .events(Events::Edit('$', "setrange")),
     string(CommandId::Lcs, "lcs", -3, "Returns the longest subsequence that two values have in common.")
         .documented(Group::String, "7.0.0", "O(N*M), N and M being the lengths of the values")
         .flags(Flags::READONLY)
@@ -102,7 +137,8 @@ pub(crate) const STRINGS: &[CommandSpec] = &[
             Argument::word("idx", "IDX").optional(),
             Argument::integer("len").token("MINMATCHLEN").optional(),
             Argument::word("withmatchlen", "WITHMATCHLEN").optional(),
-        ]),
+        ])
+        .handler(lcs::lcs),
 ];
 
 const END: Argument = Argument::integer("end");
@@ -135,17 +171,22 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
         .documented(Group::Bitmap, "2.2.0", PER_BYTE)
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "access", "update"]))
-        .arguments(&[KEY, OFFSET, Argument::integer("value")]),
+        .arguments(&[KEY, OFFSET, Argument::integer("value")])
+        .handler(bits::set_bit)
+        .events(Events::Edit('$', "setbit")),
     bitmap(CommandId::GetBit, "getbit", 3, "Returns a bit.")
         .documented(Group::Bitmap, "2.2.0", "O(1)")
         .flags(READ_FAST)
         .keys(KeySpec::first(&["RO", "access"]))
-        .arguments(&[KEY, OFFSET]),
+        .arguments(&[KEY, OFFSET])
+        .read(|args, _| Ok(ReadQuery::Part(value_query::bit(args)?)))
+        .handler(|context| read_query::apply(ReadQuery::Part(value_query::bit(context.args)?), context)),
     bitmap(CommandId::BitCount, "bitcount", -2, "Counts the bits that are set, in all of a value or a part.")
         .documented(Group::Bitmap, "2.6.0", PER_BYTE)
         .flags(Flags::READONLY)
         .keys(KeySpec::first(&["RO", "access"]))
-        .arguments(&[KEY, Argument::block("index", &[START, END, UNIT]).optional()]),
+        .arguments(&[KEY, Argument::block("index", &[START, END, UNIT]).optional()])
+        .handler(|context| read_query::apply(ReadQuery::Part(value_query::count(context.args)), context)),
     bitmap(CommandId::BitPos, "bitpos", -3, "Returns where the first bit is that is set, or clear.")
         .documented(Group::Bitmap, "2.8.7", PER_BYTE)
         .flags(Flags::READONLY)
@@ -154,7 +195,8 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
             KEY,
             Argument::integer("bit"),
             Argument::block("index", &[START, Argument::block("end_index", &[END, UNIT]).optional()]).optional(),
-        ]),
+        ])
+        .handler(|context| read_query::apply(ReadQuery::Part(value_query::position(context.args)?), context)),
     bitmap(CommandId::BitOp, "bitop", -4, "Combines the values of keys of one slot bit by bit into another value.")
         .documented(Group::Bitmap, "2.6.0", "O(N), N being the length of all values")
         .flags(WRITE_DENYOOM)
@@ -163,7 +205,9 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
             Argument::string("operation"),
             Argument::key_of(0, "destkey"),
             Argument::key_of(1, "key").multiple(),
-        ]),
+        ])
+        .handler(bits::bit_op)
+        .events(Events::Replace('$', "set")),
     bitmap(CommandId::BitField, "bitfield", -2, "Reads, writes and counts up integers at any bits of a value.")
         .documented(Group::Bitmap, "3.2.0", PER_FIELD)
         .flags(WRITE_DENYOOM)
@@ -171,12 +215,16 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
         .arguments(&[
             KEY,
             Argument::one_of("operation", &[GET, Argument::block("write", &[OVERFLOW, WRITES])]).multiple().optional(),
-        ]),
+        ])
+        .handler(bitfield::bit_field)
+        .events(Events::Edit('$', "setbit"))
+        .key_access(bitfield::key_access),
     bitmap(CommandId::BitFieldRo, "bitfield_ro", -2, "Reads integers at any bits of a value.")
         .documented(Group::Bitmap, "6.0.0", PER_FIELD)
         .flags(READ_FAST)
         .keys(KeySpec::first(&["RO", "access"]))
-        .arguments(&[KEY, GET.multiple_with_token().optional()]),
+        .arguments(&[KEY, GET.multiple_with_token().optional()])
+        .handler(bitfield::bit_field_ro),
 ];
 
 const fn counter(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
@@ -194,6 +242,7 @@ const fn range(id: CommandId, name: &'static str, since: &'static str, summary: 
         .flags(Flags::READONLY)
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(RANGE_ARGUMENTS)
+        .handler(|context| read_query::apply(ReadQuery::Part(value_query::range(context.args)?), context))
 }
 
 const fn string(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {

@@ -25,10 +25,8 @@ use crate::command::admin::config_get;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::catalog::table;
 use crate::command::client::connection;
-use crate::command::collections::replies::check_reply_bytes;
 use crate::command::errors::CommandError;
 use crate::command::key::read_query::{self, ReadQuery};
-use crate::command::string::{bitfield, lcs};
 use crate::command::updates;
 use crate::command::work::Work;
 use crate::config::EventClasses;
@@ -293,61 +291,20 @@ impl<'a> TransactionContext<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
         use CommandId as Id;
-        if !self.may_do(self.work_of(spec, args, keys)?) {
-            return Ok(());
+        if let Some(scope) = &self.scope {
+            updates::require_release_within(scope.replica, spec)?;
         }
         match spec.id {
             Id::Ping => connection::write_pong(args, out)?,
             Id::Echo => reply::bulk(out, args[1]),
             Id::Time => config_get::write_time(self.read_clock(), out),
-            id if id == Id::Dump || read_query::reads_part(id) => self.update(spec, args, keys, protocol, out)?,
             Id::ObjectFreq if self.scope.is_some_and(|scope| scope.node.memory.policy().is_lfu()) => {
                 self.write_frequency(keys[0], protocol, out);
             }
-            Id::MGet => {
-                reply::array(out, keys.len());
-                for &key in keys {
-                    self.write_reply(ReadQuery::ValueOrNil, key, protocol, out);
-                }
-            }
-            Id::Exists | Id::Touch => {
-                reply::count(out, keys.iter().filter(|&&key| self.current(key).is_some()).count());
-            }
-            Id::BitFieldRo => {
-                let operations = bitfield::parse_operations(args[2..].iter().copied())?;
-                let fields = bitfield::read_only_fields(&operations).ok_or(CommandError::BitfieldReadOnly)?;
-                bitfield::write_reply(&fields, self.string(keys[0]).ok_or(CommandError::WrongType)?, out);
-            }
-            Id::Lcs => {
-                let (one, other) =
-                    self.string(keys[0]).zip(self.string(keys[1])).ok_or(CommandError::text(lcs::NO_STRINGS))?;
-                let options = lcs::parse_options(args[3..].iter().copied())?;
-                lcs::compare_at_once(one, other, options, protocol, out);
-            }
-            _ => match ReadQuery::parse(spec, args, self.now)? {
-                Some(query) => self.write_reply(query, keys[0], protocol, out),
-                None => self.update(spec, args, keys, protocol, out)?,
-            },
+            _ if let Some(parse) = spec.read => self.read(parse(args, self.now)?, keys[0], protocol, out),
+            _ => self.update(spec, args, keys, protocol, out)?,
         }
         Ok(())
-    }
-
-    /// The work of a command, as far as no handler announces it. Fails if its reply would be too large.
-    fn work_of(&self, spec: &CommandSpec, args: &[&[u8]], keys: &[usize]) -> Result<Work, CommandError> {
-        let lengths = keys.iter().map(|&key| self.string(key).map_or(0, <[u8]>::len));
-        Ok(match spec.id {
-            _ if !Work::Elements(args.len()).is_quick() && !self.may_block() => Work::Elements(args.len()),
-            CommandId::Get => Work::Pass(lengths.sum()),
-            CommandId::MGet => {
-                let bytes = lengths.sum();
-                if keys.len() > 1 {
-                    check_reply_bytes(bytes)?;
-                }
-                Work::Pass(bytes)
-            }
-            CommandId::Lcs => Work::Steps(lengths.map(|length| length + 1).fold(1, usize::saturating_mul)),
-            _ => Work::Elements(0),
-        })
     }
 
     /// Runs the handler of an update, and applies its changes to the working copies.
@@ -359,12 +316,11 @@ impl<'a> TransactionContext<'a> {
         protocol: Protocol,
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
-        let handler = updates::handler_of(spec).ok_or(CommandError::NotInUpdate(spec.name))?;
-        let (mut keys, mut further, reply_at) = (SmallVec::<[usize; 4]>::from(keys), Vec::<Bytes>::new(), out.len());
+        let handler = spec.handler.ok_or(CommandError::NotInUpdate(spec.name))?;
+        let (mut keys, reply_at) = (SmallVec::<[usize; 4]>::from(keys), out.len());
         loop {
             let (result, interruption) = {
-                let names: SmallVec<[&[u8]; 4]> =
-                    key_names(spec, args).chain(further.iter().map(|key| &**key)).collect();
+                let names: SmallVec<[&[u8]; 4]> = keys.iter().map(|&key| &*self.keys[key].name).collect();
                 let current: SmallVec<[Option<CurrentValue<'_>>; 4]> =
                     keys.iter().map(|&key| self.current(key)).collect();
                 let mut context = UpdateContext::new(args, &names, &current, self.now, protocol, out);
@@ -388,7 +344,6 @@ impl<'a> TransactionContext<'a> {
             out.truncate(reply_at);
             let Ok(found) = self.find_keys(more_keys.iter().map(|key| &**key)) else { return Ok(()) };
             keys.extend(found);
-            further.extend(more_keys);
         }
     }
 
@@ -404,11 +359,6 @@ impl<'a> TransactionContext<'a> {
         self.keys[key].current(self.now)
     }
 
-    /// The string of a key; an absent one counts as empty. `None` if it holds a collection.
-    fn string(&self, key: usize) -> Option<&[u8]> {
-        self.current(key).map_or(Some(&[]), |current| current.value.as_string())
-    }
-
     /// The reply of OBJECT FREQ under an LFU policy: the counter of this node's copy, or 0 without one.
     fn write_frequency(&mut self, key: usize, protocol: Protocol, out: &mut Vec<u8>) {
         if self.current(key).is_none() {
@@ -419,9 +369,12 @@ impl<'a> TransactionContext<'a> {
         }
     }
 
-    fn write_reply(&self, query: ReadQuery, key: usize, protocol: Protocol, out: &mut Vec<u8>) {
-        let live = self.current(key).map(|current| (current.value, current.expires_at));
-        read_query::write_reply(query, live, protocol, out);
+    /// Replies with a property of one key, unless that is too much work for this thread.
+    fn read(&mut self, query: ReadQuery, key: usize, protocol: Protocol, out: &mut Vec<u8>) {
+        match self.current(key).map(|current| (current.value, current.expires_at)) {
+            Some((value, _)) if !query.work(value).is_quick() && !self.may_block() => self.time_out(),
+            live => read_query::write_reply(query, live, protocol, out),
+        }
     }
 }
 

@@ -14,12 +14,12 @@ use crate::ring::Slot;
 use crate::value::Value;
 use crate::value::limits::COLLECTION_BYTES_MAX;
 
-use super::lookup::{call, handler_of};
+use super::call::call;
 
 /// The `update_fn` of all updates: runs the command's handler.
 pub(crate) fn apply_update(context: &mut UpdateContext<'_>, scope: Option<RunScope<'_>>) {
     let reply_at = context.out.len();
-    let result = table::resolve(context.args.iter().copied()).and_then(|spec| match (handler_of(spec), spec.id) {
+    let result = table::resolve(context.args.iter().copied()).and_then(|spec| match (spec.handler, spec.id) {
         (Some(handler), _) => call(spec, handler, context),
         (None, CommandId::RExec) => transaction::apply(context, scope),
         (None, CommandId::REval) => scripting::apply(context, scope),

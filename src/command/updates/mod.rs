@@ -5,15 +5,15 @@
 //! come in Redis' order. If a handler returns an error, nothing changes. The handlers are with their families.
 
 mod apply;
+mod call;
 mod execute;
 mod handler;
-mod lookup;
 mod parse;
 mod serve;
 
 pub(super) use apply::{apply_update, deletion};
+pub(super) use call::{call, require_release, require_release_within};
 pub(super) use execute::{require_transactions, run, run_now};
 pub(super) use handler::{CurrentString, Handler, UpdateContextExt, check_length};
-pub(super) use lookup::{call, handler_of};
 pub use parse::parse_update;
 pub(super) use parse::parse_words;

@@ -13,7 +13,6 @@ use crate::coordinator::{OPEN_UPDATE, UpdateCommand};
 use crate::ring::Slot;
 
 use super::apply::apply_update;
-use super::lookup::handler_of;
 
 /// Parses an update that another node has forwarded.
 ///
@@ -40,7 +39,7 @@ pub(crate) fn parse_words(args: Vec<Bytes>, protocol: Protocol) -> Result<Update
         return scripting::parse_update(args, protocol);
     }
     let keys: SmallVec<[Bytes; 1]> = spec.key_positions(&args).iter().map(|&position| args[position].clone()).collect();
-    if handler_of(spec).is_none() || keys.is_empty() {
+    if spec.handler.is_none() || keys.is_empty() {
         return Err(CommandError::unknown_command(&args[0], []));
     }
     let slot = Slot::of_key(&keys[0]);

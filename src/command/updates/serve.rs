@@ -3,27 +3,21 @@
 use smallvec::SmallVec;
 
 use crate::codec::Protocol;
-use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
+use crate::command::catalog::spec::{CommandSpec, Flags};
 use crate::command::collections::in_place;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::coordinator::{UpdateCommand, UpdateRef};
 use crate::handler::UpdateContext;
-use crate::peer::Release;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
 
 use super::apply::apply_update;
+use super::call::require_release;
 use super::handler::Handler;
-use super::lookup::handler_of;
 
 impl Context<'_> {
-    /// Fails while a node of the cluster has no collections.
-    pub(crate) fn require_collections(&self) -> Result<(), CommandError> {
-        self.server.replica.require(Release::Second, "collections").map_err(CommandError::text)
-    }
-
     /// The request as an update whose keys are the arguments at `positions`.
     pub(crate) fn to_update(&self, slot: Slot, positions: &[usize]) -> UpdateCommand {
         let request = self.request;
@@ -37,7 +31,7 @@ impl Context<'_> {
         }
     }
 
-    /// Carries out the most frequent updates of one key at once, if this node is the only replica and has no events to
+    /// Carries out an update of one key at once, if this node is the only replica and has no events to
     /// publish. False: nothing has happened.
     #[inline]
     fn update_single_key(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
@@ -45,13 +39,7 @@ impl Context<'_> {
         if !coordinator.is_only_replica(slot) || self.batch.checks_writes || !self.batch.may_update(slot) {
             return false;
         }
-        let in_place_bytes = match spec.id {
-            CommandId::Incr | CommandId::IncrBy | CommandId::Decr | CommandId::DecrBy => 0,
-            id if in_place::is_allowed(id) && self.require_collections().is_ok() => {
-                in_place::collection_bytes_max(self.request.frame_len())
-            }
-            _ => return false,
-        };
+        let in_place_bytes = if spec.in_place { in_place::collection_bytes_max(self.request.frame_len()) } else { 0 };
         let update =
             UpdateRef { slot, keys: &args[1..2], args, protocol: self.state.protocol, update_fn: apply_update };
         coordinator.update_key_local(&update, in_place_bytes, self.now, &mut self.batch.out)
@@ -59,11 +47,13 @@ impl Context<'_> {
 
     /// Serves a command that reads and writes its keys atomically; `None` if `spec` is not such a command.
     pub(crate) fn update(&mut self, spec: &CommandSpec) -> Option<Result<Flow, CommandError>> {
-        // One bit is read under the slot's lock, unless its string would have to come from another node.
-        let handler = handler_of(spec).filter(|_| spec.id != CommandId::GetBit || self.may_forward_query(self.slot))?;
+        let handler = spec.handler?;
+        if let Err(refusal) = require_release(&self.server.replica, spec) {
+            return Some(Err(refusal));
+        }
         let request = self.request;
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
-        if self.update_single_key(spec, &args) {
+        if spec.writes_one_key() && self.update_single_key(spec, &args) {
             return Some(Ok(Flow::Next));
         }
         let positions = spec.key_positions(&args);
@@ -78,13 +68,7 @@ impl Context<'_> {
         if spec.flags.contains(Flags::READONLY) {
             return Some(Ok(self.query(spec, slot, &args, &positions)));
         }
-        if spec.handler.is_some()
-            && let Err(refusal) = self.require_collections()
-        {
-            return Some(Err(refusal));
-        }
-        // These find out about further keys only when they run.
-        let runs_alone = matches!(spec.id, CommandId::Sort | CommandId::Move);
+        let runs_alone = spec.uses_unnamed_keys;
         let others = positions[1..].iter().map(|&position| Slot::of_key(request.arg(position)));
         let slots = ascending_slots(std::iter::once(slot).chain(others));
         if slots.len() > 1

@@ -1,7 +1,9 @@
 //! The specifications of the commands about the disk.
 
 use crate::command::catalog::common::{INTERNAL, LOADING_STALE, NONDETERMINISTIC};
-use crate::command::catalog::spec::{Argument, Categories, CommandId, CommandSpec, Flags, Group, KeySpec};
+use crate::command::catalog::spec::{
+    Argument, Categories, CommandId, CommandSpec, Events, Flags, Group, KeyEvent, KeySpec,
+};
 
 use super::evict::evict;
 
@@ -53,5 +55,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .flags(INTERNAL.union(Flags::WRITE))
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[Argument::key(), Argument::string("version"), Argument::string("action")])
-        .handler(evict),
+        .handler(evict)
+        .events(Events::Remove(KeyEvent::EVICTED.0, KeyEvent::EVICTED.1)),
 ];

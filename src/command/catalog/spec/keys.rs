@@ -150,6 +150,29 @@ impl KeySpec {
     }
 }
 
+/// The kinds of access to the value of a key, as users are permitted them. A command such as EXISTS needs neither.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Access {
+    pub(crate) read: bool,
+    pub(crate) write: bool,
+}
+
+impl Access {
+    pub(crate) const READ: Self = Self { read: true, write: false };
+    pub(crate) const FULL: Self = Self { read: true, write: true };
+
+    /// What a command may need of a key with this [`KeySpec::access`], whatever its arguments are.
+    pub(crate) fn at_most(flags: &[&str]) -> Self {
+        let write = flags.iter().any(|flag| matches!(*flag, "insert" | "update" | "delete"));
+        Self { read: flags.contains(&"access"), write }
+    }
+
+    /// Whether this permits all that is `needed`.
+    pub(crate) fn covers(self, needed: Self) -> bool {
+        (self.read || !needed.read) && (self.write || !needed.write)
+    }
+}
+
 /// The position behind each occurrence of `keyword` among the options that begin at `from`.
 fn values_of(keyword: &str, args: &[impl AsRef<[u8]>], from: usize, options: Options) -> impl Iterator<Item = usize> {
     let is_at =

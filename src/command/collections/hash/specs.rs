@@ -2,7 +2,7 @@
 
 use crate::command::catalog::common::{COUNT, KEY, NONDETERMINISTIC, READ_FAST, VALUE, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release, Series,
 };
 
 use super::{read, write};
@@ -17,37 +17,61 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, PAIRS])
-        .handler(write::hset),
+        .handler(write::hset)
+        .events(Events::Edit('h', "hset"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::HMSet, "hmset", -4, "Writes fields of a hash, as HSET does, and answers OK.")
         .documented(Group::Hash, "2.0.0", "O(log N) for each field")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, PAIRS])
-        .handler(write::hmset),
+        .handler(write::hmset)
+        .events(Events::Edit('h', "hset"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::HSetNx, "hsetnx", 4, "Writes a field unless the hash already has it.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, FIELD, VALUE])
-        .handler(write::hsetnx),
+        .handler(write::hsetnx)
+        .events(Events::Edit('h', "hset"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::HDel, "hdel", -3, "Removes fields from a hash and returns how many it had.")
         .documented(Group::Hash, "2.0.0", "O(log N) for each field")
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, FIELD.multiple()])
-        .handler(write::hdel),
+        .handler(write::hdel)
+        .events(Events::Edit('h', "hdel"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::HIncrBy, "hincrby", 4, "Adds to a field's integer and returns the sum.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "access", "update"]))
         .arguments(&[KEY, FIELD, Argument::integer("increment")])
-        .handler(write::hincrby),
+        .handler(write::hincrby)
+        .events(Events::Edit('h', "hincrby"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::HIncrByFloat, "hincrbyfloat", 4, "Adds to a field's decimal fraction and returns the sum.")
         .documented(Group::Hash, "2.6.0", "O(log N)")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "access", "update"]))
         .arguments(&[KEY, FIELD, Argument::new("increment", ArgumentKind::Double)])
-        .handler(write::hincrbyfloat),
+        .handler(write::hincrbyfloat)
+        .events(Events::Edit('h', "hincrbyfloat"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::HGet, "hget", 3, "Reads one field of a hash.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
         .flags(READ_FAST)

@@ -14,7 +14,7 @@ mod sparse;
 mod tests;
 
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
 };
 use crate::command::errors::CommandError;
 use crate::command::integer::saturating_i64;
@@ -35,7 +35,9 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .also_in(Categories::HYPERLOGLOG)
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[Argument::key(), Argument::new("element", ArgumentKind::String).optional().multiple()])
-        .handler(add),
+        .handler(add)
+        .events(Events::Edit('$', "pfadd"))
+        .needs(Release::Second),
     CommandSpec::new(CommandId::PfCount, "pfcount", -2, "Estimates how many distinct elements were added to the keys.")
         .documented(Group::HyperLogLog, "2.8.9", PER_KEY)
         .flags(Flags::READONLY)
@@ -49,7 +51,9 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .also_in(Categories::HYPERLOGLOG)
         .keys(KeySpec::first(&["RW", "access", "insert"]).then(&SOURCES))
         .arguments(&[Argument::key_of(0, "destkey"), Argument::key_of(1, "sourcekey").multiple()])
-        .handler(merge),
+        .handler(merge)
+        .events(Events::Edit('$', "pfadd"))
+        .needs(Release::Second),
 ];
 
 /// `PFADD key [element ...]`.

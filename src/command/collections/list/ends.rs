@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use super::{edit, open};
+use crate::command::catalog::spec::{EventList, KeyEvent, PutBack};
 use crate::command::collections::arguments::{self, MultiPop, is};
 use crate::command::collections::parse_timeout;
 use crate::command::collections::replies::Replies;
@@ -41,6 +42,24 @@ impl End {
             Self::Left => list.insert(0, element),
             Self::Right => list.push_back(element),
         }
+    }
+
+    /// The end that a valid argument names.
+    fn named(arg: &[u8]) -> Self {
+        Self::parse(arg).unwrap_or(Self::Right)
+    }
+
+    fn push_event(self) -> KeyEvent {
+        KeyEvent('l', if matches!(self, Self::Left) { "lpush" } else { "rpush" })
+    }
+
+    fn pop_event(self) -> KeyEvent {
+        KeyEvent('l', if matches!(self, Self::Left) { "lpop" } else { "rpop" })
+    }
+
+    /// The command that puts back what was popped from this end.
+    pub(super) fn put_back(self) -> PutBack {
+        PutBack { name: if matches!(self, Self::Left) { "LPUSH" } else { "RPUSH" }, options: &[] }
     }
 }
 
@@ -167,4 +186,26 @@ fn move_element(context: &mut UpdateContext<'_>, from: End, to: End) -> Result<(
     context.store(0, source.into_value());
     context.bulk(element);
     Ok(())
+}
+
+/// The events of LMPOP or BLMPOP, whose number of keys is the argument at `count_at`.
+pub(super) fn multi_pop_events(events: &mut EventList<'_, '_>, count_at: usize) {
+    let UpdateContext { args, keys, .. } = events.context;
+    events.edit_all(End::named(args[count_at + keys.len() + 1]).pop_event());
+}
+
+/// The events of LMOVE and BLMOVE.
+pub(super) fn lmove_events(events: &mut EventList<'_, '_>) {
+    move_events(events, End::named(events.context.args[3]), End::named(events.context.args[4]));
+}
+
+/// The events of moving an element from the first key to the second.
+pub(super) fn move_events(events: &mut EventList<'_, '_>, from: End, to: End) {
+    events.write(1, to.push_event());
+    events.edit(0, from.pop_event());
+}
+
+/// The command that puts back what BLMPOP has popped.
+pub(super) fn blmpop_put_back(args: &[&[u8]]) -> PutBack {
+    parse_multi_pop(&args[2..]).map_or(End::Left, |(end, _)| end).put_back()
 }

@@ -2,8 +2,10 @@
 
 use crate::command::catalog::common::{COUNT, KEY, NUMKEYS, READ_FAST, START, STOP, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+    Argument, ArgumentKind, Awaited, Blocking, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
+    Release, Series,
 };
+use crate::command::collections::timeout::{leading_timeout, trailing_timeout};
 
 use super::ends::{self, End};
 use super::{by_index, by_value};
@@ -21,6 +23,7 @@ const SIDE: Argument =
 const ENDS: &[Argument] = &[Argument::word("left", "LEFT"), Argument::word("right", "RIGHT")];
 
 const DESTINATION_KEY: KeySpec = KeySpec::second(&["RW", "insert"]);
+const WAITS: Blocking = Blocking { timeout: trailing_timeout, awaited: |_| Ok(Awaited::List), put_back: None };
 
 pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::LPush, "lpush", -3, "Puts elements at the head of a list and returns its length.")
@@ -28,85 +31,130 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, ELEMENT.multiple()])
-        .handler(|context| ends::push(context, End::Left)),
+        .handler(|context| ends::push(context, End::Left))
+        .events(Events::Edit('l', "lpush"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::RPush, "rpush", -3, "Puts elements at the tail of a list and returns its length.")
         .documented(Group::List, "1.0.0", "O(log N) for each element")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, ELEMENT.multiple()])
-        .handler(|context| ends::push(context, End::Right)),
+        .handler(|context| ends::push(context, End::Right))
+        .events(Events::Edit('l', "rpush"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::LPushX, "lpushx", -3, "Does what LPUSH does, but creates no list.")
         .documented(Group::List, "2.2.0", "O(log N) for each element")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, ELEMENT.multiple()])
-        .handler(|context| ends::push_if_exists(context, End::Left)),
+        .handler(|context| ends::push_if_exists(context, End::Left))
+        .events(Events::Edit('l', "lpush"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::RPushX, "rpushx", -3, "Does what RPUSH does, but creates no list.")
         .documented(Group::List, "2.2.0", "O(log N) for each element")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, ELEMENT.multiple()])
-        .handler(|context| ends::push_if_exists(context, End::Right)),
+        .handler(|context| ends::push_if_exists(context, End::Right))
+        .events(Events::Edit('l', "rpush"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::LPop, "lpop", -2, "Takes elements from the head of a list.")
         .documented(Group::List, "1.0.0", "O(log N + count)")
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "access", "delete"]))
         .arguments(&[KEY, COUNT.optional()])
-        .handler(|context| ends::pop(context, End::Left)),
+        .handler(|context| ends::pop(context, End::Left))
+        .events(Events::Edit('l', "lpop"))
+        .in_place()
+        .series(Series::WithoutOptions)
+        .needs(Release::Second),
     command(CommandId::RPop, "rpop", -2, "Takes elements from the tail of a list.")
         .documented(Group::List, "1.0.0", "O(log N + count)")
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "access", "delete"]))
         .arguments(&[KEY, COUNT.optional()])
-        .handler(|context| ends::pop(context, End::Right)),
+        .handler(|context| ends::pop(context, End::Right))
+        .events(Events::Edit('l', "rpop"))
+        .in_place()
+        .series(Series::WithoutOptions)
+        .needs(Release::Second),
     command(CommandId::LMPop, "lmpop", -4, "Takes elements from the first of several lists that has any.")
         .documented(Group::List, "7.0.0", "O(keys + log N + count)")
         .flags(Flags::WRITE)
         .keys(KeySpec::counted(1, &["RW", "access", "delete"]))
         .arguments(&[NUMKEYS, KEY.multiple(), WHERE, COUNT.token("COUNT").optional()])
-        .handler(ends::lmpop),
+        .handler(ends::lmpop)
+        .events(Events::Custom(|events| ends::multi_pop_events(events, 1)))
+        .needs(Release::Second),
     command(CommandId::LMove, "lmove", 5, "Moves an element from an end of one list to an end of another.")
         .documented(Group::List, "6.2.0", "O(log N)")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, FROM, TO])
-        .handler(ends::lmove),
+        .handler(ends::lmove)
+        .events(Events::Custom(ends::lmove_events))
+        .needs(Release::Second),
     command(CommandId::RPopLPush, "rpoplpush", 3, "Moves the tail of one list to the head of another.")
         .documented(Group::List, "1.2.0", "O(log N)")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION])
-        .handler(ends::rpoplpush),
+        .handler(ends::rpoplpush)
+        .events(Events::Custom(|events| ends::move_events(events, End::Right, End::Left)))
+        .needs(Release::Second),
     command(CommandId::BLPop, "blpop", -3, "Waits until one of several lists has an element, and takes its head.")
         .documented(Group::List, "2.0.0", "O(keys + log N)")
-        .flags(Flags::WRITE.union(Flags::BLOCKING).union(Flags::NOSCRIPT))
+        .flags(Flags::WRITE.union(Flags::NOSCRIPT))
         .keys(KeySpec::all_but_last(&["RW", "access", "delete"]))
         .arguments(&[KEY.multiple(), TIMEOUT])
-        .handler(|context| ends::blocking_pop(context, End::Left)),
+        .handler(|context| ends::blocking_pop(context, End::Left))
+        .events(Events::Edit('l', "lpop"))
+        .blocking(&Blocking { put_back: Some(|_| End::Left.put_back()), ..WAITS })
+        .needs(Release::Second),
     command(CommandId::BRPop, "brpop", -3, "Waits until one of several lists has an element, and takes its tail.")
         .documented(Group::List, "2.0.0", "O(keys + log N)")
-        .flags(Flags::WRITE.union(Flags::BLOCKING).union(Flags::NOSCRIPT))
+        .flags(Flags::WRITE.union(Flags::NOSCRIPT))
         .keys(KeySpec::all_but_last(&["RW", "access", "delete"]))
         .arguments(&[KEY.multiple(), TIMEOUT])
-        .handler(|context| ends::blocking_pop(context, End::Right)),
+        .handler(|context| ends::blocking_pop(context, End::Right))
+        .events(Events::Edit('l', "rpop"))
+        .blocking(&Blocking { put_back: Some(|_| End::Right.put_back()), ..WAITS })
+        .needs(Release::Second),
     command(CommandId::BLMPop, "blmpop", -5, "Does what LMPOP does, but waits for an element.")
         .documented(Group::List, "7.0.0", "O(keys + log N + count)")
-        .flags(Flags::WRITE.union(Flags::BLOCKING))
+        .flags(Flags::WRITE)
         .keys(KeySpec::counted(2, &["RW", "access", "delete"]))
         .arguments(&[TIMEOUT, NUMKEYS, KEY.multiple(), WHERE, COUNT.token("COUNT").optional()])
-        .handler(ends::blmpop),
+        .handler(ends::blmpop)
+        .events(Events::Custom(|events| ends::multi_pop_events(events, 2)))
+        .blocking(&Blocking { timeout: leading_timeout, put_back: Some(ends::blmpop_put_back), ..WAITS })
+        .needs(Release::Second),
     command(CommandId::BLMove, "blmove", 6, "Does what LMOVE does, but waits for an element.")
         .documented(Group::List, "6.2.0", "O(log N)")
-        .flags(WRITE_DENYOOM.union(Flags::BLOCKING).union(Flags::NOSCRIPT))
+        .flags(WRITE_DENYOOM.union(Flags::NOSCRIPT))
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, FROM, TO, TIMEOUT])
-        .handler(ends::lmove),
+        .handler(ends::lmove)
+        .events(Events::Custom(ends::lmove_events))
+        .blocking(&WAITS)
+        .needs(Release::Second),
     command(CommandId::BRPopLPush, "brpoplpush", 4, "Does what RPOPLPUSH does, but waits for an element.")
         .documented(Group::List, "2.2.0", "O(log N)")
-        .flags(WRITE_DENYOOM.union(Flags::BLOCKING).union(Flags::NOSCRIPT))
+        .flags(WRITE_DENYOOM.union(Flags::NOSCRIPT))
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, TIMEOUT])
-        .handler(ends::rpoplpush),
+        .handler(ends::rpoplpush)
+        .events(Events::Custom(|events| ends::move_events(events, End::Right, End::Left)))
+        .blocking(&WAITS)
+        .needs(Release::Second),
     command(CommandId::LLen, "llen", 2, "Counts the elements of a list.")
         .documented(Group::List, "1.0.0", "O(1)")
         .flags(READ_FAST)
@@ -124,7 +172,11 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, INDEX, ELEMENT])
-        .handler(by_index::lset),
+        .handler(by_index::lset)
+        .events(Events::Edit('l', "lset"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::LRange, "lrange", 4, "Reads a list from one index to another.")
         .documented(Group::List, "1.0.0", "O(log N + M) for M elements in the range")
         .flags(Flags::READONLY)
@@ -136,7 +188,11 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .flags(Flags::WRITE)
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, START, STOP])
-        .handler(by_index::ltrim),
+        .handler(by_index::ltrim)
+        .events(Events::Edit('l', "ltrim"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::LPos, "lpos", -3, "Finds the indices at which a list has an element.")
         .documented(Group::List, "6.0.6", "O(N)")
         .flags(Flags::READONLY)
@@ -154,13 +210,17 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .flags(Flags::WRITE)
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, COUNT, ELEMENT])
-        .handler(by_value::lrem),
+        .handler(by_value::lrem)
+        .events(Events::Edit('l', "lrem"))
+        .needs(Release::Second),
     command(CommandId::LInsert, "linsert", 5, "Puts an element next to the first occurrence of another.")
         .documented(Group::List, "2.2.0", "O(N)")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, SIDE, Argument::string("pivot"), ELEMENT])
-        .handler(by_value::linsert),
+        .handler(by_value::linsert)
+        .events(Events::Edit('l', "linsert"))
+        .needs(Release::Second),
 ];
 
 const fn command(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {

@@ -1,6 +1,7 @@
 //! The commands that add, remove and read the members of a set.
 
 use super::{edit, open};
+use crate::command::catalog::spec::{EventList, KeyEvent};
 use crate::command::collections::arguments;
 use crate::command::collections::replies::Replies;
 use crate::command::collections::sample::{self, Sample, select};
@@ -50,6 +51,14 @@ pub(super) fn smove(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
         }
     }
     Ok(())
+}
+
+/// The events of SMOVE. The destination has none if it had the member.
+pub(super) fn smove_events(events: &mut EventList<'_, '_>) {
+    events.edit(0, KeyEvent('s', "srem"));
+    if events.context.changes.iter().any(|&(position, _)| position == 1) {
+        events.write(1, KeyEvent('s', "sadd"));
+    }
 }
 
 /// SCARD key.

@@ -4,7 +4,7 @@ use crate::command::catalog::common::{
     COUNT, KEY, MEMBER, NONDETERMINISTIC, NUMKEYS, READ_FAST, WRITE_DENYOOM, WRITE_FAST,
 };
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release, Series,
 };
 
 use super::{algebra, members};
@@ -23,26 +23,39 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, MEMBER.multiple()])
-        .handler(members::sadd),
+        .handler(members::sadd)
+        .events(Events::Edit('s', "sadd"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::SRem, "srem", -3, "Takes members out of a set and returns how many it had.")
         .documented(Group::Set, "1.0.0", "O(log N) for each member")
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, MEMBER.multiple()])
-        .handler(members::srem),
+        .handler(members::srem)
+        .events(Events::Edit('s', "srem"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::SMove, "smove", 4, "Takes a member out of one set and puts it into another.")
         .documented(Group::Set, "1.0.0", "O(log N)")
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, MEMBER])
-        .handler(members::smove),
+        .handler(members::smove)
+        .events(Events::Custom(members::smove_events))
+        .needs(Release::Second),
     command(CommandId::SPop, "spop", -2, "Takes members out of a set at random.")
         .documented(Group::Set, "1.0.0", "O(log N) for each member")
         .flags(WRITE_FAST)
         .tips(NONDETERMINISTIC)
         .keys(KeySpec::first(&["RW", "access", "delete"]))
         .arguments(&[KEY, COUNT.optional()])
-        .handler(members::spop),
+        .handler(members::spop)
+        .events(Events::Edit('s', "spop"))
+        .series(Series::WithoutOptions)
+        .needs(Release::Second),
     command(CommandId::SCard, "scard", 2, "Counts the members of a set.")
         .documented(Group::Set, "1.0.0", "O(1)")
         .flags(READ_FAST)
@@ -119,19 +132,25 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
-        .handler(|context| algebra::store(context, algebra::Operation::Intersection)),
+        .handler(|context| algebra::store(context, algebra::Operation::Intersection))
+        .events(Events::Replace('s', "sinterstore"))
+        .needs(Release::Second),
     command(CommandId::SUnionStore, "sunionstore", -3, "Writes the result of SUNION to a key.")
         .documented(Group::Set, "1.0.0", "O(N log N) for N members in all")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["OW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
-        .handler(|context| algebra::store(context, algebra::Operation::Union)),
+        .handler(|context| algebra::store(context, algebra::Operation::Union))
+        .events(Events::Replace('s', "sunionstore"))
+        .needs(Release::Second),
     command(CommandId::SDiffStore, "sdiffstore", -3, "Writes the result of SDIFF to a key.")
         .documented(Group::Set, "1.0.0", "O(N log N) for N members in all")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["OW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
-        .handler(|context| algebra::store(context, algebra::Operation::Difference)),
+        .handler(|context| algebra::store(context, algebra::Operation::Difference))
+        .events(Events::Replace('s', "sdiffstore"))
+        .needs(Release::Second),
 ];
 
 const fn command(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {

@@ -2,7 +2,7 @@
 
 use crate::command::catalog::common::{COUNT, OFFSET, WRITE_DENYOOM};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySearch, KeySpec,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySearch, KeySpec, Release,
 };
 
 use super::sort;
@@ -30,12 +30,16 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .also_in(CATEGORIES)
         .keys(SOURCE.then(&PATTERNS.then(&DESTINATION)))
         .arguments(&[Argument::key(), BY, LIMIT, GET, ORDER, ALPHA, STORE])
-        .handler(|context| sort(context, true)),
+        .handler(|context| sort(context, true))
+        .events(Events::Replace('l', "sortstore"))
+        .uses_unnamed_keys()
+        .needs(Release::Second),
     CommandSpec::new(CommandId::SortRo, "sort_ro", -2, "Returns the elements of a collection in order.")
         .documented(Group::Generic, "7.0.0", COMPLEXITY)
         .flags(Flags::READONLY)
         .also_in(CATEGORIES)
         .keys(SOURCE.then(&PATTERNS))
         .arguments(&[Argument::key(), BY, LIMIT, GET, ORDER, ALPHA])
-        .handler(|context| sort(context, false)),
+        .handler(|context| sort(context, false))
+        .uses_unnamed_keys(),
 ];

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use smallvec::SmallVec;
 
 use super::{edit, reply_score};
+use crate::command::catalog::spec::{EventList, KeyEvent};
 use crate::command::collections::arguments::{double, is};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
@@ -124,4 +125,15 @@ pub(crate) fn add(
         context.store(0, set.into_value());
     }
     Ok(())
+}
+
+/// The events of ZADD, which are those of ZINCRBY if it has the option INCR.
+pub(super) fn zadd_events(events: &mut EventList<'_, '_>) {
+    let mut options = AddOptions::default();
+    for word in &events.context.args[2..] {
+        if !options.take(word) {
+            break;
+        }
+    }
+    events.edit_all(KeyEvent('z', if options.increments { "zincr" } else { "zadd" }));
 }

@@ -3,6 +3,7 @@
 use super::bounds::Direction;
 use super::{edit, open};
 use crate::codec::Protocol;
+use crate::command::catalog::spec::{EventList, KeyEvent};
 use crate::command::collections::arguments::{self, MultiPop};
 use crate::command::collections::parse_timeout;
 use crate::command::collections::replies::{Replies, check_size};
@@ -70,6 +71,13 @@ fn multi_pop(context: &mut UpdateContext<'_>, request: MultiPop) -> Result<(), C
         None => context.null_array(),
     }
     Ok(())
+}
+
+/// The events of ZMPOP or BZMPOP, whose number of keys is the argument at `count_at`.
+pub(super) fn multi_pop_events(events: &mut EventList<'_, '_>, count_at: usize) {
+    let UpdateContext { args, keys, .. } = events.context;
+    let is_min = arguments::is(args[count_at + keys.len() + 1], "MIN");
+    events.edit_all(KeyEvent('z', if is_min { "zpopmin" } else { "zpopmax" }));
 }
 
 /// The sorted set that a command pops from, and the position of its key.

@@ -4,8 +4,10 @@ use crate::command::catalog::common::{
     COUNT, KEY, MEMBER, NONDETERMINISTIC, NUMKEYS, OFFSET, READ_FAST, START, STOP, WRITE_DENYOOM, WRITE_FAST,
 };
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+    Argument, ArgumentKind, Awaited, Blocking, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
+    PutBack, Release, Series,
 };
+use crate::command::collections::timeout::{leading_timeout, trailing_timeout};
 
 use super::bounds::By;
 use super::bounds::Direction::{Ascending, Descending};
@@ -56,25 +58,43 @@ const AGGREGATE: Argument = Argument::one_of(
 const COUNT_OPTION: Argument = COUNT.token("COUNT").optional();
 const LIMIT: Argument = Argument::block("limit", &[OFFSET, COUNT]).token("LIMIT").optional();
 
+const WAITS: Blocking = Blocking {
+    timeout: trailing_timeout,
+    awaited: |_| Ok(Awaited::SortedSet),
+    put_back: Some(|_| PutBack { name: "ZADD", options: &["NX"] }),
+};
+
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::ZAdd, "zadd", -4, "Adds members to a sorted set or changes their scores.")
         .documented(Group::SortedSet, "1.2.0", PER_MEMBER)
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, CONDITION, COMPARISON, CH, INCR, Argument::block("data", &[SCORE, MEMBER]).multiple()])
-        .handler(add::zadd),
+        .handler(add::zadd)
+        .events(Events::Custom(add::zadd_events))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::ZIncrBy, "zincrby", 4, "Adds a number to a member's score.")
         .documented(Group::SortedSet, "1.2.0", LOOKUP)
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "access", "update"]))
         .arguments(&[KEY, INCREMENT, MEMBER])
-        .handler(add::zincrby),
+        .handler(add::zincrby)
+        .events(Events::Edit('z', "zincr"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::ZRem, "zrem", -3, "Removes the named members.")
         .documented(Group::SortedSet, "1.2.0", PER_MEMBER)
         .flags(WRITE_FAST)
         .keys(REMOVED_FROM)
         .arguments(&[KEY, MEMBER.multiple()])
-        .handler(members::zrem),
+        .handler(members::zrem)
+        .events(Events::Edit('z', "zrem"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::ZCard, "zcard", 2, "Counts the members of a sorted set.")
         .documented(Group::SortedSet, "1.2.0", "O(1)")
         .flags(READ_FAST)
@@ -150,61 +170,94 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .flags(WRITE_DENYOOM)
         .keys(OVERWRITTEN.then(&KeySpec::second(READ)))
         .arguments(&[DESTINATION, SOURCE, MIN, MAX, BY, REV, LIMIT])
-        .handler(range::store),
+        .handler(range::store)
+        .events(Events::Replace('z', "zrangestore"))
+        .needs(Release::Second),
     command(CommandId::ZRemRangeByRank, "zremrangebyrank", 4, "Removes the members between two ranks.")
         .documented(Group::SortedSet, "2.0.0", PER_MEMBER)
         .flags(Flags::WRITE)
         .keys(REMOVED_FROM)
         .arguments(&[KEY, START, STOP])
-        .handler(|context| range::remove(context, By::Rank)),
+        .handler(|context| range::remove(context, By::Rank))
+        .events(Events::Edit('z', "zremrangebyrank"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::ZRemRangeByScore, "zremrangebyscore", 4, "Removes the members between two scores.")
         .documented(Group::SortedSet, "1.2.0", PER_MEMBER)
         .flags(Flags::WRITE)
         .keys(REMOVED_FROM)
         .arguments(&[KEY, MIN, MAX])
-        .handler(|context| range::remove(context, By::Score)),
+        .handler(|context| range::remove(context, By::Score))
+        .events(Events::Edit('z', "zremrangebyscore"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::ZRemRangeByLex, "zremrangebylex", 4, "Removes the members between two strings.")
         .documented(Group::SortedSet, "2.8.9", PER_MEMBER)
         .flags(Flags::WRITE)
         .keys(REMOVED_FROM)
         .arguments(&[KEY, MIN, MAX])
-        .handler(|context| range::remove(context, By::Lex)),
+        .handler(|context| range::remove(context, By::Lex))
+        .events(Events::Edit('z', "zremrangebylex"))
+        .in_place()
+        .series(Series::Always)
+        .needs(Release::Second),
     command(CommandId::ZPopMin, "zpopmin", -2, "Pops the members with the lowest scores.")
         .documented(Group::SortedSet, "5.0.0", PER_MEMBER)
         .flags(WRITE_FAST)
         .keys(KeySpec::first(POPPED))
         .arguments(&[KEY, COUNT.optional()])
-        .handler(|context| pop::zpop(context, Ascending)),
+        .handler(|context| pop::zpop(context, Ascending))
+        .events(Events::Edit('z', "zpopmin"))
+        .in_place()
+        .series(Series::WithoutOptions)
+        .needs(Release::Second),
     command(CommandId::ZPopMax, "zpopmax", -2, "Pops the members with the highest scores.")
         .documented(Group::SortedSet, "5.0.0", PER_MEMBER)
         .flags(WRITE_FAST)
         .keys(KeySpec::first(POPPED))
         .arguments(&[KEY, COUNT.optional()])
-        .handler(|context| pop::zpop(context, Descending)),
+        .handler(|context| pop::zpop(context, Descending))
+        .events(Events::Edit('z', "zpopmax"))
+        .in_place()
+        .series(Series::WithoutOptions)
+        .needs(Release::Second),
     command(CommandId::ZMPop, "zmpop", -4, "Pops members from the first sorted set that has any.")
         .documented(Group::SortedSet, "7.0.0", PER_MEMBER)
         .flags(Flags::WRITE)
         .keys(KeySpec::counted(1, POPPED))
         .arguments(&[NUMKEYS, KEY.multiple(), END, COUNT_OPTION])
-        .handler(pop::zmpop),
+        .handler(pop::zmpop)
+        .events(Events::Custom(|events| pop::multi_pop_events(events, 1)))
+        .needs(Release::Second),
     command(CommandId::BZPopMin, "bzpopmin", -3, "Pops the member with the lowest score, or waits for one.")
         .documented(Group::SortedSet, "5.0.0", LOOKUP)
-        .flags(Flags::WRITE.union(Flags::NOSCRIPT).union(Flags::BLOCKING).union(Flags::FAST))
+        .flags(Flags::WRITE.union(Flags::NOSCRIPT).union(Flags::FAST))
         .keys(KeySpec::all_but_last(POPPED))
         .arguments(&[KEY.multiple(), TIMEOUT])
-        .handler(|context| pop::bzpop(context, Ascending)),
+        .handler(|context| pop::bzpop(context, Ascending))
+        .events(Events::Edit('z', "zpopmin"))
+        .blocking(&WAITS)
+        .needs(Release::Second),
     command(CommandId::BZPopMax, "bzpopmax", -3, "Pops the member with the highest score, or waits for one.")
         .documented(Group::SortedSet, "5.0.0", LOOKUP)
-        .flags(Flags::WRITE.union(Flags::NOSCRIPT).union(Flags::BLOCKING).union(Flags::FAST))
+        .flags(Flags::WRITE.union(Flags::NOSCRIPT).union(Flags::FAST))
         .keys(KeySpec::all_but_last(POPPED))
         .arguments(&[KEY.multiple(), TIMEOUT])
-        .handler(|context| pop::bzpop(context, Descending)),
+        .handler(|context| pop::bzpop(context, Descending))
+        .events(Events::Edit('z', "zpopmax"))
+        .blocking(&WAITS)
+        .needs(Release::Second),
     command(CommandId::BZMPop, "bzmpop", -5, "Pops members from the first sorted set that has any, or waits.")
         .documented(Group::SortedSet, "7.0.0", PER_MEMBER)
-        .flags(Flags::WRITE.union(Flags::BLOCKING))
+        .flags(Flags::WRITE)
         .keys(KeySpec::counted(2, POPPED))
         .arguments(&[TIMEOUT, NUMKEYS, KEY.multiple(), END, COUNT_OPTION])
-        .handler(pop::bzmpop),
+        .handler(pop::bzmpop)
+        .events(Events::Custom(|events| pop::multi_pop_events(events, 2)))
+        .blocking(&Blocking { timeout: leading_timeout, ..WAITS })
+        .needs(Release::Second),
     command(CommandId::ZUnion, "zunion", -3, "Returns the members that are in any input.")
         .documented(Group::SortedSet, "6.2.0", ALL_INPUTS)
         .keys(KeySpec::counted(1, READ))
@@ -215,7 +268,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .flags(WRITE_DENYOOM)
         .keys(OVERWRITTEN.then(&KeySpec::counted(2, READ)))
         .arguments(&[DESTINATION, NUMKEYS, SOURCE.multiple(), WEIGHT, AGGREGATE])
-        .handler(|context| combine(context, Operation::Union, Output::Store)),
+        .handler(|context| combine(context, Operation::Union, Output::Store))
+        .events(Events::Replace('z', "zunionstore"))
+        .needs(Release::Second),
     command(CommandId::ZDiff, "zdiff", -3, "Returns the members that are only in the first input.")
         .documented(Group::SortedSet, "6.2.0", FIRST_INPUT)
         .keys(KeySpec::counted(1, READ))
@@ -226,7 +281,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .flags(WRITE_DENYOOM)
         .keys(OVERWRITTEN.then(&KeySpec::counted(2, READ)))
         .arguments(&[DESTINATION, NUMKEYS, SOURCE.multiple()])
-        .handler(|context| combine(context, Operation::Difference, Output::Store)),
+        .handler(|context| combine(context, Operation::Difference, Output::Store))
+        .events(Events::Replace('z', "zdiffstore"))
+        .needs(Release::Second),
     command(CommandId::ZInter, "zinter", -3, "Returns the members that are in every input.")
         .documented(Group::SortedSet, "6.2.0", SMALLEST_INPUT)
         .keys(KeySpec::counted(1, READ))
@@ -237,7 +294,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .flags(WRITE_DENYOOM)
         .keys(OVERWRITTEN.then(&KeySpec::counted(2, READ)))
         .arguments(&[DESTINATION, NUMKEYS, SOURCE.multiple(), WEIGHT, AGGREGATE])
-        .handler(|context| combine(context, Operation::Intersection, Output::Store)),
+        .handler(|context| combine(context, Operation::Intersection, Output::Store))
+        .events(Events::Replace('z', "zinterstore"))
+        .needs(Release::Second),
     command(CommandId::ZInterCard, "zintercard", -3, "Counts the members that are in every input.")
         .documented(Group::SortedSet, "7.0.0", SMALLEST_INPUT)
         .keys(KeySpec::counted(1, READ))

@@ -4,6 +4,7 @@
 //! one is reported as in Redis.
 
 mod claim;
+mod events;
 mod groups;
 mod ids;
 mod info;
@@ -16,7 +17,6 @@ mod specs;
 mod tests;
 mod write;
 
-pub(in crate::command) use self::read::read_layout;
 pub(in crate::command) use self::specs::COMMANDS;
 use super::arguments::integer;
 use crate::command::errors::{CommandError, sanitize};

@@ -1,10 +1,14 @@
 //! XREAD and XREADGROUP. Their handlers never wait: they reply nil if there is nothing to read.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
 
 use super::replies::StreamReplies;
 use super::{ids, open, open_group, parse_count, save, unlimited_if_zero};
 use crate::codec::Protocol;
+use crate::command::catalog::spec::{Awaited, Blocking};
 use crate::command::collections::arguments::is;
 use crate::command::collections::replies::{Replies, check_size};
 use crate::command::errors::CommandError;
@@ -23,24 +27,29 @@ const LAST_WITH_GROUP: &str = "ERR The $ ID is meaningless in the context of XRE
     of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an \
     empty result set.";
 
-/// What has to be known of an XREAD or XREADGROUP in order to wait for its streams.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::command) struct ReadLayout {
-    /// The value of BLOCK; 0 stands for no limit.
-    pub(in crate::command) block_ms: Option<u64>,
-    /// The index of the first key among the arguments.
-    pub(in crate::command) first_key: usize,
-    /// The number of keys. As many IDs follow them.
-    pub(in crate::command) streams: usize,
+/// How XREAD and XREADGROUP wait. What a consumer has read stays pending, so nothing is put back.
+pub(super) const BLOCKING: Blocking = Blocking { timeout, awaited, put_back: None };
+
+/// The value of BLOCK, where 0 stands for no limit. Without that option the timeout is zero.
+fn timeout(args: &[&[u8]]) -> Result<Option<Duration>, CommandError> {
+    let block_ms = Options::parse(args)?.block_ms;
+    Ok((block_ms != Some(0)).then(|| Duration::from_millis(block_ms.unwrap_or(0))))
 }
 
-/// Checks the options of an XREAD or XREADGROUP, whose name is the first of `args`, and finds its keys.
-pub(in crate::command) fn read_layout(args: &[&[u8]]) -> Result<ReadLayout, CommandError> {
-    Options::parse(args).map(|options| options.layout)
+/// What a read of one stream waits for. A consumer that asks for its pending entries never waits.
+fn awaited(args: &[&[u8]]) -> Result<Awaited, CommandError> {
+    let Options { first_id, reader, .. } = Options::parse(args)?;
+    match (reader, &args[first_id..]) {
+        (Some(reader), [_]) => Ok(Awaited::EntryForGroup(Bytes::copy_from_slice(reader.group))),
+        (None, [id]) => Ok(Awaited::EntryAbove(ids::exact(id)?)),
+        _ => Err(CommandError::Syntax),
+    }
 }
 
 struct Options<'a> {
-    layout: ReadLayout,
+    block_ms: Option<u64>,
+    /// The index of the first ID among the arguments. There is one for each key.
+    first_id: usize,
     /// The maximum number of entries from each stream.
     count: usize,
     reader: Option<GroupReader<'a>>,
@@ -99,7 +108,8 @@ impl<'a> Options<'a> {
             return Err(CommandError::text("ERR Missing GROUP option for XREADGROUP"));
         }
         Ok(Self {
-            layout: ReadLayout { block_ms, first_key, streams: keys_and_ids / 2 },
+            block_ms,
+            first_id: first_key + keys_and_ids / 2,
             count: unlimited_if_zero(count),
             reader: names.map(|(group, consumer)| GroupReader { group, consumer, no_ack }),
         })
@@ -109,11 +119,11 @@ impl<'a> Options<'a> {
 /// `XREAD [COUNT count] [BLOCK ms] STREAMS key [key ...] id [id ...]`, and XREADGROUP, which also has
 /// `GROUP group consumer` and `[NOACK]`.
 pub(super) fn read(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let Options { layout, count, reader } = Options::parse(context.args)?;
+    let Options { first_id, count, reader, .. } = Options::parse(context.args)?;
     let (start, mut served) = (context.out.len(), 0);
     // If a key is named twice, the second read sees what the first has changed.
     let mut streams = BTreeMap::new();
-    for (position, id) in context.args[layout.first_key + layout.streams..].iter().enumerate() {
+    for (position, id) in context.args[first_id..].iter().enumerate() {
         check_size(context, start)?;
         served += usize::from(match reader {
             None => read_alone(context, position, id, count)?,

@@ -2,10 +2,10 @@
 
 use crate::command::catalog::common::{KEY, LOADING_STALE, NONDETERMINISTIC, READ_FAST, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group, KeySpec,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release, Series,
 };
 
-use super::{claim, groups, info, pending, range, read, write};
+use super::{claim, events, groups, info, pending, range, read, write};
 
 const ID: Argument = Argument::string("id");
 const START: Argument = Argument::string("start");
@@ -51,7 +51,10 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             Argument::one_of("id_or_auto", &[Argument::word("auto_id", "*"), ID]),
             Argument::block("field_value", &[Argument::string("field"), Argument::string("value")]).multiple(),
         ])
-        .handler(write::add),
+        .handler(write::add)
+        .events(Events::Custom(events::of_add))
+        .series(Series::Always)
+        .needs(Release::Second),
     stream(CommandId::XLen, "xlen", 2, "Counts the entries of a stream.")
         .documented(Group::Stream, "5.0.0", "O(1)")
         .flags(READ_FAST)
@@ -75,14 +78,18 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, ID.multiple()])
-        .handler(write::delete),
+        .handler(write::delete)
+        .events(Events::Edit('t', "xdel"))
+        .needs(Release::Second),
     stream(CommandId::XTrim, "xtrim", -4, "Removes the oldest entries, down to a length or up to an ID.")
         .documented(Group::Stream, "5.0.0", RANGE)
         .flags(Flags::WRITE)
         .tips(NONDETERMINISTIC)
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, TRIM])
-        .handler(write::trim),
+        .handler(write::trim)
+        .events(Events::Edit('t', "xtrim"))
+        .needs(Release::Second),
     stream(CommandId::XSetId, "xsetid", -3, "Sets the ID above which a stream takes new entries.")
         .documented(Group::Stream, "5.0.0", LOGARITHMIC)
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -93,13 +100,16 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             option("ENTRIESADDED", "entries_added"),
             Argument::string("max_deleted_entry_id").token("MAXDELETEDID").optional(),
         ])
-        .handler(write::set_id),
+        .handler(write::set_id)
+        .events(Events::Edit('t', "xsetid"))
+        .needs(Release::Second),
     stream(CommandId::XRead, "xread", -4, "Returns the entries of streams above given IDs, or waits for some.")
         .documented(Group::Stream, "5.0.0", RANGE)
-        .flags(Flags::READONLY.union(Flags::BLOCKING))
+        .flags(Flags::READONLY)
         .keys(KeySpec::streams(1, &["RO", "access"]))
         .arguments(&[COUNT, BLOCK, STREAMS])
-        .handler(read::read),
+        .handler(read::read)
+        .blocking(&read::BLOCKING),
     stream(
         CommandId::XReadGroup,
         "xreadgroup",
@@ -107,7 +117,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         "Delivers new or pending entries to a consumer, or waits for some.",
     )
     .documented(Group::Stream, "5.0.0", PER_ENTRY)
-    .flags(Flags::WRITE.union(Flags::BLOCKING))
+    .flags(Flags::WRITE)
     .keys(KeySpec::streams(4, &["RO", "access"]))
     .arguments(&[
         Argument::block("group_consumer", &[GROUP, CONSUMER]).token("GROUP"),
@@ -116,13 +126,18 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         Argument::word("noack", "NOACK").optional(),
         STREAMS,
     ])
-    .handler(read::read),
+    .handler(read::read)
+    .events(Events::Custom(events::of_delivery))
+    .blocking(&read::BLOCKING)
+    .needs(Release::Second),
     stream(CommandId::XAck, "xack", -4, "Acknowledges entries, so that they are no longer pending in a group.")
         .documented(Group::Stream, "5.0.0", PER_ENTRY)
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, GROUP, ID.multiple()])
-        .handler(pending::acknowledge),
+        .handler(pending::acknowledge)
+        .events(Events::None)
+        .needs(Release::Second),
     stream(CommandId::XPending, "xpending", -3, "Counts or lists the pending entries of a group.")
         .documented(Group::Stream, "5.0.0", PER_ENTRY)
         .flags(Flags::READONLY)
@@ -148,14 +163,18 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             JUST_ID,
             ID.token("LASTID").optional(),
         ])
-        .handler(claim::claim),
+        .handler(claim::claim)
+        .events(Events::Custom(events::of_delivery))
+        .needs(Release::Second),
     stream(CommandId::XAutoClaim, "xautoclaim", -6, "Looks for idle pending entries and gives them to a consumer.")
         .documented(Group::Stream, "6.2.0", PER_ENTRY)
         .flags(WRITE_FAST)
         .tips(NONDETERMINISTIC)
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, GROUP, CONSUMER, MIN_IDLE, START, COUNT, JUST_ID])
-        .handler(claim::auto_claim),
+        .handler(claim::auto_claim)
+        .events(Events::Custom(events::of_delivery))
+        .needs(Release::Second),
     CommandSpec::new(CommandId::XGroup, "xgroup", -2, "Groups the commands that manage consumer groups.")
         .documented(Group::Stream, "5.0.0", "That of the subcommand")
         .subcommands(XGROUP),
@@ -170,25 +189,33 @@ const XGROUP: &[CommandSpec] = &[
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::second(&["RW", "insert"]))
         .arguments(&[KEY, GROUP, ID_OR_LAST, Argument::word("mkstream", "MKSTREAM").optional(), ENTRIES_READ])
-        .handler(groups::create),
+        .handler(groups::create)
+        .events(Events::Edit('t', "xgroup-create"))
+        .needs(Release::Second),
     stream(CommandId::XGroupCreateConsumer, "xgroup|createconsumer", 5, "Adds a consumer to a group.")
         .documented(Group::Stream, "6.2.0", LOGARITHMIC)
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::second(&["RW", "insert"]))
         .arguments(&[KEY, GROUP, CONSUMER])
-        .handler(groups::create_consumer),
+        .handler(groups::create_consumer)
+        .events(Events::Edit('t', "xgroup-createconsumer"))
+        .needs(Release::Second),
     stream(CommandId::XGroupDelConsumer, "xgroup|delconsumer", 5, "Removes a consumer with its pending entries.")
         .documented(Group::Stream, "5.0.0", PER_ITEM)
         .flags(Flags::WRITE)
         .keys(KeySpec::second(&["RW", "delete"]))
         .arguments(&[KEY, GROUP, CONSUMER])
-        .handler(groups::delete_consumer),
+        .handler(groups::delete_consumer)
+        .events(Events::Edit('t', "xgroup-delconsumer"))
+        .needs(Release::Second),
     stream(CommandId::XGroupDestroy, "xgroup|destroy", 4, "Removes a group with its consumers and pending entries.")
         .documented(Group::Stream, "5.0.0", PER_ITEM)
         .flags(Flags::WRITE)
         .keys(KeySpec::second(&["RW", "delete"]))
         .arguments(&[KEY, GROUP])
-        .handler(groups::destroy),
+        .handler(groups::destroy)
+        .events(Events::Edit('t', "xgroup-destroy"))
+        .needs(Release::Second),
     stream(CommandId::XGroupHelp, "xgroup|help", 2, "Lists the subcommands of XGROUP.")
         .documented(Group::Stream, "5.0.0", "O(1)")
         .flags(LOADING_STALE),
@@ -197,7 +224,9 @@ const XGROUP: &[CommandSpec] = &[
         .flags(Flags::WRITE)
         .keys(KeySpec::second(&["RW", "update"]))
         .arguments(&[KEY, GROUP, ID_OR_LAST, ENTRIES_READ])
-        .handler(groups::set_id),
+        .handler(groups::set_id)
+        .events(Events::Edit('t', "xgroup-setid"))
+        .needs(Release::Second),
 ];
 
 const XINFO: &[CommandSpec] = &[

@@ -1,8 +1,10 @@
-//! Tests of what the conformance suite cannot compare: times, and the positions of keys.
+//! Tests of what the conformance suite cannot compare: times, and what a read waits for.
+
+use std::time::Duration;
 
 use super::ids::NewId;
-use super::read::ReadLayout;
-use super::*;
+use super::read::BLOCKING;
+use crate::command::catalog::spec::Awaited;
 use crate::command::testing::TestBench;
 use crate::time::UnixMs;
 use crate::value::stream::StreamId;
@@ -17,9 +19,10 @@ fn automatic_ids_follow_the_clock_but_never_go_back() {
 
 #[test]
 fn names_are_not_taken_for_options() {
-    let request = "XREADGROUP BLOCK 5 GROUP streams block STREAMS count streams > >";
+    let request = "XREADGROUP BLOCK 5 GROUP streams block STREAMS count >";
     let args: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
-    assert_eq!(read_layout(&args), Ok(ReadLayout { block_ms: Some(5), first_key: 7, streams: 2 }));
+    assert_eq!((BLOCKING.timeout)(&args), Ok(Some(Duration::from_millis(5))));
+    assert_eq!((BLOCKING.awaited)(&args), Ok(Awaited::EntryForGroup("streams".into())));
 }
 
 #[test]

@@ -1,11 +1,13 @@
-//! DEL and MSET as one update of all their keys.
+//! DEL, MSET, MGET and EXISTS on all their keys at once, as a transaction or a script needs them.
 
 use std::collections::HashSet;
 
 use bytes::Bytes;
 
+use crate::command::collections::replies::{Replies, check_reply_bytes};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
+use crate::command::work::Work;
 use crate::handler::UpdateContext;
 
 /// DEL and UNLINK key [key ...].
@@ -28,5 +30,25 @@ pub(crate) fn set_all(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
         context.put(position, Bytes::copy_from_slice(value), None);
     }
     context.ok();
+    Ok(())
+}
+
+/// MGET key [key ...]. A collection counts as missing.
+pub(crate) fn get_all(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let strings = context.current.iter().map(|current| current.and_then(|current| current.value.as_string()));
+    let bytes = strings.clone().flatten().map(<[u8]>::len).sum();
+    if strings.len() > 1 {
+        check_reply_bytes(bytes)?;
+    }
+    Work::Pass(bytes).announce(context)?;
+    context.array(strings.len());
+    strings.for_each(|string| context.optional_bulk(string));
+    Ok(())
+}
+
+/// EXISTS and TOUCH key [key ...]. A key that is named twice counts twice.
+#[expect(clippy::unnecessary_wraps, reason = "all handlers have one signature")]
+pub(crate) fn count_existing(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    context.length(context.current.iter().flatten().count());
     Ok(())
 }

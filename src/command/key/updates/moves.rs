@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 
+use crate::command::catalog::spec::{EventList, KeyEvent};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::key::qualify::{parse_copy_options, parse_database};
@@ -185,4 +186,21 @@ pub(crate) fn move_key(context: &mut UpdateContext<'_>) -> Result<(), CommandErr
         _ => context.integer(0),
     }
     Ok(())
+}
+
+/// The events of RENAME and RENAMENX.
+pub(crate) fn rename_events(events: &mut EventList<'_, '_>) {
+    add_events(events, "rename_from", "rename_to");
+}
+
+/// The events of MOVE.
+pub(crate) fn move_events(events: &mut EventList<'_, '_>) {
+    add_events(events, "move_from", "move_to");
+}
+
+/// As in Redis, the destination is new even if it had a value.
+fn add_events(events: &mut EventList<'_, '_>, from: &'static str, to: &'static str) {
+    events.push(1, EventList::NEW);
+    events.push(0, KeyEvent('g', from));
+    events.push(1, KeyEvent('g', to));
 }

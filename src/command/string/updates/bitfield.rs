@@ -1,6 +1,7 @@
-//! BITFIELD with operations that write, or that was forwarded to a node that has its string.
+//! The handlers of BITFIELD and `BITFIELD_RO`.
 
 use crate::codec::reply;
+use crate::command::catalog::spec::Access;
 use crate::command::errors::CommandError;
 use crate::command::string::bitfield::{parse_operations, read_only_fields, write_reply};
 use crate::command::updates::{UpdateContextExt, check_length};
@@ -28,6 +29,20 @@ pub(crate) fn bit_field(context: &mut UpdateContext<'_>) -> Result<(), CommandEr
         context.put(0, value, current.and_then(|held| held.expires_at));
     }
     Ok(())
+}
+
+/// `BITFIELD_RO` key [GET ...].
+pub(crate) fn bit_field_ro(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let operations = parse_operations(context.args[2..].iter().copied())?;
+    let fields = read_only_fields(&operations).ok_or(CommandError::BitfieldReadOnly)?;
+    write_reply(&fields, context.string()?.map_or(&[], |held| held.value), context.out);
+    Ok(())
+}
+
+/// What a BITFIELD needs of its key: it writes only with SET or INCRBY.
+pub(crate) fn key_access(args: &[&[u8]]) -> Access {
+    let writes = |word: &&[u8]| word.eq_ignore_ascii_case(b"SET") || word.eq_ignore_ascii_case(b"INCRBY");
+    Access { read: true, write: args[2..].iter().any(writes) }
 }
 
 fn reply_number(context: &mut UpdateContext<'_>, number: Option<i64>) {

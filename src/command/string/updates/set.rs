@@ -3,10 +3,13 @@
 
 use bytes::Bytes;
 
+use crate::command::catalog::spec::{Access, EventList, KeyEvent};
 use crate::command::errors::CommandError;
 use crate::command::key::expiry::{ExpiryUnit, SetCondition, parse_get_ex_options, parse_set_options};
 use crate::command::updates::UpdateContextExt;
 use crate::handler::{CurrentValue, UpdateContext};
+
+const SET: KeyEvent = KeyEvent('$', "set");
 
 /// SET key value [NX | XX | IFEQ value] [GET] [EX | PX | EXAT | PXAT | KEEPTTL].
 pub(crate) fn set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -28,6 +31,30 @@ pub(crate) fn set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
         context.put(0, Bytes::copy_from_slice(context.args[2]), expires_at);
     }
     Ok(())
+}
+
+/// The events of SET. An expiry that is kept has none.
+pub(crate) fn set_events(events: &mut EventList<'_, '_>) {
+    let UpdateContext { args, changes, .. } = events.context;
+    events.write(0, SET);
+    if EventList::expiry(&changes[0].1).is_some() && !has_option(args, b"KEEPTTL") {
+        events.push(0, EventList::EXPIRE);
+    }
+}
+
+/// The events of SETEX and PSETEX.
+pub(crate) fn expiring_events(events: &mut EventList<'_, '_>) {
+    events.write(0, SET);
+    events.push(0, EventList::EXPIRE);
+}
+
+/// What a SET needs of its key: it reads only with the option GET.
+pub(crate) fn key_access(args: &[&[u8]]) -> Access {
+    Access { read: has_option(args, b"GET"), write: true }
+}
+
+fn has_option(args: &[&[u8]], option: &[u8]) -> bool {
+    args[3..].iter().any(|word| word.eq_ignore_ascii_case(option))
 }
 
 /// SETEX key seconds value.

@@ -1,5 +1,6 @@
 //! Commands in a transaction: they see one another, and reply as they do outside.
 
+use crate::command::catalog::spec::Group;
 use crate::command::catalog::table::visible;
 use crate::value::ValueRef;
 
@@ -106,8 +107,10 @@ async fn every_command_on_keys_replies_as_it_does_outside() {
     let every = visible().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
     for spec in every.filter(|spec| spec.keys.is_some_and(|keys| keys.are_keys()) && spec.id != CommandId::Watch) {
         let name = spec.short_name().to_ascii_uppercase();
-        // A handler in the specification is the same code inside and outside a transaction.
-        assert!(spec.handler.is_some() || names.contains(&name.as_str()), "{name} is not tried");
+        // These commands have no other way than their handler, which is the same code inside and outside a transaction.
+        let has_one_way =
+            !matches!(spec.group, Group::Generic | Group::String | Group::Bitmap) || spec.uses_unnamed_keys;
+        assert!(has_one_way || names.contains(&name.as_str()), "{name} is not tried");
         assert!(is_executable(spec), "{name}");
     }
     let mut bench = TestBench::single_node();

@@ -21,3 +21,13 @@ pub fn parse_timeout(word: &[u8]) -> Result<Option<Duration>, CommandError> {
     }
     Ok((seconds > 0.0).then(|| Duration::from_secs_f64(seconds)))
 }
+
+/// The timeout of a command that has it as its first argument.
+pub(super) fn leading_timeout(args: &[&[u8]]) -> Result<Option<Duration>, CommandError> {
+    parse_timeout(args[1])
+}
+
+/// The timeout of a command that has it as its last argument.
+pub(super) fn trailing_timeout(args: &[&[u8]]) -> Result<Option<Duration>, CommandError> {
+    parse_timeout(args[args.len() - 1])
+}

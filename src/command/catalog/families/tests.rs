@@ -1,0 +1,103 @@
+//! The rules that every command on data keeps, so that a property which is forgotten fails here.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, KeySearch, Release, Series};
+use crate::command::catalog::table;
+
+/// The reply of the second release to COMMAND LIST. It never changes.
+const SECOND_RELEASE: &str = include_str!("second_release.txt");
+
+/// The files and folders of `src/command` that hold handlers and what they share.
+const HANDLERS: &[&str] = &[
+    "collections",
+    "string",
+    "key/updates",
+    "key/expiry.rs",
+    "key/qualify.rs",
+    "key/read_query.rs",
+    "integer.rs",
+    "work.rs",
+];
+/// The files among these that serve requests.
+const SERVING: &[&str] = &["collections/series.rs", "string/read.rs"];
+/// The names of modules and types by which a handler would reach the cluster or a connection.
+const CLUSTER: &[&str] =
+    &["coordinator", "replica", "peer", "node", "topology", "scope", "server", "Server", "Context"];
+
+/// Fails with the names of the commands for which `is_wrong` holds.
+fn assert_none(mistake: &str, is_wrong: impl Fn(&CommandSpec) -> bool) {
+    let names: Vec<&str> = table::everything().filter(|spec| is_wrong(spec)).map(|spec| spec.name).collect();
+    assert!(names.is_empty(), "{names:?}: {mistake}");
+}
+
+fn has_function(spec: &CommandSpec) -> bool {
+    spec.handler.is_some() || spec.read.is_some()
+}
+
+#[test]
+fn every_command_on_keys_has_a_function() {
+    assert_none("add `.handler(...)` to the specification", |spec| {
+        let has_keys = spec.keys.is_some_and(|keys| keys.are_keys());
+        has_keys && !spec.is_internal() && spec.id != CommandId::Watch && !has_function(spec)
+    });
+}
+
+#[test]
+fn every_write_names_its_events() {
+    assert_none("a write needs `.events(...)`, if only with `Events::None`, and no other command has it", |spec| {
+        let writes = spec.flags.contains(Flags::WRITE) && (spec.handler.is_some() || !spec.is_internal());
+        writes != spec.events.is_some()
+    });
+}
+
+#[test]
+fn a_command_that_earlier_releases_lack_says_so() {
+    assert_none("older nodes cannot carry it out, so add `.needs(...)` with this release", |spec| {
+        let is_known = SECOND_RELEASE.split_whitespace().any(|name| name == spec.name);
+        has_function(spec) && !spec.is_internal() && is_known != (spec.needs <= Release::Second)
+    });
+}
+
+#[test]
+fn only_writes_of_one_key_work_in_place_or_in_a_series() {
+    assert_none("its first argument has to be its only key", |spec| {
+        (spec.in_place || spec.series != Series::Never) && !spec.writes_one_key()
+    });
+}
+
+#[test]
+fn flags_and_keys_agree_with_the_other_properties() {
+    assert_none("`.blocking(...)` sets the flag", |spec| {
+        spec.flags.contains(Flags::BLOCKING) != spec.blocking.is_some()
+    });
+    assert_none("keys that are made from patterns need `.uses_unnamed_keys()`", |spec| {
+        spec.key_specs().any(|keys| keys.search == KeySearch::SortPatterns) && !spec.uses_unnamed_keys
+    });
+    assert_none("`variable_flags` need `.key_access(...)`", |spec| {
+        spec.key_specs().any(|keys| keys.access.contains(&"variable_flags")) && spec.key_access.is_none()
+    });
+}
+
+#[test]
+fn handlers_use_nothing_of_the_cluster() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/command");
+    let mut paths: Vec<PathBuf> = HANDLERS.iter().map(|path| root.join(path)).collect();
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else if !path.ends_with("tests.rs") && !SERVING.iter().any(|serving| path.ends_with(serving)) {
+            let text = fs::read_to_string(&path).unwrap();
+            let used: Vec<&str> = identifiers(&text).filter(|name| CLUSTER.contains(name)).collect();
+            assert!(used.is_empty(), "{} uses {used:?}", path.display());
+        }
+    }
+}
+
+/// The identifiers of a source file, without those in its comments, its strings and its tests.
+fn identifiers(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.lines().take_while(|line| *line != "mod tests {");
+    let code = lines.filter(|line| !line.trim_start().starts_with("//")).flat_map(|line| line.split('"').step_by(2));
+    code.flat_map(|code| code.split(|sign: char| !sign.is_alphanumeric() && sign != '_'))
+}

@@ -1,0 +1,84 @@
+//! The identifiers of commands.
+
+/// Identifies a command. Containers, their subcommands and plain commands have one each.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[expect(missing_docs, reason = "a variant says no more than the command's name; the table has the summaries")]
+#[rustfmt::skip]
+pub enum CommandId {
+    // Keys and values.
+    Get, Set, MGet, MSet, StrLen, Del, Unlink, Exists, Type, Ttl, PTtl, ExpireTime, PExpireTime,
+    Incr, Decr, IncrBy, DecrBy,
+    Expire, PExpire, ExpireAt, PExpireAt, Persist, Touch, Dump, Restore,
+    SetNx, SetEx, PSetEx, GetSet, GetDel, GetEx, MSetNx, Append, GetRange, SubStr, SetRange,
+    Lcs,
+    IncrByFloat,
+    SetBit, GetBit, BitCount, BitPos, BitOp, BitField, BitFieldRo,
+    Rename, RenameNx, Copy,
+    Object, ObjectEncoding, ObjectFreq, ObjectHelp, ObjectIdleTime, ObjectRefCount, Memory, MemoryHelp, MemoryUsage,
+    Scan, Keys, RandomKey,
+    Wait,
+    Move, Sort, SortRo,
+    // Hashes.
+    HDel, HExists, HGet, HGetAll, HIncrBy, HIncrByFloat, HKeys, HLen, HMGet, HMSet, HRandField, HScan, HSet, HSetNx,
+    HStrLen, HVals,
+    // Lists.
+    BLMove, BLMPop, BLPop, BRPop, BRPopLPush, LIndex, LInsert, LLen, LMove, LMPop, LPop, LPos, LPush, LPushX, LRange,
+    LRem, LSet, LTrim, RPop, RPopLPush, RPush, RPushX,
+    // Sets.
+    SAdd, SCard, SDiff, SDiffStore, SInter, SInterCard, SInterStore, SIsMember, SMembers, SMIsMember, SMove, SPop,
+    SRandMember, SRem, SScan, SUnion, SUnionStore,
+    // Sorted sets, and positions in them.
+    BZMPop, BZPopMax, BZPopMin, ZAdd, ZCard, ZCount, ZDiff, ZDiffStore, ZIncrBy, ZInter, ZInterCard, ZInterStore,
+    ZLexCount, ZMPop, ZMScore, ZPopMax, ZPopMin, ZRandMember, ZRange, ZRangeByLex, ZRangeByScore, ZRangeStore, ZRank,
+    ZRem, ZRemRangeByLex, ZRemRangeByRank, ZRemRangeByScore, ZRevRange, ZRevRangeByLex, ZRevRangeByScore, ZRevRank,
+    ZScan, ZScore, ZUnion, ZUnionStore,
+    GeoAdd, GeoDist, GeoHash, GeoPos, GeoRadius, GeoRadiusByMember, GeoRadiusByMemberRo, GeoRadiusRo, GeoSearch,
+    GeoSearchStore,
+    // HyperLogLogs.
+    PfAdd, PfCount, PfMerge,
+    // Streams.
+    XAck, XAdd, XAutoClaim, XClaim, XDel, XLen, XPending, XRange, XRead, XReadGroup, XRevRange, XSetId, XTrim,
+    XGroup, XGroupCreate, XGroupCreateConsumer, XGroupDelConsumer, XGroupDestroy, XGroupHelp, XGroupSetId,
+    XInfo, XInfoConsumers, XInfoGroups, XInfoHelp, XInfoStream,
+    // The disk.
+    Save, BgSave, BgRewriteAof, LastSave, WaitAof, ReplConf, Sync,
+    // Users.
+    AclCat, AclDelUser, AclDryRun, AclGenPass, AclGetUser, AclLoad, AclLog, AclSave, AclSetUser,
+    // The server.
+    DbSize, FlushAll, FlushDb, Time, Info,
+    Config, ConfigGet, ConfigHelp, ConfigResetStat,
+    Latency, LatencyHelp, LatencyHistogram, LatencyHistory, LatencyLatest, LatencyReset,
+    Monitor, SlowLog, SlowLogGet, SlowLogHelp, SlowLogLen, SlowLogReset,
+    Command, CommandCount, CommandDocs, CommandGetKeys, CommandHelp, CommandInfo, CommandList,
+    // The connection.
+    Ping, Echo, Hello, Auth, Select, Quit, Reset,
+    Multi, Exec, Discard, Watch, Unwatch,
+    Client, ClientGetName, ClientHelp, ClientId, ClientInfo, ClientKill, ClientList, ClientNoEvict, ClientNoTouch,
+    ClientSetInfo, ClientSetName,
+    // The cluster.
+    ReadOnly, ReadWrite,
+    Cluster, ClusterCountKeysInSlot, ClusterHelp, ClusterInfo, ClusterKeySlot, ClusterMyId, ClusterNodes,
+    ClusterShards, ClusterSlots,
+    // Administration.
+    Acl, AclHelp, AclList, AclUsers, AclWhoAmI, ConfigRewrite, ConfigSet, Shutdown, Quorum, Ready,
+    ClientCaching, ClientGetRedir, ClientPause, ClientReply, ClientTracking, ClientTrackingInfo, ClientUnblock,
+    ClientUnpause, ClusterGetKeysInSlot, ClusterLinks, ClusterReplicas,
+    ClusterCancel, ClusterJoin, ClusterLeave, ClusterProgress, ClusterRecover, ClusterSet,
+    // Publish/subscribe.
+    Publish, SPublish, Subscribe, PSubscribe, SSubscribe, Unsubscribe, PUnsubscribe, SUnsubscribe,
+    PubSub, PubSubChannels, PubSubHelp, PubSubNumPat, PubSubNumSub, PubSubShardChannels, PubSubShardNumSub,
+    // Scripts.
+    Eval, EvalSha, EvalRo, EvalShaRo,
+    Script, ScriptExists, ScriptFlush, ScriptHelp, ScriptKill, ScriptLoad,
+    Function, FunctionFlush, FunctionHelp, FunctionList,
+    // Between nodes.
+    RHello, RSet, RDel, RCopy, RRevert, RGet, RMark, RKeys, RDigest, RCount, RClock, RBeat, RFlush,
+    RPrepare, RAccept, RBase, RCall, RDone, RCas,
+    RScan,
+    RHold, RPlace, RTake, RSettle,
+    RSums,
+    RPick,
+    RSets, RAgain, RGets, RBrief, RValue, RTxn, RExec, REval, RScript,
+    RPublish, RSubs,
+    RBlock, RUsers, RDisk, REvict, RNotify, RMember, RRemoval,
+}
