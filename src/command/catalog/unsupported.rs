@@ -25,10 +25,6 @@ const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        reason: "has the hashes of Redis 7.0; use HMGET and HDEL between MULTI and EXEC",
-        commands: &["hgetdel"],
-    },
-    Family {
         reason: "has the streams of Redis 7.0; use XACK and XDEL between MULTI and EXEC",
         commands: &["xackdel", "xdelex"],
     },

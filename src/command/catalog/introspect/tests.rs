@@ -11,7 +11,7 @@ use super::*;
 const REDIS: &str = include_str!("redis_7_0_15.txt");
 
 /// Commands of later Redis versions, which 7.0.15 does not know.
-const LATER: [&str; 3] = ["client|no-touch", "client|setinfo", "waitaof"];
+const LATER: [&str; 4] = ["client|no-touch", "client|setinfo", "hgetdel", "waitaof"];
 
 /// Commands that Redis does not have.
 const OURS: [&str; 8] = [

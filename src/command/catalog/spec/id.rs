@@ -19,8 +19,8 @@ pub enum CommandId {
     Wait,
     Move, Sort, SortRo,
     // Hashes.
-    HDel, HExists, HGet, HGetAll, HIncrBy, HIncrByFloat, HKeys, HLen, HMGet, HMSet, HRandField, HScan, HSet, HSetNx,
-    HStrLen, HVals,
+    HDel, HExists, HGet, HGetAll, HGetDel, HIncrBy, HIncrByFloat, HKeys, HLen, HMGet, HMSet, HRandField, HScan, HSet,
+    HSetNx, HStrLen, HVals,
     // Lists.
     BLMove, BLMPop, BLPop, BRPop, BRPopLPush, LIndex, LInsert, LLen, LMove, LMPop, LPop, LPos, LPush, LPushX, LRange,
     LRem, LSet, LTrim, RPop, RPopLPush, RPush, RPushX,

@@ -52,6 +52,17 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .in_place()
         .series(Series::Always)
         .needs(Release::Second),
+    command(CommandId::HGetDel, "hgetdel", -5, "Removes fields from a hash and returns their values.")
+        .documented(Group::Hash, "9.1.0", "O(log N) for each field")
+        .flags(WRITE_FAST)
+        .keys(KeySpec::first(&["RW", "access", "delete"]))
+        .arguments(&[
+            KEY,
+            Argument::block("fields", &[Argument::integer("numfields"), FIELD.multiple()]).token("FIELDS"),
+        ])
+        .handler(write::hgetdel)
+        .events(Events::Edit('h', "hdel"))
+        .needs(Release::Third),
     command(CommandId::HIncrBy, "hincrby", 4, "Adds to a field's integer and returns the sum.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
         .flags(WRITE_DENYOOM.union(Flags::FAST))

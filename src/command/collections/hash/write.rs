@@ -1,13 +1,14 @@
 //! The commands that change a hash.
 
 use crate::command::collections::arguments::integer;
+use crate::command::collections::replies::{Replies, check_size};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::string::long_double::LongDouble;
 use crate::command::updates::UpdateContextExt;
 use crate::handler::UpdateContext;
 
-use super::edit;
+use super::{edit, open};
 
 /// HSET key field value \[field value ...\].
 pub(super) fn hset(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -51,6 +52,27 @@ pub(super) fn hdel(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     Ok(())
 }
 
+/// HGETDEL key FIELDS numfields field \[field ...\]. As in Valkey, any word is accepted in the place of FIELDS.
+pub(super) fn hgetdel(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let fields = &context.args[4..];
+    if usize::try_from(integer(context.args[3])?) != Ok(fields.len()) {
+        return Err(CommandError::text(
+            "ERR numfields should be greater than 0 and match the provided number of fields",
+        ));
+    }
+    let (mut hash, reply_at, mut has_removed) = (open(context)?, context.out.len(), false);
+    context.array(fields.len());
+    for field in fields {
+        check_size(context, reply_at)?;
+        context.optional_bulk(hash.get(field));
+        has_removed |= hash.remove(field);
+    }
+    if has_removed {
+        context.store(0, hash.into_value());
+    }
+    Ok(())
+}
+
 /// HINCRBY key field increment.
 pub(super) fn hincrby(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let (field, increment) = (context.args[2], integer(context.args[3])?);
@@ -78,4 +100,55 @@ pub(super) fn hincrbyfloat(context: &mut UpdateContext<'_>) -> Result<(), Comman
     context.store(0, hash.into_value());
     context.bulk(sum.as_bytes());
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::command::testing::{TestBench, assert_replies};
+
+    // The expected replies are those of Valkey 9.1.0.
+
+    #[test]
+    fn hgetdel_returns_what_it_removes() {
+        assert_replies(&[
+            ("HSET h a 1 b 2 c 3", ":3\r\n"),
+            ("HGETDEL h FIELDS 3 a a x", "*3\r\n$1\r\n1\r\n$-1\r\n$-1\r\n"),
+            ("HGETDEL h anything 1 x", "*1\r\n$-1\r\n"),
+            ("HLEN h", ":2\r\n"),
+            ("hgetdel h fields 3 b c d", "*3\r\n$1\r\n2\r\n$1\r\n3\r\n$-1\r\n"),
+            ("EXISTS h", ":0\r\n"),
+            ("HGETDEL h FIELDS 2 a b", "*2\r\n$-1\r\n$-1\r\n"),
+        ]);
+    }
+
+    #[test]
+    fn hgetdel_checks_its_arguments_before_its_key() {
+        let mismatch = "-ERR numfields should be greater than 0 and match the provided number of fields\r\n";
+        assert_replies(&[
+            ("SET s v", "+OK\r\n"),
+            ("HGETDEL s FIELDS 1", "-ERR wrong number of arguments for 'hgetdel' command\r\n"),
+            ("HGETDEL s FIELDS 01 a", "-ERR value is not an integer or out of range\r\n"),
+            ("HGETDEL s FIELDS 0 a", mismatch),
+            ("HGETDEL s FIELDS -1 a", mismatch),
+            ("HGETDEL s FIELDS 2 a", mismatch),
+            ("HGETDEL s FIELDS 1 a b", mismatch),
+            ("HGETDEL s FIELDS 1 a", "-WRONGTYPE Operation against a key holding the wrong kind of value\r\n"),
+        ]);
+    }
+
+    #[test]
+    fn hgetdel_keeps_the_expiry_and_works_in_transactions_and_scripts() {
+        let mut bench = TestBench::single_node();
+        let large: String = (0..1000).flat_map(|number| [format!(" f{number}"), format!(" {number}")]).collect();
+        bench.ask_pipelined(&[
+            &format!("HSET h{large}"),
+            "EXPIRE h 100",
+            "HELLO 3",
+            "MULTI",
+            "HGETDEL h FIELDS 2 f1 x",
+        ]);
+        assert_eq!(bench.ask("EXEC"), "*1\r\n*2\r\n$1\r\n1\r\n_\r\n");
+        let script = r#"EVAL "return redis.call('HGETDEL', KEYS[1], 'FIELDS', 2, 'f1', 'f2')" 1 h"#;
+        assert_eq!(bench.ask_pipelined(&[script, "HLEN h", "TTL h"]), "*2\r\n_\r\n$1\r\n2\r\n:998\r\n:100\r\n");
+    }
 }
