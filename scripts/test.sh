@@ -4,7 +4,9 @@
 # earlier releases (scripts/upgrade.sh), client libraries (scripts/clients.sh), the dashboard in a browser (scripts/dashboard.sh), and the
 # budget of instructions per operation (scripts/budget.sh). Stops at the first stage that fails.
 #
-# Usage: scripts/test.sh [--help]
+# Usage: scripts/test.sh [--quick] [--help]
+#
+#   --quick  only format, lints and the Rust tests: no documentation, no release build, and none of the stages that need one
 #
 # Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm, openssl, chromium and
 # valgrind. As root on Debian, the script installs missing tools. Elsewhere it names the first missing tool and fails before the first
@@ -20,7 +22,7 @@ STAGE_SECONDS_MAX=3000
 # Without a backtrace, the message of a failed assertion is easier to find.
 export RUST_BACKTRACE=0
 
-STAGE=''
+QUICK='' STAGE=''
 TIMES=()
 
 # stage NAME COMMAND...: prints a heading, runs COMMAND, and prints how long it took. Exits with an error if COMMAND fails.
@@ -52,26 +54,35 @@ test_rdb_samples() {
     fi
 }
 
-main() {
-    read_options -- "$@"
-    clean_up_at_exit
-    cd "$ROOT"
-    require_components
-    require_redis
-    require_valgrind
-    require_tool openssl openssl
-    require_redis_py
-    require_node_clients
+check_style() {
     stage format cargo fmt --check
     stage lints cargo clippy --all-targets --locked -- -D warnings
-    stage 'lints of broken rules' cargo clippy --all-targets --features mutations --locked -- -D warnings
+    # The feature changes only the library and the simulation; tests/tidy.rs checks that.
+    stage 'lints of broken rules' cargo clippy --lib --test simulation --features mutations --locked -- -D warnings
     stage 'lints of scripts' "$ROOT/scripts/lint.sh"
+}
+
+run_rust_tests() {
+    stage tests cargo test --locked
+    test_rdb_samples
+}
+
+run_quick_stages() {
+    check_style
+    run_rust_tests
+    printf '\n==== the quick stages passed; the gate is scripts/test.sh without --quick\n'
+}
+
+run_all_stages() {
+    require_valgrind
+    require_redis_py
+    require_node_clients
+    check_style
     stage documentation env RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked
     # Most of the release build uses one core, so the tests are built beside it.
     # shellcheck disable=SC2016
     stage builds bash -c 'cargo build --release --locked & cargo test --locked --no-run; tests=$?; wait $! && exit $tests'
-    stage tests cargo test --locked
-    test_rdb_samples
+    run_rust_tests
     RINGKV_BIN=$(release_binary)
     export RINGKV_BIN
     stage smoke "$ROOT/scripts/smoke.sh"
@@ -80,6 +91,16 @@ main() {
     stage dashboard "$ROOT/scripts/dashboard.sh"
     stage budget "$ROOT/scripts/budget.sh"
     printf '\n==== all stages passed\n'
+}
+
+main() {
+    read_options --quick:QUICK -- "$@"
+    clean_up_at_exit
+    cd "$ROOT"
+    require_components
+    require_redis
+    require_tool openssl openssl
+    if [[ -n $QUICK ]]; then run_quick_stages; else run_all_stages; fi
     printf '%s\n' "${TIMES[@]}"
 }
 

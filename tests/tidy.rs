@@ -162,6 +162,18 @@ fn the_wall_clock_is_read_in_one_file() {
     assert_none(&elsewhere.map(|source| source.path.display().to_string()).collect::<Vec<_>>());
 }
 
+/// With that feature, the gate lints only these.
+#[test]
+fn only_the_library_and_the_simulation_depend_on_the_feature_for_mutations() {
+    let is_linted = |source: &SourceFile| {
+        let path = source.path.strip_prefix(root()).unwrap().with_extension("");
+        path == Path::new("src/mutation") || path.starts_with("tests/simulation")
+    };
+    let all = ["src", "tests", "examples", "benches"].into_iter().flat_map(sources);
+    let others = all.filter(|source| source.text.contains("feature = \"mutations\"") && !is_linted(source));
+    assert_none(&others.map(|source| source.path.display().to_string()).collect::<Vec<_>>());
+}
+
 #[test]
 fn nothing_is_left_for_later() {
     let marks = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("todo", "!("), concat!("unimplemented", "!(")];
