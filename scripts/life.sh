@@ -22,7 +22,7 @@ PARTS=()
 read_options --join:JOIN --many:MANY --simulated:SIMULATED -- "$@"
 if (($# == 0)); then
     JOIN=1 MANY=1 SIMULATED=1
-    env -C "$ROOT" RINGKV_LIFE_ROUNDS=3 timeout --foreground "$SECONDS_MAX" cargo test --quiet --locked --test life
+    env -C "$ROOT" RINGKV_LIFE_ROUNDS=3 timeout --foreground "$SECONDS_MAX" cargo test --quiet --locked --test under_load life::
 fi
 if ((SIMULATED)); then
     env -C "$ROOT" timeout --foreground "$SECONDS_MAX" cargo test --quiet --locked --lib --test simulation a_hundred_nodes -- --ignored

@@ -17,4 +17,4 @@ require_to_build
 cd "$ROOT"
 # The time limit allows twice the time of the faults, and 30 minutes more, for the build and for reading the keys back.
 RINGKV_FAULT_SECONDS=$SECONDS_OF_FAULTS timeout $((2 * SECONDS_OF_FAULTS + 1800)) \
-    cargo test --locked --test faults -- --nocapture --test-threads 1 </dev/null
+    cargo test --locked --test under_load faults:: -- --nocapture --test-threads 1 </dev/null

@@ -1,15 +1,12 @@
 //! Connections to real nodes: authentication, limits, timeouts, CLIENT PAUSE, CLIENT REPLY, SHUTDOWN and QUORUM.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
-
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
-use harness::{Cluster, Layout, NodeProcess, Ports, RawClient, Reply, TIMEOUT, command, poll, poll_for, wait_until};
+use crate::harness::{
+    Cluster, Layout, NodeProcess, Ports, RawClient, Reply, TIMEOUT, command, poll, poll_for, wait_until,
+};
 
 const PASSWORD: &str = "open sesame";
 const NOAUTH: &str = "NOAUTH Authentication required.";

@@ -2,11 +2,6 @@
 //! tests do what applications do: pools, pipelines, binary data, large values, shared counters, RESP3, and going on when a node
 //! dies. (`scripts/clients.sh` tests the libraries of other languages.)
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
-
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
@@ -18,7 +13,7 @@ use redis::{
     pipe,
 };
 
-use harness::{Cluster, Layout, TIMEOUT, poll};
+use crate::harness::{Cluster, Layout, TIMEOUT, poll};
 
 const POOL: usize = 50;
 const PIPELINE: usize = 10_000;

@@ -4,14 +4,10 @@
 //! The cases are in `conformance/*.txt` (`conformance/case.rs` describes their format), together with each reply in which ringkv
 //! differs on purpose, and the reason.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 #[path = "conformance/case.rs"]
 mod case;
 #[path = "conformance/frame.rs"]
-mod frame;
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
+pub(crate) mod frame;
 #[path = "conformance/random.rs"]
 mod random;
 #[path = "conformance/random_collections.rs"]
@@ -19,18 +15,15 @@ mod random_collections;
 #[path = "conformance/random_strings.rs"]
 mod random_strings;
 #[path = "conformance/reference_server.rs"]
-mod reference_server;
-#[allow(dead_code, reason = "each kind of test uses its own share")]
-#[path = "support/rng.rs"]
-mod rng;
+pub(crate) mod reference_server;
 #[path = "conformance/runner.rs"]
 mod runner;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::harness::Reply;
 use case::TestCase;
-use harness::Reply;
 use reference_server::ReferenceServer;
 use runner::Comparison;
 
@@ -123,8 +116,8 @@ fn a_cluster_answers_random_sequences_on_collections_as_redis() {
 #[test]
 fn every_command_of_redis_is_offered_or_has_a_reason() {
     let reference_server = ReferenceServer::start();
-    let cluster = harness::Cluster::start(&harness::Layout::of(1));
-    let mut redis = harness::RawClient::try_connect(reference_server.port).unwrap();
+    let cluster = crate::harness::Cluster::start(&crate::harness::Layout::of(1));
+    let mut redis = crate::harness::RawClient::try_connect(reference_server.port).unwrap();
     let mut client = cluster.node(0).client();
     let Reply::Array(names) = redis.ask(&["COMMAND", "LIST"]) else { panic!("no list") };
     assert!(names.len() > 300, "{}", names.len());

@@ -1,16 +1,11 @@
 //! Counters on real nodes: clients of all nodes increment one counter while a node is killed, and the sum is right. So are the
 //! counts that DEL returns.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
-
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use harness::{Cluster, Layout, RawClient, Reply, command, wait_until};
+use crate::harness::{Cluster, Layout, RawClient, Reply, command, wait_until};
 
 /// As many clients as a pool usually has.
 const CLIENTS: usize = 50;

@@ -4,22 +4,18 @@
 //!
 //! `RINGKV_FAULT_SECONDS` is how long all tests together inject faults; `scripts/soak.sh` sets ten minutes.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 #[path = "faults/applications/mod.rs"]
 mod applications;
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
 #[path = "faults/load.rs"]
-mod load;
+pub(crate) mod load;
 
 use std::env;
 use std::time::{Duration, Instant};
 
 use redis::AsyncTypedCommands;
 
+use crate::harness::{Cluster, Layout, LinkProxies, Signal, TIMEOUT, poll, poll_for, unequal_keys};
 use applications::Applications;
-use harness::{Cluster, Layout, LinkProxies, Signal, TIMEOUT, poll, poll_for, unequal_keys};
 use load::{FaultClient, FaultLoad, FaultPhase, connect};
 
 /// How long replicas may take to become equal after the last fault.

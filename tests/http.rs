@@ -1,10 +1,5 @@
 //! Real nodes as a service: the HTTP port, and the reports to systemd.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
-
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
@@ -13,8 +8,8 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use ringkv::config::HTTP_CONNECTIONS_MAX;
 use serde_json::{Value, json};
 
-use harness::members::{run, spawn};
-use harness::{Cluster, Layout, NodeProcess, Ports, Reply, Signal, TIMEOUT, poll, ringkv_command, wait_until};
+use crate::harness::members::{run, spawn};
+use crate::harness::{Cluster, Layout, NodeProcess, Ports, Reply, Signal, TIMEOUT, poll, ringkv_command, wait_until};
 
 fn start(nodes: usize) -> Cluster {
     Cluster::start(&Layout {

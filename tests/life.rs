@@ -1,20 +1,12 @@
 //! The life of a cluster of real processes: members come and go and settings change under the load of the fault tests. No
 //! request may fail, no write may be lost, and no read may be old. `scripts/life.sh` sets `RINGKV_LIFE_ROUNDS`.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
-#[allow(dead_code, reason = "each kind of test uses its own share")]
-#[path = "faults/load.rs"]
-mod load;
-
 use std::fs;
 use std::time::Instant;
 
-use harness::members::{run, spawn, wait_until_stable};
-use harness::{Cluster, Layout, NodeProcess, Ports, Reply, TIMEOUT, command, ringkv_command, wait_until};
-use load::{FaultClient, FaultLoad};
+use crate::faults::load::{FaultClient, FaultLoad};
+use crate::harness::members::{run, spawn, wait_until_stable};
+use crate::harness::{Cluster, Layout, NodeProcess, Ports, Reply, TIMEOUT, command, ringkv_command, wait_until};
 
 /// Requests that are served between two changes.
 const CALM_REQUESTS: usize = 300;

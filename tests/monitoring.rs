@@ -1,11 +1,6 @@
 //! Monitoring of real nodes: MONITOR, SLOWLOG, LATENCY and the statistics of INFO.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
-
-use harness::{Cluster, Layout, NodeProcess, RawClient, Reply, Signal, TIMEOUT, command, poll_for, wait_until};
+use crate::harness::{Cluster, Layout, NodeProcess, RawClient, Reply, Signal, TIMEOUT, command, poll_for, wait_until};
 
 /// The request timeout where a node hangs.
 const HANGING_MS: u64 = 3000;

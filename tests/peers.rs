@@ -1,12 +1,8 @@
 //! Bad peers: clients that pose as nodes, nodes with another configuration, and nodes that are silent, slow or broken. Clients of
 //! the other nodes must notice no more than one short stall, and no data may be exchanged.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 #[path = "peers/handshake.rs"]
 mod handshake;
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
 #[path = "peers/misbehaving.rs"]
 mod misbehaving;
 
@@ -17,7 +13,7 @@ use ringkv::ring::{NodeId, NodeNumber};
 use ringkv::time::UnixMs;
 use ringkv::version::{Hlc, Incarnation, Version};
 
-use harness::{Cluster, FakePeer, Layout, RawClient, Reply, TIMEOUT, command, poll, wait_until};
+use crate::harness::{Cluster, FakePeer, Layout, RawClient, Reply, TIMEOUT, command, poll, wait_until};
 
 /// Rounds of SET, GET and a GET of a missing key that each living node serves while a peer misbehaves.
 const ROUNDS: usize = 20;

@@ -1,16 +1,12 @@
 //! Clusters of real processes and the `redis` crate: nodes are killed, paused, brought back and asked for keys that they do not
 //! hold, and no acknowledged write may be lost.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 #[path = "processes/any_node.rs"]
 mod any_node;
 #[path = "processes/blocking.rs"]
 mod blocking;
 #[path = "processes/collections.rs"]
 mod collections;
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
 #[path = "processes/key_changes.rs"]
 mod key_changes;
 #[path = "processes/large_values.rs"]
@@ -30,7 +26,7 @@ mod transactions;
 
 use std::time::{Duration, Instant};
 
-use harness::{Cluster, Layout, RawClient, Reply, Signal, TIMEOUT, command, poll, wait_until};
+use crate::harness::{Cluster, Layout, RawClient, Reply, Signal, TIMEOUT, command, poll, wait_until};
 
 /// The longest that a client of a living node may have to wait while another node dies or hangs: one request timeout,
 /// and the noise of a busy machine.

@@ -1,13 +1,8 @@
 //! SCAN and WAIT on real processes, of which one is killed or hangs.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
-
 use std::time::Duration;
 
-use harness::{Cluster, Layout, RawClient, Reply, Signal, command, wait_until};
+use crate::harness::{Cluster, Layout, RawClient, Reply, Signal, command, wait_until};
 
 /// One call of SCAN: the next cursor and the keys.
 fn scan(client: &mut RawClient, cursor: &str, options: &[&str]) -> (String, Vec<String>) {

@@ -5,22 +5,12 @@
 //! `scripts/*.txt`, one after the other with an empty line between them. Lines that begin with `--` above a script belong to it. Where
 //! the engine differs on purpose, its reply follows the script after `ringkv>`, and the comment says why.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[path = "conformance/frame.rs"]
-#[allow(dead_code, reason = "each kind of test uses its own share")]
-mod frame;
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
-#[path = "conformance/reference_server.rs"]
-mod reference_server;
-
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use frame::RawConnection;
-use reference_server::ReferenceServer;
+use crate::conformance::frame::RawConnection;
+use crate::conformance::reference_server::ReferenceServer;
 use ringkv::codec::Protocol;
 use ringkv::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
 

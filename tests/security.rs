@@ -1,11 +1,7 @@
 //! TLS, users and the proof of the secret, on real nodes. Certificates are made by the `openssl` program.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 #[path = "security/dialback.rs"]
 mod dialback;
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
 #[path = "security/secret.rs"]
 mod secret;
 #[path = "security/tls.rs"]
@@ -13,7 +9,7 @@ mod tls;
 #[path = "security/users.rs"]
 mod users;
 
-use harness::{Cluster, Layout, TIMEOUT};
+use crate::harness::{Cluster, Layout, TIMEOUT};
 
 const SECRET: &str = "between-us";
 

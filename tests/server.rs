@@ -1,12 +1,8 @@
 //! Raw bytes on a socket of one real node. Whatever a client sends, be it split, broken, endless or huge: it gets the right reply
 //! or a clear error, no other client notices, and the memory is freed.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 #[path = "server/abuse.rs"]
 mod abuse;
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
 #[path = "server/requests.rs"]
 mod requests;
 #[path = "server/shutdown.rs"]
@@ -15,7 +11,7 @@ mod shutdown;
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use harness::{Cluster, Layout, NodeProcess, RawClient, Reply, Signal, TIMEOUT, command, poll_for, wait_until};
+use crate::harness::{Cluster, Layout, NodeProcess, RawClient, Reply, Signal, TIMEOUT, command, poll_for, wait_until};
 
 /// How much more memory than before a node may keep after an abuse: what the allocator does not return.
 const KEPT_BYTES_MAX: usize = 48 << 20;

@@ -1,11 +1,8 @@
 //! Signals that must not stop a node, because its data is only in memory.
 
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
-
 use std::process::Command;
 
-use harness::{Cluster, Layout, Reply, Signal, TIMEOUT, wait_until};
+use crate::harness::{Cluster, Layout, Reply, Signal, TIMEOUT, wait_until};
 
 #[test]
 fn signals_that_redis_ignores_stop_no_node() {

@@ -1,16 +1,11 @@
 //! `ringkv status` against real nodes: what it prints about dead, hung and returning nodes, and its exit codes.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
-
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use harness::members::{run, spawn, wait_until_stable};
-use harness::{Cluster, Layout, Ports, Reply, Signal, TIMEOUT, poll, poll_for, ringkv_command, wait_until};
+use crate::harness::members::{run, spawn, wait_until_stable};
+use crate::harness::{Cluster, Layout, Ports, Reply, Signal, TIMEOUT, poll, poll_for, ringkv_command, wait_until};
 
 /// The timeout where every node answers or is down.
 const TIMEOUT_MS: &str = "20000";

@@ -153,6 +153,21 @@ fn every_file_says_first_what_it_is_for() {
     assert_none(&all.filter(silent).map(|source| source.path.display().to_string()).collect::<Vec<_>>());
 }
 
+/// Cargo does not look for test files, so one that is listed nowhere would never run.
+#[test]
+fn every_file_of_tests_is_in_a_test_binary() {
+    let (manifest, binaries) = (fs::read_to_string(root().join("Cargo.toml")).unwrap(), sources("tests/binaries"));
+    let is_listed = |path: &PathBuf| {
+        let name = path.file_stem().unwrap().display();
+        manifest.contains(&format!("[[test]]\nname = \"{name}\"\n"))
+            || binaries.iter().any(|binary| binary.text.contains(&format!("#[path = \"../{name}.rs\"]\nmod {name};")))
+    };
+    let is_top =
+        |path: &PathBuf| path.parent().unwrap().ends_with("tests") || path.parent().unwrap().ends_with("binaries");
+    let paths = sources("tests").into_iter().map(|source| source.path).filter(is_top);
+    assert_none(&paths.filter(|path| !is_listed(path)).map(|path| path.display().to_string()).collect::<Vec<_>>());
+}
+
 #[test]
 fn the_wall_clock_is_read_in_one_file() {
     let time = root().join("src/time.rs");

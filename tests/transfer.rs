@@ -1,10 +1,5 @@
 //! Import, export and backup between real processes. Content is compared by redis-server's DEBUG DIGEST.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[allow(dead_code, unused_imports, reason = "each kind of test uses its own share")]
-mod harness;
-
 #[path = "transfer/access.rs"]
 mod access;
 #[path = "transfer/files.rs"]

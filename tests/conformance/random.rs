@@ -6,8 +6,8 @@
 //! runs seed n only, and `RINGKV_CONFORMANCE_SEEDS=n` the first n.
 
 use super::case::{self, TestCase};
-use super::rng::SeededRng;
 use super::runner::Comparison;
+use crate::support::rng::SeededRng;
 
 /// How many seeds run if none is named.
 const SEEDS: u64 = 300;

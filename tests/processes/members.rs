@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use super::harness::Ports;
-use super::harness::members::{run, spawn, wait_until_stable};
 use super::*;
+use crate::harness::Ports;
+use crate::harness::members::{run, spawn, wait_until_stable};
 
 const KEYS: usize = 2000;
 

@@ -7,8 +7,8 @@ use ringkv::ring::NodeNumber;
 use ringkv::time::WallClock;
 use ringkv::version::Incarnation;
 
+use super::secret::EARLIER_REPLY;
 use crate::harness::{Cluster, FakePeer, Layout, RawClient, Reply, TIMEOUT, poll, wait_until};
-use crate::secret::EARLIER_REPLY;
 
 /// A client of the first node that has sent the handshake of the second, and the reply.
 fn handshake(cluster: &Cluster, secret: Option<&str>) -> (RawClient, Reply) {

@@ -8,8 +8,8 @@ use ringkv::replica::Replica;
 use ringkv::ring::NodeNumber;
 use ringkv::time::WallClock;
 
+use super::{SECRET, layout};
 use crate::harness::{Cluster, FakePeer, RawClient, Reply, command, wait_until};
-use crate::{SECRET, layout};
 
 /// What a release without the proof replies to its first step.
 pub(crate) const EARLIER_REPLY: &[u8] = b"-NOPERM malformed introduction: no protocol\r\n";

@@ -10,8 +10,8 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use ringkv::tls::{BlockingStream, ClientOptions, Connector};
 use tempfile::TempDir;
 
+use super::{edit_config, failed_start, layout};
 use crate::harness::{Cluster, Layout, Ports, RawClient, Reply, TIMEOUT, command, ringkv_command, wait_until};
-use crate::{edit_config, failed_start, layout};
 
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -addext subjectAltName=IP:127.0.0.1";
 const SIGN_REQUEST: &str = "x509 -req -in node.csr -copy_extensions copy -CA ca.crt -CAkey ca.key";

@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use super::{edit_config, failed_start, layout};
 use crate::harness::{Cluster, Layout, RawClient, Reply, TIMEOUT, poll, wait_until};
-use crate::{edit_config, failed_start, layout};
 
 fn ask(client: &mut RawClient, request: &str) -> Reply {
     client.ask(&request.split(' ').collect::<Vec<_>>())

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use super::setup::{Redis, Transfer, ask};
 use crate::harness::{Cluster, Layout, Reply, wait_until};
-use crate::setup::{Redis, Transfer, ask};
 
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 

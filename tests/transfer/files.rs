@@ -5,8 +5,8 @@ use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use super::setup::{Redis, Transfer, ask, export, run};
 use crate::harness::{Cluster, Layout, Reply, Signal, ringkv_command};
-use crate::setup::{Redis, Transfer, ask, export, run};
 
 pub(crate) fn import(path: &Path, options: &str, cluster: &Cluster) -> Transfer {
     Transfer::start(&format!("import {} {options}", path.display()), cluster.ports[0])

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use super::setup::{DATABASES, Redis, Transfer, ask, run};
 use crate::harness::{Cluster, Layout, LinkProxies, RawClient, Reply, wait_until};
-use crate::setup::{DATABASES, Redis, Transfer, ask, run};
 
 pub(crate) fn follow(redis: &Redis, options: &str, port: u16) -> Transfer {
     Transfer::start(&format!("import --from redis://127.0.0.1:{} {options}", redis.port), port)

@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::files::import;
+use super::files::import;
+use super::live::follow;
+use super::setup::{Redis, Transfer, ask, run};
 use crate::harness::{Cluster, Layout, Reply, wait_until};
-use crate::live::follow;
-use crate::setup::{Redis, Transfer, ask, run};
 
 const LOAD_FUNCTION: &str = "FUNCTION LOAD #!lua\tname=tools\nredis.register_function('f',function()end)";
 

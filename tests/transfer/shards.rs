@@ -1,8 +1,8 @@
 //! Import from a Redis Cluster.
 
+use super::live::follow;
+use super::setup::{Redis, Transfer, ask, run};
 use crate::harness::{Cluster, Layout, RawClient, Reply, wait_until};
-use crate::live::follow;
-use crate::setup::{Redis, Transfer, ask, run};
 
 /// The keys of each shard have one of these hash tags, which are in the slots 3300 and 15495.
 const TAGS: [&str; 2] = ["{b}", "{a}"];

@@ -6,7 +6,7 @@ use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{FromRedisValue, Value};
 use tokio_util::sync::CancellationToken;
 
-use crate::load::{connect, is_disconnect};
+use crate::faults::load::{connect, is_disconnect};
 
 /// The pause between two steps of a client.
 const PAUSE: Duration = Duration::from_millis(20);

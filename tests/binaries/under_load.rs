@@ -1,0 +1,19 @@
+//! The tests that keep clusters of real nodes under load. They take all processors and bound how long clients wait, so they run
+//! apart from the others.
+//!
+//! `cargo test --test under_load faults::` runs those of `tests/faults.rs`.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+#[allow(dead_code, unused_imports, reason = "each test binary uses its own share")]
+#[path = "../harness/mod.rs"]
+mod harness;
+
+#[path = "../counting.rs"]
+mod counting;
+#[path = "../faults.rs"]
+mod faults;
+#[path = "../life.rs"]
+mod life;
+#[path = "../processes.rs"]
+mod processes;
