@@ -103,6 +103,8 @@ pub enum Mutation {
     AdoptedWriteIsRepeated,
     /// An update makes a write its base that its coordinator is writing again.
     AbandonedWriteIsAdopted,
+    /// A replica calls a write stale although an update to which it has made a promise may have built on it.
+    AdoptedWriteIsStale,
     /// A node reads its own copy although that lacks an update whose reply it has passed on.
     LaggingCopyIsRead,
     /// A replica shows the old value of a key whose transaction may have been settled for other keys.
@@ -207,6 +209,7 @@ impl Mutation {
         Self::ReadKeyMayBeNewer,
         Self::AdoptedWriteIsRepeated,
         Self::AbandonedWriteIsAdopted,
+        Self::AdoptedWriteIsStale,
         Self::LaggingCopyIsRead,
         Self::OverdueKeyIsRead,
         Self::ReleasedWritesStayRecorded,

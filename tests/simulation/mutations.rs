@@ -69,6 +69,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::ReadKeyMayBeNewer
         | Mutation::AdoptedWriteIsRepeated
         | Mutation::AbandonedWriteIsAdopted
+        | Mutation::AdoptedWriteIsStale
         | Mutation::LaggingCopyIsRead
         | Mutation::OverdueKeyIsRead
         | Mutation::ReleasedWritesStayRecorded => &[theme::SHARED_KEYS],

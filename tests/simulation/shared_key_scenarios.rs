@@ -18,6 +18,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::ReadKeyMayBeNewer => Some(a_slow_transaction_shows_no_later_write_without_an_earlier_one),
         Mutation::AdoptedWriteIsRepeated => Some(a_write_that_an_update_has_adopted_is_acknowledged),
         Mutation::AbandonedWriteIsAdopted => Some(a_write_that_is_repeated_is_not_adopted_as_well),
+        Mutation::AdoptedWriteIsStale => Some(a_slow_write_that_was_adopted_and_overwritten_is_not_repeated),
         Mutation::OverdueKeyIsRead => Some(a_key_that_was_left_out_does_not_show_its_old_value),
         Mutation::ReleasedWritesStayRecorded => Some(a_released_key_is_not_written_again_when_the_others_return),
         _ => None,
@@ -107,6 +108,30 @@ async fn a_write_that_is_repeated_is_not_adopted_as_well() {
     });
     assert!(set.is_done() && appended == ClientReply::value(":1"), "{set:?}, {appended:?}");
     assert_eq!(cluster.value_at(0, &key).as_deref(), Some("v"));
+}
+
+/// A SET has reached one replica when an APPEND reads it there, and a second SET reaches the others before either of them.
+#[tokio::test(start_paused = true)]
+async fn a_slow_write_that_was_adopted_and_overwritten_is_not_repeated() {
+    let cluster = Setup::new(4, (3, 2, 1)).with_two_rounds().start().await;
+    let key = cluster.key_on(&[1, 2, 0]);
+    let append = format!("APPEND {key} x");
+    delay(&cluster, 3, &[1, 2], 50);
+    delay(&cluster, 0, &[1], 10);
+    delay(&cluster, 2, &[1], 20);
+    let appended = async {
+        cluster.sleep_ms(3).await;
+        assert_eq!(cluster.get(0, &key).await, ClientReply::value("slow"));
+        cluster.update(1, &append).await
+    };
+    let second = async {
+        cluster.sleep_ms(7).await;
+        cluster.set(1, &key, "second").await
+    };
+    let (first, appended, second) = tokio::join!(cluster.set(3, &key, "slow"), appended, second);
+    assert!(first.is_done() && second.is_done(), "{first:?}, {second:?}");
+    assert_eq!(appended, ClientReply::value(":5"));
+    assert_eq!(cluster.value_at(1, &key).as_deref(), Some("second"));
 }
 
 /// Five nodes, of which 3 and 4 are cut off from the others as soon as a transaction of these two keys is decided.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::payloads::ReceivedValue;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{BatchedWrite, Format, ListedRecord, PeerReply, WireRecord};
+use crate::peer::{BatchedWrite, Format, ListedRecord, PeerReply, Release, WireRecord};
 use crate::record::Record;
 use crate::replica::Replica;
 use crate::ring::Slot;
@@ -101,8 +101,18 @@ impl Replica {
         let may_ack = self.may_ack(slot);
         match write(&self.store) {
             WriteResult::Applied { .. } if may_ack && self.defers_ack(key, version) => PeerReply::Unstable(version),
+            WriteResult::Stale(newer) if self.may_be_adopted(slot, version) => PeerReply::Promised(newer),
             written => write_reply(written, may_ack, is_delete),
         }
+    }
+
+    /// Whether an update may have built on a write that comes too late here, and that it has found on another replica. Then
+    /// the write is not called stale, which would have it stamped again at once: it has to be reverted or abandoned first.
+    #[cold]
+    fn may_be_adopted(&self, slot: Slot, version: Version) -> bool {
+        self.store.may_have_promised_above(slot, version)
+            && self.all_have(Release::Third)
+            && !is_on(Mutation::AdoptedWriteIsStale)
     }
 
     /// Serves a [`PeerRequest::Write`](crate::peer::PeerRequest::Write) of a large value. It is stored without a copy, so the whole buffer around it

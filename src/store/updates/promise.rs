@@ -360,6 +360,12 @@ impl LocalKvStore {
         }
     }
 
+    /// Whether an update with a ballot above `version` may have had this node's promise for a key of the slot.
+    #[must_use]
+    pub fn may_have_promised_above(&self, slot: Slot, version: Version) -> bool {
+        self.promises.may_have_promised_above(slot, version)
+    }
+
     /// Refuses, from now on, new writes in any slot that are not above this time: an earlier incarnation of this node
     /// may have promised that.
     pub fn raise_min_ballot(&self, min_ballot: Hlc) {
