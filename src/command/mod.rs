@@ -54,12 +54,11 @@ pub use client::kill_token::KillToken;
 pub use client::pause::{Pause, PauseScope};
 pub use client::registry::{Client, ClientInfo, Clients};
 pub use client::state::{ReplyMode, SessionState};
-pub use collections::series::update_in_series;
 pub use internal::rejected_peers::RejectedPeers;
 pub use metrics::{Metrics, SlowLog, Statistics};
 pub use pubsub::subscriber::SubscriptionCounts;
 pub use server::Server;
-pub use updates::parse_update;
+pub use updates::{Commands, parse_update, reply_of, run_in_order};
 
 pub(crate) use acl::{confirm_peer, replicate_users};
 pub(crate) use admin::persistence::sync::RdbStream;

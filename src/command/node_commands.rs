@@ -1,12 +1,11 @@
 //! Serves a script's commands about the node, such as INFO and COMMAND, by the code that serves them to clients.
 //!
 //! A script runs in an update, which knows neither the server nor a connection. So the server lends itself to the
-//! coordinator, and each command gets a client of its own. The script's host has checked the permissions.
+//! executor, and each command gets a client of its own. The script's host has checked the permissions.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crate::codec::{Protocol, Requests, reply};
-use crate::coordinator::{NodeCommands, Serving};
 use crate::database::Database;
 use crate::ring::Slot;
 
@@ -18,11 +17,14 @@ use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
 use super::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
 use super::server::Server;
+use super::transaction::context::{NodeCommands, Serving};
+use super::updates::Commands;
 
-impl Server {
-    /// Lets the scripts that run on this node use the commands about it.
-    pub fn serve_node_commands(self: &Arc<Self>) {
-        self.coordinator.node_commands.get_or_init(|| Arc::<Self>::downgrade(self));
+impl Commands {
+    /// The commands of a server, whose scripts can also use those about it.
+    #[must_use]
+    pub fn of_server(server: Weak<Server>) -> Self {
+        Self::of(server)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::store::{KeyEditor, StoredRecord, ascending_slots};
 
 use super::catalog::spec::CommandSpec;
 use super::context::{Context, Flow};
-use super::updates::apply_update;
+use super::updates::{Kind, Place, Route, route};
 
 impl Context<'_> {
     /// Serves a query whose keys are the arguments at `positions`; `slot` is that of the first.
@@ -22,30 +22,42 @@ impl Context<'_> {
         let keys: SmallVec<[&[u8]; 4]> = positions.iter().map(|&position| args[position]).collect();
         let slots: SmallVec<[Slot; 4]> =
             std::iter::once(slot).chain(keys[1..].iter().map(|key| Slot::of_key(key))).collect();
-        let reads_any_key = spec.uses_unnamed_keys;
-        if reads_any_key && self.batch.has_pending() || slots.iter().any(|&slot| self.batch.has_write_of(slot)) {
+        let (server, protocol) = (self.server, self.state.protocol);
+        let place =
+            if server.coordinator.may_read_local(self.state.quorum, slot) { Place::Here } else { Place::Cluster };
+        let route = route(Kind::Query, place, self.batch.earlier(|| (!spec.uses_unnamed_keys).then_some(&slots)));
+        if route == Route::NextBatch {
             return Flow::Barrier;
         }
-        let (coordinator, protocol) = (&self.server.coordinator, self.state.protocol);
-        if reads_any_key && coordinator.replica.topology.is_single_node() {
-            let query = UpdateRef { slot, keys: &keys, args, protocol, update_fn: apply_update };
-            if coordinator.update_local(&query, self.now, &mut self.batch.out) {
-                return Flow::Next;
-            }
-            self.batch.push_update_with_reply(self.to_update(slot, positions));
-            return Flow::Yield;
+        if spec.uses_unnamed_keys && server.replica.topology.is_single_node() {
+            // Only an update sees all keys as they are at one moment.
+            let query = UpdateRef { slot, keys: &keys, args, action: None, protocol };
+            let local = server.updates.update_local(&query, self.now, &mut self.batch.out);
+            return if self.has_ended(local) {
+                Flow::Next
+            } else {
+                self.join_batch(self.to_update(spec, slot, positions), Route::Now)
+            };
         }
-        if !reads_any_key && let Some(records) = self.own_records(&keys, &slots) {
+        if route == Route::Now
+            && !spec.uses_unnamed_keys
+            && let Some(records) = self.own_records(&keys, &slots)
+        {
             if self.answer_quickly(args, &keys, &records) {
                 return Flow::Next;
             }
-            let (query, now) = (self.to_update(slot, positions), self.now);
-            return Flow::task(async move {
-                query.evaluate_slowly(records.into_vec(), |record| CurrentValue::of(record), now).await.0
-            });
+            let query = self.to_update(spec, slot, positions);
+            let evaluation =
+                server.updates.evaluate_slowly(query, records.into_vec(), |record| CurrentValue::of(record), self.now);
+            return Flow::task(async move { evaluation.await.0 });
         }
-        self.batch.push_query(self.to_update(slot, positions), &slots, keys.len() == 1 && self.may_forward_query(slot));
-        if reads_any_key { Flow::Yield } else { Flow::Next }
+        self.batch.push_query(
+            self.to_update(spec, slot, positions),
+            &slots,
+            keys.len() == 1 && self.may_forward_query(slot),
+        );
+        // Later writes do not know which keys it reads.
+        if spec.uses_unnamed_keys { Flow::Yield } else { Flow::Next }
     }
 
     /// Whether a query of a long string in this slot is forwarded to a node that has the string.
@@ -80,7 +92,7 @@ impl Context<'_> {
         }
         let mut context = UpdateContext::new(args, keys, &current, self.now, self.state.protocol, &mut self.batch.out);
         context.is_interruptible = true;
-        apply_update(&mut context, None);
+        self.server.updates.executor.run(None, &mut context, None);
         context.interruption.is_none()
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{NodeConfig, ServerConfig};
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::{ConsistentHashingKvStore, UpdateEngine};
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::script::ScriptCache;
@@ -26,6 +26,8 @@ pub struct Server {
     pub coordinator: Arc<ConsistentHashingKvStore>,
     /// This node's subscriptions, memory, disk and membership.
     pub node: Arc<Node>,
+    /// Carries out the commands that read and write in one step.
+    pub updates: Arc<UpdateEngine>,
     /// This node's own copies of keys.
     pub replica: Arc<Replica>,
     /// Its name and addresses.

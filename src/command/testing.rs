@@ -9,8 +9,9 @@ use tokio_util::codec::Decoder;
 use tokio_util::sync::CancellationToken;
 
 use crate::codec::{DecodeLimits, RequestDecoder, Requests};
+use crate::command::Commands;
 use crate::config::{ClusterConfig, NodeConfig, Secret, ServerConfig};
-use crate::coordinator::{ConsistentHashingKvStore, Outcomes};
+use crate::coordinator::{ConsistentHashingKvStore, Outcomes, UpdateEngine};
 use crate::node::Node;
 use crate::peer::{Exchange, LinkState, LinkStatus, NodeCommunicator, PeerMessage};
 use crate::replica::Replica;
@@ -110,9 +111,11 @@ impl TestBench {
         let peers = Arc::new(Links(cluster.nodes.iter().map(|_| AtomicBool::new(false)).collect()));
         let node_config = cluster.nodes[0].clone();
         let node = Arc::new(Node::new(Replica::new(cluster, NodeNumber(0), WallClock::System)));
+        let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&node), Arc::<Links>::clone(&peers)));
         let server = Server {
             replica: Arc::clone(&node.replica),
-            coordinator: Arc::new(ConsistentHashingKvStore::new(Arc::clone(&node), Arc::<Links>::clone(&peers))),
+            updates: Arc::new(UpdateEngine::new(Arc::clone(&coordinator), Arc::new(Commands::default()))),
+            coordinator,
             settings: ServerConfig::default(),
             runtime_config: RuntimeConfig::new(&ServerConfig::default()),
             config_file: None,

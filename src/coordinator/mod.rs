@@ -14,8 +14,8 @@ mod reads;
 mod update;
 mod writes;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -33,7 +33,6 @@ use crate::version::Version;
 
 use cluster::idle_nodes::IdleNodes;
 use reads::read_sampler::ReadSampler;
-use update::UpdateQueue;
 use writes::in_flight_writes::InFlightWrites;
 use writes::write_group::WriteGroup;
 
@@ -41,12 +40,16 @@ pub use batch::PendingBatch;
 pub use cluster::publish::PendingPublish;
 pub use cluster::scan_pages::{ScanRange, ScannedKeys};
 pub use error::QuorumError;
+pub use eviction::run as run_eviction;
 pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
 pub use reads::speculative_retry::SpeculativeRetry;
 pub use update::transaction::TransactionError;
-pub use update::{ClusterReader, KeyListing, KeyListings, OPEN_UPDATE, Reading, RunScope};
-pub use update::{NodeCommands, ParseUpdate, Serving, off_thread, run as run_updates};
-pub use update::{UpdateCommand, UpdateFn, UpdateRef};
+pub use update::{
+    Action, Keys, ScriptCall, ScriptMode, Step, StepRef, Traits, Transaction, Update, UpdateRef, WatchedKey,
+};
+pub use update::{
+    ClusterReader, Executor, KeyListing, KeyListings, LocalResult, Reading, RunScope, UpdateEngine, off_thread,
+};
 
 pub use cluster::written_slots::WrittenSlots;
 pub use writes::write::ReplacedRecord;
@@ -59,8 +62,6 @@ pub struct ConsistentHashingKvStore {
     pub replica: Arc<Replica>,
     /// The links to the other nodes.
     pub peers: Arc<dyn NodeCommunicator>,
-    /// What serves the scripts' commands about the node. It owns this store, so it is set once it exists.
-    pub node_commands: OnceLock<Weak<dyn NodeCommands>>,
     /// Held while writes are stamped (get their versions), stored here and queued on every link: so versions of one key
     /// leave this node in order, and none is stale because of a later one. Never held across an await.
     stamp_lock: Mutex<InFlightWrites>,
@@ -68,8 +69,6 @@ pub struct ConsistentHashingKvStore {
     next_group: Mutex<WriteGroup>,
     /// Operations on keys of which this node is no replica.
     forwarded: AtomicU64,
-    /// Updates of which this node is the proposer.
-    updates: UpdateQueue,
     /// Keys that were read from one replica and are to be compared on all.
     read_sampler: ReadSampler,
     /// Nodes that have no subscribers, so that messages need not be sent to them.
@@ -86,11 +85,9 @@ impl ConsistentHashingKvStore {
         let read_sampler = ReadSampler::new(if is_compared { config.read_repair_chance } else { 0.0 });
         Self {
             peers,
-            node_commands: OnceLock::new(),
             stamp_lock: Mutex::default(),
             next_group: Mutex::default(),
             forwarded: AtomicU64::new(0),
-            updates: UpdateQueue::default(),
             idle_nodes: IdleNodes::new(config.nodes.len()),
             read_sampler,
             replica,

@@ -16,7 +16,7 @@ use std::future::Future;
 use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use tokio::net::TcpListener;
@@ -25,11 +25,11 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::cli::ServeOptions;
 use crate::command::{
-    Clients, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, Users, UsersError,
-    parse_update, replicate_users, start_notifications, wake_clients,
+    Clients, Commands, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, Users, UsersError,
+    replicate_users, start_notifications, wake_clients,
 };
 use crate::config::{DiskConfig, ServerConfig};
-use crate::coordinator::{ConsistentHashingKvStore, run_updates};
+use crate::coordinator::{ConsistentHashingKvStore, UpdateEngine, run_eviction};
 use crate::disk::{LockedDirectory, OpenError, Writer, warn_of_redis_files};
 use crate::http;
 use crate::node::history::cluster_id;
@@ -174,9 +174,14 @@ impl RunningNode {
         let link_tls = tls.clone().filter(|_| settings.tls_replication);
         let peers = Arc::new(communicator(&local, link_tls, Arc::clone(&runtime_config.users)));
         let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&local), writer)).transpose()?;
-        let server = Arc::new(Server {
+        let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&local), peers.clone()));
+        let server = Arc::new_cyclic(|server| Server {
             replica: Arc::clone(&replica),
-            coordinator: Arc::new(ConsistentHashingKvStore::new(Arc::clone(&local), peers.clone())),
+            updates: Arc::new(UpdateEngine::new(
+                Arc::clone(&coordinator),
+                Arc::new(Commands::of_server(Weak::clone(server))),
+            )),
+            coordinator,
             node: local,
             node_config: own,
             started_at: wall.now(),
@@ -196,7 +201,6 @@ impl RunningNode {
         });
         server.runtime_config.reserve_open_files(server.coordinator.replica.topology.members().len() - 1)?;
         configure_slow_log(&server);
-        server.serve_node_commands();
         log_startup(&server, address);
         let node = Self {
             server,
@@ -228,7 +232,8 @@ impl RunningNode {
         self.spawn_background(janitor::run(Arc::clone(&coordinator.node)));
         self.spawn_background(cluster_id::run(Arc::clone(&coordinator.node), Arc::clone(&coordinator.peers)));
         self.spawn_background(wake_clients(Arc::clone(&self.server)));
-        self.spawn_background(run_updates(Arc::clone(coordinator), parse_update));
+        self.spawn_background(Arc::clone(&self.server.updates).run());
+        self.spawn_background(run_eviction(Arc::clone(&self.server.updates)));
         let server = Arc::clone(&self.server);
         self.spawn_background(async move { server.coordinator.run_read_repair().await });
         let interval = self.server.settings.anti_entropy_interval();

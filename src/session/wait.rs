@@ -18,37 +18,43 @@ impl Session {
     pub(super) async fn await_batch(&mut self, quorum: Quorum, began: Instant, now: UnixMs) {
         let Self { server, batch, speculative_retry, .. } = self;
         let coordinator = &server.coordinator;
+        let (updates_wait, is_open) = (batch.updates_wait, batch.has_open_update());
         let (operations, (updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
         let pending = (!operations.is_empty()).then(|| coordinator.start_with(quorum, operations, now));
         speculative_retry.set_start(began);
         let operation_outcomes = async {
-            match pending {
+            let outcomes = match pending {
                 Some(pending) => pending.wait_with(speculative_retry).await,
                 None => Outcomes::new(),
+            };
+            let to_retry = batch.reads_to_retry(&outcomes);
+            let retried = match to_retry.is_empty() {
+                true => Outcomes::new(),
+                false => {
+                    speculative_retry.set_start(Instant::now());
+                    let now = coordinator.replica.wall.now();
+                    Box::pin(coordinator.start_with(quorum, to_retry, now).wait_with(speculative_retry)).await
+                }
+            };
+            let outcomes = batch.merge_own_reads(outcomes, retried);
+            if batch.has_queries() {
+                Box::pin(batch.answer_queries(&server.updates, quorum, &outcomes)).await;
             }
+            outcomes
         };
-        let (outcomes, updated) = match updates.is_empty() {
-            true => (operation_outcomes.await, Vec::new()),
-            false => {
-                Box::pin(async { tokio::join!(operation_outcomes, command::update_in_series(coordinator, updates)) })
+        let (outcomes, updated) = match (updates.is_empty(), updates_wait) {
+            (true, _) => (operation_outcomes.await, Vec::new()),
+            (false, true) => {
+                Box::pin(async { (operation_outcomes.await, command::run_in_order(&server.updates, updates).await) })
+                    .await
+            }
+            (false, false) => {
+                Box::pin(async { tokio::join!(operation_outcomes, command::run_in_order(&server.updates, updates)) })
                     .await
             }
         };
         if !updated_slots.is_empty() {
-            batch.record_updates(coordinator, &updated_slots);
-        }
-        let to_retry = batch.reads_to_retry(&outcomes);
-        let retried = match to_retry.is_empty() {
-            true => Outcomes::new(),
-            false => {
-                speculative_retry.set_start(Instant::now());
-                let now = coordinator.replica.wall.now();
-                Box::pin(coordinator.start_with(quorum, to_retry, now).wait_with(speculative_retry)).await
-            }
-        };
-        let outcomes = batch.merge_own_reads(outcomes, retried);
-        if batch.has_queries() {
-            Box::pin(batch.answer_queries(coordinator, quorum, &outcomes)).await;
+            batch.record_results(coordinator, updated_slots, if is_open { &updated } else { &[] });
         }
         if batch.has_publishes() {
             Box::pin(batch.count_receivers(coordinator)).await;

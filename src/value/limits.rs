@@ -67,3 +67,10 @@ pub fn all() -> impl Iterator<Item = (&'static str, &'static Limit)> {
     ];
     limits.into_iter().flat_map(|limit| limit.names.iter().map(move |&name| (name, limit)))
 }
+
+/// The size below which a command of so many bytes cannot make a collection too large. Only then may it change the
+/// collection in place, since that cannot be taken back.
+#[must_use]
+pub fn in_place_bytes_max(command_bytes: usize) -> usize {
+    (COLLECTION_BYTES_MAX / 2).saturating_sub(2 * command_bytes)
+}

@@ -215,9 +215,8 @@ async fn a_proposer_that_dies_keeps_a_pipeline_waiting_once() {
 async fn an_update_function_that_panics_does_not_block_its_slot() {
     let cluster = three().start().await;
     let key = cluster.key_on(&[0, 1, 2]);
-    let mut command = update(&format!("INCR {key}"));
-    command.update_fn = |_, _| panic!("a bug");
-    let reply = cluster.node(0).coordinator.update(vec![command]).await.remove(0);
+    let command = update(&format!("PANIC {key}"));
+    let reply = cluster.node(0).update(vec![command]).await.remove(0);
     assert!(reply.starts_with(b"-INDETERMINATE"), "{reply:?}");
 
     let next = timeout(10 * cluster.config.request_timeout(), cluster.update(0, &format!("INCR {key}"))).await;

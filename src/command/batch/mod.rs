@@ -21,9 +21,10 @@ use smallvec::SmallVec;
 use crate::codec::{Protocol, Requests, reply};
 use crate::command::catalog::table;
 use crate::coordinator::{
-    ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, Outcomes, PendingPublish, UpdateCommand,
+    ConsistentHashingKvStore, Operation, OperationKind, Operations, Outcome, Outcomes, PendingPublish, Update,
     WrittenSlots,
 };
+use crate::peer::UpdateResult;
 use crate::ring::Slot;
 use crate::store::LARGE_BYTES;
 use crate::time::UnixMs;
@@ -36,6 +37,7 @@ use reply_writer::{LargeValue, ReplyWriter, push_encoded, push_large};
 
 use super::catalog::spec::CommandId;
 use super::metrics::{BatchTimer, error_code};
+use super::updates::{Earlier, reply_of};
 
 use multi_key::MultiKeyResult;
 use replies::{PendingReply, ReadTotals, first_failure, render, take_outcomes};
@@ -72,16 +74,20 @@ pub struct RequestBatch {
     operations: Operations,
     /// Reads that are answered by writes of the same batch.
     own_reads: ReadYourWrites,
-    /// Updates, in order. They run concurrently with the operations.
-    updates: Vec<UpdateCommand>,
-    /// The slots of the keys that they update.
+    /// Updates, in order.
+    updates: Vec<Update>,
+    /// Whether they have to wait until the operations have ended.
+    pub(crate) updates_wait: bool,
+    /// Whether one of them may use any key.
+    has_open_update: bool,
+    /// The slots of the keys that they name.
     updated_slots: SmallVec<[Slot; 4]>,
     /// The request that the next batch continues, with keys in place of names.
     pub(super) qualified: Option<Box<Requests>>,
     /// Whether the request that is being dispatched has them.
     pub(super) is_qualified: bool,
     /// Queries whose keys are among the reads, and then their replies.
-    queries: Vec<UpdateCommand>,
+    queries: Vec<Update>,
     query_replies: VecDeque<Bytes>,
     /// Messages that were sent to other nodes, whose subscribers are still to be counted.
     publishes: Vec<PendingPublish>,
@@ -133,18 +139,19 @@ impl RequestBatch {
     }
 
     /// Queues an update and adds its reply.
-    pub(crate) fn push_update_with_reply(&mut self, update: UpdateCommand) {
+    pub(crate) fn push_update_with_reply(&mut self, update: Update) {
         let protocol = update.protocol;
         self.push_update(update);
         self.push_reply(0, ReplyKind::Updated, protocol);
     }
 
     /// Queues an update. Its reply belongs to the next pending reply.
-    pub(crate) fn push_update(&mut self, update: UpdateCommand) {
+    pub(crate) fn push_update(&mut self, update: Update) {
         match &update.keys[..] {
-            [_] => self.updated_slots.push(update.slot),
+            [] | [_] => self.updated_slots.push(update.slot),
             _ => self.updated_slots.extend(update.slots()),
         }
+        self.has_open_update |= update.is_open();
         self.updates.push(update);
     }
 
@@ -228,25 +235,27 @@ impl RequestBatch {
         self.read_slots.contains(&slot) || self.has_update_of(slot)
     }
 
-    /// Whether an update of `slot` may be added to this batch. Updates are ordered only among each other, so the batch
-    /// must neither read nor write the slot.
-    pub(crate) fn may_update(&self, slot: Slot) -> bool {
-        !self.read_slots.contains(&slot) && !self.write_slots.contains(&slot)
-    }
-
-    /// As [`Self::may_update`], for an update of keys in these slots. One of several slots is not ordered among the
-    /// others.
-    pub(crate) fn may_update_all(&self, slots: &[Slot]) -> bool {
-        match slots {
-            [slot] => self.may_update(*slot),
-            _ => slots.iter().all(|&slot| self.may_update(slot) && !self.has_update_of(slot)),
+    /// What this batch holds of these slots, or of any if they are not known.
+    #[inline]
+    pub(in crate::command) fn earlier<S: AsRef<[Slot]>>(&self, slots: impl FnOnce() -> Option<S>) -> Earlier {
+        let any = Earlier {
+            reads: !self.read_slots.is_empty(),
+            writes: !self.write_slots.is_empty(),
+            updates: !self.updates.is_empty(),
+        };
+        let Some(slots) = (any != Earlier::default()).then(slots).flatten() else { return any };
+        let meets = |known: &[Slot]| !known.is_empty() && slots.as_ref().iter().any(|slot| known.contains(slot));
+        Earlier {
+            reads: meets(&self.read_slots),
+            writes: meets(&self.write_slots),
+            updates: self.has_open_update || meets(&self.updated_slots),
         }
     }
 
-    /// Whether this batch updates `slot`. Commands that depend on the result have to wait for it.
+    /// Whether this batch may update `slot`. Commands that depend on the result have to wait for it.
     #[inline]
     pub(crate) fn has_update_of(&self, slot: Slot) -> bool {
-        self.updated_slots.contains(&slot)
+        !self.updated_slots.is_empty() && (self.has_open_update || self.updated_slots.contains(&slot))
     }
 
     /// Whether the batch has no replies and no operations yet.
@@ -317,11 +326,31 @@ impl RequestBatch {
         std::mem::replace(&mut self.operations, empty)
     }
 
+    /// Whether an update may change slots that it does not name.
+    pub(crate) fn has_open_update(&self) -> bool {
+        self.has_open_update
+    }
+
     /// Takes the updates that have to be started, and the slots of their keys.
-    pub(crate) fn take_updates(&mut self) -> (Vec<UpdateCommand>, SmallVec<[Slot; 4]>) {
-        self.assigned_updates = 0;
+    pub(crate) fn take_updates(&mut self) -> (Vec<Update>, SmallVec<[Slot; 4]>) {
+        (self.assigned_updates, self.updates_wait, self.has_open_update) = (0, false, false);
         let empty = Vec::with_capacity(self.updates.len());
         (std::mem::replace(&mut self.updates, empty), std::mem::take(&mut self.updated_slots))
+    }
+
+    /// As [`Self::record_updates`], for updates that have named these slots and ended with these results.
+    pub(crate) fn record_results(
+        &mut self,
+        coordinator: &ConsistentHashingKvStore,
+        mut slots: SmallVec<[Slot; 4]>,
+        results: &[UpdateResult],
+    ) {
+        for result in results {
+            if let UpdateResult::Done { changed_slots, .. } = result {
+                slots.extend_from_slice(changed_slots);
+            }
+        }
+        self.record_updates(coordinator, &slots);
     }
 
     /// Makes the connection's later reads, messages and WAIT see updates of these slots, which were answered just now. A
@@ -352,9 +381,9 @@ impl RequestBatch {
     }
 
     /// Puts all replies together, in order: those known during dispatch and those made from `outcomes`; `updated` are
-    /// the replies of the updates.
+    /// the results of the updates.
     #[allow(clippy::needless_pass_by_value, reason = "the outcomes are not used afterwards")]
-    pub(crate) fn finish(&mut self, outcomes: Outcomes, updated: Vec<Bytes>) {
+    pub(crate) fn finish(&mut self, outcomes: Outcomes, updated: Vec<UpdateResult>) {
         if self.replies.is_empty() {
             return;
         }
@@ -378,7 +407,7 @@ impl RequestBatch {
             }
             let reply_at = writer.out.len();
             if pending.kind == ReplyKind::Updated {
-                let reply = updated.next().expect("each update has a reply");
+                let reply = reply_of(updated.next().expect("each update has a result"));
                 push_encoded(&mut writer.out, &mut writer.large, &reply);
                 if table::spec_of(pending.command).counts_lookup {
                     self.timer.add_lookup_from_reply(&reply);
@@ -398,7 +427,7 @@ impl RequestBatch {
                 reply::integer(&mut writer.out, count.cast_signed());
                 continue;
             }
-            updated.by_ref().take(pending.updates).for_each(|reply| self.multi_key.add_deletion(&reply));
+            updated.by_ref().take(pending.updates).for_each(|result| self.multi_key.add_deletion(&result));
             let ReplyKind::Group { end, members } = pending.kind else {
                 let ReplyWriter { out, large, .. } = &mut writer;
                 render(&pending, take_outcomes(&mut outcomes, pending.operations), &mut self.multi_key, out, large);

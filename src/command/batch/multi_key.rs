@@ -1,8 +1,8 @@
 //! Result of a command with many keys: a count, or the first failure.
 
-use crate::codec::reply;
+use crate::codec::{count_of, reply};
 use crate::coordinator::{Outcome, ReplacedRecord};
-use crate::peer::ReadRecord;
+use crate::peer::{ReadRecord, UpdateResult};
 
 /// The kind of outcome that counts in one part of a multi-key command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,13 +40,11 @@ impl MultiKeyResult {
         }
     }
 
-    /// Adds the reply of an update that deletes a key: how many values it has deleted, or an error.
-    pub(super) fn add_deletion(&mut self, reply: &[u8]) {
-        match reply {
-            [b'-', failure @ ..] => {
-                self.failure.get_or_insert_with(|| String::from_utf8_lossy(failure).trim_end().to_owned());
-            }
-            _ => self.count += i64::from(reply == b":1\r\n"),
+    /// Adds the result of an update that deletes a key, and replies with the number of values that it has deleted.
+    pub(super) fn add_deletion(&mut self, result: &UpdateResult) {
+        match count_of(result.bytes()).filter(|_| result.is_done()) {
+            Some(count) => self.count += i64::from(count > 0),
+            None => _ = self.failure.get_or_insert_with(|| error_text(result)),
         }
     }
 
@@ -65,4 +63,9 @@ impl MultiKeyResult {
             Some(failure) => reply::error(out, &failure),
         }
     }
+}
+
+/// The text of an update's error, be that its result or its reply.
+fn error_text(result: &UpdateResult) -> String {
+    String::from_utf8_lossy(result.bytes()).trim_start_matches('-').trim_end().to_owned()
 }

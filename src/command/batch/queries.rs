@@ -1,13 +1,13 @@
 //! The queries of a batch: commands whose replies a handler makes from what was read.
 
-use super::{ReplyKind, RequestBatch, take_outcomes};
-use crate::coordinator::{ConsistentHashingKvStore, Outcome, UpdateCommand};
+use super::{ReplyKind, RequestBatch, reply_of, take_outcomes};
+use crate::coordinator::{Outcome, Update, UpdateEngine};
 use crate::ring::Slot;
 use crate::topology::Quorum;
 
 impl RequestBatch {
     /// Queues reads of a query's keys, which have these slots, and adds its reply.
-    pub(crate) fn push_query(&mut self, query: UpdateCommand, slots: &[Slot], is_brief: bool) {
+    pub(crate) fn push_query(&mut self, query: Update, slots: &[Slot], is_brief: bool) {
         for (key, &slot) in query.keys.iter().zip(slots) {
             self.push_read(slot, key.clone(), is_brief);
         }
@@ -21,17 +21,12 @@ impl RequestBatch {
     }
 
     /// Makes the replies of the queries, from the `outcomes` of all operations.
-    pub(crate) async fn answer_queries(
-        &mut self,
-        coordinator: &ConsistentHashingKvStore,
-        quorum: Quorum,
-        mut outcomes: &[Outcome],
-    ) {
+    pub(crate) async fn answer_queries(&mut self, engine: &UpdateEngine, quorum: Quorum, mut outcomes: &[Outcome]) {
         let read = self.replies.iter().filter_map(|reply| {
             let own = take_outcomes(&mut outcomes, reply.operations);
             (reply.kind == ReplyKind::Query).then_some(own)
         });
         let queries = std::mem::take(&mut self.queries).into_iter().zip(read).collect();
-        self.query_replies = coordinator.answer_queries(quorum, queries).await.into();
+        self.query_replies = engine.answer_queries(quorum, queries).await.into_iter().map(reply_of).collect();
     }
 }

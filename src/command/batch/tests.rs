@@ -80,9 +80,7 @@ fn each_reply_uses_its_own_outcomes_even_after_failures() {
 /// Queues a DEL of `keys` keys, each deleted by an update.
 fn delete(batch: &mut RequestBatch, keys: usize, kind: ReplyKind) {
     for _ in 0..keys {
-        let (slot, protocol) = (Slot::FIRST, Protocol::Resp2);
-        let (keys, args) = (SmallVec::new(), Vec::new());
-        batch.push_update(UpdateCommand { slot, keys, args, protocol, update_fn: |_, _| {}, propose_locally: true });
+        batch.push_update(crate::command::updates::deletion(Slot::FIRST, Bytes::new(), Protocol::Resp2));
     }
     batch.push_reply(0, kind, Protocol::Resp2);
 }
@@ -90,13 +88,24 @@ fn delete(batch: &mut RequestBatch, keys: usize, kind: ReplyKind) {
 #[test]
 fn deletions_by_updates_are_added_up_over_batches_and_fail_together() {
     let mut batch = RequestBatch::default();
-    let replies = |words: &[&'static str]| words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
+    let replies = |words: &[&'static str]| {
+        words
+            .iter()
+            .map(|&word| match word.split(' ').next() {
+                Some("NOQUORUM") => {
+                    UpdateResult::NotDone { reason: crate::peer::Reason::Unavailable, message: word.into() }
+                }
+                Some("INDETERMINATE") => UpdateResult::Unknown { message: word.into() },
+                _ => UpdateResult::unchanged(word),
+            })
+            .collect()
+    };
     delete(&mut batch, 3, ReplyKind::Deleted);
     delete(&mut batch, 3, ReplyKind::Deleted);
     delete(&mut batch, 2, ReplyKind::Partial(PartialReply::Deleted));
     assert_eq!(batch.take_updates().0.len(), 8);
-    let (one, none, lost) = (":1\r\n", ":0\r\n", "-NOQUORUM lost\r\n");
-    batch.finish(Outcomes::new(), replies(&[one, none, one, one, lost, "-INDETERMINATE\r\n", one, one]));
+    let (one, none, lost) = (":1\r\n", ":0\r\n", "NOQUORUM lost");
+    batch.finish(Outcomes::new(), replies(&[one, none, one, one, lost, "INDETERMINATE", one, one]));
     assert_eq!(String::from_utf8_lossy(&batch.out), ":2\r\n-NOQUORUM lost\r\n");
 
     batch.out.clear();

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Protocol, reply};
+use crate::codec::{Protocol, is_error, reply};
 use crate::command::collections::replies::check_reply_bytes;
 use crate::command::server::Server;
 use crate::command::{parse_update, updates};
 use crate::coordinator::Outcome;
+use crate::peer::{Reason, UpdateResult};
 use crate::topology::Quorum;
 
 use super::command::BlockingCommand;
@@ -25,17 +26,18 @@ pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingComm
     let mut joined = JoinedReply::default();
     for key in command.keys.clone() {
         let update = check_reply_bytes(joined.parts.len()).map_err(|error| error.to_string());
-        let reply = match (update.and_then(|()| parse_update(command.for_key(key), command.protocol)), outcomes.next())
+        let result = match (update.and_then(|()| parse_update(command.for_key(key), command.protocol)), outcomes.next())
         {
             (Ok(query), Some(outcome)) => {
-                server.coordinator.answer_queries(quorum, vec![(query, &[outcome])]).await.remove(0)
+                server.updates.answer_queries(quorum, vec![(query, &[outcome])]).await.remove(0)
             }
             (Ok(update), None) => updates::run(server, update).await,
-            (Err(error), _) => reply::encoded_error(&error),
+            (Err(error), _) => UpdateResult::NotDone { reason: Reason::Refused, message: error.into() },
         };
-        if reply.starts_with(b"-") {
-            return joined.fail(reply, command.protocol);
-        }
+        let reply = match result {
+            UpdateResult::Done { reply, .. } if !is_error(&reply) => reply,
+            failure => return joined.fail(failure, command.protocol),
+        };
         joined.add(&reply, command.words[key + keys.len()] == ">");
     }
     joined.finish(command.protocol)
@@ -62,8 +64,12 @@ impl JoinedReply {
 
     /// The error, unless it would hide entries that were delivered: the next call meets it again. An unknown outcome is
     /// always told, since the client then has to look at its pending entries anyway.
-    fn fail(self, error: Bytes, protocol: Protocol) -> Bytes {
-        if self.has_delivered && !error.starts_with(b"-INDETERMINATE ") { self.finish(protocol) } else { error }
+    fn fail(self, failure: UpdateResult, protocol: Protocol) -> Bytes {
+        if self.has_delivered && !matches!(failure, UpdateResult::Unknown { .. }) {
+            self.finish(protocol)
+        } else {
+            updates::reply_of(failure)
+        }
     }
 
     fn finish(mut self, protocol: Protocol) -> Bytes {
@@ -100,13 +106,15 @@ mod tests {
     #[test]
     fn only_delivered_entries_take_the_place_of_a_definite_error() {
         let (part, nil) = ("*1\r\n+a\r\n", "*-1\r\n");
+        let (error, unknown) =
+            (UpdateResult::unchanged("-NOGROUP x"), UpdateResult::Unknown { message: "INDETERMINATE x".into() });
         for (reply, asks_for_new, error, expected) in [
-            (part, true, "-NOGROUP x", part),
-            (part, true, "-INDETERMINATE x", "-INDETERMINATE x"),
-            (part, false, "-NOGROUP x", "-NOGROUP x"),
-            (nil, true, "-NOGROUP x", "-NOGROUP x"),
+            (part, true, &error, part),
+            (part, true, &unknown, "-INDETERMINATE x\r\n"),
+            (part, false, &error, "-NOGROUP x"),
+            (nil, true, &error, "-NOGROUP x"),
         ] {
-            assert_eq!(joined(&[reply], asks_for_new).fail(error.into(), Protocol::Resp2), expected);
+            assert_eq!(joined(&[reply], asks_for_new).fail(error.clone(), Protocol::Resp2), expected);
         }
     }
 }

@@ -211,12 +211,12 @@ async fn attempt(server: &Server, quorum: Quorum, command: &BlockingCommand, wor
         Err(error) => return reply::encoded_error(&error),
     };
     if command.writes() {
-        return updates::run(server, update).await;
+        return updates::reply_of(updates::run(server, update).await);
     }
     match server.coordinator.read_all(quorum, &update.keys).await {
         Ok(records) => {
             let outcomes: Vec<Outcome> = records.into_iter().map(Outcome::Read).collect();
-            server.coordinator.answer_queries(quorum, vec![(update, &outcomes)]).await.remove(0)
+            updates::reply_of(server.updates.answer_queries(quorum, vec![(update, &outcomes)]).await.remove(0))
         }
         Err(error) => reply::encoded_error(&error),
     }

@@ -28,16 +28,6 @@ pub(crate) use blocking::{Awaited, Blocking, FromArguments, PutBack};
 pub(crate) use events::{EventList, Events};
 pub(crate) use keys::Access;
 
-/// Whether consecutive commands on one key may travel as one update. They must have one key, set no expiry and reply
-/// with one element at most. Every node has to agree on this, so it never changes for a released command.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Series {
-    Never,
-    /// Only if the key is its only argument, since a count makes its reply long.
-    WithoutOptions,
-    Always,
-}
-
 /// The description of one command or subcommand.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the properties are independent, and each is set by name")]
@@ -80,8 +70,6 @@ pub struct CommandSpec {
     pub(crate) events: Option<Events>,
     /// Whether its handler keeps the [rules](crate::command::collections::in_place) for changing a value in place.
     pub(crate) in_place: bool,
-    /// Whether it may be part of a series.
-    pub(crate) series: Series,
     /// How it waits, if it may.
     pub(crate) blocking: Option<&'static Blocking>,
     /// Whether its handler may ask for keys that its arguments do not name.
@@ -170,11 +158,6 @@ impl CommandSpec {
             && !self.uses_unnamed_keys
     }
 
-    /// Whether a request of `len` arguments, the name included, may be part of a series.
-    pub(crate) fn fits_series(&self, len: usize) -> bool {
-        self.series == Series::Always || self.series == Series::WithoutOptions && len == 2
-    }
-
     /// Whether others notice it: it writes or publishes. Redis calls the latter "may replicate".
     #[must_use]
     pub fn has_effect(&self) -> bool {
@@ -228,7 +211,6 @@ impl CommandSpec {
             read: None,
             events: None,
             in_place: false,
-            series: Series::Never,
             blocking: None,
             uses_unnamed_keys: false,
             counts_lookup: false,
@@ -277,10 +259,6 @@ impl CommandSpec {
 
     pub(crate) const fn in_place(self) -> Self {
         Self { in_place: true, ..self }
-    }
-
-    pub(crate) const fn series(self, series: Series) -> Self {
-        Self { series, ..self }
     }
 
     /// Also adds [`Flags::BLOCKING`], so it follows [`Self::flags`].

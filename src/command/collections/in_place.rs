@@ -3,13 +3,6 @@
 //! That saves copying a path of each tree, which is most of a write. Such a change cannot be taken back, so the handler
 //! must have one key, open it once with `edit`, and neither fail nor be interrupted after its first write.
 
-use crate::value::limits::COLLECTION_BYTES_MAX;
-
-/// The size below which a command of so many bytes cannot make a collection too large, which would have to be taken back.
-pub(in crate::command) fn collection_bytes_max(command_bytes: usize) -> usize {
-    (COLLECTION_BYTES_MAX / 2).saturating_sub(2 * command_bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

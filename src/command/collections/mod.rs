@@ -14,7 +14,6 @@ pub(super) mod hash;
 pub(super) mod hyperloglog;
 pub(super) mod in_place;
 pub(super) mod list;
-pub(super) mod series;
 pub(super) mod set;
 pub(super) mod sort;
 pub(super) mod sorted_set;

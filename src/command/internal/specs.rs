@@ -90,9 +90,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             Argument::string("nodes"),
             Argument::block("rest", &[Argument::integer("position"), Argument::integer("end")]).optional(),
         ]),
-    command(CommandId::RExec, "rexec", -2, "Carries out the commands of a transaction, as an update.")
-        .flags(WRITE)
-        .arguments(&[Argument::string("layout"), Argument::string("word").optional().multiple()]),
     command(CommandId::RPick, "rpick", 4, "Returns a random key of those that this node counts among the given nodes.")
         .flags(READ)
         .arguments(&[Argument::integer("slot-draw"), Argument::integer("key-draw"), Argument::string("nodes")]),
@@ -142,13 +139,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RTxn, "rtxn", -2, "A step of an update that writes several keys, all or none of them.")
         .flags(WRITE)
         .arguments(&[Argument::string("step"), BALLOT, Argument::string("argument").optional().multiple()]),
-    command(CommandId::REval, "reval", -5, "Runs a script as an update.").flags(WRITE).arguments(&[
-        Argument::string("options"),
-        Argument::integer("seed"),
-        Argument::string("script"),
-        Argument::integer("numkeys"),
-        Argument::string("word").optional().multiple(),
-    ]),
     command(CommandId::RScript, "rscript", -1, "Adds a script to the node's cache, or empties that.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("script").optional()]),

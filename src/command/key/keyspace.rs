@@ -9,7 +9,7 @@ use crate::command::batch::{PartialReply, ReplyKind};
 use crate::command::catalog::spec::CommandSpec;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::command::updates;
+use crate::command::updates::{self, Kind, Place, Route, route};
 use crate::record::Record;
 use crate::ring::Slot;
 use crate::store::{Lookup, StoredRecord};
@@ -145,9 +145,13 @@ impl Context<'_> {
         let Quorum { replicas, write, .. } = coordinator.quorum();
         let use_updates = 2 * write > replicas;
         let batch = &mut *self.batch;
-        let must_wait = |slot| if use_updates { !batch.may_update(slot) } else { batch.has_read_of(slot) };
-        if (from..end).any(|argument| must_wait(Slot::of_key(request.arg(argument)))) {
-            return Flow::Barrier;
+        for slot in (from..end).map(|argument| Slot::of_key(request.arg(argument))) {
+            let place = if coordinator.is_only_replica(slot) { Place::Here } else { Place::Cluster };
+            match route(Kind::Update, place, batch.earlier(|| Some([slot]))) {
+                _ if !use_updates && batch.has_read_of(slot) => return Flow::Barrier,
+                Route::NextBatch => return Flow::Barrier,
+                route => batch.updates_wait |= use_updates && route == Route::AfterOperations,
+            }
         }
         let (mut queued, mut counted) = (0, 0);
         for argument in from..end {

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::codec::reply;
-use crate::coordinator::{ConsistentHashingKvStore, UpdateCommand};
+use crate::codec::{count_of, reply};
+use crate::coordinator::{Action, Traits, Update, UpdateEngine};
 use crate::ring::Slot;
 
 use super::catalog::spec::{CommandId, CommandSpec};
@@ -45,23 +45,25 @@ impl Context<'_> {
     pub(super) fn write_by_updates(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
         let (request, protocol) = (self.request, self.state.protocol);
         let set = |key| {
-            updates::parse_words(vec![Bytes::from_static(b"SET"), request.bytes(key), request.bytes(key + 1)], protocol)
+            let action = Action::Command(vec![Bytes::from_static(b"SET"), request.bytes(key), request.bytes(key + 1)]);
+            Update::new(action, [request.bytes(key)].into(), Traits::empty(), protocol)
         };
         // One proposer for all updates of a key keeps their events in order.
-        let delete = |key| UpdateCommand {
-            propose_locally: false,
+        let delete = |key| Update {
+            traits: Traits::empty(),
             ..updates::deletion(Slot::of_key(request.arg(key)), request.bytes(key), protocol)
         };
         let is_single_node = self.server.replica.topology.is_single_node();
-        let each: Vec<UpdateCommand> = match spec.id {
+        let each: Vec<Update> = match spec.id {
             CommandId::MSet if request.len().is_multiple_of(2) => return Err(CommandError::WrongArity("mset")),
-            CommandId::MSet if !is_single_node => (1..request.len()).step_by(2).map(set).collect::<Result<_, _>>()?,
+            CommandId::MSet if !is_single_node => (1..request.len()).step_by(2).map(set).collect(),
             CommandId::Del | CommandId::Unlink if !is_single_node => (1..request.len()).map(delete).collect(),
             _ => return self.update(spec).expect("plain writes have handlers"),
         };
+        let counts_keys = spec.id != CommandId::MSet;
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(async move {
-                update_each(&server.coordinator, &each, &mut batch.out).await;
+                update_each(&server.updates, &each, counts_keys, &mut batch.out).await;
                 let slots: Vec<_> = each.iter().map(|update| update.slot).collect();
                 batch.record_updates(&server.coordinator, &slots);
                 Ok(())
@@ -70,20 +72,17 @@ impl Context<'_> {
     }
 }
 
-/// Carries out the updates of MSET or DEL. Replies with the first error, or else `OK` or the number of deleted keys.
-async fn update_each(coordinator: &Arc<ConsistentHashingKvStore>, updates: &[UpdateCommand], out: &mut Vec<u8>) {
-    let mut deleted = None;
+/// Carries out the updates of MSET or DEL. Replies with the first error, or else with `OK` or, if the command `counts_keys`, the
+/// number of deleted keys.
+async fn update_each(engine: &Arc<UpdateEngine>, updates: &[Update], counts_keys: bool, out: &mut Vec<u8>) {
+    let mut deleted = 0;
     for updates in updates.chunks(KEYS_AT_ONCE) {
-        for reply in coordinator.update(updates.to_vec()).await {
-            match *reply {
-                [b'+', ..] => {}
-                [b':', count, ..] => *deleted.get_or_insert(0) += i64::from(count == b'1'),
-                _ => return out.extend_from_slice(&reply),
+        for result in engine.update(updates.to_vec()).await {
+            if !result.is_done() {
+                return out.extend_from_slice(&updates::reply_of(result));
             }
+            deleted += count_of(result.bytes()).unwrap_or(0);
         }
     }
-    match deleted {
-        Some(count) => reply::integer(out, count),
-        None => reply::ok(out),
-    }
+    if counts_keys { reply::count(out, deleted) } else { reply::ok(out) }
 }

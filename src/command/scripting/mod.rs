@@ -2,30 +2,30 @@
 //!
 //! A script is an update: the engine (`crate::script`) runs it where its keys are updated, and its commands work on a
 //! [`TransactionContext`](super::transaction::context::TransactionContext), like those of a transaction. So all of its
-//! changes take effect at once, and only they are replicated. It shares a batch with other commands only if its
-//! text shows that it keeps to its declared keys (`declared.rs`); any other runs alone (`open.rs`).
+//! changes take effect at once, and only they are replicated. Unless its text shows that it keeps to its
+//! declared keys (`declared.rs`), it is an open update.
 //!
 //! EVALSHA finds a script by its SHA1 in this node's cache, or else in that of another node. SCRIPT LOAD puts it into
 //! those of all nodes that can be reached.
 
 mod declared;
 pub(super) mod functions;
-pub(super) mod open;
 mod run;
 pub(super) mod specs;
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
-use crate::codec::reply;
-use crate::coordinator::off_thread;
+use crate::codec::{Protocol, reply};
+use crate::coordinator::{Action, ScriptCall, ScriptMode, Traits, Update, off_thread};
 use crate::database::Database;
 use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, Release};
 use crate::ring::NodeNumber;
 use crate::script::{self, ScriptDigest};
 
-use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::client::state::SessionState;
 use super::context::{Context, Flow};
@@ -34,9 +34,9 @@ use super::errors::CommandError;
 use super::integer::parse_i64;
 use super::key::databases::has_flush_mode;
 use super::server::Server;
-use super::updates::require_transactions;
+use super::updates::{self, reply_of};
 
-pub(super) use run::{apply, declared_keys, execute, parse_update};
+pub(super) use run::{apply, execute};
 
 /// Between nodes: a script for the receiver's cache, none to empty it, or `GET` and the SHA1 of one to return.
 const CACHE_COMMAND: &[u8] = b"RSCRIPT";
@@ -53,15 +53,6 @@ pub(crate) enum CacheChange {
     Clear,
 }
 
-/// A call of a script that runs on its own.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum ScriptCall {
-    /// The words of its update.
-    Prepared(Vec<Bytes>),
-    /// The client's command and words, with a SHA1 that this node does not know.
-    Unknown(CommandId, Vec<Bytes>),
-}
-
 /// Changes the caches of all nodes before the reply.
 fn defer_change(change: CacheChange) -> Flow {
     Flow::defer(move |DeferredContext { server, batch, .. }| infallible(change_caches(server, change, &mut batch.out)))
@@ -70,33 +61,26 @@ fn defer_change(change: CacheChange) -> Flow {
 impl Context<'_> {
     /// EVAL, EVALSHA, `EVAL_RO` and `EVALSHA_RO`.
     pub(super) fn eval(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
-        let Self { server, request, now, .. } = *self;
-        let alone = |call| {
-            Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
-                infallible(run_alone(server, state, call, batch))
-            }))
-        };
-        let is_single_node = server.replica.topology.is_single_node();
-        let mut words: Vec<Bytes> = (0..request.len()).map(|argument| request.bytes(argument)).collect();
-        match prepare(server, self.state, (spec.id, self.state.database), &mut words) {
-            Err(CommandError::NoScript) if !is_single_node => return alone(ScriptCall::Unknown(spec.id, words)),
-            prepared => prepared?,
+        let (server, request, command) = (self.server, self.request, (spec.id, self.state.database));
+        let header = [1, 2].map(|argument| request.bytes(argument));
+        let words = || (3..request.len()).map(|argument| request.bytes(argument)).collect();
+        match prepare(server, self.state, command, &header, words()) {
+            Err(CommandError::NoScript) if !server.replica.topology.is_single_node() => {}
+            prepared => return self.submit(update_of(server, prepared?, self.state.protocol)),
         }
-        let update = parse_update(words, self.state.protocol)?;
-        let has_one_slot = || !update.keys.is_empty() && update.slots().len() == 1;
-        if !(is_single_node || has_one_slot() && declared::uses_only_declared_keys(run::source_of(&update))) {
-            return alone(ScriptCall::Prepared(update.args));
-        }
-        if !self.batch.may_update(update.slot) {
-            return Ok(Flow::Barrier);
-        }
-        if !server.coordinator.is_only_replica(update.slot) {
-            require_transactions(server)?;
-            self.batch.push_update_with_reply(update);
-        } else if !update.with_ref(|update| server.coordinator.update_local(update, now, &mut self.batch.out)) {
-            return alone(ScriptCall::Prepared(update.args));
-        }
-        Ok(Flow::Next)
+        let words = words();
+        Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
+            infallible(async move {
+                fetch(server, ScriptDigest::parse(&header[0]).into_iter().collect()).await;
+                let update = match prepare(server, state, command, &header, words) {
+                    Ok(call) => update_of(server, call, state.protocol),
+                    Err(error) => return reply::error(&mut batch.out, &error.to_string()),
+                };
+                let result = updates::run(server, update).await;
+                batch.record_results(&server.coordinator, SmallVec::new(), std::slice::from_ref(&result));
+                batch.push_encoded(&reply_of(result));
+            })
+        }))
     }
 
     /// SCRIPT LOAD. A long text is compiled on a thread that serves no clients.
@@ -146,32 +130,47 @@ impl Context<'_> {
     pub(super) const SCRIPT_KILL: Result<Flow, CommandError> = Err(CommandError::NoScriptRuns);
 }
 
-/// Turns the words of EVAL or a variant into those of its update. After an error they are as before.
+/// The update that runs a script.
+fn update_of(server: &Server, call: ScriptCall, protocol: Protocol) -> Update {
+    // On a single node nothing is gained by knowing its keys.
+    let is_open = server.replica.topology.is_single_node()
+        || call.key_count == 0
+        || !declared::uses_only_declared_keys(&call.source);
+    let (keys, traits) = (call.keys().into(), if is_open { Traits::OPEN } else { Traits::empty() });
+    Update::new(Action::Script(Arc::new(call)), keys, traits, protocol)
+}
+
+/// The call that EVAL or a variant asks for with a script or its SHA1, a number of keys, and the `words` after these.
 fn prepare(
     server: &Server,
     state: &SessionState,
     (command, database): (CommandId, Database),
-    words: &mut Vec<Bytes>,
-) -> Result<(), CommandError> {
-    let key_count = parse_i64(&words[2]).ok_or(CommandError::NotAnInteger)?;
+    [script, key_count]: &[Bytes; 2],
+    words: Vec<Bytes>,
+) -> Result<ScriptCall, CommandError> {
+    let key_count = parse_i64(key_count).ok_or(CommandError::NotAnInteger)?;
     let key_count = usize::try_from(key_count).map_err(|_| CommandError::NegativeKeyCount)?;
-    if key_count > words.len() - 3 {
+    if key_count > words.len() {
         return Err(CommandError::TooFewKeys);
     }
     let source = if matches!(command, CommandId::Eval | CommandId::EvalRo) {
-        script::flags(&words[1]).map_err(CommandError::Script)?;
-        server.scripts.insert_evaluated(&words[1]);
-        words[1].clone()
+        script::flags(script).map_err(CommandError::Script)?;
+        server.scripts.insert_evaluated(script);
+        script.clone()
     } else {
-        ScriptDigest::parse(&words[1]).and_then(|digest| server.scripts.get(digest)).ok_or(CommandError::NoScript)?
+        ScriptDigest::parse(script).and_then(|digest| server.scripts.get(digest)).ok_or(CommandError::NoScript)?
     };
     let is_read_only = matches!(command, CommandId::EvalRo | CommandId::EvalShaRo);
     if is_read_only && source.starts_with(b"#!") && !script::flags(&source).map_err(CommandError::Script)?.no_writes {
         return Err(CommandError::text("ERR Can not execute a script with write flag using *_ro command."));
     }
-    let options = run::options(is_read_only, server.node.memory.is_any_node_full(), state.login.limits());
-    words.splice(..3, run::header(source, options, database, key_count));
-    Ok(())
+    let mode = match (is_read_only, server.node.memory.is_any_node_full()) {
+        (true, _) => ScriptMode::ReadOnly,
+        (false, true) => ScriptMode::MemoryFull,
+        (false, false) => ScriptMode::ReadWrite,
+    };
+    let permissions = state.login.limits().map(|limits| limits.encode().into());
+    Ok(ScriptCall { source, mode, permissions, seed: fastrand::u32(..), database, key_count, words })
 }
 
 /// As [`prepare`], for any command of a transaction. A script that it loads is known to the commands behind it.
@@ -179,36 +178,21 @@ pub(super) fn prepare_queued(
     server: &Server,
     state: &SessionState,
     (command, database): (CommandId, Database),
-    words: &mut Vec<Bytes>,
-) -> Result<(), CommandError> {
+    words: &[Bytes],
+) -> Result<Option<ScriptCall>, CommandError> {
     use CommandId as Id;
     match command {
-        Id::Eval | Id::EvalRo | Id::EvalSha | Id::EvalShaRo => prepare(server, state, (command, database), words)?,
+        Id::Eval | Id::EvalRo | Id::EvalSha | Id::EvalShaRo => {
+            let header = [words[1].clone(), words[2].clone()];
+            return prepare(server, state, (command, database), &header, words[3..].to_vec()).map(Some);
+        }
         Id::ScriptLoad => {
             script::check(&words[2]).map_err(CommandError::Script)?;
             server.scripts.insert(&words[2]);
         }
         _ => {}
     }
-    Ok(())
-}
-
-/// Runs a script on its own, and appends its reply.
-pub(super) async fn run_alone(server: &Server, state: &SessionState, call: ScriptCall, batch: &mut RequestBatch) {
-    let words = match call {
-        ScriptCall::Prepared(words) => Ok(words),
-        ScriptCall::Unknown(command, mut words) => {
-            fetch(server, ScriptDigest::parse(&words[1]).into_iter().collect()).await;
-            prepare(server, state, (command, state.database), &mut words).map(|()| words)
-        }
-    };
-    match words.and_then(|words| parse_update(words, state.protocol)) {
-        Ok(update) => {
-            let reply = open::run(server, update, batch).await;
-            batch.out.extend_from_slice(&reply);
-        }
-        Err(error) => reply::error(&mut batch.out, &error.to_string()),
-    }
+    Ok(None)
 }
 
 /// The digests among these words whose scripts this node lacks.

@@ -1,12 +1,7 @@
-//! A script on its way to the node that runs it: REVAL options seed source counts [key ...] [argument ...], and its run
-//! there.
-//!
-//! The word `counts` has the number of keys and that of the database. The text is sent with each call, so that the node
-//! needs no cache. The seed gives `math.random` and commands such as SPOP the same numbers in each run of one request.
+//! The run of a script where its keys are updated, and the commands that it calls.
 
 use std::rc::Rc;
 
-use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
@@ -18,76 +13,18 @@ use crate::command::errors::CommandError;
 use crate::command::key::qualify;
 use crate::command::transaction::context::{MissingKeys, TransactionContext, is_about_node};
 use crate::command::transaction::is_message;
-use crate::command::updates;
-use crate::coordinator::{RunScope, UpdateCommand};
+use crate::coordinator::{ScriptCall, ScriptMode};
 use crate::database::{Database, name_of};
 use crate::handler::UpdateContext;
-use crate::ring::Slot;
 use crate::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
 
-const NAME: Bytes = Bytes::from_static(b"REVAL");
-const READ_ONLY: Bytes = Bytes::from_static(b"RO");
-const READ_WRITE: Bytes = Bytes::from_static(b"RW");
-/// Memory is full: the script's first write must not add data.
-const FULL: Bytes = Bytes::from_static(b"FULL");
-/// The words before the keys.
-const HEADER_WORDS: usize = 5;
-
-/// The word `options`: `RO` or `RW`, and behind a tab the permissions of the client's user if they are limited.
-pub(super) fn options(is_read_only: bool, is_full: bool, limits: Option<&Permissions>) -> Bytes {
-    let mode = if is_read_only {
-        READ_ONLY
-    } else if is_full {
-        FULL
-    } else {
-        READ_WRITE
-    };
-    match limits {
-        Some(limits) => [&*mode, &limits.encode()].join(&b'\t').into(),
-        None => mode,
-    }
-}
-
-/// The words before the keys and arguments of a script.
-pub(super) fn header(source: Bytes, options: Bytes, database: Database, key_count: usize) -> [Bytes; HEADER_WORDS] {
-    let counts = format!("{key_count} {}", database.number());
-    [NAME, options, fastrand::u32(..).to_string().into(), source, counts.into()]
-}
-
-/// The text of the script in an update.
-pub(super) fn source_of(update: &UpdateCommand) -> &[u8] {
-    &update.args[3]
-}
-
-/// The update with these words.
-///
-/// # Errors
-/// The words do not fit together.
-pub(in crate::command) fn parse_update(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateCommand, CommandError> {
-    let keys: SmallVec<[Bytes; 1]> = declared_keys(&args).ok_or(CommandError::Syntax)?.into();
-    let slot = keys.first().map_or(Slot::FIRST, |key| Slot::of_key(key));
-    Ok(UpdateCommand { slot, keys, args, protocol, update_fn: updates::apply_update, propose_locally: false })
-}
-
-/// The keys among the words of a script; `None` if these are any other words.
-pub(in crate::command) fn declared_keys<Word: AsRef<[u8]>>(words: &[Word]) -> Option<&[Word]> {
-    parse_counts(words).map(|(key_count, _)| &words[HEADER_WORDS..][..key_count])
-}
-
-/// The number of keys, and the database.
-fn parse_counts(words: &[impl AsRef<[u8]>]) -> Option<(usize, Database)> {
-    let counts = words.get(HEADER_WORDS - 1).filter(|_| NAME == words[0].as_ref())?;
-    let (keys, database) = std::str::from_utf8(counts.as_ref()).ok()?.split_once(' ')?;
-    keys.parse().ok().filter(|&keys| keys <= words.len() - HEADER_WORDS).zip(Database::new(database.parse().ok()?))
-}
-
-/// REVAL: runs a script as an update of its own.
+/// Runs a script as an update of its own.
 pub(in crate::command) fn apply(
+    call: &ScriptCall,
+    mut context: TransactionContext<'_>,
     update: &mut UpdateContext<'_>,
-    scope: Option<RunScope<'_>>,
 ) -> Result<(), CommandError> {
-    let mut context = TransactionContext::new(update, scope);
-    execute(&mut context, update.args, update.protocol, update.out)?;
+    execute(&mut context, call, update.protocol, update.out)?;
     context.finish(update)
 }
 
@@ -95,28 +32,25 @@ pub(in crate::command) fn apply(
 /// Redis.
 pub(in crate::command) fn execute(
     context: &mut TransactionContext<'_>,
-    words: &[&[u8]],
+    call: &ScriptCall,
     protocol: Protocol,
     out: &mut Vec<u8>,
 ) -> Result<(), CommandError> {
-    let (key_count, database) = parse_counts(words).ok_or(CommandError::Syntax)?;
-    let seed = std::str::from_utf8(words[2]).ok().and_then(|seed| seed.parse().ok());
-    let (keys, args) = words[HEADER_WORDS..].split_at(key_count);
-    let names: SmallVec<[&[u8]; 4]> = keys.iter().map(|key| name_of(key)).collect();
-    let script = Script { source: words[3], keys: &names, args, random_seed: seed.ok_or(CommandError::Syntax)? };
+    let names: SmallVec<[&[u8]; 16]> = call.keys().iter().map(|key| name_of(key)).collect();
+    let args: SmallVec<[&[u8]; 8]> = call.words[call.key_count..].iter().map(|word| &**word).collect();
+    let script = Script { source: &call.source, keys: &names, args: &args, random_seed: call.seed };
     let flags = script::flags(script.source).map_err(CommandError::Script)?;
-    let mut options = words[1].splitn(2, |&byte| byte == b'\t');
-    let mode = options.next();
-    let is_full = mode == Some(&FULL) && !flags.allow_oom && !flags.no_writes;
+    let is_full = call.mode == ScriptMode::MemoryFull && !flags.allow_oom && !flags.no_writes;
     // A script that declares its flags is refused before it begins.
     if is_full && script.source.starts_with(b"#!") {
         reply::error(out, OUT_OF_MEMORY);
         return Ok(());
     }
-    let is_read_only = mode == Some(&READ_ONLY) || flags.no_writes;
-    let limits = options.next().map(|text| Permissions::decode(text).ok_or(CommandError::Syntax)).transpose()?;
+    let is_read_only = call.mode == ScriptMode::ReadOnly || flags.no_writes;
+    let limits =
+        call.permissions.as_deref().map(|text| Permissions::decode(text).ok_or(CommandError::Syntax)).transpose()?;
     let (time_left, thread_seed) = (context.time_left(), fastrand::get_seed());
-    let mut host = ScriptHost { context, database, is_read_only, is_full, limits };
+    let mut host = ScriptHost { context, database: call.database, is_read_only, is_full, limits };
     fastrand::seed(script.random_seed.into());
     if time_left.is_zero()
         || script::run(&script, protocol, TimeLimit(time_left), &mut host, out) == ScriptOutcome::TimedOut

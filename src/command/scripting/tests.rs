@@ -1,12 +1,13 @@
 //! Scripts on a single node. What the engine does by itself is tested there.
 
-use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::codec::Protocol;
 use crate::command::catalog::table;
 use crate::command::transaction::context::is_about_node;
-use crate::command::updates::apply_update;
-use crate::coordinator::{RunScope, UpdateCommand, UpdateFn};
+use crate::command::updates::Commands;
+use crate::coordinator::{Executor, Keys, LocalResult, RunScope, UpdateEngine};
+use crate::handler::UpdateContext;
 
 use super::super::testing::{NOW, TestBench, assert_replies};
 use super::*;
@@ -61,20 +62,38 @@ fn a_script_that_ran_is_known_by_its_sha1() {
     assert!(bench.ask(&format!("EVALSHA {sha1} 0")).starts_with("-NOSCRIPT"));
 }
 
-/// Carries out a script on a single node. Returns its reply, and how often it has run.
-fn count_runs(bench: &TestBench, source: &str, key: &str) -> (String, usize) {
-    thread_local!(static RUNS: Cell<usize> = const { Cell::new(0) });
-    let mut words = ["EVAL", source, "1", key].map(|word| Bytes::from(word.to_owned())).to_vec();
-    prepare(&bench.server, &bench.state, (CommandId::Eval, Database::DEFAULT), &mut words).unwrap();
-    let update_fn: UpdateFn = |context, scope| {
-        RUNS.set(RUNS.get() + 1);
+/// The update of EVAL with so many keys among these words.
+fn eval<'a>(bench: &TestBench, source: &str, key_count: usize, words: impl IntoIterator<Item = &'a str>) -> Update {
+    let header = [source.to_owned().into(), key_count.to_string().into()];
+    let words = words.into_iter().map(|word| word.to_owned().into()).collect();
+    let call = prepare(&bench.server, &bench.state, (CommandId::Eval, Database::DEFAULT), &header, words).unwrap();
+    update_of(&bench.server, call, Protocol::Resp2)
+}
+
+/// Counts the runs of updates.
+#[derive(Default)]
+struct CountedRuns(AtomicUsize);
+
+impl Executor for CountedRuns {
+    fn describe(&self, action: &Action) -> Result<(Keys, Traits), String> {
+        Commands::default().describe(action)
+    }
+
+    fn run(&self, action: Option<&Action>, context: &mut UpdateContext<'_>, scope: Option<RunScope<'_>>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
         // A busy machine must not make the script count as slow.
         context.is_interruptible = false;
-        apply_update(context, scope.map(|scope| RunScope { may_block: true, ..scope }));
-    };
-    let (update, mut out) = (UpdateCommand { update_fn, ..parse_update(words, Protocol::Resp2).unwrap() }, Vec::new());
-    assert!(update.with_ref(|update| bench.server.coordinator.update_local(update, NOW, &mut out)));
-    (String::from_utf8(out).unwrap(), RUNS.take())
+        Commands::default().run(action, context, scope.map(|scope| RunScope { may_block: true, ..scope }));
+    }
+}
+
+/// Carries out a script on a single node. Returns its reply, and how often it has run.
+fn count_runs(bench: &TestBench, source: &str, key: &str) -> (String, usize) {
+    let (runs, mut out) = (Arc::new(CountedRuns::default()), Vec::new());
+    let engine = UpdateEngine::new(Arc::clone(&bench.server.coordinator), runs.clone());
+    let result = eval(bench, source, 1, [key]).with_ref(|update| engine.update_local(update, NOW, &mut out));
+    assert!(matches!(result, LocalResult::Done));
+    (String::from_utf8(out).unwrap(), runs.0.load(Ordering::Relaxed))
 }
 
 #[test]
@@ -102,15 +121,12 @@ fn scripts_that_need_each_others_locks_lose_no_update() {
     const CALLS: usize = 200;
     let mut bench = TestBench::single_node();
     let both = "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[1] == 'a' and 'b' or 'a')";
-    let words = |key: &str| {
-        let mut words = ["EVAL", both, "1", key].map(|word| Bytes::from(word.to_owned())).to_vec();
-        prepare(&bench.server, &bench.state, (CommandId::Eval, Database::DEFAULT), &mut words).unwrap();
-        words
-    };
     std::thread::scope(|threads| {
         for key in ["a", "b"] {
-            let (update, coordinator) = (parse_update(words(key), Protocol::Resp2).unwrap(), &bench.server.coordinator);
-            let attempt = move || update.with_ref(|update| coordinator.update_local(update, NOW, &mut Vec::new()));
+            let (update, engine) = (eval(&bench, both, 1, [key]), &bench.server.updates);
+            let attempt = move || {
+                matches!(update.with_ref(|update| engine.update_local(update, NOW, &mut Vec::new())), LocalResult::Done)
+            };
             threads.spawn(move || std::iter::repeat_with(attempt).filter(|&is_done| is_done).take(CALLS).count());
         }
     });
@@ -126,11 +142,8 @@ fn every_command_that_redis_allows_in_a_script_is_carried_out() {
     for spec in specs.filter(|spec| spec.subcommands.is_empty() && !is_about_node(spec)) {
         let filler = std::iter::repeat("0");
         let words: Vec<_> = spec.name.split('|').chain(filler).take(spec.arity.unsigned_abs().into()).collect();
-        let words = ["EVAL", "return redis.call(unpack(ARGV))", "0"].into_iter().chain(words);
-        let mut words = words.map(|word| Bytes::from(word.to_owned())).collect();
-        prepare(&bench.server, &bench.state, (CommandId::Eval, Database::DEFAULT), &mut words).unwrap();
-        let (update, mut out) = (parse_update(words, Protocol::Resp2).unwrap(), Vec::new());
-        bench.server.coordinator.update_without_keys_now(&update, &mut out);
+        let (update, mut out) = (eval(&bench, "return redis.call(unpack(ARGV))", 0, words), Vec::new());
+        bench.server.updates.update_without_keys_now(&update, &mut out);
         let reply = String::from_utf8_lossy(&out);
         assert!(
             !reply.contains("cannot be carried out") && !reply.contains("not allowed from"),

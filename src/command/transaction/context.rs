@@ -14,6 +14,7 @@ mod node;
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -40,7 +41,7 @@ use crate::version::Version;
 
 use super::queue::{is_executable, is_message};
 
-pub(in crate::command) use node::is_about_node;
+pub(in crate::command) use node::{NodeCommands, Serving, is_about_node};
 
 /// How long an update may run on a thread that serves clients, and how long its scripts may run on any other.
 const QUICK_RUN_MAX: Duration = Duration::from_millis(5);
@@ -60,6 +61,7 @@ pub(in crate::command) struct TransactionContext<'a> {
     missing: BTreeSet<Bytes>,
     now: UnixMs,
     scope: Option<RunScope<'a>>,
+    node: Option<&'a Weak<dyn NodeCommands>>,
     events: Option<EventClasses>,
     /// The positions of the keys that were absent and have been written.
     created: Vec<usize>,
@@ -117,7 +119,11 @@ impl WorkingCopy<'_> {
 
 impl<'a> TransactionContext<'a> {
     /// Begins with the values that the update was given.
-    pub(in crate::command) fn new(update: &UpdateContext<'a>, scope: Option<RunScope<'a>>) -> Self {
+    pub(in crate::command) fn new(
+        update: &UpdateContext<'a>,
+        scope: Option<RunScope<'a>>,
+        node: Option<&'a Weak<dyn NodeCommands>>,
+    ) -> Self {
         let mut positions = HashMap::with_capacity_and_hasher(update.keys.len(), RandomState::default());
         for (position, key) in update.keys.iter().enumerate() {
             positions.entry(Cow::Borrowed(*key)).or_insert(position);
@@ -129,6 +135,7 @@ impl<'a> TransactionContext<'a> {
             missing: BTreeSet::new(),
             now: update.now,
             scope,
+            node,
             events: update.events,
             created: Vec::new(),
             messages: Vec::new(),

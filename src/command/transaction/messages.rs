@@ -14,7 +14,7 @@ use crate::command::catalog::table;
 use crate::command::client::monitor;
 use crate::command::client::registry::Client;
 use crate::command::server::Server;
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::{ConsistentHashingKvStore, StepRef};
 use crate::glob::{Case, matches};
 use crate::pubsub::{NameFilter, SubscriptionKind, SubscriptionQuery};
 
@@ -31,13 +31,13 @@ pub(super) struct QueuedMessage {
 impl QueuedMessage {
     /// Those of a part's update.
     pub(super) fn all_of(part: &Part) -> Vec<Self> {
-        let mut rest = &part.words[..];
-        let message = |(&place, &length): (&usize, &usize)| {
-            let words: &[Bytes; 3] = rest.split_off(..length)?.try_into().ok()?;
+        let message = |(&place, step): (&usize, StepRef<'_>)| {
+            let StepRef::Command(words) = step else { return None };
+            let words: &[Bytes; 3] = words.try_into().ok()?;
             let spec = table::lookup(&words[0]).filter(|spec| is_message(spec.id))?;
             Some(Self { place, spec, words: words.clone() })
         };
-        part.places.iter().zip(&part.lengths).filter_map(message).collect()
+        part.places.iter().zip(part.update.steps()).filter_map(message).collect()
     }
 
     fn kind(&self) -> SubscriptionKind {

@@ -1,19 +1,18 @@
 //! Transactions: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 //!
-//! Between MULTI and EXEC a connection's commands are only queued (`queue.rs`). EXEC makes one update of them, whose
-//! words carry the commands and the versions of the watched keys (`words.rs`), and the coordinator makes that atomic as
+//! Between MULTI and EXEC a connection's commands are only queued (`queue.rs`). EXEC makes one update of them, with
+//! the versions of the watched keys (`update.rs`), and the engine makes that atomic as
 //! it does INCR. Where the update is computed, a `TransactionContext` carries out the commands one after the other
 //! (`context.rs`). Commands that need the client's node are served beside the update (`run.rs`).
 
 pub(super) mod context;
 mod messages;
 mod queue;
-mod replies;
 mod run;
 pub(super) mod specs;
 pub(super) mod state;
+mod update;
 mod watch;
-mod words;
 
 use std::time::Instant;
 
@@ -30,16 +29,16 @@ use super::client::state::SessionState;
 use super::context::{Context, Flow};
 use super::deferred::{DeferredContext, infallible};
 use super::errors::CommandError;
+use super::scripting;
 use super::server::Server;
-use super::updates::{self, require_transactions};
 
-use run::{Execution, ScriptedExecution, run, run_scripted};
-use state::{KeySlots, Transaction};
+use run::{Execution, run};
+use state::Transaction;
 use watch::watch;
 
 pub(super) use queue::{is_in_update, is_message};
+pub(super) use update::{apply, keys_of};
 pub(super) use watch::Watch;
-pub(super) use words::{apply, parse_update};
 
 /// After so many commands at once, other clients are served.
 const COMMANDS_PER_BATCH_MAX: usize = 1024;
@@ -97,8 +96,7 @@ impl Context<'_> {
         }))
     }
 
-    /// EXEC: an update of this batch if its keys share a slot or are all kept by this node alone. Otherwise it runs on
-    /// its own.
+    /// EXEC. Unless it is one update, whose scripts this node has, it runs on its own.
     pub(super) fn exec(&mut self) -> Result<Flow, CommandError> {
         let Some(transaction) = &self.state.transaction else { return Err(CommandError::ExecWithoutMulti) };
         if transaction.has_failed {
@@ -106,11 +104,7 @@ impl Context<'_> {
             self.state.unwatch();
             return Err(CommandError::TransactionDiscarded);
         }
-        let watched = self.state.watch.iter().flat_map(|watch| &watch.keys);
-        let slots = watched.fold(transaction.slots, |slots, watched| slots.with(Slot::of_key(&watched.key)));
-        if let KeySlots::One(slot) = slots
-            && !self.batch.may_update(slot)
-        {
+        if self.may_have_to_wait() {
             return Ok(Flow::Barrier);
         }
         let (mut transaction, watched) = (self.state.transaction.take().unwrap_or_default(), self.state.unwatch());
@@ -118,43 +112,32 @@ impl Context<'_> {
             return Err(CommandError::text(format!("EXECABORT Transaction discarded because of: {OUT_OF_MEMORY}")));
         }
         // Without keys there are no writes whose order the messages have to keep.
-        if transaction.slots != KeySlots::None || transaction.queue.has_scripts {
+        if transaction.has_keys || transaction.queue.has_scripts {
             let replica = &self.server.replica;
             let are_known = || replica.nodes_before(Release::Third).next().is_none();
             transaction.queue.move_messages_into_update(are_known);
         }
-        if transaction.queue.has_scripts {
-            let execution = ScriptedExecution { watched, queue: transaction.queue };
+        let (queue, server) = (transaction.queue, self.server);
+        let unknown = queue.has_scripts.then(|| scripting::unknown_digests(server, queue.digests()));
+        if let Some(unknown) = unknown.filter(|unknown| !unknown.is_empty()) {
             return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
-                infallible(run_scripted(server, client, state, execution, batch))
-            }));
-        }
-        let execution = Execution::new(watched, transaction.queue);
-        let coordinator = &self.server.coordinator;
-        let is_alone = coordinator.replica.topology.is_single_node();
-        if slots == KeySlots::Several && !is_alone || !execution.is_one_update() {
-            return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
-                Box::pin(async move {
-                    let slots = execution.slots();
+                infallible(async move {
+                    scripting::fetch(server, unknown).await;
+                    let execution = Execution::new(server, state, watched, queue);
                     run(server, client, state, execution, batch).await;
-                    batch.record_updates(&server.coordinator, &slots);
-                    Ok(())
                 })
             }));
         }
-        let (commands, began) = (execution.commands(), Instant::now());
-        let update = execution.into_update(self.state.protocol);
-        if !updates::run_now(self.server, &update, self.now, &mut self.batch.out) {
-            require_transactions(self.server)?;
-            let is_slow = self.server.coordinator.is_only_replica(update.slot);
-            self.batch.push_update_with_reply(update);
-            if is_slow {
-                // Later updates are carried out during dispatch, so they have to wait for this one.
-                return Ok(Flow::Yield);
-            }
+        let execution = Execution::new(server, self.state, watched, queue);
+        if !execution.is_one_update() {
+            return Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
+                infallible(run(server, client, state, execution, batch))
+            }));
         }
+        let (commands, began) = (execution.commands(), Instant::now());
+        let flow = self.submit(execution.into_update(self.state.protocol))?;
         let ends_turn = self.batch.timer.ends_turn(began.elapsed());
-        Ok(if ends_turn || commands > COMMANDS_PER_BATCH_MAX { Flow::Yield } else { Flow::Next })
+        Ok(if ends_turn || commands > COMMANDS_PER_BATCH_MAX { Flow::Yield } else { flow })
     }
 }
 

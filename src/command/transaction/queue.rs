@@ -13,6 +13,7 @@ use crate::codec::{LARGE_BULK_BYTES, Request};
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
 use crate::command::limits::{COMMANDS_MAX, QUEUE_BYTES_MAX};
+use crate::coordinator::{ScriptCall, Step, Transaction};
 use crate::database::Database;
 
 /// The place of a command relative to the transaction's update.
@@ -20,6 +21,8 @@ use crate::database::Database;
 enum Placement {
     /// As a part of the atomic update.
     InUpdate,
+    /// The same, as a script.
+    Script,
     /// On its own, after the update.
     AfterUpdate,
     /// On its own, between the commands before it and those behind it.
@@ -69,6 +72,8 @@ pub(super) struct QueuedCommands {
     /// So many words no longer keep their read buffers alive.
     detached: usize,
     pub(super) has_scripts: bool,
+    /// The scripts that are part of an update, in order, once they are prepared.
+    scripts: Vec<ScriptCall>,
     /// Whether PUBLISH or SPUBLISH is part of an update.
     pub(super) has_messages: bool,
 }
@@ -78,10 +83,8 @@ pub(super) struct QueuedCommands {
 pub(super) struct Part {
     /// The places of the update's commands.
     pub(super) places: Vec<usize>,
-    /// How many words each of them has.
-    pub(super) lengths: Vec<usize>,
-    /// Their words, one after the other.
-    pub(super) words: Vec<Bytes>,
+    /// These commands.
+    pub(super) update: Transaction,
     /// The places and words of the commands that follow.
     pub(super) others: Vec<(usize, Vec<Bytes>)>,
 }
@@ -145,20 +148,26 @@ impl QueuedCommands {
             .map(|(_, words)| words[1])
     }
 
-    /// Lets `rewrite` change the words of each command. One for which it fails is served on its own, which gives the
-    /// client the error.
-    pub(super) fn rewrite(
+    /// Has `prepare` look at each command, and return its call if it is a script. One for which it fails is served on its
+    /// own, which gives the client the error.
+    pub(super) fn prepare_scripts(
         &mut self,
-        rewrite: impl Fn(CommandId, Database, &mut Vec<Bytes>) -> Result<(), CommandError>,
+        prepare: impl Fn(CommandId, Database, &[Bytes]) -> Result<Option<ScriptCall>, CommandError>,
     ) {
-        let mut rest = std::mem::take(&mut self.words).into_iter();
+        let mut rest = &self.words[..];
         for command in &mut self.commands {
-            let mut words = rest.by_ref().take(command.words).collect();
-            if rewrite(command.id, command.database, &mut words).is_err() {
-                command.placement = Placement::AfterUpdate;
+            match prepare(
+                command.id,
+                command.database,
+                rest.split_off(..command.words).expect("each command has its words"),
+            ) {
+                Ok(Some(call)) => {
+                    command.placement = Placement::Script;
+                    self.scripts.push(call);
+                }
+                Ok(None) => {}
+                Err(_) => command.placement = Placement::AfterUpdate,
             }
-            command.words = words.len();
-            self.words.extend(words);
         }
     }
 
@@ -174,15 +183,21 @@ impl QueuedCommands {
 
     /// Divides the commands into parts, one at least.
     pub(super) fn into_parts(self) -> Vec<Part> {
-        let (mut parts, mut words) = (vec![Part::default()], self.words.into_iter());
+        let (mut parts, mut words, mut scripts) =
+            (vec![Part::default()], self.words.into_iter(), self.scripts.into_iter());
         for (place, command) in self.commands.into_iter().enumerate() {
             let words = words.by_ref().take(command.words);
             let part = parts.last_mut().expect("there is a part from the start");
             match command.placement {
                 Placement::InUpdate => {
                     part.places.push(place);
-                    part.lengths.push(command.words);
-                    part.words.extend(words);
+                    part.update.steps.push(Step::Command(command.words));
+                    part.update.words.extend(words);
+                }
+                Placement::Script => {
+                    words.for_each(drop);
+                    part.places.push(place);
+                    part.update.steps.extend(scripts.next().map(|call| Step::Script(Box::new(call))));
                 }
                 Placement::AfterUpdate => part.others.push((place, words.collect())),
                 Placement::BetweenUpdates => {
@@ -260,7 +275,7 @@ mod tests {
         assert_eq!(queue.words, before);
         let is_moved = |position: usize| queue.words[position].as_ptr() != before[position].as_ptr();
         assert!(!is_moved(0) && is_moved(3) && is_moved(4), "each word is copied once");
-        assert_eq!(queue.into_parts()[0].lengths, [3, 3]);
+        assert_eq!(queue.into_parts()[0].update.steps, [3, 3].map(Step::Command));
     }
 
     #[test]

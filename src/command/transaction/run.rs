@@ -1,13 +1,11 @@
-//! Carries out a transaction that is more than one update of a slot: keys of several slots, or commands that need the
-//! client's node.
+//! Carries out a transaction that is more than one update, because some of its commands need the client's node.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
-use crate::codec::{Protocol, Requests, reply};
+use crate::codec::{Protocol, Requests, reply, split_array};
 use crate::command::batch::RequestBatch;
 use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
@@ -20,15 +18,13 @@ use crate::command::errors::CommandError;
 use crate::command::key::wait;
 use crate::command::scripting;
 use crate::command::server::Server;
-use crate::command::updates::{self, require_transactions};
-use crate::coordinator::{Outcomes, UpdateCommand};
+use crate::command::updates::{self, reply_of, require_transactions};
+use crate::coordinator::{Action, Outcomes, Step, Traits, Transaction, Update, WatchedKey};
 use crate::ring::Slot;
 
 use super::messages::{QueuedMessage, count_subscribers};
-use super::queue::{Part, QueuedCommands, is_message};
-use super::replies::split_array;
-use super::watch::WatchedKey;
-use super::words::build_update;
+use super::queue::{Part, QueuedCommands};
+use super::update::keys_of;
 
 /// A transaction that EXEC has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,21 +32,23 @@ pub(crate) struct Execution {
     watched: Vec<WatchedKey>,
     commands: usize,
     parts: Vec<Part>,
-    has_scripts: bool,
     has_messages: bool,
 }
 
-/// A transaction whose scripts still have to be looked up.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ScriptedExecution {
-    pub(super) watched: Vec<WatchedKey>,
-    pub(super) queue: QueuedCommands,
-}
-
 impl Execution {
-    pub(super) fn new(watched: Vec<WatchedKey>, queue: QueuedCommands) -> Self {
-        let QueuedCommands { has_scripts, has_messages, .. } = queue;
-        Self { watched, commands: queue.len(), has_scripts, has_messages, parts: queue.into_parts() }
+    /// Prepares the scripts among the commands, and divides these into parts.
+    pub(super) fn new(
+        server: &Server,
+        state: &SessionState,
+        watched: Vec<WatchedKey>,
+        mut queue: QueuedCommands,
+    ) -> Self {
+        if queue.has_scripts {
+            queue.prepare_scripts(|command, database, words| {
+                scripting::prepare_queued(server, state, (command, database), words)
+            });
+        }
+        Self { watched, commands: queue.len(), has_messages: queue.has_messages, parts: queue.into_parts() }
     }
 
     /// The number of its commands.
@@ -64,43 +62,15 @@ impl Execution {
     }
 
     /// The update that carries out the first part.
-    pub(super) fn into_update(mut self, protocol: Protocol) -> UpdateCommand {
-        let Part { lengths, words, .. } = self.parts.swap_remove(0);
-        build_update(&self.watched, lengths, words, protocol)
-    }
-
-    /// The slots of the keys that it may update.
-    pub(in crate::command) fn slots(&self) -> SmallVec<[Slot; 2]> {
-        let mut slots = SmallVec::new();
-        for part in &self.parts {
-            let mut words = &part.words[..];
-            for &length in &part.lengths {
-                let command: SmallVec<[&[u8]; 8]> = words[..length].iter().map(|word| &**word).collect();
-                words = &words[length..];
-                if let Ok(spec) = table::resolve(command.iter().copied())
-                    && !is_message(spec.id)
-                {
-                    slots.extend(spec.key_positions(&command).iter().map(|&argument| Slot::of_key(command[argument])));
-                }
-            }
-        }
-        slots
+    pub(super) fn into_update(mut self, protocol: Protocol) -> Update {
+        update_of(Transaction { watched: self.watched, ..self.parts.swap_remove(0).update }, protocol)
     }
 }
 
-/// As [`run`], for a transaction with scripts.
-pub(in crate::command) async fn run_scripted(
-    server: &Server,
-    client: &Arc<Client>,
-    state: &mut SessionState,
-    execution: ScriptedExecution,
-    batch: &mut RequestBatch,
-) {
-    let ScriptedExecution { watched, mut queue } = execution;
-    let unknown = scripting::unknown_digests(server, queue.digests());
-    scripting::fetch(server, unknown).await;
-    queue.rewrite(|command, database, words| scripting::prepare_queued(server, state, (command, database), words));
-    run(server, client, state, Execution::new(watched, queue), batch).await;
+fn update_of(transaction: Transaction, protocol: Protocol) -> Update {
+    let has_scripts = transaction.steps.iter().any(|step| matches!(step, Step::Script(_)));
+    let (keys, traits) = (keys_of(&transaction), if has_scripts { Traits::OPEN } else { Traits::empty() });
+    Update::new(Action::Transaction(Arc::new(transaction)), keys, traits, protocol)
 }
 
 /// Carries out a transaction and appends its reply to the batch.
@@ -114,9 +84,8 @@ pub(in crate::command) async fn run(
     execution: Execution,
     batch: &mut RequestBatch,
 ) {
-    let is_open = execution.has_scripts;
     if execution.is_one_update() {
-        let reply = run_update(server, execution.into_update(state.protocol), is_open, batch).await;
+        let reply = run_update(server, execution.into_update(state.protocol), batch).await;
         return batch.out.extend_from_slice(&reply);
     }
     let Execution { mut watched, commands, parts, .. } = execution;
@@ -124,17 +93,15 @@ pub(in crate::command) async fn run(
     for (number, part) in parts.into_iter().enumerate() {
         let watched = std::mem::take(&mut watched);
         let messages = QueuedMessage::all_of(&part);
-        let Part { places, lengths, words, others } = part;
+        let Part { places, update, others } = part;
         if !places.is_empty() || !watched.is_empty() {
             if !messages.is_empty() {
                 wait_for_earlier_updates(server, batch).await;
             }
-            let update = build_update(&watched, lengths, words, state.protocol);
+            let update = update_of(Transaction { watched, ..update }, state.protocol);
             // Subscribers are counted first, because they may leave as soon as they have a message.
-            let (counts, reply) = tokio::join!(
-                count_subscribers(&server.coordinator, &messages),
-                run_update(server, update, is_open, batch)
-            );
+            let (counts, reply) =
+                tokio::join!(count_subscribers(&server.coordinator, &messages), run_update(server, update, batch));
             match split_array(&reply) {
                 Some(elements) => {
                     places.iter().zip(elements).for_each(|(&place, element)| replies[place] = reply.slice_ref(element));
@@ -168,17 +135,14 @@ async fn wait_for_earlier_updates(server: &Server, batch: &mut RequestBatch) {
 }
 
 /// Carries out an update and returns its reply.
-async fn run_update(server: &Server, update: UpdateCommand, is_open: bool, batch: &mut RequestBatch) -> Bytes {
-    match require_transactions(server) {
-        Ok(()) if is_open => scripting::open::run(server, update, batch).await,
-        Ok(()) => {
-            let (replica, slots) = (&server.replica, (!update.keys.is_empty()).then(|| update.slots()));
-            let reply = updates::run(server, update).await;
-            batch.recent_updates.add(slots.into_iter().flatten(), replica.wall.now(), replica.config.request_timeout());
-            reply
-        }
-        Err(error) => reply::encoded_error(&error),
+async fn run_update(server: &Server, update: Update, batch: &mut RequestBatch) -> Bytes {
+    if let Err(error) = require_transactions(&server.replica) {
+        return reply::encoded_error(&error);
     }
+    let slots = (!update.keys.is_empty()).then(|| update.slots());
+    let result = updates::run(server, update).await;
+    batch.record_results(&server.coordinator, slots.unwrap_or_default(), std::slice::from_ref(&result));
+    reply_of(result)
 }
 
 /// Serves a command as if it had been sent alone, and returns its reply. WAIT and MONITOR differ, because nothing may
@@ -221,7 +185,7 @@ async fn serve_alone(
         }
     };
     if batch.has_pending() {
-        let replies = server.coordinator.update(batch.take_updates().0).await;
+        let replies = updates::run_in_order(&server.updates, batch.take_updates().0).await;
         batch.count_receivers(&server.coordinator).await;
         batch.finish(Outcomes::new(), replies);
     }

@@ -6,7 +6,6 @@ use crate::codec::Request;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::errors::CommandError;
 use crate::database::Database;
-use crate::ring::Slot;
 
 use super::queue::{self, QueuedCommands};
 
@@ -14,30 +13,12 @@ use super::queue::{self, QueuedCommands};
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Transaction {
     pub(super) queue: QueuedCommands,
-    pub(super) slots: KeySlots,
+    /// Whether a command of its update names a key.
+    pub(super) has_keys: bool,
     /// The database that the commands so far leave selected.
     pub(super) database: Database,
     /// Whether a command was refused, so that EXEC does nothing.
     pub(super) has_failed: bool,
-}
-
-/// The slots of a transaction's keys.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum KeySlots {
-    #[default]
-    None,
-    One(Slot),
-    Several,
-}
-
-impl KeySlots {
-    pub(super) fn with(self, slot: Slot) -> Self {
-        match self {
-            Self::None => Self::One(slot),
-            Self::One(known) if known == slot => self,
-            Self::One(_) | Self::Several => Self::Several,
-        }
-    }
 }
 
 impl Transaction {
@@ -61,9 +42,9 @@ impl Transaction {
         if spec.id == CommandId::Select {
             self.database = selected(request.arg(1)).unwrap_or(self.database);
         }
-        let args: SmallVec<[&[u8]; 8]> = request.args().collect();
-        for argument in spec.key_positions(&args).into_iter().filter(|_| queue::is_in_update(spec)) {
-            self.slots = self.slots.with(Slot::of_key(request.arg(argument)));
+        if !self.has_keys && queue::is_in_update(spec) {
+            let args: SmallVec<[&[u8]; 8]> = request.args().collect();
+            self.has_keys = !spec.key_positions(&args).is_empty();
         }
         Ok(())
     }

@@ -10,10 +10,9 @@ use bytes::Bytes;
 use crate::command::client::state::SessionState;
 use crate::command::errors::CommandError;
 use crate::command::limits::WATCHED_MAX;
-use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError};
+use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, QuorumError, WatchedKey};
 use crate::ring::Slot;
 use crate::topology::Quorum;
-use crate::version::Version;
 
 /// The keys that a connection watches.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -86,13 +85,6 @@ pub(in crate::command) async fn watch(
 pub(super) fn check_room(state: &SessionState, more: usize) -> Result<(), CommandError> {
     let watched = state.watch.as_ref().map_or(0, |watch| watch.keys.len());
     if watched + more > WATCHED_MAX { Err(CommandError::TooManyWatched) } else { Ok(()) }
-}
-
-/// A watched key, and the version that it had; `None` if it had no value.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::command) struct WatchedKey {
-    pub(super) key: Bytes,
-    pub(super) version: Option<Version>,
 }
 
 #[cfg(test)]

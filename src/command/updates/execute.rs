@@ -1,40 +1,89 @@
-//! Carries out an update on its own, outside of a batch.
+//! Has the engine carry out updates, and makes their results into replies.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::codec::reply;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
-use crate::coordinator::UpdateCommand;
-use crate::peer::Release;
+use crate::coordinator::{LocalResult, Traits, Update, UpdateEngine};
+use crate::peer::{Reason, Release, UpdateResult};
+use crate::replica::Replica;
 use crate::time::UnixMs;
 
-/// Carries out an update at once if it has no keys or this node is their only replica, and appends the reply to `out`.
-/// False: nothing has happened.
-pub(crate) fn run_now(server: &Server, update: &UpdateCommand, now: UnixMs, out: &mut Vec<u8>) -> bool {
-    if update.keys.is_empty() {
-        server.coordinator.update_without_keys_now(update, out);
-        return true;
+use super::chains::{Chains, are_independent};
+
+/// The client's reply.
+#[must_use]
+#[inline]
+pub fn reply_of(result: UpdateResult) -> Bytes {
+    match result {
+        UpdateResult::Done { reply, .. } => reply,
+        UpdateResult::NotDone { message, .. } | UpdateResult::Unknown { message } => {
+            reply::encoded_error(&String::from_utf8_lossy(&message))
+        }
     }
-    update.with_ref(|update| server.coordinator.update_local(update, now, out))
 }
 
-/// Carries out an update, here if that is possible, and returns its reply.
-pub(crate) async fn run(server: &Server, update: UpdateCommand) -> Bytes {
+/// Carries out an update at once if it uses no key, or is quick and this node is the only replica of its keys.
+pub(super) fn run_now(engine: &UpdateEngine, update: &Update, now: UnixMs, out: &mut Vec<u8>) -> LocalResult {
+    if update.keys.is_empty() && !update.is_open() {
+        engine.update_without_keys_now(update, out);
+        return LocalResult::Done;
+    }
+    update.with_ref(|update| engine.update_local(update, now, out))
+}
+
+/// Carries out an update on its own, here if that is possible.
+pub(crate) async fn run(server: &Server, update: Update) -> UpdateResult {
     let mut out = Vec::new();
-    if run_now(server, &update, server.replica.wall.now(), &mut out) {
-        return out.into();
+    match run_now(&server.updates, &update, server.replica.wall.now(), &mut out) {
+        LocalResult::Done => UpdateResult::Done { reply: out.into(), changed_slots: update.slots() },
+        LocalResult::Failed(result) => *result,
+        LocalResult::NotHere => run_in_cluster(&server.updates, update).await,
     }
-    if let Err(refusal) = server.coordinator.check_transaction(&update.slots()) {
-        return reply::encoded_error(&refusal);
+}
+
+/// An open update that names no key is tried here first, to find out where it has to go.
+async fn run_in_cluster(engine: &Arc<UpdateEngine>, update: Update) -> UpdateResult {
+    if !update.keys.is_empty() {
+        return engine.update_one(update).await;
     }
-    server.coordinator.update(vec![update]).await.pop().unwrap_or_default()
+    match engine.update_without_keys(&update).await {
+        Ok(reply) => UpdateResult::unchanged(reply),
+        Err(_) if let Err(error) = require_transactions(&engine.coordinator.replica) => {
+            UpdateResult::NotDone { reason: Reason::Refused, message: error.to_string().into() }
+        }
+        Err(found) => {
+            let traits = update.traits | Traits::FOUND_KEYS;
+            engine.update_one(Update::new(update.action, found.into(), traits, update.protocol)).await
+        }
+    }
+}
+
+/// Carries out the updates of one client's batch and returns their results. Those that have a key in common take effect in
+/// order.
+pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<UpdateResult> {
+    if are_independent(&updates) {
+        return engine.update(updates).await;
+    }
+    let replica = &engine.coordinator.replica;
+    let mut chains = Chains::new(updates, replica.all_have(Release::Third) && !replica.topology.is_unreplicated());
+    loop {
+        let results = match <[Update; 1]>::try_from(chains.next_pieces()) {
+            Ok([only]) => vec![Box::pin(run_in_cluster(engine, only)).await],
+            Err(none) if none.is_empty() => return chains.into_results(),
+            Err(pieces) => engine.update(pieces).await,
+        };
+        chains.complete(results);
+    }
 }
 
 /// Fails if a node of the cluster does not know transactions, because it has an earlier release.
-pub(crate) fn require_transactions(server: &Server) -> Result<(), CommandError> {
-    match server.replica.nodes_before(Release::Second).next() {
-        Some(peer) => Err(CommandError::EarlierNode(server.replica.topology.name(peer).to_owned())),
+pub(crate) fn require_transactions(replica: &Replica) -> Result<(), CommandError> {
+    match replica.nodes_before(Release::Second).next() {
+        Some(peer) => Err(CommandError::EarlierNode(replica.topology.name(peer).to_owned())),
         None => Ok(()),
     }
 }

@@ -4,16 +4,18 @@
 //! reading and writing them atomic. The handler checks the words, too, so that each command has one place and errors
 //! come in Redis' order. If a handler returns an error, nothing changes. The handlers are with their families.
 
-mod apply;
 mod call;
+mod chains;
 mod execute;
+mod executor;
 mod handler;
-mod parse;
+mod route;
 mod serve;
 
-pub(super) use apply::{apply_update, deletion};
 pub(super) use call::{call, require_release, require_release_within};
-pub(super) use execute::{require_transactions, run, run_now};
+pub use execute::{reply_of, run_in_order};
+pub(super) use execute::{require_transactions, run};
+pub(super) use executor::deletion;
+pub use executor::{Commands, parse_update};
 pub(super) use handler::{CurrentString, Handler, UpdateContextExt, check_length};
-pub use parse::parse_update;
-pub(super) use parse::parse_words;
+pub(super) use route::{Earlier, Kind, Place, Route, route};

@@ -1,97 +1,148 @@
-//! Serves a client's request that is an update: at once, or as a part of its batch.
+//! Serves a client's update by the route that `route.rs` chooses: at once, or as a part of its batch.
 
 use smallvec::SmallVec;
 
 use crate::codec::Protocol;
 use crate::command::catalog::spec::{CommandSpec, Flags};
-use crate::command::collections::in_place;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::coordinator::{UpdateCommand, UpdateRef};
+use crate::coordinator::{Action, Keys, LocalResult, Update, UpdateRef};
 use crate::handler::UpdateContext;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
+use crate::value::limits::in_place_bytes_max;
 
-use super::apply::apply_update;
 use super::call::require_release;
+use super::execute::{reply_of, require_transactions, run_now};
+use super::executor::traits_of;
 use super::handler::Handler;
+use super::route::{Kind, Place, Route, route};
 
 impl Context<'_> {
-    /// The request as an update whose keys are the arguments at `positions`.
-    pub(crate) fn to_update(&self, slot: Slot, positions: &[usize]) -> UpdateCommand {
+    /// The request as an update whose keys are the arguments at `positions`. `slot` is that of the first.
+    pub(crate) fn to_update(&self, spec: &CommandSpec, slot: Slot, positions: &[usize]) -> Update {
         let request = self.request;
-        UpdateCommand {
-            slot,
-            keys: positions.iter().map(|&position| request.bytes(position)).collect(),
-            args: (0..request.len()).map(|index| request.bytes(index)).collect(),
-            protocol: self.state.protocol,
-            update_fn: apply_update,
-            propose_locally: false,
-        }
+        let keys: Keys = positions.iter().map(|&position| request.bytes(position)).collect();
+        let action = Action::Command((0..request.len()).map(|index| request.bytes(index)).collect());
+        Update { slot, traits: traits_of(spec, &keys), keys, action, protocol: self.state.protocol }
     }
 
-    /// Carries out an update of one key at once, if this node is the only replica and has no events to
-    /// publish. False: nothing has happened.
+    /// The route of an update whose first key has `slot`. It uses these `slots`, or any if they are not known.
     #[inline]
-    fn update_single_key(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
-        let (coordinator, slot) = (&self.server.coordinator, self.slot);
-        if !coordinator.is_only_replica(slot) || self.batch.checks_writes || !self.batch.may_update(slot) {
-            return false;
-        }
-        let in_place_bytes = if spec.in_place { in_place::collection_bytes_max(self.request.frame_len()) } else { 0 };
-        let update =
-            UpdateRef { slot, keys: &args[1..2], args, protocol: self.state.protocol, update_fn: apply_update };
-        coordinator.update_key_local(&update, in_place_bytes, self.now, &mut self.batch.out)
+    fn route_of<S: AsRef<[Slot]>>(&self, slot: Slot, slots: impl FnOnce() -> Option<S>) -> Route {
+        let place = if self.server.coordinator.is_only_replica(slot) { Place::Here } else { Place::Cluster };
+        route(Kind::Update, place, self.batch.earlier(slots))
+    }
+
+    /// Whether an update of keys that are not known yet may have to wait for the next batch.
+    pub(in crate::command) fn may_have_to_wait(&self) -> bool {
+        self.server.replica.topology.is_unreplicated()
+            && route(Kind::Update, Place::Here, self.batch.earlier(|| None::<[Slot; 0]>)) == Route::NextBatch
     }
 
     /// Serves a command that reads and writes its keys atomically; `None` if `spec` is not such a command.
     pub(crate) fn update(&mut self, spec: &CommandSpec) -> Option<Result<Flow, CommandError>> {
-        let handler = spec.handler?;
-        if let Err(refusal) = require_release(&self.server.replica, spec) {
-            return Some(Err(refusal));
-        }
-        let request = self.request;
+        spec.handler.map(|handler| self.serve_command(spec, handler))
+    }
+
+    fn serve_command(&mut self, spec: &CommandSpec, handler: Handler) -> Result<Flow, CommandError> {
+        let (server, request, protocol) = (self.server, self.request, self.state.protocol);
+        require_release(&server.replica, spec)?;
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
         if spec.writes_one_key() && self.update_single_key(spec, &args) {
-            return Some(Ok(Flow::Next));
+            return Ok(Flow::Next);
         }
         let positions = spec.key_positions(&args);
         if positions.is_empty() {
-            apply_update(
-                &mut UpdateContext::new(&args, &[], &[], self.now, self.state.protocol, &mut self.batch.out),
-                None,
-            );
-            return Some(Ok(Flow::Next));
+            let mut context = UpdateContext::new(&args, &[], &[], self.now, protocol, &mut self.batch.out);
+            server.updates.executor.run(None, &mut context, None);
+            return Ok(Flow::Next);
         }
         let slot = if positions[0] == 1 { self.slot } else { Slot::of_key(request.arg(positions[0])) };
         if spec.flags.contains(Flags::READONLY) {
-            return Some(Ok(self.query(spec, slot, &args, &positions)));
+            return Ok(self.query(spec, slot, &args, &positions));
         }
-        let runs_alone = spec.uses_unnamed_keys;
+        let keys = || positions.iter().map(|&position| args[position]).collect::<SmallVec<[&[u8]; 4]>>();
         let others = positions[1..].iter().map(|&position| Slot::of_key(request.arg(position)));
         let slots = ascending_slots(std::iter::once(slot).chain(others));
         if slots.len() > 1
-            && let Err(refusal) = self.server.coordinator.check_transaction(&slots)
+            && let Err(refusal) = server.coordinator.check_transaction(&slots)
         {
-            let keys: SmallVec<[&[u8]; 4]> = positions.iter().map(|&position| args[position]).collect();
-            let error = argument_error(handler, &args, &keys);
-            return Some(Err(error.unwrap_or(CommandError::Transaction(refusal))));
+            return Err(argument_error(handler, &args, &keys()).unwrap_or(CommandError::Transaction(refusal)));
         }
-        if !self.batch.may_update_all(&slots) || runs_alone && self.batch.has_pending() {
-            return Some(Ok(Flow::Barrier));
-        }
-        let key_args: SmallVec<[&[u8]; 4]> = positions.iter().map(|&position| args[position]).collect();
-        let (coordinator, protocol, now) = (&self.server.coordinator, self.state.protocol, self.now);
-        let words = UpdateRef { slot, keys: &key_args, args: &args, protocol, update_fn: apply_update };
-        if !coordinator.update_local(&words, now, &mut self.batch.out) {
-            self.batch.push_update_with_reply(self.to_update(slot, &positions));
-            if slots.len() > 1 || runs_alone || coordinator.is_only_replica(slot) {
-                // Later updates of these keys may have other proposers or need none, so they have to wait for this one.
-                return Some(Ok(Flow::Yield));
+        let route = self.route_of(slot, || (!spec.uses_unnamed_keys).then_some(&slots));
+        let local = match route {
+            Route::NextBatch => return Ok(Flow::Barrier),
+            Route::Now => {
+                let update = UpdateRef { slot, keys: &keys(), args: &args, action: None, protocol };
+                server.updates.update_local(&update, self.now, &mut self.batch.out)
             }
+            Route::WithBatch | Route::AfterOperations => LocalResult::NotHere,
+        };
+        Ok(if self.has_ended(local) {
+            Flow::Next
+        } else {
+            self.join_batch(self.to_update(spec, slot, &positions), route)
+        })
+    }
+
+    /// Carries out an update of one key at once, by a shorter way, if this node is the only replica and has no events to
+    /// publish. False: nothing has happened.
+    #[inline]
+    fn update_single_key(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
+        let slot = self.slot;
+        if !self.server.coordinator.is_only_replica(slot)
+            || self.batch.checks_writes
+            || route(Kind::Update, Place::Here, self.batch.earlier(|| Some([slot]))) != Route::Now
+        {
+            return false;
         }
-        Some(Ok(Flow::Next))
+        let in_place_bytes = if spec.in_place { in_place_bytes_max(self.request.frame_len()) } else { 0 };
+        let update = UpdateRef { slot, keys: &args[1..2], args, action: None, protocol: self.state.protocol };
+        self.server.updates.update_key_local(&update, in_place_bytes, self.now, &mut self.batch.out)
+    }
+
+    /// Serves a transaction or a script.
+    pub(in crate::command) fn submit(&mut self, update: Update) -> Result<Flow, CommandError> {
+        let slots = || (!update.is_open()).then(|| update.slots());
+        let route = match (update.keys.is_empty(), self.server.replica.topology.is_unreplicated()) {
+            (false, _) => self.route_of(update.slot, slots),
+            (true, _) if !update.is_open() => route(Kind::Update, Place::Nowhere, self.batch.earlier(slots)),
+            (true, true) => route(Kind::Update, Place::Here, self.batch.earlier(slots)),
+            (true, false) => route(Kind::Update, Place::Cluster, self.batch.earlier(slots)),
+        };
+        let local = match route {
+            Route::NextBatch => return Ok(Flow::Barrier),
+            Route::Now => run_now(&self.server.updates, &update, self.now, &mut self.batch.out),
+            Route::WithBatch | Route::AfterOperations => LocalResult::NotHere,
+        };
+        if self.has_ended(local) {
+            return Ok(Flow::Next);
+        }
+        if !update.keys.is_empty() {
+            require_transactions(&self.server.replica)?;
+        }
+        Ok(self.join_batch(update, route))
+    }
+
+    /// Whether an update that was tried here has ended. Then it has its reply.
+    #[inline]
+    pub(in crate::command) fn has_ended(&mut self, local: LocalResult) -> bool {
+        match local {
+            LocalResult::Done => {}
+            LocalResult::Failed(result) => self.batch.out.extend_from_slice(&reply_of(*result)),
+            LocalResult::NotHere => return false,
+        }
+        true
+    }
+
+    /// Adds an update to the batch. One that was too slow to run at once ends the batch, so that it starts soon.
+    #[inline]
+    pub(in crate::command) fn join_batch(&mut self, update: Update, route: Route) -> Flow {
+        self.batch.updates_wait |= route == Route::AfterOperations;
+        self.batch.push_update_with_reply(update);
+        if route == Route::Now { Flow::Yield } else { Flow::Next }
     }
 }
 

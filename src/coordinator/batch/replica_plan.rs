@@ -121,6 +121,12 @@ impl ConsistentHashingKvStore {
         !self.replica.is_peer_syncing(node) || is_on(Mutation::SyncingAcks)
     }
 
+    /// The first replica of a slot that is reachable and in sync.
+    #[must_use]
+    pub fn first_eligible(&self, slot: Slot) -> Option<NodeNumber> {
+        self.replica.topology.replicas(slot).iter().copied().find(|&node| self.is_eligible(node, slot))
+    }
+
     /// Whether `node` is reachable and may serve `slot`, as far as known here. A peer has to be in sync on all its
     /// slots.
     pub(in crate::coordinator) fn is_eligible(&self, node: NodeNumber, slot: Slot) -> bool {

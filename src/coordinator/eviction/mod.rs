@@ -22,8 +22,8 @@ use bytes::Bytes;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-use super::{ConsistentHashingKvStore, ParseUpdate};
-use crate::codec::Protocol;
+use super::{Action, ConsistentHashingKvStore, Traits, Update, UpdateEngine};
+use crate::codec::{Protocol, count_of};
 use crate::config::MaxmemoryPolicy;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, Release};
@@ -56,7 +56,7 @@ const KEEP_TARGET: usize = 90;
 
 struct Evictor {
     coordinator: Arc<ConsistentHashingKvStore>,
-    parse: ParseUpdate,
+    engine: Arc<UpdateEngine>,
     cursor: EvictionCursor,
     /// Whether the keys that were read were written again since the last horizon.
     has_kept: bool,
@@ -68,10 +68,10 @@ struct Evictor {
     work: usize,
 }
 
-/// Runs until it is dropped.
-pub(super) async fn run(coordinator: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) {
-    let keeper = Evictor::new(Arc::clone(&coordinator), parse);
-    tokio::join!(evict(Evictor::new(coordinator, parse)), keeper.serve_keep_requests());
+/// Evicts keys whenever this node is at its `maxmemory`, until the future is dropped.
+pub async fn run(engine: Arc<UpdateEngine>) {
+    let keeper = Evictor::new(Arc::clone(&engine));
+    tokio::join!(evict(Evictor::new(engine)), keeper.serve_keep_requests());
 }
 
 async fn evict(mut evictor: Evictor) {
@@ -95,12 +95,21 @@ async fn evict(mut evictor: Evictor) {
 }
 
 impl Evictor {
-    fn new(coordinator: Arc<ConsistentHashingKvStore>, parse: ParseUpdate) -> Self {
+    fn new(engine: Arc<UpdateEngine>) -> Self {
+        let coordinator = Arc::clone(&engine.coordinator);
         // Nodes that reach their limits together begin with different keys.
         let first = usize::from(SLOT_COUNT) * coordinator.replica.number.as_usize()
             / coordinator.replica.topology.number_limit();
         let cursor = EvictionCursor::at(Slot::all().nth(first).unwrap_or(Slot::FIRST));
-        Self { coordinator, parse, cursor, has_kept: false, keep_mark: Version::default(), marked_at_bytes: 0, work: 0 }
+        Self {
+            coordinator,
+            engine,
+            cursor,
+            has_kept: false,
+            keep_mark: Version::default(),
+            marked_at_bytes: 0,
+            work: 0,
+        }
     }
 
     /// The bytes in use beyond a percentage of the limit; none without a limit.
@@ -217,14 +226,15 @@ impl Evictor {
         let update = |Candidate { record, version, .. }| {
             let key = Bytes::copy_from_slice(record.key());
             let words = match is_on(Mutation::EvictionAsTombstone) && action == "DELETE" {
-                true => vec!["PEXPIREAT".into(), key, "0".into()],
-                false => vec!["REVICT".into(), key, Bytes::copy_from_slice(&version.to_text()), action.into()],
+                true => vec!["PEXPIREAT".into(), key.clone(), "0".into()],
+                false => vec!["REVICT".into(), key.clone(), Bytes::copy_from_slice(&version.to_text()), action.into()],
             };
-            (self.parse)(words, Protocol::Resp2).expect("REVICT is an update")
+            Update::new(Action::Command(words), [key].into(), Traits::empty(), Protocol::Resp2)
         };
-        let replies = self.coordinator.update(keys.into_iter().map(update).collect()).await;
-        let has_failed = !replies.is_empty() && replies.iter().all(|reply| reply.starts_with(b"-"));
-        (!has_failed).then(|| replies.iter().filter(|reply| reply.starts_with(b":1")).count())
+        let results = self.engine.update(keys.into_iter().map(update).collect()).await;
+        let counts: Vec<_> =
+            results.iter().filter(|result| result.is_done()).filter_map(|result| count_of(result.bytes())).collect();
+        (results.is_empty() || !counts.is_empty()).then(|| counts.iter().sum())
     }
 
     /// Raises the horizon if the limit is reached. False if that is needed and not possible.

@@ -6,3 +6,4 @@ mod read_repair;
 pub(super) mod read_sampler;
 pub(super) mod replica_choice;
 pub(super) mod speculative_retry;
+mod whole_values;

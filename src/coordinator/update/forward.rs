@@ -1,6 +1,5 @@
-//! Forwards updates to their proposers, and waits for the replies.
+//! Sends updates to the proposers that `forwarding.rs` chooses, and waits for their results.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,12 +7,15 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::UpdateCommand;
+use super::forwarding::{Forwarding, Proposers, Target};
 use super::queue::{QueuedUpdate, ReplyTo};
-use super::result::UpdateResult;
-use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
-use crate::peer::{Exchange, LinkFault, LinkState, PeerMessage, PeerReply, PeerRequest, Retry, UpdateRequest};
+use super::result::{failed, refused};
+use super::{Update, UpdateEngine, older_releases};
+use crate::codec::LARGE_BULK_BYTES;
+use crate::coordinator::QuorumError;
+use crate::peer::{
+    LinkFault, LinkState, PeerMessage, PeerReply, PeerRequest, Reason, Release, UpdateRequest, UpdateResult,
+};
 use crate::replica::{ForwardResult, PendingForward};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::ascending_slots;
@@ -32,12 +34,16 @@ const UNREACHABLE_DIVISOR: u32 = 2;
 /// that is cut off needs one to notice.
 const RETRY_TIMEOUTS: u32 = 2;
 
-/// An update that waits for its proposer's reply.
-struct Forwarded<'a> {
-    /// The proposer, and the entry that waits for its reply; `None`: it is carried out here.
-    to: Option<(NodeNumber, PendingForward<'a>)>,
-    reply: oneshot::Receiver<ForwardResult>,
+/// An update that waits for its result.
+struct Sent<'a> {
+    position: usize,
+    /// Its proposer if that is another node: the message among [`Messages`], its place there, and the entry for its result.
+    peer: Option<(usize, usize, PendingForward<'a>)>,
+    result: oneshot::Receiver<ForwardResult>,
 }
+
+/// The message for each other proposer, and how many updates it has.
+type Messages = Vec<(NodeNumber, PeerMessage, usize)>;
 
 /// How long to wait for the next reply of one proposer. One that stops replying costs that time once, for all its
 /// updates.
@@ -78,131 +84,138 @@ impl ReplyDeadline {
     }
 }
 
-/// The updates that are forwarded to one node together.
-struct ForwardedBatch {
-    to: NodeNumber,
-    requests: PeerMessage,
-    ids: Vec<u64>,
+/// The proposers as this node sees them during one attempt.
+struct View<'a> {
+    engine: &'a UpdateEngine,
+    /// The slots that were in transactions lately. Looked up once, so that all updates of a slot get the same proposer.
+    in_transactions: SmallVec<[Slot; 4]>,
 }
 
-impl ConsistentHashingKvStore {
-    /// As [`Self::update`], at the keys' preferred proposers.
-    pub(super) async fn forward_updates(&self, commands: &[UpdateCommand]) -> Vec<Bytes> {
-        let mut replies: Vec<Option<UpdateResult>> = vec![None; commands.len()];
-        for (command, reply) in commands.iter().zip(&mut replies) {
-            *reply = self.check_transaction(&command.slots()).err().map(|error| final_error(&error));
-        }
-        let mut left: Vec<usize> = (0..commands.len()).filter(|&position| replies[position].is_none()).collect();
-        let mut refused_by = SmallVec::<[NodeNumber; 4]>::new();
-        let deadline = Instant::now() + self.replica.config.request_timeout() * RETRY_TIMEOUTS;
-        while !left.is_empty() {
-            left = self.forward_all(commands, &left, &mut refused_by, &mut replies).await;
-            if Instant::now() >= deadline {
-                left.retain(|&position| replies[position].is_none());
-            }
-        }
-        replies.into_iter().map(|result| result.map(|result| result.reply).unwrap_or_default()).collect()
+impl Proposers for View<'_> {
+    fn own(&self) -> NodeNumber {
+        self.engine.replica.number
     }
 
-    /// Sends the commands at the positions `left` to their proposers and waits for the replies. Returns those that have
-    /// had no effect and that another proposer may carry out. One that was accepted has a reply nevertheless, in case
-    /// there is no other proposer.
-    async fn forward_all(
-        &self,
-        commands: &[UpdateCommand],
-        left: &[usize],
-        refused_by: &mut SmallVec<[NodeNumber; 4]>,
-        replies: &mut [Option<UpdateResult>],
-    ) -> Vec<usize> {
-        let (mut own, mut batches, mut forwarded) = (Vec::new(), Vec::<ForwardedBatch>::new(), Vec::new());
-        // Looked up once, so that all updates of a slot get the same proposer.
-        let (store, now) = (&self.replica.store, self.replica.wall.now());
-        let in_transactions = ascending_slots(
-            commands.iter().map(|command| command.slot).filter(|&slot| store.was_in_transaction(slot, now)),
-        );
-        let named = |&position: &usize| match replies[position].as_ref()?.retry {
-            Retry::At(other) => Some((commands[position].slot, other)),
-            Retry::Never | Retry::Elsewhere => None,
+    fn preferred(&self, update: &Update, refused_by: &[NodeNumber]) -> Option<NodeNumber> {
+        let slots = update.slots();
+        let is_shared = slots.len() > 1 || self.in_transactions.binary_search(&update.slot).is_ok();
+        slots.iter().filter_map(|&slot| self.engine.preferred_proposer(slot, is_shared, refused_by)).min()
+    }
+
+    fn is_linked(&self, node: NodeNumber) -> bool {
+        self.engine.is_linked(node)
+    }
+
+    fn may_stand_in(&self, slot: Slot) -> bool {
+        let UpdateEngine { coordinator, replica, .. } = self.engine;
+        coordinator.quorum().replicas > 1 && (!coordinator.is_replica(slot) || replica.may_serve_reads(slot))
+    }
+
+    fn none_left(&self) -> UpdateResult {
+        let needed = self.engine.coordinator.quorum().write;
+        failed(&QuorumError::TooFewForWrite { reachable: 0, needed }, Reason::Unavailable)
+    }
+}
+
+impl UpdateEngine {
+    /// As [`Self::update`], at the keys' preferred proposers.
+    pub(super) async fn forward(&self, updates: &[Update]) -> Vec<UpdateResult> {
+        let refusal = |update: &Update| {
+            Some(refused(&self.coordinator.check_transaction(&update.slots()).err()?, &update.action))
         };
-        let others: Vec<(Slot, NodeNumber)> = left.iter().filter_map(named).collect();
-        for &position in left {
-            let command = &commands[position];
-            let slots = command.slots();
-            let is_shared = slots.len() > 1 || in_transactions.binary_search(&command.slot).is_ok();
-            let other = others.iter().find(|(slot, _)| *slot == command.slot).map(|(_, other)| *other);
-            if let Some(other) = other.filter(|&other| self.is_linked(other) && !refused_by.contains(&other)) {
-                forwarded.push((position, self.forward(command, other, &mut own, &mut batches)));
-                continue;
-            }
-            let proposer = match is_shared {
-                true => slots.iter().filter_map(|&slot| self.preferred_proposer(slot, true, refused_by)).min(),
-                false => self.preferred_proposer(command.slot, false, refused_by),
-            };
-            if proposer != Some(self.replica.number) && self.proposes_locally(command.slot, commands, refused_by) {
-                let (sender, reply) = oneshot::channel();
-                let update = QueuedUpdate::new(command.clone(), ReplyTo::Session(sender));
-                own.push(QueuedUpdate { may_forward: proposer.is_some(), ..update });
-                forwarded.push((position, Forwarded { to: None, reply }));
-                continue;
-            }
-            let Some(proposer) = proposer else {
-                let error = QuorumError::TooFewForWrite { reachable: 0, needed: self.quorum().write };
-                replies[position].get_or_insert_with(|| final_error(&error));
-                continue;
-            };
-            forwarded.push((position, self.forward(command, proposer, &mut own, &mut batches)));
+        let mut forwarding = Forwarding::new(updates, updates.iter().map(refusal).collect());
+        let deadline = Instant::now() + self.replica.config.request_timeout() * RETRY_TIMEOUTS;
+        while !forwarding.has_ended() {
+            let (store, now) = (&self.replica.store, self.replica.wall.now());
+            let slots = updates.iter().map(|update| update.slot).filter(|&slot| store.was_in_transaction(slot, now));
+            let targets = forwarding.next_attempt(&View { engine: self, in_transactions: ascending_slots(slots) });
+            self.attempt(updates, targets, &mut forwarding).await;
+            forwarding.end_attempt(Instant::now() >= deadline);
+        }
+        forwarding.into_results()
+    }
+
+    /// Sends the updates at these positions to their targets, and tells `forwarding` what has become of each.
+    async fn attempt(&self, updates: &[Update], targets: Vec<(usize, Target)>, forwarding: &mut Forwarding<'_>) {
+        let (mut own, mut messages, mut sent) = (Vec::new(), Messages::new(), Vec::with_capacity(targets.len()));
+        for (position, target) in targets {
+            sent.push(match target {
+                Target::Proposer(node) if node != self.replica.number => {
+                    self.add_to_message(position, &updates[position], node, &mut messages)
+                }
+                _ => {
+                    let (sender, result) = oneshot::channel();
+                    let mut update = QueuedUpdate::new(updates[position].clone(), ReplyTo::Session(sender));
+                    update.may_forward = target == Target::StandIn { may_forward: true };
+                    own.push(update);
+                    Sent { position, peer: None, result }
+                }
+            });
         }
         self.enqueue_updates(own);
-        let mut deadlines: Vec<ReplyDeadline> = batches.iter().map(|batch| self.reply_deadline(batch.to)).collect();
-        let exchanges: Vec<(NodeNumber, Vec<u64>, Exchange)> = batches
-            .into_iter()
-            .map(|ForwardedBatch { to, requests, ids }| (to, ids, self.peers.exchange(to, requests)))
-            .collect();
-        let mut rejected = Vec::new();
-        for (to, ids, exchange) in exchanges {
-            rejected.extend(self.rejected_updates(to, ids, exchange, refused_by).await);
+        let peers = &self.coordinator.peers;
+        let send = |(to, message, _)| (self.reply_deadline(to), peers.exchange(to, message));
+        let (mut deadlines, exchanges): (Vec<_>, Vec<_>) = messages.into_iter().map(send).unzip();
+        let mut responses = Vec::with_capacity(exchanges.len());
+        for exchange in exchanges {
+            responses.push(exchange.await);
         }
         for deadline in &mut deadlines {
             deadline.start(self.replica.config.request_timeout());
         }
-        let (mut left, mut refused) = (Vec::new(), Vec::new());
-        for (position, Forwarded { to, reply }) in forwarded {
-            let rejected = to.as_ref().and_then(|(_, pending)| rejected.iter().find(|(known, _)| *known == pending.id));
-            match rejected {
-                Some((_, None)) => left.push(position),
-                Some((_, Some(error))) => replies[position] = Some(final_error(error)),
-                None => {
-                    let proposer = to.as_ref().map(|(proposer, _)| *proposer);
-                    let reply = self.await_reply(proposer, reply, &mut deadlines).await;
-                    if reply.retry != Retry::Never {
-                        refused.push(position);
-                        let proposer = proposer.unwrap_or(self.replica.number);
-                        if !refused_by.contains(&proposer) && reply.retry == Retry::Elsewhere {
-                            refused_by.push(proposer);
+        for Sent { position, peer, result } in sent {
+            let (proposer, result) = match peer {
+                None => (self.replica.number, result.await.ok()),
+                Some((message, place, _pending)) => {
+                    let (response, deadline) = (&responses[message], &mut deadlines[message]);
+                    match response.replies.get(place) {
+                        Some(PeerReply::Ok) => (deadline.proposer, self.await_result(result, deadline).await),
+                        None if response.fault.as_ref().is_some_and(LinkFault::was_sent) => (deadline.proposer, None),
+                        _ => {
+                            forwarding.rejected(position, deadline.proposer);
+                            continue;
                         }
                     }
-                    replies[position] = Some(reply);
                 }
-            }
+            };
+            let result = match result {
+                Some(ForwardResult::Result(result)) => result,
+                Some(ForwardResult::Reply(reply)) => older_releases::read_result(reply, &updates[position]),
+                None => self.unknown_outcome(proposer),
+            };
+            forwarding.answered(position, proposer, result);
         }
-        if !refused.is_empty() {
-            requeue_refused(&refused, commands, replies, &mut left);
-        }
-        left
+    }
+
+    /// Adds an update to the message for its proposer.
+    fn add_to_message(
+        &self,
+        position: usize,
+        update: &Update,
+        proposer: NodeNumber,
+        messages: &mut Messages,
+    ) -> Sent<'_> {
+        self.coordinator.count_forwarded(update.slot);
+        let (pending, result) = self.replica.forwarded.begin();
+        let message = messages.iter().position(|(to, ..)| *to == proposer).unwrap_or_else(|| {
+            messages.push((proposer, PeerMessage::new(), 0));
+            messages.len() - 1
+        });
+        let (_, requests, count) = &mut messages[message];
+        let is_open = update.is_open()
+            || older_releases::is_sent_as_open(update) && !self.replica.peer_has(proposer, Release::Third);
+        push_update(requests, pending.id, update, is_open);
+        *count += 1;
+        Sent { position, peer: Some((message, *count - 1, pending)), result }
     }
 
     /// The first replica of a slot that is reachable and in sync and has not refused. If the slot `is_shared` with others
     /// in transactions, it is the one with the lowest number, so that updates with some keys in common meet at one node.
     fn preferred_proposer(&self, slot: Slot, is_shared: bool, refused_by: &[NodeNumber]) -> Option<NodeNumber> {
         let replicas = self.replica.topology.replicas(slot).as_slice().iter().copied();
-        let mut eligible = replicas.filter(|node| self.is_eligible(*node, slot) && !refused_by.contains(node));
+        let mut eligible =
+            replicas.filter(|node| self.coordinator.is_eligible(*node, slot) && !refused_by.contains(node));
         if is_shared { eligible.min() } else { eligible.next() }
-    }
-
-    /// The first replica of a slot that is reachable and in sync.
-    #[must_use]
-    pub fn first_eligible(&self, slot: Slot) -> Option<NodeNumber> {
-        self.preferred_proposer(slot, false, &[])
     }
 
     /// Whether other nodes forward the updates of a slot to this one.
@@ -214,180 +227,58 @@ impl ConsistentHashingKvStore {
     /// Whether `node` is this one, or a member with a link.
     pub(super) fn is_linked(&self, node: NodeNumber) -> bool {
         node == self.replica.number
-            || self.replica.topology.member(node).is_some() && self.peers.link_state(node) == LinkState::Up
-    }
-
-    /// Whether this node proposes the updates of `slot` although it is not their preferred proposer.
-    fn proposes_locally(&self, slot: Slot, commands: &[UpdateCommand], refused_by: &[NodeNumber]) -> bool {
-        self.quorum().replicas > 1
-            && !refused_by.contains(&self.replica.number)
-            && (!self.is_replica(slot) || self.replica.may_serve_reads(slot))
-            && all_propose_locally(slot, commands)
-    }
-
-    /// Queues an update if this node is its proposer, else adds it to the message for the proposer.
-    fn forward(
-        &self,
-        command: &UpdateCommand,
-        proposer: NodeNumber,
-        queued: &mut Vec<QueuedUpdate>,
-        batches: &mut Vec<ForwardedBatch>,
-    ) -> Forwarded<'_> {
-        if proposer == self.replica.number {
-            let (sender, reply) = oneshot::channel();
-            let mut command = command.clone();
-            super::query::take_version(&mut command.args);
-            queued.push(QueuedUpdate::new(command, ReplyTo::Session(sender)));
-            return Forwarded { to: None, reply };
-        }
-        self.count_forwarded(command.slot);
-        let (pending, reply) = self.replica.forwarded.begin();
-        let id = pending.id;
-        let position = batches.iter().position(|batch| batch.to == proposer).unwrap_or_else(|| {
-            batches.push(ForwardedBatch { to: proposer, requests: PeerMessage::new(), ids: Vec::new() });
-            batches.len() - 1
-        });
-        let ForwardedBatch { requests, ids, .. } = &mut batches[position];
-        let is_large = command.args.iter().any(|word| word.len() >= LARGE_BULK_BYTES);
-        let words = command.args.iter().map(|word| if is_large { b"" } else { &**word }).collect();
-        let request = PeerRequest::Update(UpdateRequest::Forward { id, protocol: command.protocol, command: words });
-        if is_large {
-            requests.push_with_args(&request, &command.args);
-            requests.allow_reordering();
-        } else {
-            requests.push(&request);
-        }
-        ids.push(id);
-        Forwarded { to: Some((proposer, pending)), reply }
-    }
-
-    /// The updates that were not accepted: with `None` if that is certain, so that another proposer may be asked, else
-    /// with the error for the client.
-    async fn rejected_updates(
-        &self,
-        to: NodeNumber,
-        ids: Vec<u64>,
-        exchange: Exchange,
-        refused_by: &mut SmallVec<[NodeNumber; 4]>,
-    ) -> Vec<(u64, Option<QuorumError>)> {
-        let response = exchange.await;
-        let (mut replies, mut rejected) = (response.replies.into_iter(), Vec::new());
-        for id in ids {
-            let reply = replies.next();
-            if reply == Some(PeerReply::Ok) {
-                continue;
-            }
-            let is_unknown = reply.is_none() && response.fault.as_ref().is_some_and(LinkFault::was_sent);
-            let error = is_unknown.then(|| self.unknown_outcome(to));
-            if error.is_none() && !refused_by.contains(&to) {
-                refused_by.push(to);
-            }
-            rejected.push((id, error));
-        }
-        rejected
+            || self.replica.topology.member(node).is_some() && self.coordinator.peers.link_state(node) == LinkState::Up
     }
 
     /// The deadline for updates that are being sent to `proposer`. It starts when they are accepted.
     fn reply_deadline(&self, proposer: NodeNumber) -> ReplyDeadline {
         ReplyDeadline {
             proposer,
-            incarnation: self.peers.incarnation(proposer),
+            incarnation: self.coordinator.peers.incarnation(proposer),
             ends_at: Instant::now(),
             unreachable_since: None,
         }
     }
 
-    /// Waits for the reply of an update that its proposer has accepted.
-    async fn await_reply(
+    /// Waits for the result of an update that its proposer has accepted. `None` if none comes.
+    async fn await_result(
         &self,
-        proposer: Option<NodeNumber>,
-        mut reply: oneshot::Receiver<ForwardResult>,
-        deadlines: &mut [ReplyDeadline],
-    ) -> UpdateResult {
-        let Some(proposer) = proposer else {
-            return reply.await.map_or_else(|_| final_error(&self.unknown_outcome(self.replica.number)), Into::into);
-        };
-        let request_timeout = self.replica.config.request_timeout();
-        if let Some(deadline) = deadlines.iter_mut().find(|deadline| deadline.proposer == proposer) {
-            while let Some(next_check) = deadline.next_check(request_timeout) {
-                let result = timeout_at(next_check, &mut reply).await;
-                match result {
-                    Ok(Ok(reply)) => {
-                        deadline.extend(request_timeout);
-                        return reply.into();
-                    }
-                    Ok(Err(_)) => break,
-                    Err(_) => {
-                        let is_reachable = self.peers.link_state(proposer) == LinkState::Up
-                            && self.peers.incarnation(proposer) == deadline.incarnation;
-                        deadline.set_reachable(is_reachable);
-                    }
-                }
+        mut result: oneshot::Receiver<ForwardResult>,
+        deadline: &mut ReplyDeadline,
+    ) -> Option<ForwardResult> {
+        let (peers, request_timeout) = (&self.coordinator.peers, self.replica.config.request_timeout());
+        while let Some(next_check) = deadline.next_check(request_timeout) {
+            if let Ok(result) = timeout_at(next_check, &mut result).await {
+                deadline.extend(request_timeout);
+                return result.ok();
             }
+            let ReplyDeadline { proposer, incarnation, .. } = *deadline;
+            deadline.set_reachable(
+                peers.link_state(proposer) == LinkState::Up && peers.incarnation(proposer) == incarnation,
+            );
         }
-        // The reply may have come during the wait for another proposer.
-        reply.try_recv().map_or_else(|_| final_error(&self.unknown_outcome(proposer)), Into::into)
+        // It may have come during the wait for another proposer.
+        result.try_recv().ok()
     }
 
-    /// The error for an update whose proposer does not reply any more.
-    pub(super) fn unknown_outcome(&self, proposer: NodeNumber) -> QuorumError {
-        let reason = Some(format!("{}, which carries it out, does not answer", self.name(proposer)));
-        QuorumError::Indeterminate { acks: 0, needed: self.quorum().write, reason }
+    /// The result of an update whose proposer does not reply any more.
+    pub(super) fn unknown_outcome(&self, proposer: NodeNumber) -> UpdateResult {
+        let reason = Some(format!("{}, which carries it out, does not answer", self.coordinator.name(proposer)));
+        let error = QuorumError::Indeterminate { acks: 0, needed: self.coordinator.quorum().write, reason };
+        UpdateResult::Unknown { message: error.to_string().into() }
     }
 }
 
-/// An error of this node as the result of an update.
-fn final_error(error: &impl std::error::Error) -> UpdateResult {
-    UpdateResult::reply(error_reply(error))
-}
-
-/// Adds the commands `refused` to those `left` for another proposer, except where a later one of their keys has been
-/// carried out: they would take effect after it. For deletions the order makes no difference.
-fn requeue_refused(
-    refused: &[usize],
-    commands: &[UpdateCommand],
-    replies: &[Option<UpdateResult>],
-    left: &mut Vec<usize>,
-) {
-    let mut done = BTreeSet::<&Bytes>::new();
-    for (position, UpdateCommand { slot, keys, .. }) in commands.iter().enumerate().rev() {
-        let is_in_order = || !keys.iter().any(|key| done.contains(key)) || all_propose_locally(*slot, commands);
-        if refused.binary_search(&position).is_ok() && is_in_order() {
-            left.push(position);
-        } else if replies[position].is_some() && !left.contains(&position) {
-            done.extend(keys);
-        }
-    }
-    left.sort_unstable();
-}
-
-/// Whether the coordinator may propose the updates of `slot`: all or none, since they have to keep their order.
-fn all_propose_locally(slot: Slot, commands: &[UpdateCommand]) -> bool {
-    commands.iter().filter(|command| command.slot == slot).all(|command| command.propose_locally)
-}
-
-/// An error as a reply.
-pub(super) fn error_reply(error: &impl std::error::Error) -> Bytes {
-    reply::encoded_error(error)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::codec::Protocol;
-
-    #[test]
-    fn a_refused_update_is_repeated_unless_a_later_one_of_its_key_is_done() {
-        let commands = ["{t}a", "{t}b", "{t}a", "{t}c"].map(|key| UpdateCommand {
-            slot: Slot::of_key(key.as_bytes()),
-            keys: [key.into()].into(),
-            args: Vec::new(),
-            protocol: Protocol::Resp2,
-            update_fn: |_, _| {},
-            propose_locally: false,
-        });
-        let mut left = Vec::new();
-        requeue_refused(&[0, 1], &commands, &vec![Some(UpdateResult::reply(Bytes::new())); 4], &mut left);
-        assert_eq!(left, [1]);
+/// Appends the request that forwards an update under this id.
+pub(super) fn push_update(message: &mut PeerMessage, id: u64, update: &Update, is_open: bool) {
+    let words = update.to_words(is_open);
+    let is_large = words.iter().any(|word: &Bytes| word.len() >= LARGE_BULK_BYTES);
+    let command = words.iter().map(|word| if is_large { b"" } else { &**word }).collect();
+    let request = PeerRequest::Update(UpdateRequest::Forward { id, protocol: update.protocol, command });
+    if is_large {
+        message.push_with_args(&request, &words);
+        message.allow_reordering();
+    } else {
+        message.push(&request);
     }
 }

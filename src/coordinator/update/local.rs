@@ -9,14 +9,13 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::UpdateRef;
-use super::forward::error_reply;
-use super::result::CONTENDED;
+use super::executor::{KeyListings, RunScope};
+use super::result::{CONTENDED, failed, refused_with};
 use super::run::RunResult;
-use super::scope::{KeyListings, RunScope};
-use crate::codec::reply;
-use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
+use crate::coordinator::{QuorumError, UpdateEngine};
 use crate::handler::{Change, Changes, CurrentValue, UpdateContext};
 use crate::node::DISK_UNWELL;
+use crate::peer::{Reason, UpdateResult};
 use crate::record::Record;
 use crate::ring::Slot;
 use crate::store::{FurtherSlots, KeyEditor, NewValue, StoredRecord, ascending_slots};
@@ -29,14 +28,36 @@ const RUNS_PER_LOCKED_RUN: usize = 3;
 /// After this many runs on a thread that serves clients, an update counts as slow.
 const QUICK_RUNS_MAX: usize = 12;
 
-impl ConsistentHashingKvStore {
-    /// Carries out an update at once if it is quick and this node is the only replica of its keys, and appends the reply
-    /// to `out`. False: nothing has happened, and the update needs [`Self::update`].
-    pub fn update_local(&self, update: &UpdateRef<'_>, now: UnixMs, out: &mut Vec<u8>) -> bool {
-        self.replica.topology.is_unreplicated() && self.run_local(update, false, now, out)
+/// What has become of an update that was tried at the only replica.
+#[derive(Debug)]
+pub enum LocalResult {
+    /// It was carried out, and its reply was appended.
+    Done,
+    /// It has ended without effect.
+    Failed(Box<UpdateResult>),
+    /// Nothing has happened, and it needs [`UpdateEngine::update`].
+    NotHere,
+}
+
+/// How one run has ended.
+enum Run {
+    Ended(LocalResult),
+    /// It has had no effect, and may be repeated.
+    Dropped(RunResult),
+}
+
+impl UpdateEngine {
+    /// Carries out an update at once if it is quick and this node is the only replica of its keys. It must be no series.
+    pub fn update_local(&self, update: &UpdateRef<'_>, now: UnixMs, out: &mut Vec<u8>) -> LocalResult {
+        if self.replica.topology.is_unreplicated() {
+            self.run_local(update, false, now, out)
+        } else {
+            LocalResult::NotHere
+        }
     }
 
-    /// As [`Self::update_local`], by a shorter way, for a function that uses one key and nothing of its node. Trees of
+    /// As [`Self::update_local`], by a shorter way, for a command that uses one key and nothing of its node. False stands for
+    /// [`LocalResult::NotHere`]. Trees of
     /// less than `in_place_bytes` may be changed [in place](UpdateContext::in_place).
     #[inline]
     pub fn update_key_local(
@@ -46,9 +67,9 @@ impl ConsistentHashingKvStore {
         now: UnixMs,
         out: &mut Vec<u8>,
     ) -> bool {
-        let &UpdateRef { slot, keys, args, protocol, update_fn } = update;
+        let &UpdateRef { slot, keys, args, protocol, .. } = update;
         self.replica.store.edit(slot, now, |editor| {
-            if !self.is_only_replica(slot) || !self.replica.is_disk_well() {
+            if !self.coordinator.is_only_replica(slot) || !self.replica.is_disk_well() {
                 return false;
             }
             let mut changes = Changes::new();
@@ -56,7 +77,7 @@ impl ConsistentHashingKvStore {
                 let current = [current];
                 let mut context = UpdateContext::new(args, keys, &current, now, protocol, out);
                 (context.in_place, context.is_interruptible) = (in_place, true);
-                update_fn(&mut context, None);
+                self.executor.run(None, &mut context, None);
                 changes = context.changes;
                 context.interruption.is_none()
             };
@@ -79,7 +100,13 @@ impl ConsistentHashingKvStore {
     }
 
     /// As [`Self::update_local`], also for a slow update if the thread `may_block`.
-    pub(super) fn run_local(&self, update: &UpdateRef<'_>, may_block: bool, now: UnixMs, out: &mut Vec<u8>) -> bool {
+    pub(super) fn run_local(
+        &self,
+        update: &UpdateRef<'_>,
+        may_block: bool,
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) -> LocalResult {
         let (listings, reply_at, mut more_keys) = (&KeyListings::default(), out.len(), Vec::<Bytes>::new());
         let deadline = may_block.then(|| Instant::now() + 2 * self.replica.config.request_timeout());
         let mut run = usize::from(may_block || update.keys.is_empty());
@@ -89,39 +116,42 @@ impl ConsistentHashingKvStore {
             let first = update.keys.first().map(|_| update.slot);
             let others = keys.iter().skip(first.iter().len()).map(|key| Slot::of_key(key));
             let slots = ascending_slots(first.into_iter().chain(others));
-            if !slots.iter().all(|&slot| self.is_replica(slot)) {
-                let Err(error) = self.check_transaction(&slots) else { return false };
-                reply::error(out, &error.to_string());
-                return true;
+            if !slots.iter().all(|&slot| self.coordinator.is_replica(slot)) {
+                let Err(error) = self.coordinator.check_transaction(&slots) else { return LocalResult::NotHere };
+                return LocalResult::Failed(Box::new(refused_with(error.to_string())));
             }
             let (update, store) = (UpdateRef { keys: &keys, ..*update }, &self.replica.store);
             let holds_locks = run.is_multiple_of(RUNS_PER_LOCKED_RUN);
-            let scope = RunScope::new(self, may_block, listings);
-            let dropped = match slots[..] {
+            let scope = self.scope(may_block, listings);
+            let ran = match slots[..] {
                 _ if !holds_locks => self.run_unlocked(&update, scope, now, out),
                 [slot] => store.edit(slot, now, |editor| self.run_locked(&update, scope, (&slots, editor), now, out)),
                 _ => store.edit_all(&slots, now, |editor| self.run_locked(&update, scope, (&slots, editor), now, out)),
             };
-            let Some(dropped) = dropped else { return true };
+            let dropped = match ran {
+                Run::Ended(LocalResult::Done) => return LocalResult::Done,
+                Run::Ended(failure) => {
+                    out.truncate(reply_at);
+                    return failure;
+                }
+                Run::Dropped(dropped) => dropped,
+            };
             out.truncate(reply_at);
             if dropped.is_too_slow() || !self.replica.topology.is_unreplicated() {
-                return false;
+                return LocalResult::NotHere;
             }
             drop(keys);
             more_keys.extend(dropped.more_keys);
             run += 1;
         }
-        if may_block {
-            out.extend_from_slice(&error_reply(&QuorumError::Reverted {
-                acks: 0,
-                needed: 1,
-                reason: Some(CONTENDED.to_owned()),
-            }));
+        if !may_block {
+            return LocalResult::NotHere;
         }
-        may_block
+        let error = QuorumError::Reverted { acks: 0, needed: 1, reason: Some(CONTENDED.to_owned()) };
+        LocalResult::Failed(Box::new(failed(&error, Reason::Contended)))
     }
 
-    /// Runs an update under the locks of its slots. Returns the run if it has had no effect.
+    /// Runs an update under the locks of its slots.
     #[inline]
     fn run_locked(
         &self,
@@ -130,38 +160,30 @@ impl ConsistentHashingKvStore {
         (slots, editor): (&[Slot], &mut impl KeyEditor),
         now: UnixMs,
         out: &mut Vec<u8>,
-    ) -> Option<RunResult> {
-        let (reply_at, mut further) = (out.len(), FurtherSlots::new(&self.replica.store, slots, now));
+    ) -> Run {
+        let mut further = FurtherSlots::new(&self.replica.store, slots, now);
         let result = {
             let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
                 update.keys.iter().map(|key| editor.look_up(key).live().and_then(CurrentValue::of)).collect();
-            update.run(&current, RunScope { locks: Some(&further.reader(editor)), ..scope }, now, out)
+            self.run_on(update, &current, RunScope { locks: Some(&further.reader(editor)), ..scope }, now, out)
         };
         // Once a change of the cluster has begun, a round may have read the keys.
         if !result.has_ended() || !self.replica.topology.is_unreplicated() {
-            return Some(result);
+            return Run::Dropped(result);
         }
         if result.more_keys.is_empty() {
-            self.commit(update.keys, &result, editor, now, (out, reply_at));
+            self.commit(update.keys, &result, editor, now)
         } else {
             let keys = with_more_keys(update.keys, &result.more_keys);
-            self.commit(&keys, &result, &mut further.editor(editor), now, (out, reply_at));
+            self.commit(&keys, &result, &mut further.editor(editor), now)
         }
-        None
     }
 
-    /// Runs an update without locks. Returns the run if it has had no effect.
-    fn run_unlocked(
-        &self,
-        update: &UpdateRef<'_>,
-        scope: RunScope<'_>,
-        now: UnixMs,
-        out: &mut Vec<u8>,
-    ) -> Option<RunResult> {
-        let reply_at = out.len();
-        let (result, mut versions) = update.run_on_copies(scope, now, out);
+    /// Runs an update without locks.
+    fn run_unlocked(&self, update: &UpdateRef<'_>, scope: RunScope<'_>, now: UnixMs, out: &mut Vec<u8>) -> Run {
+        let (result, mut versions) = self.run_on_copies(update, scope, now, out);
         if !result.has_ended() {
-            return Some(result);
+            return Run::Dropped(result);
         }
         versions.extend_from_slice(&result.peeked);
         let more_keys = result.more_keys.clone();
@@ -171,33 +193,25 @@ impl ConsistentHashingKvStore {
             if !keys.iter().map(|key| editor.look_up(key).live().map(StoredRecord::version)).eq(versions)
                 || !self.replica.topology.is_unreplicated()
             {
-                return Some(result);
+                return Run::Dropped(result);
             }
-            self.commit(&keys, &result, editor, now, (out, reply_at));
-            None
+            self.commit(&keys, &result, editor, now)
         })
     }
 
     /// Writes the changes of a run. Its messages leave under the locks, so they have the order of the changes.
     #[inline]
-    fn commit(
-        &self,
-        keys: &[&[u8]],
-        result: &RunResult,
-        editor: &mut impl KeyEditor,
-        now: UnixMs,
-        (out, reply_at): (&mut Vec<u8>, usize),
-    ) {
+    fn commit(&self, keys: &[&[u8]], result: &RunResult, editor: &mut impl KeyEditor, now: UnixMs) -> Run {
         if !self.replica.is_disk_well() && !result.changes.is_empty() {
-            out.truncate(reply_at);
-            return reply::error(out, DISK_UNWELL);
+            return Run::Ended(LocalResult::Failed(Box::new(refused_with(DISK_UNWELL))));
         }
         editor.atomically(|editor| {
             for (key, change) in &result.changes {
                 self.write_change(keys[*key], change, editor, now);
             }
         });
-        self.publish_all(&result.messages);
+        self.coordinator.publish_all(&result.messages);
+        Run::Ended(LocalResult::Done)
     }
 
     #[inline]
@@ -212,7 +226,7 @@ impl ConsistentHashingKvStore {
             Change::Delete => (None, None),
         };
         editor.stamp_and_write(Record::new(key, value.map(NewValue::from), expires_at), |newest: Version| {
-            self.stamp_above(newest, now)
+            self.coordinator.stamp_above(newest, now)
         });
     }
 }

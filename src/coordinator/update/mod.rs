@@ -1,12 +1,12 @@
 //! Updates: commands whose outcome depends on the current value of the key, such as INCR.
 //!
-//! What such a command does to a key is a plain function of the current value, an [`UpdateFn`]. This module determines
-//! where and how often it is called:
+//! What such a command does to a key is a plain function of the current value, which the [`Executor`] calls.
+//! The [`UpdateEngine`] determines where and how often:
 //!
 //! * A key with one replica is changed there, under the lock of its slot (`local.rs`).
 //! * With the default quorums, a replica tries an update of one key in one round (`one_round/`).
 //! * Otherwise the command is forwarded to the key's *proposer*, the first replica of its preference list that is
-//!   reachable and in sync (`forward.rs`). If that one cannot reach the others and has done nothing, the next one is
+//!   reachable and in sync (`forwarding.rs`). If that one cannot reach the others and has done nothing, the next one is
 //!   asked. A DEL must not fail because another node does, so its coordinator is the proposer until another update gets
 //!   in its way.
 //! * At the proposer (`proposer.rs`), the updates of a key wait for one another (`queue.rs`), so that they hardly ever
@@ -28,12 +28,14 @@
 //! A replica that must refuse a copy because of that has the key *refreshed*: the coordinator of the same node runs an
 //! update that changes nothing, under a ballot above all that was promised.
 
-mod command;
 mod commit_record;
 mod distributed;
+mod executor;
 mod forward;
+mod forwarding;
 pub(super) mod key_write;
 mod local;
+mod older_releases;
 mod one_round;
 pub(super) mod prepare;
 mod proposal;
@@ -42,20 +44,105 @@ mod query;
 mod queue;
 mod repair;
 mod replies;
+mod request;
 mod result;
 mod round;
 mod run;
-mod scope;
 mod settling;
 mod slow;
-mod state;
 mod time_readings;
 pub(super) mod transaction;
+mod words;
+mod working_copy;
 
-pub use command::{ParseUpdate, UpdateCommand, UpdateFn, UpdateRef};
-pub use proposer::run;
-pub use run::OPEN_UPDATE;
-pub use scope::{ClusterReader, KeyListing, KeyListings, NodeCommands, Reading, RunScope, Serving};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::peer::{ReplyHold, UpdateResult};
+use crate::replica::Replica;
+use crate::ring::NodeNumber;
+
+use one_round::{Resolution, Schedule};
+use queue::KeyQueues;
+use replies::{UnconfirmedReplies, UpdateReply};
+use settling::Settling;
+
+pub use executor::{ClusterReader, Executor, KeyListing, KeyListings, Reading, RunScope};
+pub use local::LocalResult;
+pub use request::{
+    Action, Keys, ScriptCall, ScriptMode, Step, StepRef, Traits, Transaction, Update, UpdateRef, WatchedKey,
+};
 pub use slow::off_thread;
 
-pub(super) use state::UpdateQueue;
+/// Carries out the updates of this node's clients, and those that other nodes forward to it.
+pub struct UpdateEngine {
+    /// Reads and writes the replicas.
+    pub coordinator: Arc<ConsistentHashingKvStore>,
+    replica: Arc<Replica>,
+    /// Knows the commands.
+    pub executor: Arc<dyn Executor>,
+    one_round: Mutex<Schedule>,
+    /// The updates that wait for two rounds.
+    queues: KeyQueues,
+    settling: Settling,
+    replies: UnconfirmedReplies,
+    /// Replies to peers that wait for the disk, and have no task yet.
+    held: Mutex<Vec<(ReplyHold, NodeNumber, Vec<UpdateReply>)>>,
+}
+
+impl UpdateEngine {
+    /// The engine of a node. It needs [`Self::run`] for all but local updates.
+    #[must_use]
+    pub fn new(coordinator: Arc<ConsistentHashingKvStore>, executor: Arc<dyn Executor>) -> Self {
+        Self {
+            replica: Arc::clone(&coordinator.replica),
+            coordinator,
+            executor,
+            one_round: Mutex::default(),
+            queues: KeyQueues::default(),
+            settling: Settling::default(),
+            replies: UnconfirmedReplies::default(),
+            held: Mutex::default(),
+        }
+    }
+
+    /// Proposes updates, until the future is dropped.
+    pub async fn run(self: Arc<Self>) {
+        proposer::run(self).await;
+    }
+
+    /// Carries out updates, each of which names a key, and returns their results in order. Updates of one key take effect
+    /// in order, unless a node fails meanwhile.
+    pub async fn update(self: &Arc<Self>, updates: Vec<Update>) -> Vec<UpdateResult> {
+        if !self.allows_one_round() {
+            return Box::pin(self.forward(&updates)).await;
+        }
+        let resolutions = self.try_one_round(updates).await;
+        let (mut results, mut left, mut places) = (Vec::with_capacity(resolutions.len()), Vec::new(), Vec::new());
+        for resolution in resolutions {
+            results.push(match resolution {
+                Resolution::Ended(result) => result,
+                Resolution::Lost => self.unknown_outcome(self.replica.number),
+                Resolution::TwoRounds(update, claims) => {
+                    left.push(*update);
+                    places.push((results.len(), claims));
+                    UpdateResult::unchanged("")
+                }
+            });
+        }
+        if !left.is_empty() {
+            for (result, (place, _claims)) in Box::pin(self.forward(&left)).await.into_iter().zip(places) {
+                results[place] = result;
+            }
+            Box::pin(repair::wait_for_local_copies(self, &left)).await;
+        }
+        results
+    }
+
+    /// As [`Self::update`], for a single one.
+    pub async fn update_one(self: &Arc<Self>, update: Update) -> UpdateResult {
+        self.update(vec![update]).await.pop().unwrap_or_else(|| self.unknown_outcome(self.replica.number))
+    }
+}

@@ -15,11 +15,10 @@ use smallvec::{SmallVec, smallvec};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::result::UpdateResult;
-use super::{KeyListings, UpdateCommand};
-use crate::codec::reply::encoded_error;
+use super::result::failed;
+use super::{KeyListings, Update};
 use crate::coordinator::QuorumError;
-use crate::peer::Retry;
+use crate::peer::{Reason, UpdateResult};
 use crate::replica::ForwardResult;
 use crate::ring::NodeNumber;
 
@@ -28,7 +27,7 @@ pub(super) type KeyClaims = SmallVec<[Arc<()>; 1]>;
 
 /// An update at its proposer.
 pub(super) struct QueuedUpdate {
-    pub(super) command: UpdateCommand,
+    pub(super) command: Update,
     pub(super) reply_to: ReplyTo,
     pub(super) arrived_at: Instant,
     /// Whether another node is its preferred proposer, which carries it out if other updates are in its way here.
@@ -40,7 +39,7 @@ pub(super) struct QueuedUpdate {
 }
 
 impl QueuedUpdate {
-    pub(super) fn new(command: UpdateCommand, reply_to: ReplyTo) -> Self {
+    pub(super) fn new(command: Update, reply_to: ReplyTo) -> Self {
         Self {
             command,
             reply_to,
@@ -58,21 +57,13 @@ impl QueuedUpdate {
         self
     }
 
-    /// Its result if its latest attempt has failed with this error.
-    pub(super) fn failure(&self, error: &QuorumError, retry: Retry, needed: u16) -> UpdateResult {
-        match self.has_left_write {
-            true => self.refusal(error, needed),
-            false => UpdateResult::failure(error, retry),
+    /// Its result if its latest attempt has failed in this way. `needed` is the write quorum.
+    pub(super) fn failure(&self, latest: UpdateResult, needed: u16) -> UpdateResult {
+        if !self.has_left_write {
+            return latest;
         }
-    }
-
-    /// Its result if it cannot be carried out at any node.
-    pub(super) fn refusal(&self, error: &impl std::error::Error, needed: u16) -> UpdateResult {
         let reason = Some("an earlier attempt could not be reverted".to_owned());
-        UpdateResult::reply(match self.has_left_write {
-            true => encoded_error(&QuorumError::Indeterminate { acks: 0, needed, reason }),
-            false => encoded_error(error),
-        })
+        failed(&QuorumError::Indeterminate { acks: 0, needed, reason }, Reason::Refused)
     }
 }
 
@@ -219,18 +210,16 @@ impl QueueState {
 pub(super) mod tests {
     use super::*;
     use crate::codec::Protocol;
-    use crate::ring::Slot;
+    use crate::coordinator::{Action, Traits};
 
     /// An update of these keys that does nothing.
-    pub(in crate::coordinator::update) fn command(keys: &'static str) -> UpdateCommand {
-        UpdateCommand {
-            slot: Slot::FIRST,
-            keys: keys.split(' ').map(Bytes::from).collect(),
-            args: Vec::new(),
-            protocol: Protocol::Resp2,
-            update_fn: |_, _| {},
-            propose_locally: false,
-        }
+    pub(in crate::coordinator::update) fn command(keys: &'static str) -> Update {
+        Update::new(
+            Action::Command(Vec::new()),
+            keys.split(' ').map(Bytes::from).collect(),
+            Traits::empty(),
+            Protocol::Resp2,
+        )
     }
 
     /// An update of these keys, known by its number.

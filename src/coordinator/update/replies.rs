@@ -15,9 +15,11 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::result::UpdateResult;
+use super::{Update, older_releases};
 use crate::codec::LARGE_BULK_BYTES;
-use crate::peer::{Exchange, LinkState, NodeCommunicator, PeerMessage, PeerRequest, Release, Retry, UpdateRequest};
+use crate::peer::{
+    Exchange, LinkState, NodeCommunicator, PeerMessage, PeerRequest, Release, UpdateRequest, UpdateResult,
+};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::version::Version;
@@ -32,8 +34,8 @@ pub(super) struct UpdateReply {
     /// The peer's id of the update.
     id: u64,
     bytes: Bytes,
-    /// `None` for a node of an earlier release.
-    details: Option<(Retry, KeyVersions)>,
+    /// The result without its bytes. `None` for a node of an older release.
+    details: Option<(UpdateResult<()>, KeyVersions)>,
     made_at: Instant,
 }
 
@@ -46,9 +48,9 @@ impl UpdateReply {
         let id = self.id;
         PeerRequest::Update(match &self.details {
             None => UpdateRequest::ForwardReply { id, reply },
-            Some((retry, versions)) => {
+            Some((result, versions)) => {
                 let versions = versions.iter().map(|(key, version)| (&**key, *version)).collect();
-                UpdateRequest::ForwardResult { id, retry: *retry, versions, reply }
+                UpdateRequest::ForwardResult { id, result: result.with_bytes(reply), versions }
             }
         })
     }
@@ -60,19 +62,21 @@ pub(super) struct PeerReplies(pub(super) Vec<(NodeNumber, Vec<UpdateReply>)>);
 
 impl PeerReplies {
     /// Adds the result of the update that `node` has forwarded under this id, and has left its keys with these versions.
+    /// There is no `update` if its words were refused.
     pub(super) fn push<'k>(
         &mut self,
         replica: &Replica,
         (node, id): (NodeNumber, u64),
-        result: UpdateResult,
+        (update, result): (Option<&Update>, UpdateResult),
         versions: impl Iterator<Item = (Slot, &'k Bytes, Version)>,
     ) {
         let kept = versions.filter(|&(slot, ..)| replica.topology.replicas(slot).contains(node));
         let (bytes, details) = match replica.peer_has(node, Release::Third) {
-            true => {
-                (result.reply, Some((result.retry, kept.map(|(_, key, version)| (key.clone(), version)).collect())))
-            }
-            false => (result.into_text(replica.topology.quorum.write), None),
+            true => (
+                result.bytes().clone(),
+                Some((result.with_bytes(()), kept.map(|(_, key, version)| (key.clone(), version)).collect())),
+            ),
+            false => (older_releases::write_result(result, update, replica.topology.quorum.write), None),
         };
         match self.0.iter_mut().find(|(to, _)| *to == node) {
             Some((_, replies)) => replies.push(UpdateReply { id, bytes, details, made_at: replies[0].made_at }),

@@ -17,20 +17,21 @@ use super::distributed::DistributedWrites;
 use super::proposal::{AttemptResult, NextWrites, Proposal};
 use super::queue::{QueuedUpdate, ReplyTo};
 use super::replies::PeerReplies;
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::UpdateEngine;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::batch::operation_state::{Completion, OperationState};
 use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
+use crate::replica::ForwardResult;
 
 /// The proposals that wait for a round although they have their keys, mostly because they have to start again.
 #[derive(Clone, Default)]
 pub(super) struct Retries(Arc<Mutex<Vec<Proposal>>>);
 
 impl Retries {
-    pub(super) fn push(&self, coordinator: &ConsistentHashingKvStore, proposal: Proposal) {
+    pub(super) fn push(&self, engine: &UpdateEngine, proposal: Proposal) {
         self.0.lock().push(proposal);
-        coordinator.replica.forwarded.arrived.notify_one();
+        engine.replica.forwarded.arrived.notify_one();
     }
 
     pub(super) fn take(&self) -> Vec<Proposal> {
@@ -40,7 +41,7 @@ impl Retries {
 
 /// A round of updates of different keys.
 struct Round<'a> {
-    coordinator: &'a ConsistentHashingKvStore,
+    engine: &'a UpdateEngine,
     retries: &'a Retries,
     /// `None` for those that have ended.
     proposals: Vec<Option<Proposal>>,
@@ -66,7 +67,7 @@ struct KeyBatch<'a> {
     awaited: Vec<usize>,
 }
 
-impl ConsistentHashingKvStore {
+impl UpdateEngine {
     /// Carries out proposals whose keys no other uses, and answers each when it is done. Those that have to start again
     /// are queued.
     pub(super) async fn run_round(&self, proposals: Vec<Proposal>, retries: &Retries) {
@@ -74,12 +75,12 @@ impl ConsistentHashingKvStore {
         if !pause.is_zero() {
             sleep(pause).await;
         }
-        let _permit = match self.permit().await {
+        let _permit = match self.coordinator.permit().await {
             Ok(permit) => permit,
             Err(error) => return self.refuse_all(proposals, &error),
         };
         let mut round = Round {
-            coordinator: self,
+            engine: self,
             retries,
             proposals: proposals.into_iter().map(Some).collect(),
             batches: SmallVec::new(),
@@ -105,7 +106,7 @@ impl Round<'_> {
     fn prepare_all(&mut self) {
         let (mut keys, mut states) = (Vec::new(), Vec::new());
         for (place, proposal) in self.proposals.iter_mut().enumerate() {
-            let prepares = proposal.iter_mut().flat_map(|proposal| proposal.start_attempt(self.coordinator));
+            let prepares = proposal.iter_mut().flat_map(|proposal| proposal.start_attempt(self.engine));
             for (key, prepare) in prepares.enumerate() {
                 keys.push((place, Some(key)));
                 states.push(prepare);
@@ -116,10 +117,10 @@ impl Round<'_> {
 
     fn send(&mut self, keys: Vec<(usize, Option<usize>)>, states: Vec<OperationState>) {
         let mut batch = Batch::start(
-            self.coordinator,
-            self.coordinator.quorum(),
+            &self.engine.coordinator,
+            self.engine.coordinator.quorum(),
             states.into(),
-            self.coordinator.replica.wall.now(),
+            self.engine.replica.wall.now(),
         );
         if let Some(guard) = batch.guard.take() {
             self.guard = Some(guard);
@@ -136,14 +137,14 @@ impl Round<'_> {
             for place in std::mem::take(&mut self.ready) {
                 let Some(proposal) = &mut self.proposals[place] else { continue };
                 let before = keys.len();
-                match proposal.compute_writes(self.coordinator) {
+                match proposal.compute_writes(self.engine) {
                     NextWrites::Separate(writes) => {
                         for (key, write) in writes {
                             let requesters = proposal.requesters();
                             keys.push((place, Some(key)));
-                            let accept = OperationState::accept(self.coordinator, write, &requesters);
+                            let accept = OperationState::accept(&self.engine.coordinator, write, &requesters);
                             states.push(if proposal.is_of_one_key() {
-                                accept.with_inquiry(self.coordinator)
+                                accept.with_inquiry(&self.engine.coordinator)
                             } else {
                                 accept
                             });
@@ -152,18 +153,22 @@ impl Round<'_> {
                     NextWrites::Distributed(writes) => {
                         let (remainders, requesters) = (proposal.remainders(), proposal.requesters());
                         let writes = DistributedWrites::new(
-                            self.coordinator,
+                            &self.engine.coordinator,
                             writes,
                             proposal.settles(),
                             remainders,
                             &requesters,
                         );
-                        self.distributed.push((place, Box::pin(writes.write(self.coordinator))));
+                        self.distributed.push((place, Box::pin(writes.write(&self.engine.coordinator))));
                         continue;
                     }
                     NextWrites::Together(writes) => {
                         keys.push((place, None));
-                        states.push(OperationState::accept_all(self.coordinator, writes, &proposal.requesters()));
+                        states.push(OperationState::accept_all(
+                            &self.engine.coordinator,
+                            writes,
+                            &proposal.requesters(),
+                        ));
                     }
                 }
                 if keys.len() == before {
@@ -174,35 +179,35 @@ impl Round<'_> {
                 self.send(keys, states);
             }
         }
-        self.coordinator.send_all_replies(&mut self.replies, began);
+        self.engine.send_all_replies(&mut self.replies, began);
     }
 
     /// Answers a proposal's updates, or queues it to start again.
     fn finish(&mut self, place: usize) {
         let Some(mut proposal) = self.proposals[place].take() else { return };
-        proposal.resolve(self.coordinator);
-        let replies = match proposal.finish_attempt(self.coordinator) {
-            AttemptResult::Retry => return self.retries.push(self.coordinator, proposal),
+        proposal.resolve(self.engine);
+        let replies = match proposal.finish_attempt(self.engine) {
+            AttemptResult::Retry => return self.retries.push(self.engine, proposal),
             AttemptResult::Reply(replies) => replies,
         };
-        let (settles, versions, replica) = (proposal.settles(), proposal.versions(), &self.coordinator.replica);
+        let (settles, versions, replica) = (proposal.settles(), proposal.versions(), &self.engine.replica);
         let (keys, updates) = proposal.into_parts();
         if updates.iter().any(|update| matches!(update.reply_to, ReplyTo::Session(_))) {
             let now = replica.wall.now();
             versions.iter().for_each(|(_, key, version)| replica.expect_version(key, *version, now));
         }
-        for (QueuedUpdate { reply_to, .. }, result) in updates.into_iter().zip(replies) {
+        for (QueuedUpdate { reply_to, command, .. }, result) in updates.into_iter().zip(replies) {
             match reply_to {
                 // The session may have ended.
-                ReplyTo::Session(session) => drop(session.send(result.into())),
+                ReplyTo::Session(session) => drop(session.send(ForwardResult::Result(result))),
                 ReplyTo::Peer(node, id) => {
                     let versions = versions.iter().map(|(slot, key, version)| (*slot, key, *version));
-                    self.replies.push(replica, (node, id), result, versions);
+                    self.replies.push(replica, (node, id), (Some(&command), result), versions);
                 }
                 ReplyTo::Discard => {}
             }
         }
-        self.coordinator.release_keys(&keys, settles);
+        self.engine.release_keys(&keys, settles);
     }
 
     /// Waits for a response, and handles all that have arrived.
@@ -241,7 +246,7 @@ impl Round<'_> {
                 false
             });
             if awaited.is_empty() {
-                HintCollector::finish(batch.hints.take(), &self.coordinator.replica, batch.in_flight.drain(..));
+                HintCollector::finish(batch.hints.take(), &self.engine.replica, batch.in_flight.drain(..));
             }
         }
         self.batches.retain(|batch| !batch.awaited.is_empty());
@@ -254,7 +259,7 @@ impl Drop for Round<'_> {
         if std::thread::panicking() {
             for proposal in self.proposals.drain(..).flatten() {
                 let settles = proposal.settles();
-                self.coordinator.release_keys(&proposal.into_parts().0, settles);
+                self.engine.release_keys(&proposal.into_parts().0, settles);
             }
         }
     }

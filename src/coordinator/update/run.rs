@@ -5,31 +5,33 @@
 //! them in another run, or the only replica has compared their versions under its locks.
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
-use super::scope::{ClusterReader, KeyListings, Reading, RunScope};
-use super::{UpdateCommand, UpdateRef};
+use super::executor::{ClusterReader, KeyListings, Reading, RunScope};
+use super::{Action, UpdateEngine, UpdateRef};
 use crate::codec::reply;
 use crate::coordinator::{ConsistentHashingKvStore, ScanRange};
 use crate::database::Database;
 use crate::handler::{Change, Changes, CurrentValue, Interruption, UpdateContext};
-use crate::peer::Release;
+use crate::mutation::{Mutation, is_on};
 use crate::pubsub::OwnedMessage;
-use crate::replica::Replica;
 use crate::ring::Slot;
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
-use crate::value::{Kind, Value};
+use crate::value::Kind;
 use crate::version::Version;
 
-/// The first word of an *open* update: one that may use keys that it does not name.
-pub const OPEN_UPDATE: &[u8] = b"ROPEN";
-
-impl<'a> RunScope<'a> {
+impl UpdateEngine {
     /// The scope of a run without locks.
-    pub(super) fn new(coordinator: &'a ConsistentHashingKvStore, may_block: bool, listings: &'a KeyListings) -> Self {
-        let ConsistentHashingKvStore { node, replica, node_commands, .. } = coordinator;
-        Self { node, replica, cluster: coordinator, node_commands, locks: None, may_block, listings, times: None }
+    pub(super) fn scope<'a>(&'a self, may_block: bool, listings: &'a KeyListings) -> RunScope<'a> {
+        RunScope {
+            node: &self.coordinator.node,
+            replica: &self.replica,
+            cluster: &*self.coordinator,
+            locks: None,
+            may_block,
+            listings,
+            times: None,
+        }
     }
 }
 
@@ -56,10 +58,25 @@ pub(super) struct RunResult {
     pub(super) interruption: Option<Interruption>,
 }
 
+impl From<UpdateContext<'_>> for RunResult {
+    #[inline]
+    fn from(UpdateContext { changes, more_keys, peeked, messages, interruption, .. }: UpdateContext<'_>) -> Self {
+        Self { changes, more_keys, peeked, messages, interruption }
+    }
+}
+
 impl RunResult {
     /// Whether the run has reached its end, if only with own copies of further keys.
     pub(super) fn has_ended(&self) -> bool {
         self.interruption.is_none() && self.peeked.len() == self.more_keys.len()
+    }
+
+    /// The slots of the keys that it changes, of which `named` are those that the update names.
+    pub(super) fn changed_slots<'a>(&'a self, named: &'a [impl AsRef<[u8]>]) -> impl Iterator<Item = Slot> {
+        let key = |position: usize| {
+            named.get(position).map_or_else(|| &*self.more_keys[position - named.len()], AsRef::as_ref)
+        };
+        self.changes.iter().map(move |(position, _)| Slot::of_key(key(*position)))
     }
 
     pub(super) fn is_too_slow(&self) -> bool {
@@ -67,73 +84,61 @@ impl RunResult {
     }
 }
 
-impl UpdateRef<'_> {
-    /// Calls the function. Changes that some node could not store become an error.
+impl UpdateEngine {
+    /// Runs an update that is no series on these values of its keys, and appends its reply to `out`.
     #[inline]
-    pub(super) fn run(
+    pub(super) fn run_on(
         &self,
+        update: &UpdateRef<'_>,
         current: &[Option<CurrentValue<'_>>],
         scope: RunScope<'_>,
         now: UnixMs,
         out: &mut Vec<u8>,
     ) -> RunResult {
-        let reply_at = out.len();
-        let mut context = UpdateContext::new(self.args, self.keys, current, now, self.protocol, out);
-        (context.events, context.is_interruptible) = (scope.node.subscriptions.events.active(), !scope.may_block);
-        (self.update_fn)(&mut context, Some(scope));
-        if let Err(refusal) = check_storable(scope.replica, &context) {
-            context.changes.clear();
-            context.messages.clear();
-            context.out.truncate(reply_at);
-            reply::error(context.out, &refusal);
+        let context = UpdateContext::new(update.args, update.keys, current, now, update.protocol, out);
+        self.run_in(update.action, context, scope)
+    }
+
+    /// The same in this context.
+    #[inline]
+    pub(super) fn run_in(
+        &self,
+        action: Option<&Action>,
+        mut context: UpdateContext<'_>,
+        scope: RunScope<'_>,
+    ) -> RunResult {
+        (context.events, context.is_interruptible) =
+            (self.coordinator.node.subscriptions.events.active(), !scope.may_block);
+        match action {
+            Some(Action::Repair) => reply::ok(context.out),
+            Some(Action::Refresh) => refresh(&mut context),
+            _ => self.executor.run(action, &mut context, Some(scope)),
         }
-        let UpdateContext { changes, more_keys, peeked, messages, interruption, .. } = context;
-        RunResult { changes, more_keys, peeked, messages, interruption }
+        context.into()
     }
 
     /// Runs on this node's own copies, which do not count as read. Also returns their versions.
     pub(super) fn run_on_copies(
         &self,
+        update: &UpdateRef<'_>,
         scope: RunScope<'_>,
         now: UnixMs,
         out: &mut Vec<u8>,
     ) -> (RunResult, Vec<Option<Version>>) {
         let records: Vec<_> =
-            self.keys.iter().map(|key| scope.replica.store.peek(Slot::of_key(key), key, now)).collect();
+            update.keys.iter().map(|key| scope.replica.store.peek(Slot::of_key(key), key, now)).collect();
         let current: Vec<_> = records.iter().map(|record| CurrentValue::of(record.as_ref()?)).collect();
         let versions = records.iter().map(|record| record.as_ref().map(StoredRecord::version)).collect();
-        (self.run(&current, scope, now, out), versions)
+        (self.run_on(update, &current, scope, now, out), versions)
     }
 }
 
-impl UpdateCommand {
-    /// Calls `act` with the borrowed form of this update.
-    pub fn with_ref<T>(&self, act: impl FnOnce(&UpdateRef<'_>) -> T) -> T {
-        let keys: SmallVec<[&[u8]; 4]> = self.keys.iter().map(|key| &**key).collect();
-        let args: SmallVec<[&[u8]; 8]> = self.args.iter().map(|word| &**word).collect();
-        let Self { slot, protocol, update_fn, .. } = *self;
-        act(&UpdateRef { slot, keys: &keys, args: &args, protocol, update_fn })
+/// Writes each key again as it is.
+fn refresh(context: &mut UpdateContext<'_>) {
+    if context.keys.len() > 1 && is_on(Mutation::SettlingOnlyReads) {
+        return;
     }
-
-    /// Whether its keys may be written one by one if they are too many for a transaction. The first release did that, with
-    /// any number of keys.
-    pub(super) fn may_be_divided(&self) -> bool {
-        let is_named = |name: &[u8]| self.args.first().is_some_and(|word| word.eq_ignore_ascii_case(name));
-        (is_named(b"MSETNX") || is_named(b"BITOP")) && self.slots().len() == 1
+    for (key, current) in context.current.iter().enumerate() {
+        context.changes.push((key, current.map_or(Change::Delete, |current| Change::Expire(current.expires_at))));
     }
-
-    pub(super) fn is_open(&self) -> bool {
-        self.args.first().is_some_and(|name| name == OPEN_UPDATE)
-    }
-}
-
-/// Checks that all nodes of the cluster can store the changes; otherwise returns the client's error.
-fn check_storable(replica: &Replica, context: &UpdateContext<'_>) -> Result<(), String> {
-    for (position, change) in &context.changes {
-        if let Change::Put { value: Value::Flat(_) | Value::Tree(_), .. } = change {
-            replica.require(Release::Second, "collections")?;
-        }
-        replica.use_database(Database::of(context.key(*position)))?;
-    }
-    Ok(())
 }

@@ -9,22 +9,22 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::UpdateEngine;
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, Release, TransactionRequest};
 use crate::ring::Slot;
 use crate::store::is_commit_record;
 
-impl ConsistentHashingKvStore {
+impl UpdateEngine {
     /// Asks the replicas of these keys to settle them, in the order of their numbers and up to this node. Returns whether
     /// one is going to.
     pub(super) async fn hand_over_settling(&self, keys: &[Bytes]) -> bool {
-        let replicas = self.replicas_of(keys.iter().map(|key| Slot::of_key(key)));
+        let replicas = self.coordinator.replicas_of(keys.iter().map(|key| Slot::of_key(key)));
         for node in replicas.into_iter().take_while(|&node| node != self.replica.number) {
             if self.is_linked(node) && self.replica.peer_has(node, Release::Second) {
                 let mut message = PeerMessage::new();
                 let keys = keys.iter().map(|key| &**key).collect();
                 message.push(&PeerRequest::Transaction(TransactionRequest::Settle { keys }));
-                if self.peers.exchange(node, message).await.replies == [PeerReply::Ok] {
+                if self.coordinator.peers.exchange(node, message).await.replies == [PeerReply::Ok] {
                     return true;
                 }
             }
@@ -47,14 +47,15 @@ impl ConsistentHashingKvStore {
         if has_quorums(&others) {
             return Some(Vec::new());
         }
-        let replicas = self.replicas_of(keys.iter().map(|key| Slot::of_key(key)));
+        let replicas = self.coordinator.replicas_of(keys.iter().map(|key| Slot::of_key(key)));
         let rank = replicas.into_iter().filter(|&node| node < replica.number && self.is_linked(node)).count() as u64;
         let (age_ms, now) = (replica.config.request_timeout_ms * (4 + rank) / 2, replica.wall.now());
         let may_leave_out = !records.is_empty()
             && records.iter().all(|record| replica.store.has_old_intent(record, age_ms, now))
             && replica.all_have(Release::Third);
         // Keys with the same replicas may have been written together, without the commit record.
-        let (groups, count) = (self.group_by_replicas(others.iter().copied(), |key| Slot::of_key(key)), others.len());
+        let (groups, count) =
+            (self.coordinator.group_by_replicas(others.iter().copied(), |key| Slot::of_key(key)), others.len());
         let mut left_out: Vec<Bytes> =
             groups.into_iter().filter(|keys| !has_quorums(keys)).flatten().cloned().collect();
         left_out.sort_unstable();

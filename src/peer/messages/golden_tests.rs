@@ -30,8 +30,8 @@ use crate::peer::values::{ValueOffer, ValueRequest, encode_offer};
 use crate::peer::{
     BatchedWrite, Capabilities, Digest, DigestScope, DigestState, DiskReport, DiskRequest, Hello, HelloReply, Intent,
     ListedRecord, LogState, OmittedValues, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, PeerTableCursor,
-    Question, ReadRecord, ReadResult, ReadResults, Release, RemovalRequest, RemovedKey, Retry, ScanStop, ScannedKey,
-    SyncState, TransactionRequest, TransactionWrite, UpdateRequest, Watermark,
+    Question, ReadRecord, ReadResult, ReadResults, Reason, Release, RemovalRequest, RemovedKey, ScanStop, ScannedKey,
+    SyncState, TransactionRequest, TransactionWrite, UpdateRequest, UpdateResult, Watermark,
 };
 
 /// Checks that each message is encoded as its golden line, and that `read` decodes each line as its message.
@@ -517,18 +517,23 @@ fn conditional_write() -> PeerRequest<'static> {
 
 fn contention_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
     let ask = |question| PeerRequest::Transaction(TransactionRequest::Ask { question, version: version(9), key: b"k" });
-    let done = |retry, versions| {
-        PeerRequest::Update(UpdateRequest::ForwardResult { id: 3, retry, versions, reply: b":1\r\n" })
-    };
+    let done = |result, versions| PeerRequest::Update(UpdateRequest::ForwardResult { id: 3, result, versions });
+    let not_done = |reason| done(UpdateResult::NotDone { reason, message: b"ERR" }, Vec::new());
+    let changed_slots = [Slot::of_key(b"k")].as_slice().into();
     vec![
         ("deferred", ask(Question::Deferred)),
         ("decide", ask(Question::Decide)),
         ("adopted", ask(Question::Adopted)),
         ("abandon", ask(Question::Abandon)),
         ("release", PeerRequest::Transaction(TransactionRequest::Release { ballot: version(9), keys: vec![b"k"] })),
-        ("done", done(Retry::Never, vec![(b"k", version(9))])),
-        ("done-elsewhere", done(Retry::Elsewhere, Vec::new())),
-        ("done-at", done(Retry::At(NodeNumber(2)), Vec::new())),
+        ("done", done(UpdateResult::Done { reply: b":1\r\n", changed_slots }, vec![(b"k", version(9))])),
+        ("done-unknown", done(UpdateResult::Unknown { message: b"ERR" }, Vec::new())),
+        ("done-unavailable", not_done(Reason::Unavailable)),
+        ("done-in-use", not_done(Reason::InUseAt(NodeNumber(2)))),
+        ("done-contended", not_done(Reason::Contended)),
+        ("done-large", not_done(Reason::TooLarge)),
+        ("done-divide", not_done(Reason::TooMuchAtOnce)),
+        ("done-refused", not_done(Reason::Refused)),
     ]
 }
 

@@ -20,4 +20,5 @@ pub(super) mod request;
 pub(super) mod scan;
 pub(super) mod transaction_request;
 pub(super) mod update_request;
+pub(super) mod update_result;
 pub(super) mod wire;

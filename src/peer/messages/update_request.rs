@@ -8,9 +8,9 @@ use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
 use crate::record::Record;
-use crate::ring::NodeNumber;
 use crate::version::Version;
 
+use super::update_result::UpdateResult;
 use super::wire::{
     ParseError, WHOLE, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
 };
@@ -22,20 +22,6 @@ const FORCE: &[u8] = b"INSIST";
 const TENTATIVE: &[u8] = b"-";
 /// In place of a known version: no long value is needed.
 const OMIT_LONG: &[u8] = b"BRIEF";
-/// The words for [`Retry::Never`] and [`Retry::Elsewhere`].
-const FINAL: &[u8] = b"-";
-const ELSEWHERE: &[u8] = b"ELSEWHERE";
-
-/// Whether an update may be given to another proposer, since it has had no effect.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Retry {
-    /// No: the reply is final.
-    Never,
-    /// To any other one, which may reach more replicas.
-    Elsewhere,
-    /// To this node, whose updates are in its way.
-    At(NodeNumber),
-}
 
 /// Which values the reply to a [`Prepare`](UpdateRequest::Prepare) omits. Only for peers from the
 /// second release on.
@@ -107,16 +93,14 @@ pub enum UpdateRequest<'a> {
         reply: &'a [u8],
     },
     /// The same for peers from the third release on:
-    /// `RDONE id -|ELSEWHERE|node (key version)* reply`.
+    /// `RDONE id end slots (key version)* reply|error`.
     ForwardResult {
         /// The `id` of the forwarded update.
         id: u64,
-        /// Whether it may be tried again.
-        retry: Retry,
+        /// How it has ended.
+        result: UpdateResult<&'a [u8]>,
         /// The versions with which it has left those of its keys that the receiver keeps.
         versions: Vec<(&'a [u8], Version)>,
-        /// The client's reply, as RESP.
-        reply: &'a [u8],
     },
 }
 
@@ -175,20 +159,16 @@ impl<'a> UpdateRequest<'a> {
                 bulk_number(*id, out);
                 reply::bulk(out, reply);
             }
-            Self::ForwardResult { id, retry, versions, reply } => {
-                reply::array(out, 4 + 2 * versions.len());
+            Self::ForwardResult { id, result, versions } => {
+                reply::array(out, 5 + 2 * versions.len());
                 out.extend_from_slice(b"$5\r\nRDONE\r\n");
                 bulk_number(*id, out);
-                match retry {
-                    Retry::Never => reply::bulk(out, FINAL),
-                    Retry::Elsewhere => reply::bulk(out, ELSEWHERE),
-                    Retry::At(node) => bulk_number(node.0.into(), out),
-                }
+                result.encode_head(out);
                 for &(key, version) in versions {
                     reply::bulk(out, key);
                     bulk_version(version, out);
                 }
-                reply::bulk(out, reply);
+                reply::bulk(out, result.bytes());
             }
         }
     }
@@ -216,10 +196,10 @@ impl<'a> UpdateRequest<'a> {
                 Ok(Self::Forward { id: parse_id(id)?, protocol, command: command.into() })
             }
             ("RDONE", &[id, reply]) => Ok(Self::ForwardReply { id: parse_id(id)?, reply }),
-            ("RDONE", &[id, retry, ref pairs @ .., reply]) if pairs.len().is_multiple_of(2) => {
+            ("RDONE", &[id, end, slots, ref pairs @ .., reply]) if pairs.len().is_multiple_of(2) => {
                 let versions = pairs.chunks_exact(2).map(|pair| Ok((pair[0], parse_version(pair[1])?)));
                 let versions = versions.collect::<Result<_, ParseError>>()?;
-                Ok(Self::ForwardResult { id: parse_id(id)?, retry: parse_retry(retry)?, versions, reply })
+                Ok(Self::ForwardResult { id: parse_id(id)?, result: UpdateResult::parse(end, slots, reply)?, versions })
             }
             _ => Err(wrong_arguments(name.as_bytes())),
         }
@@ -268,16 +248,6 @@ fn parse_base<'a>(
 
 fn parse_id(text: &[u8]) -> Result<u64, ParseError> {
     parse_number(text).ok_or_else(|| wrong_argument("number of a call", text))
-}
-
-fn parse_retry(text: &[u8]) -> Result<Retry, ParseError> {
-    match text {
-        FINAL => Ok(Retry::Never),
-        ELSEWHERE => Ok(Retry::Elsewhere),
-        _ => parse_number(text)
-            .and_then(|number| Some(Retry::At(NodeNumber(number.try_into().ok()?))))
-            .ok_or_else(|| wrong_argument("proposer", text)),
-    }
 }
 
 fn protocol_word(protocol: Protocol) -> &'static [u8] {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::codec::Protocol;
-use crate::peer::{PeerReply, Retry};
+use crate::peer::{PeerReply, UpdateResult};
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
 
@@ -46,11 +46,10 @@ pub struct ForwardedUpdate {
 
 /// What a proposer has returned for an update.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ForwardResult {
-    /// The client's reply.
-    pub(crate) reply: Bytes,
-    /// `None` from a node of an earlier release, which does not say that.
-    pub(crate) retry: Option<Retry>,
+pub(crate) enum ForwardResult {
+    Result(UpdateResult),
+    /// A node of an older release sends only the client's reply.
+    Reply(Bytes),
 }
 
 #[derive(Default)]
@@ -301,7 +300,7 @@ mod tests {
         let ((first, one), (second, other)) = (updates.begin(), updates.begin());
         let (first_id, second_id) = (first.id, second.id);
         drop(first);
-        let result = |number| ForwardResult { reply: format!(":{number}\r\n").into(), retry: None };
+        let result = |number| ForwardResult::Reply(format!(":{number}\r\n").into());
         updates.complete(first_id, result(1));
         updates.complete(second_id, result(2));
         updates.complete(second_id, result(3));

@@ -66,14 +66,14 @@ impl Replica {
                 self.forwarded.enqueue(from, id, protocol, command).encode(out);
             }
             UpdateRequest::ForwardReply { id, reply } => {
-                self.forwarded.complete(id, ForwardResult { reply: share(reply, values), retry: None });
+                self.forwarded.complete(id, ForwardResult::Reply(share(reply, values)));
                 PeerReply::Ok.encode(out);
             }
-            UpdateRequest::ForwardResult { id, retry, versions, reply } => {
+            UpdateRequest::ForwardResult { id, result, versions } => {
                 for (key, version) in versions {
                     self.expect_version(key, version, now);
                 }
-                self.forwarded.complete(id, ForwardResult { reply: share(reply, values), retry: Some(retry) });
+                self.forwarded.complete(id, ForwardResult::Result(result.with_bytes(share(result.bytes(), values))));
                 PeerReply::Ok.encode(out);
             }
         }

@@ -86,7 +86,7 @@ impl TestCluster {
         request: &ChangeRequest,
         options: ChangeOptions,
     ) -> Result<(), String> {
-        let ClusterNode { coordinator, died } = self.find(node).ok_or("it is down")?;
+        let ClusterNode { coordinator, died, .. } = self.find(node).ok_or("it is down")?;
         let asked = Proposer { node: &coordinator.node, peers: &*coordinator.peers }.request(request, options, None);
         let state = died.run_until_cancelled(asked).await.ok_or("it has died")??;
         if let ChangeRequest::Join(new) = request {

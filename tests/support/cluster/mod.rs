@@ -15,9 +15,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv::codec::Protocol;
+use ringkv::command::{reply_of, run_in_order};
 use ringkv::config::{AppendFsync, ClusterConfig};
 use ringkv::coordinator::{
-    ConsistentHashingKvStore, Operation, OperationKind, QuorumError, UpdateCommand, run_updates,
+    ConsistentHashingKvStore, Operation, OperationKind, QuorumError, Traits, Update, UpdateEngine, run_eviction,
 };
 use ringkv::database::Database;
 use ringkv::node::history::cluster_id;
@@ -51,11 +52,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Clone)]
 pub(crate) struct ClusterNode {
     pub(crate) coordinator: Arc<ConsistentHashingKvStore>,
+    pub(crate) updates: Arc<UpdateEngine>,
     /// Cancelled when the process ends.
     died: CancellationToken,
 }
 
 impl ClusterNode {
+    /// The replies to the updates of one pipeline.
+    pub(crate) async fn update(&self, updates: Vec<Update>) -> Vec<Bytes> {
+        run_in_order(&self.updates, updates).await.into_iter().map(reply_of).collect()
+    }
+
     pub(crate) fn local(&self) -> &Node {
         &self.coordinator.node
     }
@@ -120,10 +127,12 @@ impl TestCluster {
         spawn_until(&died, cluster_id::run(Arc::clone(&local), Arc::clone(&peers)));
         spawn_until(&died, membership::run(Arc::clone(&local), Arc::clone(&peers), self.anti_entropy, None));
         let coordinator = Arc::new(ConsistentHashingKvStore::new(local, peers));
-        spawn_until(&died, run_updates(Arc::clone(&coordinator), transfers::parse));
+        let updates = Arc::new(UpdateEngine::new(Arc::clone(&coordinator), Arc::new(transfers::TestCommands)));
+        spawn_until(&died, Arc::clone(&updates).run());
+        spawn_until(&died, run_eviction(Arc::clone(&updates)));
         let reads = Arc::clone(&coordinator);
         spawn_until(&died, async move { reads.run_read_repair().await });
-        self.nodes.lock().expect("no test panics with it")[node] = Some(ClusterNode { coordinator, died });
+        self.nodes.lock().expect("no test panics with it")[node] = Some(ClusterNode { coordinator, updates, died });
         tokio::spawn(Arc::clone(&self.disks[node]).run(self.node(node)));
     }
 
@@ -247,13 +256,7 @@ impl TestCluster {
     /// Sends updates, which may be refused, to `node`. Each command is its words with single spaces.
     pub(crate) async fn update_all(&self, node: usize, commands: &[&str]) -> Vec<ClientReply> {
         let node = self.node(node);
-        match node
-            .serve(ringkv::command::update_in_series(
-                &node.coordinator,
-                commands.iter().map(|command| update(command)).collect(),
-            ))
-            .await
-        {
+        match node.serve(node.update(commands.iter().map(|command| update(command)).collect())).await {
             None => vec![ClientReply::Died; commands.len()],
             Some(replies) => replies.iter().map(|reply| ClientReply::of_update(reply)).collect(),
         }
@@ -265,11 +268,13 @@ impl TestCluster {
 
     /// A command that only reads, as a node answers it that may not read its keys alone.
     pub(crate) async fn query(&self, node: usize, command: &str) -> ClientReply {
-        let (ClusterNode { coordinator, died, .. }, query) = (self.node(node), update(command));
+        let (ClusterNode { coordinator, updates, died }, query) = (self.node(node), update(command));
         let answer = async {
             let reads: Vec<Operation> = query.keys.iter().map(|key| read(&text(key))).collect();
             let outcomes = coordinator.start(reads, coordinator.replica.wall.now()).wait().await;
-            ClientReply::of_update(&coordinator.answer_queries(coordinator.quorum(), vec![(query, &outcomes)]).await[0])
+            ClientReply::of_update(&reply_of(
+                updates.answer_queries(coordinator.quorum(), vec![(query, &outcomes)]).await.remove(0),
+            ))
         };
         died.run_until_cancelled(answer).await.unwrap_or(ClientReply::Died)
     }
@@ -429,12 +434,16 @@ pub(crate) fn in_database(database: u8, operation: Operation) -> Operation {
 }
 
 /// An update in its words. DEL becomes the update that nodes use for it. GETDEL is proposed like DEL, but its reply tells more.
-pub(crate) fn update(command: &str) -> UpdateCommand {
+pub(crate) fn update(command: &str) -> Update {
     let key = command.strip_prefix("DEL ");
     let command = key.map_or_else(|| command.to_owned(), |key| format!("PEXPIREAT {key} 0"));
     let words = command.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    let order = transfers::parse(words, Protocol::Resp2).expect("a test's updates are offered");
-    UpdateCommand { propose_locally: key.is_some() || command.starts_with("GETDEL "), ..order }
+    let order = Update::parse(words, Protocol::Resp2, &transfers::TestCommands).expect("a test's updates are offered");
+    if key.is_some() || command.starts_with("GETDEL ") {
+        Update { traits: Traits::PROPOSE_LOCALLY, ..order }
+    } else {
+        order
+    }
 }
 
 /// What a clock that is off by `skew_ms` shows at the beginning.

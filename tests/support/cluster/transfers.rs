@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv::codec::{Protocol, reply};
-use ringkv::command::parse_update;
-use ringkv::coordinator::{RunScope, UpdateCommand, UpdateFn};
+use ringkv::command::{Commands, parse_update};
+use ringkv::coordinator::{Action, Executor, Keys, RunScope, Traits};
 use ringkv::handler::{Change, UpdateContext};
-use ringkv::ring::Slot;
 
 use super::{ClientReply, TestCluster, index};
 
@@ -21,21 +20,37 @@ pub(crate) const TOTAL: &str = "TOTAL";
 /// out about all but the first `declared` keys only when it runs.
 pub(crate) const READ_AND_WRITE: &str = "READWRITE";
 
-/// As the commands' own parser, which does not know these.
-pub(crate) fn parse(args: Vec<Bytes>, protocol: Protocol) -> Result<UpdateCommand, String> {
-    let declared: Vec<Bytes>;
-    let (keys, update_fn): (&[Bytes], UpdateFn) = match &args[0] {
-        name if name == READ_AND_WRITE => {
-            declared = args[3..].iter().take(super::text(&args[1]).parse().unwrap()).map(|word| key_of(word)).collect();
-            (&declared, read_and_write)
+/// Panics, as an update with a bug would: `PANIC key`.
+pub(crate) const PANIC: &str = "PANIC";
+
+/// The commands of a node, and those above.
+pub(crate) struct TestCommands;
+
+impl Executor for TestCommands {
+    fn describe(&self, action: &Action) -> Result<(Keys, Traits), String> {
+        let Action::Command(args) = action else { return Commands::default().describe(action) };
+        Ok(match &args[0] {
+            name if name == READ_AND_WRITE => {
+                let declared = super::text(&args[1]).parse().unwrap();
+                let traits = if declared < args.len() - 3 { Traits::OPEN } else { Traits::empty() };
+                (args[3..].iter().take(declared).map(|word| key_of(word)).collect(), traits)
+            }
+            name if name == TRANSFER => (args[1..3].into(), Traits::empty()),
+            name if name == OPEN_TRANSFER => (args[1..2].into(), Traits::OPEN),
+            name if name == TOTAL || name == PANIC => (args[1..].into(), Traits::empty()),
+            _ => return Commands::default().describe(action),
+        })
+    }
+
+    fn run(&self, action: Option<&Action>, context: &mut UpdateContext<'_>, scope: Option<RunScope<'_>>) {
+        match context.args.first().and_then(|name| std::str::from_utf8(name).ok()) {
+            Some(READ_AND_WRITE) => read_and_write(context),
+            Some(TRANSFER | OPEN_TRANSFER) => transfer(context),
+            Some(TOTAL) => total(context),
+            Some(PANIC) => panic!("a bug"),
+            _ => Commands::default().run(action, context, scope),
         }
-        name if name == TRANSFER => (&args[1..3], transfer),
-        name if name == OPEN_TRANSFER => (&args[1..2], transfer),
-        name if name == TOTAL => (&args[1..], total),
-        _ => return parse_update(args, protocol),
-    };
-    let (slot, keys) = (Slot::of_key(&keys[0]), keys.into());
-    Ok(UpdateCommand { slot, keys, args, protocol, update_fn, propose_locally: false })
+    }
 }
 
 /// What an account holds; 0 without a record.
@@ -44,7 +59,7 @@ fn balance(context: &UpdateContext<'_>, account: usize) -> i64 {
     value.map_or(0, |value| std::str::from_utf8(value).expect("digits").parse().expect("a number"))
 }
 
-fn transfer(context: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {
+fn transfer(context: &mut UpdateContext<'_>) {
     if context.keys.len() < 2 {
         return context.more_keys.push(Bytes::copy_from_slice(context.args[2]));
     }
@@ -56,7 +71,7 @@ fn transfer(context: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {
     reply::integer(context.out, 0);
 }
 
-fn total(context: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {
+fn total(context: &mut UpdateContext<'_>) {
     let total = (0..context.current.len()).map(|account| balance(context, account)).sum();
     reply::integer(context.out, total);
 }
@@ -65,7 +80,7 @@ fn key_of(word: &[u8]) -> Bytes {
     Bytes::copy_from_slice(word.strip_suffix(b"!").unwrap_or(word))
 }
 
-fn read_and_write(context: &mut UpdateContext<'_>, _: Option<RunScope<'_>>) {
+fn read_and_write(context: &mut UpdateContext<'_>) {
     let (value, words) = (super::text(context.args[2]), &context.args[3..]);
     if let Some(next) = words.get(context.keys.len()) {
         return context.more_keys.push(key_of(next));
@@ -99,7 +114,7 @@ impl TestCluster {
         let mut words = vec![Bytes::from("REXEC"), format!("0{}", " 2".repeat(counters.len())).into()];
         words.extend(counters.iter().flat_map(|counter| ["INCR".into(), super::bytes(counter)]));
         let (node, exec) = (self.node(node), parse_update(words, Protocol::Resp2).expect("a transaction"));
-        let Some(replies) = node.serve(node.coordinator.update(vec![exec])).await else { return ClientReply::Died };
+        let Some(replies) = node.serve(node.update(vec![exec])).await else { return ClientReply::Died };
         match super::text(&replies[0]).trim_end().rsplit_once(':') {
             Some((_, count)) if replies[0].starts_with(b"*") => ClientReply::value(count),
             _ => ClientReply::of_update(&replies[0]),
@@ -126,7 +141,7 @@ impl TestCluster {
                 commands.extend(["SET".into(), key.clone(), (balance + amount).to_string().into()]);
             }
             let exec = parse_update([words, commands].concat(), Protocol::Resp2).expect("a transaction");
-            match &node.coordinator.update(vec![exec]).await[0][..] {
+            match &node.update(vec![exec]).await[0][..] {
                 b"*-1\r\n" => ClientReply::nil(),
                 [b'*', ..] => ClientReply::value(":0"),
                 error => ClientReply::of_update(error),

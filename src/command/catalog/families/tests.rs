@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, KeySearch, Release, Series};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, KeySearch, Release};
 use crate::command::catalog::table;
 
 /// The reply of the second release to COMMAND LIST. It never changes.
@@ -21,7 +21,7 @@ const HANDLERS: &[&str] = &[
     "work.rs",
 ];
 /// The files among these that serve requests.
-const SERVING: &[&str] = &["collections/series.rs", "string/read.rs"];
+const SERVING: &[&str] = &["string/read.rs"];
 /// The names of modules and types by which a handler would reach the cluster or a connection.
 const CLUSTER: &[&str] =
     &["coordinator", "replica", "peer", "node", "topology", "scope", "server", "Server", "Context"];
@@ -61,10 +61,8 @@ fn a_command_that_earlier_releases_lack_says_so() {
 }
 
 #[test]
-fn only_writes_of_one_key_work_in_place_or_in_a_series() {
-    assert_none("its first argument has to be its only key", |spec| {
-        (spec.in_place || spec.series != Series::Never) && !spec.writes_one_key()
-    });
+fn only_writes_of_one_key_work_in_place() {
+    assert_none("its first argument has to be its only key", |spec| spec.in_place && !spec.writes_one_key());
 }
 
 #[test]

@@ -78,7 +78,7 @@ pub enum CommandId {
     RHold, RPlace, RTake, RSettle,
     RSums,
     RPick,
-    RSets, RAgain, RGets, RBrief, RValue, RTxn, RExec, REval, RScript,
+    RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript,
     RPublish, RSubs,
     RBlock, RUsers, RDisk, REvict, RNotify, RMember, RRemoval,
 }

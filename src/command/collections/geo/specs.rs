@@ -3,7 +3,6 @@
 use crate::command::catalog::common::{COUNT, KEY, MEMBER, WRITE_DENYOOM};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySearch, KeySpec, Release,
-    Series,
 };
 
 use super::members;
@@ -54,7 +53,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(members::geoadd)
         .events(Events::Edit('z', "zadd"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::GeoDist, "geodist", -4, "Tells how far two members are apart.")
         .documented(Group::Geo, "3.2.0", PER_MEMBER)

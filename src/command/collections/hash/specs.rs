@@ -2,7 +2,7 @@
 
 use crate::command::catalog::common::{COUNT, KEY, NONDETERMINISTIC, READ_FAST, VALUE, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release, Series,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
 };
 
 use super::{read, write};
@@ -20,7 +20,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(write::hset)
         .events(Events::Edit('h', "hset"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::HMSet, "hmset", -4, "Writes fields of a hash, as HSET does, and answers OK.")
         .documented(Group::Hash, "2.0.0", "O(log N) for each field")
@@ -30,7 +29,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(write::hmset)
         .events(Events::Edit('h', "hset"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::HSetNx, "hsetnx", 4, "Writes a field unless the hash already has it.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
@@ -40,7 +38,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(write::hsetnx)
         .events(Events::Edit('h', "hset"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::HDel, "hdel", -3, "Removes fields from a hash and returns how many it had.")
         .documented(Group::Hash, "2.0.0", "O(log N) for each field")
@@ -50,7 +47,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(write::hdel)
         .events(Events::Edit('h', "hdel"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::HGetDel, "hgetdel", -5, "Removes fields from a hash and returns their values.")
         .documented(Group::Hash, "9.1.0", "O(log N) for each field")
@@ -71,7 +67,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(write::hincrby)
         .events(Events::Edit('h', "hincrby"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::HIncrByFloat, "hincrbyfloat", 4, "Adds to a field's decimal fraction and returns the sum.")
         .documented(Group::Hash, "2.6.0", "O(log N)")
@@ -81,7 +76,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(write::hincrbyfloat)
         .events(Events::Edit('h', "hincrbyfloat"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::HGet, "hget", 3, "Reads one field of a hash.")
         .documented(Group::Hash, "2.0.0", "O(log N)")

@@ -3,7 +3,7 @@
 use crate::command::catalog::common::{COUNT, KEY, NUMKEYS, READ_FAST, START, STOP, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Awaited, Blocking, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
-    Release, Series,
+    Release,
 };
 use crate::command::collections::timeout::{leading_timeout, trailing_timeout};
 
@@ -34,7 +34,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| ends::push(context, End::Left))
         .events(Events::Edit('l', "lpush"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::RPush, "rpush", -3, "Puts elements at the tail of a list and returns its length.")
         .documented(Group::List, "1.0.0", "O(log N) for each element")
@@ -44,7 +43,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| ends::push(context, End::Right))
         .events(Events::Edit('l', "rpush"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::LPushX, "lpushx", -3, "Does what LPUSH does, but creates no list.")
         .documented(Group::List, "2.2.0", "O(log N) for each element")
@@ -54,7 +52,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| ends::push_if_exists(context, End::Left))
         .events(Events::Edit('l', "lpush"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::RPushX, "rpushx", -3, "Does what RPUSH does, but creates no list.")
         .documented(Group::List, "2.2.0", "O(log N) for each element")
@@ -64,7 +61,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| ends::push_if_exists(context, End::Right))
         .events(Events::Edit('l', "rpush"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::LPop, "lpop", -2, "Takes elements from the head of a list.")
         .documented(Group::List, "1.0.0", "O(log N + count)")
@@ -74,7 +70,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| ends::pop(context, End::Left))
         .events(Events::Edit('l', "lpop"))
         .in_place()
-        .series(Series::WithoutOptions)
         .needs(Release::Second),
     command(CommandId::RPop, "rpop", -2, "Takes elements from the tail of a list.")
         .documented(Group::List, "1.0.0", "O(log N + count)")
@@ -84,7 +79,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| ends::pop(context, End::Right))
         .events(Events::Edit('l', "rpop"))
         .in_place()
-        .series(Series::WithoutOptions)
         .needs(Release::Second),
     command(CommandId::LMPop, "lmpop", -4, "Takes elements from the first of several lists that has any.")
         .documented(Group::List, "7.0.0", "O(keys + log N + count)")
@@ -175,7 +169,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(by_index::lset)
         .events(Events::Edit('l', "lset"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::LRange, "lrange", 4, "Reads a list from one index to another.")
         .documented(Group::List, "1.0.0", "O(log N + M) for M elements in the range")
@@ -191,7 +184,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(by_index::ltrim)
         .events(Events::Edit('l', "ltrim"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::LPos, "lpos", -3, "Finds the indices at which a list has an element.")
         .documented(Group::List, "6.0.6", "O(N)")

@@ -4,7 +4,7 @@ use crate::command::catalog::common::{
     COUNT, KEY, MEMBER, NONDETERMINISTIC, NUMKEYS, READ_FAST, WRITE_DENYOOM, WRITE_FAST,
 };
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release, Series,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
 };
 
 use super::{algebra, members};
@@ -26,7 +26,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(members::sadd)
         .events(Events::Edit('s', "sadd"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::SRem, "srem", -3, "Takes members out of a set and returns how many it had.")
         .documented(Group::Set, "1.0.0", "O(log N) for each member")
@@ -36,7 +35,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(members::srem)
         .events(Events::Edit('s', "srem"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::SMove, "smove", 4, "Takes a member out of one set and puts it into another.")
         .documented(Group::Set, "1.0.0", "O(log N)")
@@ -54,7 +52,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, COUNT.optional()])
         .handler(members::spop)
         .events(Events::Edit('s', "spop"))
-        .series(Series::WithoutOptions)
         .needs(Release::Second),
     command(CommandId::SCard, "scard", 2, "Counts the members of a set.")
         .documented(Group::Set, "1.0.0", "O(1)")

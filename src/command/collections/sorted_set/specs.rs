@@ -5,7 +5,7 @@ use crate::command::catalog::common::{
 };
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Awaited, Blocking, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
-    PutBack, Release, Series,
+    PutBack, Release,
 };
 use crate::command::collections::timeout::{leading_timeout, trailing_timeout};
 
@@ -73,7 +73,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(add::zadd)
         .events(Events::Custom(add::zadd_events))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::ZIncrBy, "zincrby", 4, "Adds a number to a member's score.")
         .documented(Group::SortedSet, "1.2.0", LOOKUP)
@@ -83,7 +82,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(add::zincrby)
         .events(Events::Edit('z', "zincr"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::ZRem, "zrem", -3, "Removes the named members.")
         .documented(Group::SortedSet, "1.2.0", PER_MEMBER)
@@ -93,7 +91,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(members::zrem)
         .events(Events::Edit('z', "zrem"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::ZCard, "zcard", 2, "Counts the members of a sorted set.")
         .documented(Group::SortedSet, "1.2.0", "O(1)")
@@ -181,7 +178,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| range::remove(context, By::Rank))
         .events(Events::Edit('z', "zremrangebyrank"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::ZRemRangeByScore, "zremrangebyscore", 4, "Removes the members between two scores.")
         .documented(Group::SortedSet, "1.2.0", PER_MEMBER)
@@ -191,7 +187,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| range::remove(context, By::Score))
         .events(Events::Edit('z', "zremrangebyscore"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::ZRemRangeByLex, "zremrangebylex", 4, "Removes the members between two strings.")
         .documented(Group::SortedSet, "2.8.9", PER_MEMBER)
@@ -201,7 +196,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| range::remove(context, By::Lex))
         .events(Events::Edit('z', "zremrangebylex"))
         .in_place()
-        .series(Series::Always)
         .needs(Release::Second),
     command(CommandId::ZPopMin, "zpopmin", -2, "Pops the members with the lowest scores.")
         .documented(Group::SortedSet, "5.0.0", PER_MEMBER)
@@ -211,7 +205,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| pop::zpop(context, Ascending))
         .events(Events::Edit('z', "zpopmin"))
         .in_place()
-        .series(Series::WithoutOptions)
         .needs(Release::Second),
     command(CommandId::ZPopMax, "zpopmax", -2, "Pops the members with the highest scores.")
         .documented(Group::SortedSet, "5.0.0", PER_MEMBER)
@@ -221,7 +214,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .handler(|context| pop::zpop(context, Descending))
         .events(Events::Edit('z', "zpopmax"))
         .in_place()
-        .series(Series::WithoutOptions)
         .needs(Release::Second),
     command(CommandId::ZMPop, "zmpop", -4, "Pops members from the first sorted set that has any.")
         .documented(Group::SortedSet, "7.0.0", PER_MEMBER)

@@ -2,7 +2,7 @@
 
 use crate::command::catalog::common::{KEY, LOADING_STALE, NONDETERMINISTIC, READ_FAST, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release, Series,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
 };
 
 use super::{claim, events, groups, info, pending, range, read, write};
@@ -53,7 +53,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         ])
         .handler(write::add)
         .events(Events::Custom(events::of_add))
-        .series(Series::Always)
         .needs(Release::Second),
     stream(CommandId::XLen, "xlen", 2, "Counts the entries of a stream.")
         .documented(Group::Stream, "5.0.0", "O(1)")

@@ -33,7 +33,8 @@ use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::command::updates;
-use crate::coordinator::UpdateCommand;
+use crate::coordinator::Update;
+use crate::peer::{Reason, UpdateResult};
 use crate::ring::Slot;
 
 use super::qualify::parse_copy_options;
@@ -78,7 +79,7 @@ impl Context<'_> {
         }
         let task = Move { kind, source: request.bytes(1), destination: request.bytes(2) };
         let is_distributed = slots[0] != slots[1] && coordinator.check_transaction(&slots).is_ok();
-        let transaction = is_distributed.then(|| self.to_update(self.slot, &[1, 2]));
+        let transaction = is_distributed.then(|| self.to_update(spec, self.slot, &[1, 2]));
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(async move {
                 run(server, task, transaction, &mut batch.out).await;
@@ -90,17 +91,20 @@ impl Context<'_> {
 }
 
 /// Renames or copies by a distributed `transaction`, or else in several steps, and appends the reply to `out`.
-async fn run(server: &Server, task: Move, transaction: Option<UpdateCommand>, out: &mut Vec<u8>) {
+async fn run(server: &Server, task: Move, transaction: Option<Update>, out: &mut Vec<u8>) {
     if let Some(transaction) = transaction {
-        let reply = updates::run(server, transaction).await;
-        // The values are too large for it.
-        if !reply.starts_with(b"-CROSSSLOT") {
-            return out.extend_from_slice(&reply);
+        match updates::run(server, transaction).await {
+            UpdateResult::NotDone { reason: Reason::TooLarge, .. } => {}
+            result => return out.extend_from_slice(&updates::reply_of(result)),
         }
     }
     let (mut sequence, mut update) = MoveSequence::begin(task, new_id(server));
     loop {
-        match sequence.next(updates::run(server, update).await) {
+        let reply = match updates::run(server, update).await {
+            UpdateResult::Done { reply, .. } => reply,
+            failure => return out.extend_from_slice(&updates::reply_of(failure)),
+        };
+        match sequence.next(reply) {
             NextStep::Update(next) => update = next,
             NextStep::Reply(reply) => return out.extend_from_slice(&reply),
         }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::codec::reply;
 use crate::command::errors::CommandError;
 use crate::command::key::updates::moves::MovedValue;
-use crate::coordinator::UpdateCommand;
+use crate::coordinator::Update;
 use crate::time::UnixMs;
 
 use super::steps::{
@@ -28,7 +28,7 @@ const TEMP_EXPIRY_DELAY_MS: u64 = 1 << 12;
 #[derive(Debug)]
 pub(super) enum NextStep {
     /// Run this update, and continue with its reply.
-    Update(UpdateCommand),
+    Update(Update),
     /// Nothing more: this is the reply to the command.
     Reply(Bytes),
 }
@@ -69,7 +69,7 @@ enum Stage {
 
 impl MoveSequence {
     /// A new move, and its first step. `id` must be unique.
-    pub(super) fn begin(task: Move, id: u64) -> (Self, UpdateCommand) {
+    pub(super) fn begin(task: Move, id: u64) -> (Self, Update) {
         let first = read_source(task.source.clone());
         (Self { task, id, stage: Stage::ReadingSource, written: None, attempts: 1 }, first)
     }

@@ -6,9 +6,7 @@ use smallvec::smallvec;
 
 use crate::codec::Protocol;
 use crate::command::key::updates::moves::{COLLECTION_BIT, EXPIRY_BYTES, MovedValue, format_expiry};
-use crate::command::updates::apply_update;
-use crate::coordinator::UpdateCommand;
-use crate::ring::Slot;
+use crate::coordinator::{Action, Traits, Update};
 use crate::time::UnixMs;
 
 /// The values of a key that may be overwritten, besides those that the same move has written before.
@@ -52,7 +50,7 @@ pub(in crate::command) enum DeleteResult {
 }
 
 /// The step that reads `key`.
-pub(in crate::command) fn read_source(key: Bytes) -> UpdateCommand {
+pub(in crate::command) fn read_source(key: Bytes) -> Update {
     build_update(b"RHOLD", key, [])
 }
 
@@ -62,32 +60,26 @@ pub(in crate::command) fn write_destination(
     content: MovedValue,
     before: Option<UnixMs>,
     overwrite: Overwrite,
-) -> UpdateCommand {
+) -> Update {
     let words = content.into_words().into_iter().chain([format_expiry(before)]);
     let condition = (overwrite == Overwrite::Never).then_some(Bytes::from_static(b"NX"));
     build_update(b"RPLACE", key, words.chain(condition))
 }
 
 /// The step that deletes `key` if it holds `content`.
-pub(in crate::command) fn delete_source(key: Bytes, content: MovedValue) -> UpdateCommand {
+pub(in crate::command) fn delete_source(key: Bytes, content: MovedValue) -> Update {
     build_update(b"RTAKE", key, content.into_words())
 }
 
 /// The step that applies `resolution` to the value at `key`, if that still has this temporary expiry.
-pub(in crate::command) fn finish_destination(key: Bytes, temp_expiry: UnixMs, resolution: Resolution) -> UpdateCommand {
+pub(in crate::command) fn finish_destination(key: Bytes, temp_expiry: UnixMs, resolution: Resolution) -> Update {
     let expiry = if let Resolution::Keep(expires_at) = resolution { Some(format_expiry(expires_at)) } else { None };
     build_update(b"RSETTLE", key, [format_expiry(Some(temp_expiry))].into_iter().chain(expiry))
 }
 
-fn build_update(name: &'static [u8], key: Bytes, words: impl IntoIterator<Item = Bytes>) -> UpdateCommand {
-    UpdateCommand {
-        slot: Slot::of_key(&key),
-        args: [Bytes::from_static(name), key.clone()].into_iter().chain(words).collect(),
-        keys: smallvec![key],
-        protocol: Protocol::Resp2,
-        update_fn: apply_update,
-        propose_locally: false,
-    }
+fn build_update(name: &'static [u8], key: Bytes, words: impl IntoIterator<Item = Bytes>) -> Update {
+    let words = [Bytes::from_static(name), key.clone()].into_iter().chain(words).collect();
+    Update::new(Action::Command(words), smallvec![key], Traits::empty(), Protocol::Resp2)
 }
 
 /// Parses the reply to [`read_source`].

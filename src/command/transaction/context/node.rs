@@ -1,5 +1,7 @@
 //! What a script asks of the node that runs it, and of other nodes: INFO, PUBSUB, COMMAND and the like.
 
+use std::pin::Pin;
+use std::sync::Weak;
 use std::task::{Context, Poll, Waker};
 
 use tokio::runtime::Handle;
@@ -17,6 +19,15 @@ use super::TransactionContext;
 
 /// An argument may ask for the description of a command, which takes as long as so many elements of a collection.
 const ELEMENTS_PER_ARGUMENT: usize = 20;
+
+/// Serves a script's commands about the node itself, such as INFO.
+pub(in crate::command) trait NodeCommands: Send + Sync {
+    /// The reply to the command with these words.
+    fn serve<'a>(&'a self, words: &'a [&'a [u8]], database: Database, protocol: Protocol) -> Serving<'a>;
+}
+
+/// A reply that is being made.
+pub(in crate::command) type Serving<'a> = Pin<Box<dyn Future<Output = Vec<u8>> + 'a>>;
 
 /// Whether [`TransactionContext::ask_node`] serves this command. None of them changes anything that another run of the
 /// script would find different.
@@ -49,7 +60,7 @@ impl<'a> TransactionContext<'a> {
         (database, protocol): (Database, Protocol),
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
-        let node = self.scope.and_then(|scope| scope.node_commands.get()?.upgrade());
+        let node = self.node.and_then(Weak::upgrade);
         let node = node.ok_or(CommandError::NotInUpdate(spec.name))?;
         let Some(scope) = self.scope_without_locks() else { return Ok(()) };
         if !self.may_do(Work::Elements(args.len() * ELEMENTS_PER_ARGUMENT)) {

@@ -21,7 +21,7 @@ fn run(held: Held<'_>, commands: &[&str]) -> (String, Vec<(String, Change)>, Vec
     let current: Vec<_> = held.iter().map(|(_, value)| value.map(current)).collect();
     let (mut out, mut replies) = (Vec::new(), Vec::new());
     let mut update = UpdateContext::new(&[], &keys, &current, NOW, Protocol::Resp2, &mut out);
-    let mut context = TransactionContext::new(&update, None);
+    let mut context = TransactionContext::new(&update, None, None);
     for command in commands {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         if context.execute(&args, Protocol::Resp2, &mut replies).is_err() {

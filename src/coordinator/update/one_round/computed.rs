@@ -1,13 +1,11 @@
 //! Computes the updates of one key from this node's own copy.
 
-use smallvec::{SmallVec, smallvec};
-
 use super::submission::{Caller, Submitted};
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::UpdateEngine;
 use crate::coordinator::update::key_write::{KeyContent, delta_of, fits_in_hint};
 use crate::coordinator::update::prepare::LONG_BYTES;
-use crate::coordinator::update::scope::{KeyListings, RunScope};
-use crate::handler::CurrentValue;
+use crate::coordinator::update::working_copy::WorkingCopy;
+use crate::coordinator::{KeyListings, Traits};
 use crate::peer::{ConditionalWrite, Format, Payload};
 use crate::record::Record;
 use crate::store::StoredRecord;
@@ -22,8 +20,8 @@ pub(super) const PAYLOAD_BYTES_MAX: usize = 32 << 10;
 #[derive(Default)]
 pub(super) struct Replies {
     pub(super) bytes: Vec<u8>,
-    /// Where each reply ends.
-    pub(super) ends: Vec<usize>,
+    /// Where each reply ends, and whether its update has changed the key.
+    pub(super) ends: Vec<(usize, bool)>,
 }
 
 /// The result of the updates of one key.
@@ -40,42 +38,34 @@ pub(super) struct Computed {
 impl Computed {
     /// Runs the updates one after the other. `None` if they need two rounds.
     pub(super) fn new(
-        coordinator: &ConsistentHashingKvStore,
+        engine: &UpdateEngine,
         updates: &[Submitted],
         now: UnixMs,
         replies: &mut Replies,
     ) -> Option<Self> {
-        let (replica, first) = (&coordinator.replica, &updates.first()?.command);
+        let (replica, first) = (&engine.replica, &updates.first()?.command);
         let (base, record) = replica.store.base(first.slot, &first.keys[0], now);
-        // The ballot is not drawn yet. To a WATCH, any other version than the base's is a change.
-        let version = Version::of_writer(base.version.hlc().next(), u64::MAX);
-        let mut content: Option<KeyContent> = None;
+        let (mut copy, listings) = (WorkingCopy::of_record(record.clone()), KeyListings::default());
         for Submitted { command, .. } in updates {
-            let current = match &content {
-                None => record.as_ref().and_then(CurrentValue::of),
-                Some((value, at)) => {
-                    value.as_ref().map(|value| CurrentValue { value: value.as_ref(), expires_at: *at, version })
+            let mut has_changed = false;
+            command.begin_reply(&mut replies.bytes);
+            for member in command.members() {
+                let result = copy.run(engine, member, engine.scope(false, &listings), now, &mut replies.bytes);
+                // Messages about a key are in order only if one node sends them all.
+                if result.interruption.is_some() || !result.more_keys.is_empty() || !result.messages.is_empty() {
+                    replies.ends.push((replies.bytes.len(), false));
+                    return None;
                 }
-            };
-            let listings = KeyListings::default();
-            let scope = RunScope::new(coordinator, false, &listings);
-            let result = command.with_ref(|update| {
-                let current: SmallVec<[_; 2]> = smallvec![current; update.keys.len()];
-                update.run(&current, scope, now, &mut replies.bytes)
-            });
-            replies.ends.push(replies.bytes.len());
-            // Messages about a key are in order only if one node sends them all.
-            if result.interruption.is_some() || !result.more_keys.is_empty() || !result.messages.is_empty() {
-                return None;
+                has_changed |=
+                    !result.changes.is_empty() || member.traits.contains(Traits::IN_PLACE) && copy.is_changed();
+                result.changes.into_iter().for_each(|(_, change)| copy.apply(change, now));
             }
-            for (_, change) in result.changes {
-                let before = || content.take().map_or_else(|| record.as_ref()?.to_value(), |(value, _)| value);
-                content = Some(change.apply(before, now));
-            }
+            replies.ends.push((replies.bytes.len(), has_changed));
         }
+        let content = copy.into_change();
         // Where two proposers meet, a replica misses a write, and would need all of a large value.
         let is_large = matches!(&content, Some((Some(value), _)) if !fits_in_hint(value.as_ref()));
-        if is_large && !coordinator.is_preferred_proposer(first.slot, now) {
+        if is_large && !engine.is_preferred_proposer(first.slot, now) {
             return None;
         }
         // A replica that refuses any other write asks for no repair, so it could answer its client without having it.

@@ -17,67 +17,42 @@ mod votes;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::command::UpdateCommand;
-use super::forward::error_reply;
 use super::queue::{KeyClaims, QueuedUpdate, ReplyTo};
-use super::repair;
-use crate::coordinator::ConsistentHashingKvStore;
+use super::{Action, Update};
+use crate::coordinator::UpdateEngine;
 use crate::coordinator::update::key_write::fits_in_hint;
 use crate::coordinator::writes::write_coalescer::gather;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 
 use schedule::Admitted;
-use submission::{Caller, Resolution, SessionResults, Submitted};
+use submission::{Caller, SessionResults, Submitted};
 
 pub(super) use schedule::Schedule;
+pub(super) use submission::Resolution;
 
-impl ConsistentHashingKvStore {
-    /// Carries out updates and returns their replies, in order. Updates of one key take effect in order, unless a node
-    /// fails meanwhile.
-    pub async fn update(self: &Arc<Self>, commands: Vec<UpdateCommand>) -> Vec<Bytes> {
-        if !self.allows_one_round() {
-            return Box::pin(self.forward_updates(&commands)).await;
-        }
+impl UpdateEngine {
+    /// Tries updates in one round, as far as they may be, after those of their keys that are under way.
+    pub(super) async fn try_one_round(self: &Arc<Self>, commands: Vec<Update>) -> Vec<Resolution> {
         let (results, resolved) = SessionResults::new(commands.len());
         self.submit_updates(commands.into_iter().enumerate().map(move |(position, command)| Submitted {
             is_eligible: self.is_eligible_for_one_round(&command),
             caller: Caller::Session(Arc::clone(&results), position),
             command,
         }));
-        let resolutions = resolved.await.unwrap_or_default();
-        let (mut replies, mut commands, mut places) = (Vec::with_capacity(resolutions.len()), Vec::new(), Vec::new());
-        for resolution in resolutions {
-            replies.push(match resolution {
-                Resolution::Reply(reply) => reply,
-                Resolution::Lost => error_reply(&self.unknown_outcome(self.replica.number)),
-                Resolution::TwoRounds(command, claims) => {
-                    commands.push(*command);
-                    places.push((replies.len(), claims));
-                    Bytes::new()
-                }
-            });
-        }
-        if !commands.is_empty() {
-            for (reply, (place, _claims)) in Box::pin(self.forward_updates(&commands)).await.into_iter().zip(places) {
-                replies[place] = reply;
-            }
-            Box::pin(repair::wait_for_local_copies(self, &commands)).await;
-        }
-        replies
+        resolved.await.unwrap_or_default()
     }
 
     /// Carries out updates that peers have forwarded, each with its sender and its id there.
-    pub(super) fn update_for_peers(self: &Arc<Self>, forwarded: Vec<(UpdateCommand, NodeNumber, u64)>) {
+    pub(super) fn update_for_peers(self: &Arc<Self>, forwarded: Vec<(Update, NodeNumber, u64)>) {
         if !self.allows_one_round() {
             let queued = |(command, from, id)| QueuedUpdate::new(command, ReplyTo::Peer(from, id));
             return self.enqueue_updates(forwarded.into_iter().map(queued).collect());
         }
         let now = self.replica.wall.now();
-        let submitted = |(command, from, id): (UpdateCommand, _, _)| {
+        let submitted = |(command, from, id): (Update, _, _)| {
             // A replica has to get the write before it passes the reply on. Two rounds see to that; of a large value, it
             // notices itself that it has refused the write.
             let is_eligible = self.is_eligible_for_one_round(&command)
@@ -89,23 +64,23 @@ impl ConsistentHashingKvStore {
         self.submit_updates(forwarded.into_iter().map(submitted).collect::<Vec<_>>().into_iter());
     }
 
-    fn changes_large_value(&self, command: &UpdateCommand, now: UnixMs) -> bool {
+    fn changes_large_value(&self, command: &Update, now: UnixMs) -> bool {
         let record = self.replica.store.peek(command.slot, &command.keys[0], now);
-        !repair::is_repair(&command.args)
+        command.action != Action::Repair
             && record.is_some_and(|record| record.value().is_some_and(|value| !fits_in_hint(value)))
     }
 
     /// Whether the cluster's quorums and releases allow updates in one round.
-    fn allows_one_round(&self) -> bool {
-        let quorum = self.quorum();
+    pub(super) fn allows_one_round(&self) -> bool {
+        let quorum = self.coordinator.quorum();
         quorum.write == 2 && quorum.replicas <= 3 && self.replica.has_one_round_updates()
     }
 
     /// Whether an update may be tried in one round, as far as that is known without running it.
-    fn is_eligible_for_one_round(&self, command: &UpdateCommand) -> bool {
-        matches!(&command.keys[..], [key, others @ ..] if others.iter().all(|other| other == key))
-            && self.is_replica(command.slot)
-            && command.args.iter().all(|word| word.len() <= computed::PAYLOAD_BYTES_MAX)
+    fn is_eligible_for_one_round(&self, command: &Update) -> bool {
+        command.has_one_key()
+            && self.coordinator.is_replica(command.slot)
+            && command.argument_bytes() <= 2 * computed::PAYLOAD_BYTES_MAX
     }
 
     fn submit_updates(self: &Arc<Self>, updates: impl Iterator<Item = Submitted>) {
@@ -114,7 +89,7 @@ impl ConsistentHashingKvStore {
 
     /// Changes the schedule, and starts what follows.
     fn reschedule(self: &Arc<Self>, change: impl FnOnce(&mut Schedule, Instant) -> Admitted) {
-        let mut schedule = self.updates.one_round.lock();
+        let mut schedule = self.one_round.lock();
         let Admitted { fallbacks, full_rounds, has_begun_round } = change(&mut schedule, Instant::now());
         // Under the lock, so that the updates of a key keep their order.
         self.fall_back(fallbacks);
@@ -123,11 +98,11 @@ impl ConsistentHashingKvStore {
             tokio::spawn(round::run(Arc::clone(self), keys));
         }
         if has_begun_round {
-            let coordinator = Arc::clone(self);
+            let engine = Arc::clone(self);
             tokio::spawn(async move {
-                gather(|| coordinator.updates.one_round.lock().gathered()).await;
-                let keys = coordinator.updates.one_round.lock().take_round();
-                round::run(coordinator, keys).await;
+                gather(|| engine.one_round.lock().gathered()).await;
+                let keys = engine.one_round.lock().take_round();
+                round::run(engine, keys).await;
             });
         }
     }

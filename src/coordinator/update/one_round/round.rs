@@ -19,13 +19,13 @@ use super::schedule::KeyUpdates;
 use super::submission::{Caller, Resolution, Submitted};
 use super::votes::{Decision, Vote, decide};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
-use crate::coordinator::update::forward::error_reply;
 use crate::coordinator::update::key_write::add_hint;
 use crate::coordinator::update::replies::PeerReplies;
-use crate::coordinator::update::result::UpdateResult;
+use crate::coordinator::update::result::failed;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
-use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
+use crate::coordinator::{QuorumError, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
+use crate::peer::{ChangedSlots, Reason, UpdateResult};
 use crate::peer::{ConditionalWrite, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse};
 use crate::record::Record;
 use crate::replica::{MissedWrites, Replica};
@@ -40,7 +40,7 @@ const ENTRY_BYTES: usize = 80;
 const CHECK_DELAY_DIVISOR: u32 = 100;
 
 struct Round<'a> {
-    coordinator: &'a Arc<ConsistentHashingKvStore>,
+    engine: &'a Arc<UpdateEngine>,
     began: Instant,
     /// The updates of each key, until it is decided.
     updates: Vec<KeyUpdates>,
@@ -48,7 +48,7 @@ struct Round<'a> {
     keys: Vec<RoundKey>,
     undecided: usize,
     replies: Bytes,
-    reply_ends: Vec<usize>,
+    reply_ends: Vec<(usize, bool)>,
     peers: SmallVec<[RoundPeer; 2]>,
     in_flight: SmallVec<[InFlight; 2]>,
 }
@@ -98,27 +98,27 @@ enum Request {
 }
 
 /// Carries out the updates of these keys, or has them fall back.
-pub(super) async fn run(coordinator: Arc<ConsistentHashingKvStore>, updates: Vec<KeyUpdates>) {
+pub(super) async fn run(engine: Arc<UpdateEngine>, updates: Vec<KeyUpdates>) {
     // A round that was full has left already.
     if updates.is_empty() {
         return;
     }
-    let permit = coordinator.permit().await;
-    let mut round = Round::new(&coordinator, updates);
-    let now = coordinator.replica.wall.now_at(round.began);
+    let permit = engine.coordinator.permit().await;
+    let mut round = Round::new(&engine, updates);
+    let now = engine.replica.wall.now_at(round.began);
     round.compute(now);
-    let guard = (permit.is_ok() && coordinator.allows_one_round()).then(|| round.send(now));
+    let guard = (permit.is_ok() && engine.allows_one_round()).then(|| round.send(now));
     round.advance(now);
     while round.undecided > 0 {
         if round.peers.iter().all(|peer| peer.unasked.is_empty()) {
             round.receive().await;
         } else {
-            let ask_at = round.began + coordinator.replica.config.request_timeout() / CHECK_DELAY_DIVISOR;
+            let ask_at = round.began + engine.replica.config.request_timeout() / CHECK_DELAY_DIVISOR;
             if timeout_at(ask_at, round.receive()).await.is_err() {
                 round.ask_others();
             }
         }
-        round.advance(coordinator.replica.wall.now());
+        round.advance(engine.replica.wall.now());
     }
     drop((guard, permit));
     loop {
@@ -131,9 +131,9 @@ pub(super) async fn run(coordinator: Arc<ConsistentHashingKvStore>, updates: Vec
 }
 
 impl<'a> Round<'a> {
-    fn new(coordinator: &'a Arc<ConsistentHashingKvStore>, updates: Vec<KeyUpdates>) -> Self {
+    fn new(engine: &'a Arc<UpdateEngine>, updates: Vec<KeyUpdates>) -> Self {
         Self {
-            coordinator,
+            engine,
             began: Instant::now(),
             keys: Vec::with_capacity(updates.len()),
             undecided: updates.len(),
@@ -150,7 +150,7 @@ impl<'a> Round<'a> {
         if place.is_multiple_of(PREFETCH_KEYS_MAX) && self.updates.len() > place + 1 {
             let places = (place..self.updates.len()).take(PREFETCH_KEYS_MAX).filter(|&place| wanted(place));
             let next = places.filter_map(|place| self.updates[place].updates.first());
-            self.coordinator
+            self.engine
                 .replica
                 .store
                 .prefetch_writes(next.map(|update| (update.command.slot, &update.command.keys[0][..])));
@@ -167,7 +167,7 @@ impl<'a> Round<'a> {
                 slot: updates[0].command.slot,
                 name: updates[0].command.keys[0].clone(),
                 first_reply: replies.ends.len(),
-                computed: Computed::new(self.coordinator, updates, now, &mut replies),
+                computed: Computed::new(self.engine, updates, now, &mut replies),
                 ballot: None,
                 votes: [Vote::Absent; 2],
                 is_committed: false,
@@ -178,28 +178,29 @@ impl<'a> Round<'a> {
 
     /// Reserves the keys and sends them to their other replicas. Returns what keeps the watermark below the ballots.
     fn send(&mut self, now: UnixMs) -> Option<WatermarkGuard<'a>> {
-        let (coordinator, count) = (&**self.coordinator, self.keys.len());
-        let (mut plan, mut stamps) = (ReplicaPlan::new(coordinator), None::<(Hlc, Hlc)>);
+        let (engine, count) = (&**self.engine, self.keys.len());
+        let (mut plan, mut stamps) = (ReplicaPlan::new(&engine.coordinator), None::<(Hlc, Hlc)>);
         // The peer that checks bases: the same one for all keys, as far as it is their replica.
         let mut checker = None;
-        let mut stamp_lock = coordinator.stamp_lock.lock();
+        let mut stamp_lock = engine.coordinator.stamp_lock.lock();
         for (place, key) in self.keys.iter_mut().enumerate() {
-            let is_sent =
-                coordinator.is_replica(key.slot) && plan.eligible_count(key.slot) >= 2 && key.reserve(coordinator, now);
+            let is_sent = engine.coordinator.is_replica(key.slot)
+                && plan.eligible_count(key.slot) >= 2
+                && key.reserve(engine, now);
             let Some(computed) = key.computed.as_ref().filter(|_| is_sent) else { continue };
             if let Some(last) = key.ballot.map(Version::hlc) {
                 stamps = Some((stamps.map_or(last, |(first, _)| first), last));
             }
             let request = computed.request(&key.name, key.ballot);
             // Where all slots have the same replicas, looking them up would only miss the cache.
-            let slot = if coordinator.replica.topology.is_fully_replicated() { Slot::FIRST } else { key.slot };
-            let others = plan.replicas(slot).iter().copied().filter(|&node| node != coordinator.replica.number);
+            let slot = if engine.replica.topology.is_fully_replicated() { Slot::FIRST } else { key.slot };
+            let others = plan.replicas(slot).iter().copied().filter(|&node| node != engine.replica.number);
             if key.ballot.is_none() && !others.clone().any(|node| Some(node) == checker) {
                 checker = plan
                     .replicas(key.slot)
                     .iter()
                     .copied()
-                    .find(|&node| node != coordinator.replica.number && plan.peer(node).is_eligible);
+                    .find(|&node| node != engine.replica.number && plan.peer(node).is_eligible);
             }
             for (vote, node) in others.enumerate() {
                 let position = self.peers.iter().position(|peer| peer.node == node).unwrap_or_else(|| {
@@ -223,13 +224,13 @@ impl<'a> Round<'a> {
         }
         for (position, peer) in self.peers.iter_mut().enumerate().filter(|(_, peer)| !peer.entries.is_empty()) {
             let message = conditional_writes(peer.votes.len(), &std::mem::take(&mut peer.entries));
-            let exchange = coordinator.peers.exchange(peer.node, message);
+            let exchange = engine.coordinator.peers.exchange(peer.node, message);
             self.in_flight.push(InFlight { peer: position, request: Request::First, exchange });
         }
         let batch = stamps.map(|(first, last)| stamp_lock.begin(first, last));
         drop(stamp_lock);
-        coordinator.peers.send_now();
-        batch.map(|batch| WatermarkGuard::new(coordinator, batch, now))
+        engine.coordinator.peers.send_now();
+        batch.map(|batch| WatermarkGuard::new(&engine.coordinator, batch, now))
     }
 
     /// Waits for a response, and notes its votes.
@@ -242,7 +243,7 @@ impl<'a> Round<'a> {
         })
         .await;
         let InFlight { peer, request, .. } = self.in_flight.swap_remove(position);
-        let (peer, replica) = (&self.peers[peer], &self.coordinator.replica);
+        let (peer, replica) = (&self.peers[peer], &self.engine.replica);
         let (places, is_revert) = match &request {
             Request::First => (&peer.votes, false),
             Request::Checks(places) => (places, false),
@@ -268,7 +269,7 @@ impl<'a> Round<'a> {
 
     /// Does what follows from the votes so far.
     fn advance(&mut self, now: UnixMs) {
-        let (coordinator, replica) = (self.coordinator, &self.coordinator.replica);
+        let (engine, replica) = (self.engine, &self.engine.replica);
         let (mut ended, mut refused, mut to_revert) = (Vec::new(), Vec::new(), Vec::new());
         let (mut for_peers, mut committed, mut must_ask) = (PeerReplies::default(), 0, false);
         for place in 0..self.keys.len() {
@@ -276,7 +277,7 @@ impl<'a> Round<'a> {
                 self.keys[place].ballot.is_some() && self.keys[place].votes.contains(&Vote::Accepted)
             });
             let (key, KeyUpdates { hash, updates }) = (&mut self.keys[place], &mut self.updates[place]);
-            match if updates.is_empty() { Decision::Wait } else { key.decide(coordinator, now) } {
+            match if updates.is_empty() { Decision::Wait } else { key.decide(engine, now) } {
                 Decision::Wait => continue,
                 Decision::Ask => {
                     must_ask = true;
@@ -290,13 +291,19 @@ impl<'a> Round<'a> {
                 Decision::Commit => {
                     committed += updates.len() as u64;
                     for (number, update) in (key.first_reply..).zip(&*updates) {
-                        let begin = number.checked_sub(1).map_or(0, |before| self.reply_ends[before]);
-                        key.answer(replica, update, self.replies.slice(begin..self.reply_ends[number]), &mut for_peers);
+                        let begin = number.checked_sub(1).map_or(0, |before| self.reply_ends[before].0);
+                        let (end, has_changed) = self.reply_ends[number];
+                        let mut changed_slots = ChangedSlots::new();
+                        if has_changed {
+                            changed_slots.push(key.slot);
+                        }
+                        let result = UpdateResult::Done { reply: self.replies.slice(begin..end), changed_slots };
+                        key.answer(replica, update, result, &mut for_peers);
                     }
                 }
                 Decision::Indeterminate => {
                     let reason = Some("a replica has not confirmed the revert".to_owned());
-                    let error = error_reply(&QuorumError::Indeterminate { acks: 0, needed: 2, reason });
+                    let error = failed(&QuorumError::Indeterminate { acks: 0, needed: 2, reason }, Reason::Refused);
                     updates.iter().for_each(|update| key.answer(replica, update, error.clone(), &mut for_peers));
                 }
             }
@@ -314,8 +321,8 @@ impl<'a> Round<'a> {
         if !ended.is_empty() {
             replica.convergence.one_round_updates.fetch_add(committed, Ordering::Relaxed);
             replica.convergence.one_round_fallbacks.fetch_add(refused.len() as u64, Ordering::Relaxed);
-            coordinator.send_all_replies(&mut for_peers, self.began);
-            coordinator.reschedule(|schedule, now| {
+            engine.send_all_replies(&mut for_peers, self.began);
+            engine.reschedule(|schedule, now| {
                 schedule.release(&ended, refused, now + replica.config.request_timeout(), now)
             });
         }
@@ -333,7 +340,8 @@ impl<'a> Round<'a> {
                 key.computed.as_ref().expect("it was sent").request(&key.name, None).encode(&mut entries);
             }
             if !checks.is_empty() {
-                let exchange = self.coordinator.peers.exchange(peer.node, conditional_writes(checks.len(), &entries));
+                let exchange =
+                    self.engine.coordinator.peers.exchange(peer.node, conditional_writes(checks.len(), &entries));
                 self.in_flight.push(InFlight { peer: position, request: Request::Checks(checks), exchange });
             }
         }
@@ -353,7 +361,7 @@ impl<'a> Round<'a> {
                 }
             }
             if !reverts.is_empty() {
-                let exchange = self.coordinator.peers.exchange(peer.node, message);
+                let exchange = self.engine.coordinator.peers.exchange(peer.node, message);
                 self.in_flight.push(InFlight { peer: position, request: Request::Reverts(reverts), exchange });
             }
         }
@@ -377,7 +385,7 @@ impl<'a> Round<'a> {
                 }
             }
             if let Some(missed) = missed {
-                self.coordinator.replica.store_hints(peer.node, &missed, |_| true);
+                self.engine.replica.store_hints(peer.node, &missed, |_| true);
             }
         }
     }
@@ -390,60 +398,60 @@ impl Drop for Round<'_> {
             return;
         }
         for (key, _) in self.keys.iter().zip(&self.updates).filter(|(_, key)| !key.updates.is_empty()) {
-            self.coordinator.replica.store.release(key.slot, &key.name, key.ballot);
+            self.engine.replica.store.release(key.slot, &key.name, key.ballot);
         }
         let left: Vec<u64> = self.updates.iter().filter(|key| !key.updates.is_empty()).map(|key| key.hash).collect();
-        self.coordinator.reschedule(|schedule, now| schedule.release(&left, Vec::new(), now, now));
+        self.engine.reschedule(|schedule, now| schedule.release(&left, Vec::new(), now, now));
     }
 }
 
 impl RoundKey {
     /// Draws the ballot and reserves the key, or only confirms its base if it does not change. False if it needs two rounds.
-    fn reserve(&mut self, coordinator: &ConsistentHashingKvStore, now: UnixMs) -> bool {
-        let (Some(Computed { base, content, .. }), replica) = (&self.computed, &coordinator.replica) else {
+    fn reserve(&mut self, engine: &UpdateEngine, now: UnixMs) -> bool {
+        let (Some(Computed { base, content, .. }), replica) = (&self.computed, &engine.replica) else {
             return false;
         };
         if content.is_none() {
             return replica.may_serve_reads(self.slot) && replica.store.confirm_base(self.slot, &self.name, *base, now);
         }
-        let ballot = coordinator.stamp_above(base.version, now);
+        let ballot = engine.coordinator.stamp_above(base.version, now);
         let is_reserved =
             replica.may_vote(self.slot, now) && replica.store.reserve(self.slot, &self.name, *base, ballot, now);
         self.ballot = is_reserved.then_some(ballot);
-        is_reserved && (!is_on(Mutation::ProposerStoresFirst) || self.commit(coordinator, now))
+        is_reserved && (!is_on(Mutation::ProposerStoresFirst) || self.commit(engine, now))
     }
 
     /// Decides by the votes, and changes the store accordingly.
-    fn decide(&mut self, coordinator: &ConsistentHashingKvStore, now: UnixMs) -> Decision {
+    fn decide(&mut self, engine: &UpdateEngine, now: UnixMs) -> Decision {
         let decision = decide(self.votes, self.ballot.is_some());
         match decision {
-            Decision::Commit if self.commit(coordinator, now) => self.is_committed = true,
+            Decision::Commit if self.commit(engine, now) => self.is_committed = true,
             Decision::Commit => {
                 self.votes = self.votes.map(|vote| if vote == Vote::Accepted { Vote::Unknown } else { vote });
                 return decide(self.votes, true);
             }
-            Decision::FallBack => coordinator.replica.store.release(self.slot, &self.name, None),
-            Decision::Indeterminate => coordinator.replica.store.release(self.slot, &self.name, self.ballot),
+            Decision::FallBack => engine.replica.store.release(self.slot, &self.name, None),
+            Decision::Indeterminate => engine.replica.store.release(self.slot, &self.name, self.ballot),
             Decision::Wait | Decision::Ask | Decision::Revert => {}
         }
         decision
     }
 
-    /// Passes on the reply of one of its updates.
-    fn answer(&self, replica: &Replica, update: &Submitted, reply: Bytes, for_peers: &mut PeerReplies) {
+    /// Passes on the result of one of its updates.
+    fn answer(&self, replica: &Replica, update: &Submitted, result: UpdateResult, for_peers: &mut PeerReplies) {
         match &update.caller {
-            Caller::Session(results, position) => results.set(*position, Resolution::Reply(reply)),
+            Caller::Session(results, position) => results.set(*position, Resolution::Ended(result)),
             &Caller::Peer(node, id) => {
                 let computed = self.computed.as_ref().filter(|_| self.is_committed);
                 let version =
                     computed.map(|computed| (self.slot, &self.name, self.ballot.unwrap_or(computed.base.version)));
-                for_peers.push(replica, (node, id), UpdateResult::reply(reply), version.into_iter());
+                for_peers.push(replica, (node, id), (Some(&update.command), result), version.into_iter());
             }
         }
     }
 
     /// Stores the write here, if there is one. False if this replica cannot count for it any more.
-    fn commit(&self, coordinator: &ConsistentHashingKvStore, now: UnixMs) -> bool {
+    fn commit(&self, engine: &UpdateEngine, now: UnixMs) -> bool {
         let (Some(ballot), Some(Computed { base, content: Some((value, expires_at)), .. })) =
             (self.ballot, &self.computed)
         else {
@@ -451,7 +459,7 @@ impl RoundKey {
         };
         let (slot, value) = (self.slot, value.as_ref().map(NewValue::from));
         let write = UpdateWrite { slot, record: Record::new(&self.name, value, *expires_at), base: base.version };
-        coordinator.replica.may_ack(slot) && coordinator.replica.store.commit_reserved(&write, *base, ballot, now)
+        engine.replica.may_ack(slot) && engine.replica.store.commit_reserved(&write, *base, ballot, now)
     }
 }
 

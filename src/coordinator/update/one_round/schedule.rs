@@ -18,7 +18,7 @@ use crate::coordinator::update::queue::KeyClaims;
 
 /// A round leaves at once when it has so many updates, which bounds its message and the time to compute it.
 const ROUND_UPDATES_MAX: usize = 256;
-/// An update counts once more for each so many bytes of its last word, which is its value or the commands of a series.
+/// An update counts once more for each so many bytes of its arguments.
 const BYTES_PER_UPDATE: usize = 64;
 /// Keys whose updates take one round again are dropped once there are at least so many entries.
 const PURGE_ENTRIES_MIN: usize = 64;
@@ -121,7 +121,7 @@ impl Schedule {
         if self.awaited.contains(&hash) || self.fallen_back.get(&hash).is_some_and(|key| key.lasts(now)) {
             return Some(update);
         }
-        let weight = 1 + update.command.args.last().map_or(0, |word| word.len() / BYTES_PER_UPDATE);
+        let weight = 1 + update.command.argument_bytes() / BYTES_PER_UPDATE;
         match self.in_rounds.entry(hash) {
             Entry::Vacant(vacant) => {
                 vacant.insert(self.next.len());

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::coordinator::update::command::UpdateCommand;
+use crate::coordinator::Update;
 use crate::coordinator::update::queue::KeyClaims;
+use crate::peer::UpdateResult;
 use crate::ring::NodeNumber;
 
 /// An update and who waits for it.
 pub(super) struct Submitted {
-    pub(super) command: UpdateCommand,
+    pub(super) command: Update,
     pub(super) caller: Caller,
     /// Whether it may be tried in one round. Others only wait for the rounds of their keys.
     pub(super) is_eligible: bool,
@@ -27,10 +27,10 @@ pub(super) enum Caller {
 }
 
 /// What has become of a session's update.
-pub(super) enum Resolution {
-    Reply(Bytes),
+pub(in crate::coordinator::update) enum Resolution {
+    Ended(UpdateResult),
     /// It has had no effect and needs two rounds, during which the session holds the claims.
-    TwoRounds(Box<UpdateCommand>, KeyClaims),
+    TwoRounds(Box<Update>, KeyClaims),
     /// Its round has panicked.
     Lost,
 }

@@ -8,39 +8,40 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::{KeyState, Proposal, ProposalKey};
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::coordinator::UpdateEngine;
 use crate::coordinator::update::prepare::PrepareOptions;
 use crate::coordinator::update::run::RunResult;
-use crate::coordinator::update::scope::RunScope;
+use crate::coordinator::{RunScope, Update};
 use crate::handler::CurrentValue;
 use crate::peer::Release;
+use crate::peer::{ChangedSlots, UpdateResult};
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
 
 impl Proposal {
     /// Before the first attempt of an open update: adds the keys that it needs according to this node's own copies.
-    pub(super) fn predict_keys(&mut self, coordinator: &ConsistentHashingKvStore) {
-        let ([update], replica) = (&self.updates[..], &*coordinator.replica) else { return };
+    pub(super) fn predict_keys(&mut self, engine: &UpdateEngine) {
+        let ([update], replica) = (&self.updates[..], &*engine.replica) else { return };
         if !update.command.is_open() || self.is_slow || self.extensions > 0 {
             return;
         }
-        let scope = RunScope::new(coordinator, false, &update.listings);
+        let scope = engine.scope(false, &update.listings);
         let (result, _) =
-            update.command.with_ref(|update| update.run_on_copies(scope, replica.wall.now(), &mut Vec::new()));
-        if !result.more_keys.is_empty() && self.extend(coordinator, result.more_keys.clone()) {
+            update.command.with_ref(|update| engine.run_on_copies(update, scope, replica.wall.now(), &mut Vec::new()));
+        if !result.more_keys.is_empty() && self.extend(engine, result.more_keys.clone()) {
             self.updates[0].command.keys.extend(result.more_keys);
         }
     }
 
     /// Calls the updates' functions on the current values, one after the other. False: the attempt has ended without
     /// effect, because one of them is slow or needs more keys.
-    pub(super) fn apply_updates(&mut self, coordinator: &ConsistentHashingKvStore) -> bool {
+    pub(super) fn apply_updates(&mut self, engine: &UpdateEngine) -> bool {
         self.times.begin(self.repeated_time.is_some());
-        let now = self.repeated_time.take().unwrap_or_else(|| coordinator.replica.wall.now());
+        let now = self.repeated_time.take().unwrap_or_else(|| engine.replica.wall.now());
         let (mut incomplete, mut missing) = (Vec::new(), Vec::new());
         for place in 0..self.updates.len() {
-            let result = self.apply_update(place, coordinator, now);
+            let result = self.apply_update(place, engine, now);
             if result.is_too_slow() {
                 self.repeat_slowly();
                 return false;
@@ -54,7 +55,7 @@ impl Proposal {
         if incomplete.is_empty() {
             return true;
         }
-        let (is_extended, mut requeued) = (self.extend(coordinator, missing), Vec::new());
+        let (is_extended, mut requeued) = (self.extend(engine, missing), Vec::new());
         // Keys that differ in each run may be named after the time.
         self.repeated_time = (is_extended && self.extensions > 1).then_some(now);
         for (place, keys) in incomplete {
@@ -64,33 +65,48 @@ impl Proposal {
                 requeued.push(self.updates.remove(place));
             }
         }
-        coordinator.enqueue_incomplete(requeued);
+        engine.enqueue_incomplete(requeued);
         self.end_attempt();
         false
     }
 
     /// Runs one update and applies its changes. Those of an incomplete one count, too, so that the updates behind it
     /// find the keys that they will need.
-    fn apply_update(&mut self, place: usize, coordinator: &ConsistentHashingKvStore, now: UnixMs) -> RunResult {
-        let (update, mut out) = (&self.updates[place], Vec::new());
-        let positions: SmallVec<[usize; 2]> = match self.keys.len() {
-            1 => update.command.keys.iter().map(|_| 0).collect(),
-            _ => update.command.keys.iter().filter_map(|name| self.position_of(name)).collect(),
-        };
-        let mut result = {
-            let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
-                positions.iter().map(|&position| self.keys[position].current_value(now)).collect();
-            let scope =
-                RunScope { times: Some(&self.times), ..RunScope::new(coordinator, self.is_slow, &update.listings) };
-            update.command.with_ref(|update| update.run(&current, scope, now, &mut out))
-        };
-        for (key, change) in result.changes.drain(..) {
-            if let Some(&position) = positions.get(key) {
-                self.keys[position].apply(change, now);
+    fn apply_update(&mut self, place: usize, engine: &UpdateEngine, now: UnixMs) -> RunResult {
+        let (update, mut out, mut changed) = (self.updates[place].command.clone(), Vec::new(), ChangedSlots::new());
+        update.begin_reply(&mut out);
+        let mut all = None::<RunResult>;
+        for member in update.members() {
+            let mut result = self.apply_member((place, member), engine, now, &mut out);
+            changed.extend(result.changed_slots(&member.keys));
+            for (key, change) in result.changes.drain(..) {
+                if let Some(position) = member.keys.get(key).and_then(|name| self.position_of(name)) {
+                    self.keys[position].apply(change, now);
+                }
             }
+            if let Some(earlier) = all.take() {
+                result.messages.splice(..0, earlier.messages);
+                result.interruption = result.interruption.or(earlier.interruption);
+            }
+            all = Some(result);
         }
-        self.replies.push(out.into());
-        result
+        self.results
+            .push(UpdateResult::Done { reply: out.into(), changed_slots: ascending_slots(changed.into_iter()) });
+        all.expect("a series has members")
+    }
+
+    fn apply_member(
+        &self,
+        (place, member): (usize, &Update),
+        engine: &UpdateEngine,
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) -> RunResult {
+        let positions = member.keys.iter().filter_map(|name| self.position_of(name));
+        let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
+            positions.map(|position| self.keys[position].current_value(now)).collect();
+        let scope = RunScope { times: Some(&self.times), ..engine.scope(self.is_slow, &self.updates[place].listings) };
+        member.with_ref(|update| engine.run_on(update, &current, scope, now, out))
     }
 
     fn position_of(&self, name: &Bytes) -> Option<usize> {
@@ -98,17 +114,18 @@ impl Proposal {
     }
 
     /// Adds keys, unless one is in use or cannot be updated together with the others.
-    fn extend(&mut self, coordinator: &ConsistentHashingKvStore, mut names: Vec<Bytes>) -> bool {
+    fn extend(&mut self, engine: &UpdateEngine, mut names: Vec<Bytes>) -> bool {
         names.sort_unstable();
         names.dedup();
         names.retain(|name| self.position_of(name).is_none());
         let slots = ascending_slots(names.iter().map(|name| Slot::of_key(name)).chain([self.keys[0].slot]));
-        let is_possible = coordinator.replica.all_have(Release::Second)
-            && coordinator
+        let is_possible = engine.replica.all_have(Release::Second)
+            && engine
+                .coordinator
                 .check_transaction(&slots)
-                .and(coordinator.check_key_count(self.keys.len() + names.len()))
+                .and(engine.coordinator.check_key_count(self.keys.len() + names.len()))
                 .is_ok();
-        if !is_possible || !coordinator.updates.queues.try_acquire(&names) {
+        if !is_possible || !engine.queues.try_acquire(&names) {
             return false;
         }
         let options = PrepareOptions { force: false, needs_value: true, needs_tree: false };
@@ -126,7 +143,7 @@ impl Proposal {
 
     /// Drops what was computed. The next attempt follows at once, if any update is left.
     fn end_attempt(&mut self) {
-        self.replies.clear();
+        self.results.clear();
         self.messages.clear();
         for key in &mut self.keys {
             key.state = if self.updates.is_empty() { KeyState::Done } else { KeyState::Unknown };

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{KeyState, Proposal, ProposalKey};
-use crate::coordinator::update::result::{CONTENDED, UpdateResult};
-use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
-use crate::peer::Retry;
+use crate::coordinator::update::result::{CONTENDED, failed};
+use crate::coordinator::{QuorumError, UpdateEngine};
+use crate::peer::{Reason, UpdateResult};
 use crate::replica::AdoptionEnd;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -36,67 +36,63 @@ pub(in crate::coordinator::update) enum AttemptResult {
 
 impl Proposal {
     /// What follows from the attempt that has ended.
-    pub(in crate::coordinator::update) fn finish_attempt(
-        &mut self,
-        coordinator: &ConsistentHashingKvStore,
-    ) -> AttemptResult {
-        self.end_adoptions(coordinator);
+    pub(in crate::coordinator::update) fn finish_attempt(&mut self, engine: &UpdateEngine) -> AttemptResult {
+        self.end_adoptions(engine);
         if self.is_done() {
-            coordinator.publish_all(&self.messages);
-            return AttemptResult::Reply(self.replies.drain(..).map(UpdateResult::reply).collect());
+            engine.coordinator.publish_all(&self.messages);
+            return AttemptResult::Reply(std::mem::take(&mut self.results));
         }
-        if let Some((error, retry)) = self.failure(coordinator) {
+        if let Some((error, reason)) = self.failure(engine) {
             tracing::debug!(%error, keys = self.keys.len(), "an update has failed");
-            let needed = coordinator.quorum().write;
+            let needed = engine.coordinator.quorum().write;
             return AttemptResult::Reply(
-                self.updates.iter().map(|update| update.failure(&error, retry, needed)).collect(),
+                self.updates.iter().map(|update| update.failure(failed(&error, reason), needed)).collect(),
             );
         }
         (self.pause, self.last_conflict) = (Duration::ZERO, self.conflicting_ballot());
         if let Some(above) = self.last_conflict {
             // If that version is too far ahead, the next ballot is below it, and time runs out.
-            let _ = coordinator.replica.clock.observe(above.hlc(), coordinator.replica.wall.now());
-            self.pause = jittered(self.next_pause, above, coordinator.replica.number);
-            self.next_pause =
-                (self.next_pause * 2).min(coordinator.replica.config.request_timeout() / PAUSE_DIVISOR_MIN);
+            let _ = engine.replica.clock.observe(above.hlc(), engine.replica.wall.now());
+            self.pause = jittered(self.next_pause, above, engine.replica.number);
+            self.next_pause = (self.next_pause * 2).min(engine.replica.config.request_timeout() / PAUSE_DIVISOR_MIN);
         }
         AttemptResult::Retry
     }
 
     /// The error with which the updates end at this proposer, if they do.
-    fn failure(&self, coordinator: &ConsistentHashingKvStore) -> Option<(QuorumError, Retry)> {
-        let needed = coordinator.quorum().write;
+    fn failure(&self, engine: &UpdateEngine) -> Option<(QuorumError, Reason)> {
+        let needed = engine.coordinator.quorum().write;
         let reverted = |reason: &str| QuorumError::Reverted { acks: 0, needed, reason: Some(reason.to_owned()) };
         let is_written = |key: &ProposalKey| key.is_changed && matches!(key.state, KeyState::Done);
         if self.transaction.is_none() && self.keys.iter().any(is_written) {
             // Keys of one slot have the same replicas, so a node must have failed between two writes.
             let reason = Some("some of the command's keys were written".to_owned());
-            return Some((QuorumError::Indeterminate { acks: 0, needed, reason }, Retry::Never));
+            return Some((QuorumError::Indeterminate { acks: 0, needed, reason }, Reason::Contended));
         }
         for key in &self.keys {
             if let KeyState::Failed(error) = &key.state {
-                return Some((error.clone(), Retry::Elsewhere));
+                return Some((error.clone(), Reason::Unavailable));
             }
         }
         // A prepare that only needs force is repeated even if that is late: once for each key.
-        let (above, request_timeout) = (self.conflicting_ballot(), coordinator.replica.config.request_timeout());
+        let (above, request_timeout) = (self.conflicting_ballot(), engine.replica.config.request_timeout());
         let timeout = if above.is_some() { request_timeout } else { 2 * request_timeout };
         if self.began.elapsed() >= timeout {
             // Only an intent stays in the way under one ballot.
             let is_intent =
-                |&above: &Version| Some(above) == self.last_conflict || coordinator.replica.store.is_transaction(above);
-            let reason = above.filter(is_intent).and_then(|_| coordinator.blocked_by_dead_nodes());
-            return Some((reverted(reason.as_deref().unwrap_or(CONTENDED)), Retry::Never));
+                |&above: &Version| Some(above) == self.last_conflict || engine.replica.store.is_transaction(above);
+            let reason = above.filter(is_intent).and_then(|_| engine.coordinator.blocked_by_dead_nodes());
+            return Some((reverted(reason.as_deref().unwrap_or(CONTENDED)), Reason::Contended));
         }
         let other = above?.node();
         if self.updates.iter().all(|update| update.may_forward && !update.has_left_write) {
-            return Some((reverted(NOT_PROPOSER), Retry::Elsewhere));
+            return Some((reverted(NOT_PROPOSER), Reason::Unavailable));
         }
-        self.gives_way_to(other, coordinator).then(|| (reverted(CONTENDED), Retry::At(other)))
+        self.gives_way_to(other, engine).then(|| (reverted(CONTENDED), Reason::InUseAt(other)))
     }
 
     /// Notes what has become of the writes that the attempt has adopted.
-    fn end_adoptions(&mut self, coordinator: &ConsistentHashingKvStore) {
+    fn end_adoptions(&mut self, engine: &UpdateEngine) {
         if self.adopted.is_empty() {
             return;
         }
@@ -112,16 +108,16 @@ impl Proposal {
             false if self.keys.iter().all(has_no_effect) => AdoptionEnd::Failed,
             false => AdoptionEnd::Unknown,
         };
-        coordinator.replica.adoptions.end(&std::mem::take(&mut self.adopted), end, Instant::now());
+        engine.replica.adoptions.end(&std::mem::take(&mut self.adopted), end, Instant::now());
     }
 
     /// Before an attempt: sets the clock ahead if plain writes have overtaken earlier ones. A key that is written more often
     /// than a prepare travels would always be above the ballot.
-    pub(super) fn get_ahead_of_writes(&mut self, coordinator: &ConsistentHashingKvStore) {
+    pub(super) fn get_ahead_of_writes(&mut self, engine: &UpdateEngine) {
         if !std::mem::take(&mut self.overtaken.is_recent) {
             return;
         }
-        let (replica, last) = (&coordinator.replica, coordinator.replica.clock.last());
+        let (replica, last) = (&engine.replica, engine.replica.clock.last());
         let took = std::mem::replace(&mut self.attempt_began, Instant::now()).elapsed();
         let lead_ms = took.min(replica.config.request_timeout() / LEAD_DIVISOR).as_millis().try_into().unwrap_or(0);
         let ahead = match self.overtaken.count {

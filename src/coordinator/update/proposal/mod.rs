@@ -17,10 +17,11 @@ use crate::coordinator::batch::operation_state::{Completion, OperationState};
 use crate::coordinator::update::key_write::{KeyContent, KeyWrite};
 use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
-use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
+use crate::coordinator::{Action, Traits};
+use crate::coordinator::{Outcome, QuorumError, UpdateEngine};
 use crate::handler::{Change, CurrentValue};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::ReadValue;
+use crate::peer::{ReadValue, UpdateResult};
 use crate::pubsub::OwnedMessage;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
@@ -34,8 +35,8 @@ use conclusion::PAUSE_DIVISOR_FIRST;
 pub(super) struct Proposal {
     keys: SmallVec<[ProposalKey; 1]>,
     updates: SmallVec<[QueuedUpdate; 1]>,
-    /// The replies of all updates, which count once the result is written. Empty until the updates are computed.
-    replies: Vec<Bytes>,
+    /// The results of all updates, which count once the result is written. Empty until the updates are computed.
+    results: Vec<UpdateResult>,
     /// What they publish then.
     messages: Vec<OwnedMessage>,
     /// Whether its attempts need a thread that serves no clients.
@@ -133,11 +134,11 @@ impl Proposal {
     pub(super) fn new(group: UpdateGroup, request_timeout: Duration) -> Self {
         let UpdateGroup { keys, updates } = group;
         // Only deletions are proposed locally, and they do not look at what they delete.
-        let needs_value = !updates.iter().all(|update| update.command.propose_locally);
+        let needs_value = !updates.iter().all(|update| update.command.traits.contains(Traits::PROPOSE_LOCALLY));
         let settles = keys.len() > 1 && matches!(updates[0].reply_to, ReplyTo::Discard);
         // Others wait for a transaction to be settled, so that does not give way to them.
         let options = PrepareOptions { force: settles, needs_value, needs_tree: false };
-        let is_repaired = updates.iter().any(|update| super::repair::is_repair(&update.command.args));
+        let is_repaired = updates.iter().any(|update| update.command.action == Action::Repair);
         let (rewrite, began) = (if is_repaired { Rewrite::IfLacking } else { Rewrite::Never }, Instant::now());
         let first = (updates[0].command.keys.first().cloned(), updates[0].command.slot);
         let key = |name: Bytes| {
@@ -148,7 +149,7 @@ impl Proposal {
             settles,
             keys: keys.into_iter().map(key).collect(),
             updates,
-            replies: Vec::new(),
+            results: Vec::new(),
             messages: Vec::new(),
             is_slow: false,
             extensions: 0,
@@ -226,15 +227,12 @@ impl Proposal {
     }
 
     /// Starts an attempt. Returns an operation for each key, which prepares it.
-    pub(super) fn start_attempt(
-        &mut self,
-        coordinator: &ConsistentHashingKvStore,
-    ) -> impl Iterator<Item = OperationState> {
-        self.predict_keys(coordinator);
-        self.begin_transaction(coordinator);
-        self.get_ahead_of_writes(coordinator);
+    pub(super) fn start_attempt(&mut self, engine: &UpdateEngine) -> impl Iterator<Item = OperationState> {
+        self.predict_keys(engine);
+        self.begin_transaction(engine);
+        self.get_ahead_of_writes(engine);
         self.awaited = self.keys.len();
-        self.replies.clear();
+        self.results.clear();
         self.messages.clear();
         let (transaction, requesters) = (&self.transaction, self.requesters());
         let has_left_write = self.updates.iter().any(|update| update.has_left_write);
@@ -244,7 +242,7 @@ impl Proposal {
                 key.rewrite = Rewrite::Always;
             }
             OperationState::prepare(
-                coordinator,
+                &engine.coordinator,
                 key.slot,
                 key.name.clone(),
                 key.options,
@@ -273,8 +271,8 @@ impl Proposal {
 
     /// Computes the updates if all keys were read, and returns the writes that follow: of changed keys, and of records
     /// that too few replicas have to be relied on. The other keys are done.
-    pub(super) fn compute_writes(&mut self, coordinator: &ConsistentHashingKvStore) -> NextWrites {
-        let separate = self.compute_separate_writes(coordinator);
+    pub(super) fn compute_writes(&mut self, engine: &UpdateEngine) -> NextWrites {
+        let separate = self.compute_separate_writes(engine);
         let Some(&ballot) =
             self.transaction.as_ref().and_then(|keys| keys.ballot.get()).filter(|_| !separate.is_empty())
         else {
@@ -289,24 +287,24 @@ impl Proposal {
         }
     }
 
-    fn compute_separate_writes(&mut self, coordinator: &ConsistentHashingKvStore) -> Vec<SeparateWrite> {
-        if self.refuse_large_values(coordinator.quorum().write) {
+    fn compute_separate_writes(&mut self, engine: &UpdateEngine) -> Vec<SeparateWrite> {
+        if self.refuse_large_values(engine.coordinator.quorum().write) {
             return Vec::new();
         }
-        self.keys.iter_mut().for_each(|key| key.find_tree(coordinator));
+        self.keys.iter_mut().for_each(|key| key.find_tree(engine));
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
             return Vec::new();
         }
-        if !self.apply_updates(coordinator) {
+        if !self.apply_updates(engine) {
             return Vec::new();
         }
-        let needed = usize::from(coordinator.quorum().update_quorum());
-        if self.refuse_large_values(coordinator.quorum().write) {
+        let needed = usize::from(engine.coordinator.quorum().update_quorum());
+        if self.refuse_large_values(engine.coordinator.quorum().write) {
             return Vec::new();
         }
         match self.settles {
             true => self.apply_commit_records(),
-            false => self.fill_commit_record(coordinator, needed),
+            false => self.fill_commit_record(engine, needed),
         }
         // A transaction takes its place in the order of versions, so it must not read what comes after it either.
         let is_transaction = self.transaction.is_some() && !is_on(Mutation::ReadKeyMayBeNewer);
@@ -317,7 +315,7 @@ impl Proposal {
             }
             return Vec::new();
         }
-        if self.settles && self.may_show_part(coordinator, needed) {
+        if self.settles && self.may_show_part(engine, needed) {
             for key in &mut self.keys {
                 if let KeyState::Seen { prepared, .. } = &key.state {
                     key.state = KeyState::Conflict(prepared.ballot);
@@ -325,7 +323,7 @@ impl Proposal {
             }
             return Vec::new();
         }
-        if self.wait_for_common_promises(coordinator, needed) {
+        if self.wait_for_common_promises(engine, needed) {
             return Vec::new();
         }
         if let Some(key) = self.keys.iter_mut().find(|key| key.lacks_value(needed)) {
@@ -343,7 +341,7 @@ impl Proposal {
                 key.version = prepared.ballot;
                 adopted.extend((prepared.holder_count() < needed).then(|| prepared.base()));
                 let Some(write) =
-                    KeyWrite::new(coordinator, (key.slot, key.name.clone()), content, &prepared, self.is_slow)
+                    KeyWrite::new(&engine.coordinator, (key.slot, key.name.clone()), content, &prepared, self.is_slow)
                 else {
                     self.repeat_slowly();
                     return Vec::new();
@@ -351,7 +349,7 @@ impl Proposal {
                 writes.push((position, write));
             }
         }
-        if !self.adopt(coordinator, adopted) {
+        if !self.adopt(engine, adopted) {
             return Vec::new();
         }
         self.awaited = writes.len();
@@ -360,9 +358,9 @@ impl Proposal {
 
     /// Notes the bases of these writes that too few replicas have shown. False if one of them was abandoned: then the attempt
     /// has ended.
-    fn adopt(&mut self, coordinator: &ConsistentHashingKvStore, bases: SmallVec<[Version; 1]>) -> bool {
+    fn adopt(&mut self, engine: &UpdateEngine, bases: SmallVec<[Version; 1]>) -> bool {
         if !bases.is_empty()
-            && let Err(abandoned) = coordinator.replica.adoptions.begin(&bases, Instant::now())
+            && let Err(abandoned) = engine.replica.adoptions.begin(&bases, Instant::now())
         {
             self.complete_together(&KeyState::Conflict(abandoned));
             return false;
@@ -385,17 +383,17 @@ impl ProposalKey {
 
     /// Takes a large collection of which replicas have sent a summary from this node's own store. If it is not there,
     /// the attempt ends. To a replica it is most likely on its way, so that asks for all of it only later.
-    fn find_tree(&mut self, coordinator: &ConsistentHashingKvStore) {
+    fn find_tree(&mut self, engine: &UpdateEngine) {
         let KeyState::Seen { prepared: PreparedKey { newest: Some(newest), .. }, content } = &mut self.state else {
             return;
         };
         if !matches!(newest.value, Some(ReadValue::Summary(_))) {
             return;
         }
-        content.0 = coordinator.replica.store.value_at(self.slot, &self.name, newest.version);
+        content.0 = engine.replica.store.value_at(self.slot, &self.name, newest.version);
         match &content.0 {
             Some(value) => newest.value = Some(ReadValue::Whole(value.clone())),
-            None if !coordinator.is_replica(self.slot) => {
+            None if !engine.coordinator.is_replica(self.slot) => {
                 self.options.needs_tree = true;
                 self.state = KeyState::Unstable { contested: None };
             }

@@ -7,12 +7,14 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::{KeyState, Proposal, ProposalKey};
+use crate::coordinator::Traits;
 use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::commit_record::{self, RecordedWrite};
 use crate::coordinator::update::prepare::PreparedKey;
 use crate::coordinator::update::queue::QueuedUpdate;
+use crate::coordinator::update::result::refused;
 use crate::coordinator::update::transaction::{DISTRIBUTED_BYTES_MAX, TransactionKeys, TransactionWrites};
-use crate::coordinator::{ConsistentHashingKvStore, QuorumError, TransactionError};
+use crate::coordinator::{QuorumError, TransactionError, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ReadValue, Release};
 use crate::ring::{NodeNumber, Slot};
@@ -29,29 +31,32 @@ const COMMON_PROMISES_DIVISOR: u32 = 4;
 
 impl Proposal {
     /// Makes the next attempt a transaction, if it has several keys.
-    pub(super) fn begin_transaction(&mut self, coordinator: &ConsistentHashingKvStore) {
-        let replica = &coordinator.replica;
+    pub(super) fn begin_transaction(&mut self, engine: &UpdateEngine) {
+        let replica = &engine.replica;
         // With nodes of an earlier release, keys of one slot are written one by one.
-        let is_divided =
-            || coordinator.check_key_count(self.keys.len()).is_err() && self.updates[0].command.may_be_divided();
+        let is_divided = || {
+            engine.coordinator.check_key_count(self.keys.len()).is_err()
+                && self.updates[0].command.traits.contains(Traits::DIVISIBLE)
+        };
         if self.keys.len() == 1 || is_divided() || !replica.all_have(Release::Second) {
             self.transaction = None;
             return;
         }
         if self.settles {
-            self.choose_keys_to_settle(coordinator);
+            self.choose_keys_to_settle(engine);
         }
         self.is_distributed =
-            !self.left_out.is_empty() || !coordinator.have_same_replicas(self.keys.iter().map(|key| key.slot));
+            !self.left_out.is_empty() || !engine.coordinator.have_same_replicas(self.keys.iter().map(|key| key.slot));
         if self.is_distributed && !self.settles && !self.keys.iter().any(ProposalKey::is_commit_record) {
-            let neighbour = self.keys.iter().find(|key| coordinator.is_replica(key.slot)).unwrap_or(&self.keys[0]);
+            let neighbour =
+                self.keys.iter().find(|key| engine.coordinator.is_replica(key.slot)).unwrap_or(&self.keys[0]);
             let id = Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation());
             self.add_key(commit_record::key(id, neighbour.slot));
         }
         // A node that keeps none of the keys may have an intent all the same: as its proposer, or from a catch-up.
         let participants = match self.settles {
             true => replica.topology.numbers().collect(),
-            false => coordinator.replicas_of(self.keys.iter().map(|key| key.slot)),
+            false => engine.coordinator.replicas_of(self.keys.iter().map(|key| key.slot)),
         };
         self.transaction = Some(Arc::new(TransactionKeys {
             keys: self.names().into_iter().collect(),
@@ -62,9 +67,9 @@ impl Proposal {
     }
 
     /// Takes in the keys that have to be settled with these, and leaves out those that have no quorum, if it may.
-    fn choose_keys_to_settle(&mut self, coordinator: &ConsistentHashingKvStore) {
-        let names = coordinator.updates.settling.next_attempt(self.names().into_vec());
-        self.left_out = coordinator.keys_to_leave_out(&names).unwrap_or_default();
+    fn choose_keys_to_settle(&mut self, engine: &UpdateEngine) {
+        let names = engine.settling.next_attempt(self.names().into_vec());
+        self.left_out = engine.keys_to_leave_out(&names).unwrap_or_default();
         for name in names {
             self.add_key(name);
         }
@@ -91,21 +96,23 @@ impl Proposal {
         if !self.is_distributed || self.settles || self.keys.iter().map(bytes).sum::<usize>() <= DISTRIBUTED_BYTES_MAX {
             return false;
         }
-        let refusal = |update: &QueuedUpdate| update.refusal(&TransactionError::TooLarge, needed).reply;
-        self.replies = self.updates.iter().map(refusal).collect();
+        let refusal = |update: &QueuedUpdate| {
+            update.failure(refused(&TransactionError::TooLarge, &update.command.action), needed)
+        };
+        self.results = self.updates.iter().map(refusal).collect();
         self.messages.clear();
         self.complete_together(&KeyState::Done);
         true
     }
 
     /// Puts the writes into the commit record, unless the same replicas can accept them all.
-    pub(super) fn fill_commit_record(&mut self, coordinator: &ConsistentHashingKvStore, needed: usize) {
+    pub(super) fn fill_commit_record(&mut self, engine: &UpdateEngine, needed: usize) {
         // A commit record alone is refreshed like any other key.
         let place = self.keys.iter().position(ProposalKey::is_commit_record).filter(|_| self.transaction.is_some());
         let Some(place) = place else { return };
         let is_written = |key: &&ProposalKey| matches!(&key.state, KeyState::Seen { prepared, .. } if key.must_be_written(prepared, needed));
         let written = self.keys.iter().filter(|key| !key.is_commit_record()).filter(is_written);
-        if coordinator.have_same_replicas(written.clone().map(|key| key.slot)) {
+        if engine.coordinator.have_same_replicas(written.clone().map(|key| key.slot)) {
             self.keys[place].state = KeyState::Done;
             return;
         }
@@ -164,18 +171,18 @@ impl Proposal {
     /// Ends the attempt if its writes are accepted together, but too few replicas are known to have promised them all. Each
     /// of the others might refuse one, and a read at this node would keep them from being reverted. Replicas that were not
     /// waited for may have promised as well, so after a while the writes are sent all the same. Returns whether it has ended.
-    pub(super) fn wait_for_common_promises(&mut self, coordinator: &ConsistentHashingKvStore, needed: usize) -> bool {
+    pub(super) fn wait_for_common_promises(&mut self, engine: &UpdateEngine, needed: usize) -> bool {
         let Some(&ballot) = self.transaction.as_ref().and_then(|keys| keys.ballot.get()) else { return false };
         let written = self.keys.iter().filter_map(|key| match &key.state {
             KeyState::Seen { prepared, .. } if key.must_be_written(prepared, needed) => Some((key, prepared)),
             _ => None,
         });
-        let promised = written.clone().map(|(key, prepared)| promised_by(coordinator, key.slot, prepared));
+        let promised = written.clone().map(|(key, prepared)| promised_by(engine, key.slot, prepared));
         let common = promised.reduce(|common, nodes| common.into_iter().filter(|node| nodes.contains(node)).collect());
-        let must_wait = common.is_some_and(|nodes| nodes.len() < usize::from(coordinator.quorum().write))
+        let must_wait = common.is_some_and(|nodes| nodes.len() < usize::from(engine.coordinator.quorum().write))
             && !self.settles
             && !written.clone().any(|(key, _)| key.is_commit_record())
-            && self.began.elapsed() < coordinator.replica.config.request_timeout() / COMMON_PROMISES_DIVISOR;
+            && self.began.elapsed() < engine.replica.config.request_timeout() / COMMON_PROMISES_DIVISOR;
         for key in self.keys.iter_mut().filter(|_| must_wait) {
             (key.state, key.options.force) = (KeyState::Unstable { contested: Some(ballot) }, true);
         }
@@ -189,8 +196,8 @@ impl Proposal {
 
     /// Whether the updates should go to `other`, whose ballot is in their way. Transactions bring keys to other
     /// proposers than their own, and a busy one would never leave a gap; its queue is fair.
-    pub(super) fn gives_way_to(&self, other: NodeNumber, coordinator: &ConsistentHashingKvStore) -> bool {
-        let (replica, now) = (&coordinator.replica, coordinator.replica.wall.now());
+    pub(super) fn gives_way_to(&self, other: NodeNumber, engine: &UpdateEngine) -> bool {
+        let (replica, now) = (&engine.replica, engine.replica.wall.now());
         let is_starved = self.began.elapsed() >= replica.config.request_timeout() / STARVED_DIVISOR;
         !replica.topology.is_fully_replicated()
             && (other < replica.number || other > replica.number && is_starved)
@@ -201,7 +208,7 @@ impl Proposal {
                 .all(|update| !matches!(update.reply_to, super::ReplyTo::Discard) && !update.has_left_write)
             && self.keys.iter().any(|key| replica.store.was_in_transaction(key.slot, now))
             && replica.all_have(Release::Second)
-            && coordinator.is_linked(other)
+            && engine.is_linked(other)
     }
 
     /// Notes the result of the steps of a distributed transaction.
@@ -223,7 +230,7 @@ impl Proposal {
 
     /// Tells the replicas that the attempt of a transaction is decided, before its keys are used again. If it is not,
     /// it has to be settled.
-    pub(in crate::coordinator::update) fn resolve(&self, coordinator: &ConsistentHashingKvStore) {
+    pub(in crate::coordinator::update) fn resolve(&self, engine: &UpdateEngine) {
         let Some((keys, &ballot)) = self.transaction.as_ref().and_then(|keys| Some((keys, keys.ballot.get()?))) else {
             return;
         };
@@ -231,20 +238,21 @@ impl Proposal {
         match self.keys.iter().any(is_undecided) && !is_on(Mutation::IntentIsForgotten) {
             // The replicas ask again after a while. At once, it would most likely fail in the same way.
             true if self.settles => {}
-            true => coordinator.replica.forwarded.refresh(keys.keys.to_vec()),
+            true => engine.replica.forwarded.refresh(keys.keys.to_vec()),
             false if self.is_done() && !self.left_out.is_empty() => {
                 let settled = self.keys.iter().filter(|key| !key.is_commit_record()).map(|key| &key.name[..]);
-                coordinator.release_settled_keys(&keys.participants, ballot, settled.collect());
+                engine.coordinator.release_settled_keys(&keys.participants, ballot, settled.collect());
             }
-            false => coordinator.resolve_transaction(&keys.participants, ballot, self.settles && self.is_done()),
+            false => engine.coordinator.resolve_transaction(&keys.participants, ballot, self.settles && self.is_done()),
         }
     }
 
     /// Whether the values may show a part of a transaction that is to be settled and has no commit record.
-    pub(super) fn may_show_part(&self, coordinator: &ConsistentHashingKvStore, needed: usize) -> bool {
-        let groups =
-            coordinator.group_by_replicas(self.keys.iter().filter(|key| !key.is_commit_record()), |key| key.slot);
-        groups.iter().any(|keys| may_be_part_of_transaction(keys, coordinator, needed))
+    pub(super) fn may_show_part(&self, engine: &UpdateEngine, needed: usize) -> bool {
+        let groups = engine
+            .coordinator
+            .group_by_replicas(self.keys.iter().filter(|key| !key.is_commit_record()), |key| key.slot);
+        groups.iter().any(|keys| may_be_part_of_transaction(keys, engine, needed))
     }
 }
 
@@ -255,12 +263,8 @@ impl ProposalKey {
 }
 
 /// The nodes that are known to have promised a key, in the order of their numbers.
-fn promised_by(
-    coordinator: &ConsistentHashingKvStore,
-    slot: Slot,
-    prepared: &PreparedKey,
-) -> SmallVec<[NodeNumber; 5]> {
-    let replicas = coordinator.replica.topology.replicas(slot);
+fn promised_by(engine: &UpdateEngine, slot: Slot, prepared: &PreparedKey) -> SmallVec<[NodeNumber; 5]> {
+    let replicas = engine.replica.topology.replicas(slot);
     let replicas = replicas.iter().zip(&prepared.promised);
     let mut nodes: SmallVec<[NodeNumber; 5]> =
         replicas.filter(|(_, promised)| **promised).map(|(node, _)| *node).collect();
@@ -271,10 +275,10 @@ fn promised_by(
 /// Whether keys with the same replicas may show a part of a transaction: the replicas of one key may have its
 /// write, and those of another lack it. Each replica has all writes or none, so it is whole if the same replicas have
 /// promised all keys, or if those of each key agree, since some are among them for every other key as well.
-fn may_be_part_of_transaction(keys: &[&ProposalKey], coordinator: &ConsistentHashingKvStore, needed: usize) -> bool {
+fn may_be_part_of_transaction(keys: &[&ProposalKey], engine: &UpdateEngine, needed: usize) -> bool {
     let prepared = |key: &ProposalKey| match &key.state {
         KeyState::Seen { prepared, .. } => {
-            Some((promised_by(coordinator, key.slot, prepared), prepared.holder_count() >= needed))
+            Some((promised_by(engine, key.slot, prepared), prepared.holder_count() >= needed))
         }
         _ => None,
     };

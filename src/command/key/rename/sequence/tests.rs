@@ -28,7 +28,7 @@ fn keyspace(source: &MovedValue) -> Keyspace {
 }
 
 /// Runs an update, as the coordinator does.
-fn apply(keyspace: &mut Keyspace, update: &UpdateCommand) -> Bytes {
+fn apply(keyspace: &mut Keyspace, update: &Update) -> Bytes {
     let mut out = Vec::new();
     let changes = {
         let as_held =
@@ -45,11 +45,11 @@ fn apply(keyspace: &mut Keyspace, update: &UpdateCommand) -> Bytes {
                 })
             })
             .collect();
-        let args: Vec<&[u8]> = update.args.iter().map(|word| &**word).collect();
+        let args: Vec<&[u8]> = update.words().iter().map(|word| &**word).collect();
         let keys: Vec<&[u8]> = update.keys.iter().map(|key| &**key).collect();
         let protocol = update.protocol;
         let mut context = UpdateContext::new(&args, &keys, &current, NOW, protocol, &mut out);
-        (update.update_fn)(&mut context, None);
+        crate::coordinator::Executor::run(&crate::command::Commands::default(), None, &mut context, None);
         context.changes
     };
     for (position, change) in changes {

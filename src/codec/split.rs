@@ -1,15 +1,29 @@
-//! Takes the reply of an update apart, so that other replies can stand between those of its commands.
+//! Takes apart a reply that this node or a peer has made, such as that of a transaction.
 
 use memchr::memchr;
 
 /// The elements of a reply that is an array; `None` if it is anything else, such as an error or nil.
-pub(super) fn split_array(reply: &[u8]) -> Option<Vec<&[u8]>> {
+#[must_use]
+pub fn split_array(reply: &[u8]) -> Option<Vec<&[u8]>> {
     let (b'*', Some(count), mut rest) = read_line(reply)? else { return None };
     let mut elements = Vec::new();
     for _ in 0..count {
         elements.push(rest.split_off(..first_len(rest)?)?);
     }
     rest.is_empty().then_some(elements)
+}
+
+/// Whether a reply is an error.
+#[must_use]
+pub fn is_error(reply: &[u8]) -> bool {
+    reply.first() == Some(&b'-')
+}
+
+/// The number in a reply that is an integer and not negative.
+#[must_use]
+pub fn count_of(reply: &[u8]) -> Option<usize> {
+    let (b':', count, _) = read_line(reply)? else { return None };
+    count
 }
 
 /// The length of the first reply in `bytes`, with all that it contains.

@@ -1,20 +1,35 @@
-//! What one run of an update's function may use of its node and of the cluster.
+//! The one interface by which the engine reaches the commands, and what a run of one may use of its node and of the cluster.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::request::{Action, Keys, Traits};
 use super::time_readings::TimeReadings;
-use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, ScanRange};
 use crate::database::Database;
+use crate::handler::UpdateContext;
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::store::LockingReader;
 use crate::value::Kind;
+
+/// Knows the commands, which the engine does not.
+pub trait Executor: Send + Sync {
+    /// The keys that a command, a query, a script or a transaction names, and its traits.
+    ///
+    /// # Errors
+    /// The text of the error for the client, if it is no update.
+    fn describe(&self, action: &Action) -> Result<(Keys, Traits), String>;
+
+    /// Runs one of these, or without an `action` the command in the `context`: fills in its changes and appends one reply. It
+    /// may be called several times for one update, and only the last call counts. It gets no `scope` if it uses nothing but
+    /// its keys.
+    fn run(&self, action: Option<&Action>, context: &mut UpdateContext<'_>, scope: Option<RunScope<'_>>);
+}
 
 /// A read of the cluster that is under way.
 pub type Reading<'a, T> = Pin<Box<dyn Future<Output = Result<T, QuorumError>> + 'a>>;
@@ -31,15 +46,6 @@ pub trait ClusterReader: Sync {
     fn kinds_of<'a>(&'a self, keys: &'a [Bytes]) -> Reading<'a, Vec<Option<Kind>>>;
 }
 
-/// Serves a script's commands about the node itself, such as INFO.
-pub trait NodeCommands: Send + Sync {
-    /// The reply to the command with these words.
-    fn serve<'a>(&'a self, words: &'a [&'a [u8]], database: Database, protocol: Protocol) -> Serving<'a>;
-}
-
-/// A reply that is being made.
-pub type Serving<'a> = Pin<Box<dyn Future<Output = Vec<u8>> + 'a>>;
-
 /// The node on which an update runs, and what it may do there.
 #[derive(Clone, Copy)]
 pub struct RunScope<'a> {
@@ -49,8 +55,6 @@ pub struct RunScope<'a> {
     pub replica: &'a Replica,
     /// The keys of all nodes, for a run that may block.
     pub cluster: &'a dyn ClusterReader,
-    /// See [`ConsistentHashingKvStore::node_commands`](crate::coordinator::ConsistentHashingKvStore::node_commands).
-    pub node_commands: &'a OnceLock<Weak<dyn NodeCommands>>,
     /// Set while slots are locked. Then the store must be used in no other way.
     pub locks: Option<&'a dyn LockingReader>,
     /// Whether the thread serves no clients, so that the run may take long.

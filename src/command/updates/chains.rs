@@ -1,0 +1,235 @@
+//! Keeps the updates of one batch in order: a plain state machine.
+//!
+//! Updates that have a key in common form a *chain*, and with an open update, which may use any key, all do. Chains go
+//! side by side. Each sends its next piece once the one before has ended: a series, or updates of one key each, which the
+//! engine keeps in order itself, or else a single update.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use foldhash::HashMap;
+
+use crate::codec::split_array;
+use crate::coordinator::{Action, Update};
+use crate::peer::{Reason, UpdateResult};
+
+/// The most members of a series, and the most bytes of their arguments. They bound its time and its delta.
+const MEMBERS_MAX: usize = 512;
+const BYTES_MAX: usize = 8 << 10;
+
+/// The updates of a batch, and their results so far.
+pub(super) struct Chains {
+    chains: Vec<Chain>,
+    /// What is under way, in the order in which it was sent.
+    sent: Vec<Piece>,
+    results: Vec<Option<UpdateResult>>,
+}
+
+struct Chain {
+    /// Updates, each with its position in the batch.
+    waiting: VecDeque<(usize, Update)>,
+    members_max: usize,
+}
+
+/// An update that was sent.
+enum Piece {
+    /// The one at this position.
+    Single(usize),
+    Series {
+        chain: usize,
+        positions: Vec<usize>,
+        members: Arc<Vec<Update>>,
+    },
+}
+
+/// Whether the engine keeps an update in order with others of this kind.
+fn is_ordered_by_engine(update: &Update) -> bool {
+    update.has_one_key() && !update.is_open()
+}
+
+/// Whether these updates gain nothing from chains, so that all can be sent at once.
+pub(super) fn are_independent(updates: &[Update]) -> bool {
+    matches!(updates, [only] if !only.keys.is_empty())
+        || updates.iter().all(is_ordered_by_engine) && updates.windows(2).all(|pair| pair[0].slot != pair[1].slot)
+}
+
+/// For each update, the position of the first one of its chain.
+fn find_chains(updates: &[Update]) -> Vec<usize> {
+    if updates.iter().any(Update::is_open) {
+        return vec![0; updates.len()];
+    }
+    // Each update points to an earlier one of its chain, and the first to itself.
+    let (mut earlier, mut users) = ((0..updates.len()).collect::<Vec<_>>(), HashMap::<&[u8], usize>::default());
+    let first_of = |earlier: &[usize], mut position: usize| {
+        while earlier[position] != position {
+            position = earlier[position];
+        }
+        position
+    };
+    for (position, update) in updates.iter().enumerate() {
+        for key in &update.keys {
+            let user = *users.entry(key).or_insert(position);
+            let (one, other) = (first_of(&earlier, user), first_of(&earlier, position));
+            earlier[one.max(other)] = one.min(other);
+        }
+    }
+    (0..updates.len()).map(|position| first_of(&earlier, position)).collect()
+}
+
+impl Chains {
+    /// Sorts updates into chains. They form series only if all nodes `know_series`.
+    pub(super) fn new(updates: Vec<Update>, know_series: bool) -> Self {
+        let (mut chains, mut numbers, results) = (Vec::new(), find_chains(&updates), vec![None; updates.len()]);
+        for (position, update) in updates.into_iter().enumerate() {
+            if numbers[position] == position {
+                numbers[position] = chains.len();
+                chains.push(Chain { waiting: VecDeque::new(), members_max: if know_series { MEMBERS_MAX } else { 1 } });
+            } else {
+                numbers[position] = numbers[numbers[position]];
+            }
+            chains[numbers[position]].waiting.push_back((position, update));
+        }
+        Self { chains, sent: Vec::new(), results }
+    }
+
+    /// The next piece of each chain. [`Self::complete`] has to follow. Without any, all updates have ended.
+    pub(super) fn next_pieces(&mut self) -> Vec<Update> {
+        let mut pieces = Vec::new();
+        for (number, chain) in self.chains.iter_mut().enumerate() {
+            let members = chain.series_len();
+            if members > 1 {
+                let (positions, members): (Vec<_>, Vec<_>) = chain.waiting.drain(..members).unzip();
+                let (protocol, members) = (members[0].protocol, Arc::new(members));
+                pieces.push(Update::series(Arc::clone(&members), protocol));
+                self.sent.push(Piece::Series { chain: number, positions, members });
+                continue;
+            }
+            let ordered = chain.waiting.iter().take_while(|(_, update)| is_ordered_by_engine(update)).count();
+            for (position, update) in chain.waiting.drain(..ordered.max(1).min(chain.waiting.len())) {
+                pieces.push(update);
+                self.sent.push(Piece::Single(position));
+            }
+        }
+        pieces
+    }
+
+    /// Notes the results of the pieces, in their order.
+    pub(super) fn complete(&mut self, results: Vec<UpdateResult>) {
+        for (piece, result) in self.sent.drain(..).zip(results) {
+            match (piece, result) {
+                (Piece::Single(position), result) => self.results[position] = Some(result),
+                (
+                    Piece::Series { chain, positions, members },
+                    UpdateResult::NotDone { reason: Reason::TooMuchAtOnce, .. },
+                ) => {
+                    let chain = &mut self.chains[chain];
+                    chain.members_max = positions.len() / 2;
+                    for member in positions.into_iter().zip(Arc::unwrap_or_clone(members)).rev() {
+                        chain.waiting.push_front(member);
+                    }
+                }
+                (Piece::Series { positions, .. }, result) => {
+                    for (result, position) in split_result(result, positions.len()).into_iter().zip(positions) {
+                        self.results[position] = Some(result);
+                    }
+                }
+            }
+        }
+    }
+
+    /// The results of all updates, once no piece is left.
+    pub(super) fn into_results(self) -> Vec<UpdateResult> {
+        self.results.into_iter().map(|result| result.expect("each piece has had a result")).collect()
+    }
+}
+
+impl Chain {
+    /// How many of the next updates can form a series.
+    fn series_len(&self) -> usize {
+        let Some((_, first)) = self.waiting.front() else { return 0 };
+        let mut bytes = 0;
+        let fits = |(_, update): &&(usize, Update)| {
+            bytes += update.argument_bytes();
+            bytes <= BYTES_MAX
+                && update.protocol == first.protocol
+                && matches!(update.action, Action::Command(_))
+                && is_ordered_by_engine(update)
+                && update.keys == first.keys
+        };
+        self.waiting.iter().take(self.members_max).take_while(fits).count()
+    }
+}
+
+/// The results of the members of a series. The first names the slots that all of them have changed.
+fn split_result(result: UpdateResult, members: usize) -> Vec<UpdateResult> {
+    let UpdateResult::Done { reply, mut changed_slots } = result else { return vec![result; members] };
+    let Some(replies) = split_array(&reply).filter(|replies| replies.len() == members) else {
+        return vec![
+            UpdateResult::Unknown { message: "INDETERMINATE the reply of another node is malformed".into() };
+            members
+        ];
+    };
+    let result =
+        |own| UpdateResult::Done { reply: reply.slice_ref(own), changed_slots: std::mem::take(&mut changed_slots) };
+    replies.into_iter().map(result).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::codec::Protocol;
+    use crate::coordinator::Traits;
+
+    /// An update of the keys that are the letters of `keys`, which is open if a `*` follows them.
+    fn update(keys: &&'static str) -> Update {
+        let traits = if keys.ends_with('*') { Traits::OPEN } else { Traits::empty() };
+        let names = keys.trim_end_matches('*').bytes().map(|letter| Bytes::from(vec![letter])).collect();
+        Update::new(Action::Command(vec![Bytes::from(*keys)]), names, traits, Protocol::Resp2)
+    }
+
+    /// The pieces that are sent together, step by step, if series of more than `members_max` are refused.
+    fn steps(updates: &[&'static str], know_series: bool, members_max: usize) -> Vec<String> {
+        let (mut chains, mut steps) = (Chains::new(updates.iter().map(update).collect(), know_series), Vec::new());
+        let names = |piece: &Update| -> Vec<String> {
+            piece.members().iter().map(|member| String::from_utf8_lossy(&member.words()[0]).into_owned()).collect()
+        };
+        let result = |piece: &Update| match &names(piece)[..] {
+            [name] => UpdateResult::unchanged(format!("+{name}\r\n")),
+            names if names.len() <= members_max => {
+                UpdateResult::unchanged(format!("*{}\r\n+{}\r\n", names.len(), names.join("\r\n+")))
+            }
+            _ => UpdateResult::NotDone { reason: Reason::TooMuchAtOnce, message: Bytes::new() },
+        };
+        while let pieces @ [_, ..] = &chains.next_pieces()[..] {
+            steps.push(pieces.iter().map(|piece| names(piece).join("+")).collect::<Vec<_>>().join(" "));
+            chains.complete(pieces.iter().map(result).collect());
+        }
+        let expected: Vec<_> = updates.iter().map(|name| UpdateResult::unchanged(format!("+{name}\r\n"))).collect();
+        assert_eq!(chains.into_results(), expected);
+        steps
+    }
+
+    #[test]
+    fn without_series_an_update_waits_for_those_that_share_a_key_with_it() {
+        assert_eq!(steps(&["a", "b", "a"], false, 1), ["a a b"]);
+        assert_eq!(steps(&["a", "b", "ab", "c", "b", "cd"], false, 1), ["a b c", "ab cd", "b"]);
+        assert_eq!(steps(&["a", "b*", "c", "d"], false, 1), ["a", "b*", "c d"]);
+    }
+
+    #[test]
+    fn a_series_that_is_too_much_is_halved() {
+        assert_eq!(steps(&["a", "a", "b", "a", "a", "a"], true, 2), ["a+a+a+a+a b", "a+a", "a+a", "a"]);
+    }
+
+    #[test]
+    fn a_failure_of_a_series_is_that_of_each_member() {
+        let failure = UpdateResult::NotDone { reason: Reason::Unavailable, message: Bytes::new() };
+        assert_eq!(split_result(failure.clone(), 2), [failure.clone(), failure]);
+        assert!(matches!(
+            split_result(UpdateResult::unchanged("*1\r\n:1\r\n"), 2)[..],
+            [UpdateResult::Unknown { .. }, _]
+        ));
+    }
+}

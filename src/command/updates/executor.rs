@@ -1,0 +1,124 @@
+//! What the update engine calls: the keys and the run of a command, a transaction or a script.
+
+use std::sync::Weak;
+
+use bytes::Bytes;
+
+use crate::codec::{Protocol, reply};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Release};
+use crate::command::catalog::table;
+use crate::command::errors::CommandError;
+use crate::command::transaction::context::{NodeCommands, TransactionContext};
+use crate::command::{scripting, transaction};
+use crate::coordinator::{Action, Executor, Keys, RunScope, Traits, Update};
+use crate::database::Database;
+use crate::handler::{Change, UpdateContext};
+use crate::replica::Replica;
+use crate::ring::Slot;
+use crate::value::Value;
+use crate::value::limits::COLLECTION_BYTES_MAX;
+
+use super::call::call;
+
+/// The commands of the table, for the update engine.
+#[derive(Default)]
+pub struct Commands {
+    /// What serves a script's commands about its node. It owns the engine.
+    node: Option<Weak<dyn NodeCommands>>,
+}
+
+impl Commands {
+    /// The commands of this node.
+    pub(in crate::command) fn of(node: Weak<dyn NodeCommands>) -> Self {
+        Self { node: Some(node) }
+    }
+}
+
+impl Executor for Commands {
+    fn describe(&self, action: &Action) -> Result<(Keys, Traits), String> {
+        let words = match action {
+            Action::Command(words) => words,
+            Action::Query(query) => &query.words,
+            Action::Script(call) => return Ok((call.keys().into(), Traits::empty())),
+            Action::Transaction(transaction) => return Ok((transaction::keys_of(transaction), Traits::empty())),
+            Action::Series(_) | Action::Repair | Action::Refresh => return Err(CommandError::Syntax.to_string()),
+        };
+        let spec = table::resolve(words.iter().map(|word| &**word)).map_err(|error| error.to_string())?;
+        let keys: Keys = spec.key_positions(words).iter().map(|&position| words[position].clone()).collect();
+        if spec.handler.is_none() || keys.is_empty() {
+            return Err(CommandError::unknown_command(&words[0], []).to_string());
+        }
+        let traits = traits_of(spec, &keys);
+        Ok((keys, traits))
+    }
+
+    fn run(&self, action: Option<&Action>, update: &mut UpdateContext<'_>, scope: Option<RunScope<'_>>) {
+        let reply_at = update.out.len();
+        let begin = || TransactionContext::new(update, scope, self.node.as_ref());
+        let result = match action {
+            Some(Action::Script(call)) => scripting::apply(call, begin(), update),
+            Some(Action::Transaction(steps)) => transaction::apply(steps, begin(), update),
+            _ => table::resolve(update.args.iter().copied()).and_then(|spec| match spec.handler {
+                Some(handler) => call(spec, handler, update),
+                None => Err(CommandError::unknown_command(update.args[0], [])),
+            }),
+        };
+        if let Err(error) = result.and_then(|()| check_changes(update, scope.map(|scope| scope.replica))) {
+            update.out.truncate(reply_at);
+            update.changes.clear();
+            update.messages.clear();
+            if update.interruption.is_none() {
+                reply::error(update.out, &error.to_string());
+            }
+        }
+    }
+}
+
+/// The traits of a command with these keys.
+pub(super) fn traits_of(spec: &CommandSpec, keys: &[Bytes]) -> Traits {
+    let mut traits = Traits::empty();
+    traits.set(Traits::OPEN, spec.uses_unnamed_keys);
+    traits.set(Traits::IN_PLACE, spec.in_place);
+    // The first release has carried these out with any number of keys.
+    if matches!(spec.id, CommandId::MSetNx | CommandId::BitOp) {
+        traits.set(Traits::DIVISIBLE, keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])));
+    }
+    traits
+}
+
+/// Parses an update from the words in which it is forwarded, such as those of a single command.
+///
+/// # Errors
+/// The text of the error reply to the client.
+pub fn parse_update(words: Vec<Bytes>, protocol: Protocol) -> Result<Update, String> {
+    Update::parse(words, protocol, &Commands::default())
+}
+
+/// An update that deletes a key, and replies with the number of deleted values: 1 or 0. PEXPIREAT with a time in the
+/// past does that: nodes of every release know it, and neither its words nor its reply contain the value.
+pub(crate) fn deletion(slot: Slot, key: Bytes, protocol: Protocol) -> Update {
+    let action = Action::Command(vec![Bytes::from_static(b"PEXPIREAT"), key.clone(), Bytes::from_static(b"0")]);
+    Update { slot, keys: [key].into(), action, traits: Traits::PROPOSE_LOCALLY, protocol }
+}
+
+/// Fails if an update leaves a collection that is too large to be sent to another replica, or anything that some node of
+/// the cluster of this `replica` cannot store.
+#[inline]
+fn check_changes(update: &UpdateContext<'_>, replica: Option<&Replica>) -> Result<(), CommandError> {
+    for (position, change) in &update.changes {
+        if let Change::Put { value: value @ (Value::Flat(_) | Value::Tree(_)), .. } = change {
+            if matches!(value, Value::Tree(_)) && value.as_ref().byte_len() > COLLECTION_BYTES_MAX {
+                return Err(CommandError::text(
+                    "ERR a collection can hold 500 MB at most: spread its elements over several keys",
+                ));
+            }
+            replica
+                .map_or(Ok(()), |replica| replica.require(Release::Second, "collections"))
+                .map_err(CommandError::text)?;
+        }
+        if let Some(replica) = replica {
+            replica.use_database(Database::of(update.key(*position))).map_err(CommandError::text)?;
+        }
+    }
+    Ok(())
+}

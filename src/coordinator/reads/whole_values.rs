@@ -1,0 +1,81 @@
+//! Reads of whole records, for commands that compute their replies from several keys or from large values.
+
+use bytes::Bytes;
+
+use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, QuorumError};
+use crate::peer::{PeerMessage, PeerReply, PeerRequest, ReadRecord, ReadValue};
+use crate::ring::Slot;
+use crate::topology::Quorum;
+use crate::value::Kind;
+use crate::version::Version;
+
+impl ConsistentHashingKvStore {
+    /// Reads the newest records of these keys.
+    ///
+    /// # Errors
+    /// Too few replicas of one of them have replied.
+    pub async fn read_all(&self, quorum: Quorum, keys: &[Bytes]) -> Result<Vec<Option<ReadRecord>>, QuorumError> {
+        const KEYS_PER_BATCH: usize = 256;
+        let read = |key: &Bytes| Operation { slot: Slot::of_key(key), key: key.clone(), kind: OperationKind::Read };
+        let mut records = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(KEYS_PER_BATCH) {
+            for outcome in
+                self.start_with(quorum, keys.iter().map(read).collect(), self.replica.wall.now()).wait().await
+            {
+                records.push(outcome.into_read()?);
+            }
+        }
+        Ok(records)
+    }
+
+    /// The kinds of the values of these keys; `None` for one that does not exist.
+    ///
+    /// # Errors
+    /// The first that a read has met.
+    pub async fn read_kinds(&self, quorum: Quorum, keys: &[Bytes]) -> Result<Vec<Option<Kind>>, QuorumError> {
+        /// The values of so many keys are in memory at a time.
+        const KEYS_AT_ONCE: usize = 32;
+        let mut kinds = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(KEYS_AT_ONCE) {
+            kinds.extend(self.read_all(quorum, keys).await?.into_iter().map(|record| Some(record?.value?.kind())));
+        }
+        Ok(kinds)
+    }
+
+    /// As [`Self::read_all`], with large collections in place of their summaries.
+    pub(crate) async fn read_whole(
+        &self,
+        quorum: Quorum,
+        keys: &[Bytes],
+    ) -> Result<Vec<Option<ReadRecord>>, QuorumError> {
+        let mut records = self.read_all(quorum, keys).await?;
+        for (key, record) in keys.iter().zip(&mut records) {
+            if let Some(ReadRecord { version, value: Some(value @ ReadValue::Summary(_)), .. }) = record {
+                match self.replica.store.value_at(Slot::of_key(key), key, *version) {
+                    Some(own) => *value = ReadValue::Whole(own),
+                    None => *record = Some(self.fetch_whole(key, *version).await?),
+                }
+            }
+        }
+        Ok(records)
+    }
+
+    /// Fetches a large collection in this version or a newer one, for a query that no other node can answer.
+    pub(in crate::coordinator) async fn fetch_whole(
+        &self,
+        key: &[u8],
+        version: Version,
+    ) -> Result<ReadRecord, QuorumError> {
+        for node in self.reading_order(Slot::of_key(key)).into_iter().filter(|&node| node != self.replica.number) {
+            let mut message = PeerMessage::new();
+            message.push(&PeerRequest::ReadWhole { key });
+            if let Some(PeerReply::Record(record)) = self.peers.exchange(node, message).await.replies.pop()
+                && record.version >= version
+                && !matches!(record.value, Some(ReadValue::Summary(_)))
+            {
+                return Ok(record);
+            }
+        }
+        Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some("none has sent the value".to_owned()) })
+    }
+}

@@ -1,0 +1,287 @@
+//! An update as it is asked for: its keys, and what it does with them.
+
+use std::sync::Arc;
+
+use bitflags::bitflags;
+use bytes::Bytes;
+use smallvec::{SmallVec, smallvec};
+
+use crate::codec::{Protocol, reply};
+use crate::database::Database;
+use crate::ring::Slot;
+use crate::store::ascending_slots;
+use crate::version::Version;
+
+/// The keys of an update. A key may occur twice.
+pub type Keys = SmallVec<[Bytes; 1]>;
+
+/// Something that reads and writes keys in one atomic step, and may be forwarded to another node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Update {
+    /// The slot of its first key.
+    pub slot: Slot,
+    /// The keys that it names.
+    pub keys: Keys,
+    /// What it does.
+    pub action: Action,
+    /// What matters for its way through the cluster.
+    pub traits: Traits,
+    /// The version of RESP for the reply.
+    pub protocol: Protocol,
+}
+
+/// What an update does.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Action {
+    /// One command: its name and its arguments.
+    Command(Vec<Bytes>),
+    /// A command that only reads, and travels to a large value.
+    Query(Arc<Query>),
+    /// EVAL or one of its variants.
+    Script(Arc<ScriptCall>),
+    /// The commands between MULTI and EXEC.
+    Transaction(Arc<Transaction>),
+    /// Consecutive updates of one client, which take effect together. The reply is an array of theirs.
+    Series(Arc<Vec<Update>>),
+    /// Brings the whole value of its key to a replica that lacks it.
+    Repair,
+    /// Writes its keys again unchanged: under the new version, all replicas can accept them. It is never forwarded.
+    Refresh,
+}
+
+bitflags! {
+    /// Properties of an update.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Traits: u8 {
+        /// It may use keys that it does not name.
+        const OPEN = 1;
+        /// It names no key, and its keys are those that a trial run has found.
+        const FOUND_KEYS = 1 << 1;
+        /// Its coordinator is its proposer, unless another update is in the way. Then it depends on no single other node,
+        /// like a plain write. Not for keys that many clients update at the same time.
+        const PROPOSE_LOCALLY = 1 << 2;
+        /// Its keys share a slot, and may be written one by one if they are too many for a transaction.
+        const DIVISIBLE = 1 << 3;
+        /// It may change the trees of its only key where they are.
+        const IN_PLACE = 1 << 4;
+    }
+}
+
+/// A command that only reads one key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Query {
+    /// The version that a quorum has shown. A node that has it answers without a round.
+    pub version: Version,
+    /// The command's name and its arguments.
+    pub words: Vec<Bytes>,
+}
+
+/// A call of a script, with all that another node needs to run it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ScriptCall {
+    /// The script's text.
+    pub source: Bytes,
+    /// What it may write.
+    pub mode: ScriptMode,
+    /// The encoded permissions of the client's user, if they are limited.
+    pub permissions: Option<Bytes>,
+    /// Gives `math.random` and commands such as SPOP the same numbers in each run.
+    pub seed: u32,
+    /// The database in which it begins.
+    pub database: Database,
+    /// How many of the words are keys.
+    pub key_count: usize,
+    /// Its keys, then its arguments.
+    pub words: Vec<Bytes>,
+}
+
+/// What a script may write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ScriptMode {
+    /// Anything.
+    ReadWrite,
+    /// Nothing.
+    ReadOnly,
+    /// Memory is full, so its first write must not add data.
+    MemoryFull,
+}
+
+/// Commands that take effect together, unless a watched key has changed.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Transaction {
+    /// The keys that the client has watched.
+    pub watched: Vec<WatchedKey>,
+    /// The commands and scripts, in order.
+    pub steps: Vec<Step>,
+    /// The words of all commands, one after the other.
+    pub words: Vec<Bytes>,
+}
+
+/// A part of a transaction.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// A command with so many of [`Transaction::words`].
+    Command(usize),
+    /// A script.
+    Script(Box<ScriptCall>),
+}
+
+/// A part of a transaction, with its words.
+pub enum StepRef<'a> {
+    /// A command's name and arguments.
+    Command(&'a [Bytes]),
+    /// A script.
+    Script(&'a ScriptCall),
+}
+
+/// A watched key, and the version that it had.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WatchedKey {
+    /// The key.
+    pub key: Bytes,
+    /// `None` if it had no value.
+    pub version: Option<Version>,
+}
+
+impl ScriptCall {
+    /// The keys that the client has declared.
+    #[must_use]
+    pub fn keys(&self) -> &[Bytes] {
+        &self.words[..self.key_count]
+    }
+}
+
+impl Transaction {
+    /// Its commands and scripts, in order.
+    pub fn steps(&self) -> impl Iterator<Item = StepRef<'_>> {
+        let mut begin = 0;
+        self.steps.iter().map(move |step| match step {
+            Step::Command(words) => {
+                begin += words;
+                StepRef::Command(&self.words[begin - words..begin])
+            }
+            Step::Script(call) => StepRef::Script(call),
+        })
+    }
+}
+
+impl Update {
+    /// An update of these keys.
+    #[must_use]
+    pub fn new(action: Action, keys: Keys, traits: Traits, protocol: Protocol) -> Self {
+        let slot = keys.first().map_or(Slot::FIRST, |key| Slot::of_key(key));
+        Self { slot, keys, action, traits, protocol }
+    }
+
+    /// The series of these updates, none of which is a series itself.
+    #[must_use]
+    pub fn series(members: Arc<Vec<Self>>, protocol: Protocol) -> Self {
+        let mut keys = Keys::new();
+        for key in members.iter().flat_map(|member| &member.keys) {
+            if keys.last() != Some(key) {
+                keys.push(key.clone());
+            }
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        let of_any = members.iter().fold(Traits::empty(), |traits, member| traits | member.traits) & Traits::OPEN;
+        let of_all = members.iter().fold(Traits::PROPOSE_LOCALLY, |traits, member| traits & member.traits);
+        Self::new(Action::Series(members), keys, of_any | of_all, protocol)
+    }
+
+    /// The update that repairs a key.
+    pub(super) fn repair(key: Bytes) -> Self {
+        Self::new(Action::Repair, smallvec![key], Traits::empty(), Protocol::Resp2)
+    }
+
+    /// The members of a series, or else the update itself.
+    #[must_use]
+    pub fn members(&self) -> &[Self] {
+        match &self.action {
+            Action::Series(members) => members,
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    /// Appends what stands before the replies of its members.
+    pub(super) fn begin_reply(&self, out: &mut Vec<u8>) {
+        if let Action::Series(members) = &self.action {
+            reply::array(out, members.len());
+        }
+    }
+
+    /// The name and the arguments of a single command. Other updates have none.
+    #[must_use]
+    pub fn words(&self) -> &[Bytes] {
+        match &self.action {
+            Action::Command(words) => words,
+            Action::Query(query) => &query.words,
+            _ => &[],
+        }
+    }
+
+    /// About how many bytes its arguments have, without the texts of its scripts.
+    #[must_use]
+    pub fn argument_bytes(&self) -> usize {
+        let bytes = |words: &[Bytes]| words.iter().map(|word| 1 + word.len()).sum::<usize>();
+        match &self.action {
+            Action::Script(call) => bytes(&call.words),
+            Action::Transaction(transaction) => {
+                let words = transaction.steps().map(|step| match step {
+                    StepRef::Command(words) => words,
+                    StepRef::Script(call) => &call.words,
+                });
+                words.map(bytes).sum()
+            }
+            Action::Series(members) => members.iter().map(Self::argument_bytes).sum(),
+            _ => bytes(self.words()),
+        }
+    }
+
+    /// Whether it may use keys that it does not name.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.traits.contains(Traits::OPEN)
+    }
+
+    /// Whether it names one key, if perhaps several times.
+    #[must_use]
+    pub fn has_one_key(&self) -> bool {
+        matches!(&self.keys[..], [key, others @ ..] if others.iter().all(|other| other == key))
+    }
+
+    /// The slots of its keys, in ascending order, each once.
+    #[must_use]
+    pub fn slots(&self) -> SmallVec<[Slot; 4]> {
+        let others = self.keys.iter().skip(1).map(|key| Slot::of_key(key));
+        ascending_slots(std::iter::once(self.slot).chain(others))
+    }
+
+    /// Calls `act` with the borrowed form of this update.
+    pub fn with_ref<T>(&self, act: impl FnOnce(&UpdateRef<'_>) -> T) -> T {
+        let keys: SmallVec<[&[u8]; 4]> = self.keys.iter().map(|key| &**key).collect();
+        let args: SmallVec<[&[u8]; 8]> = self.words().iter().map(|word| &**word).collect();
+        act(&UpdateRef {
+            slot: self.slot,
+            keys: &keys,
+            args: &args,
+            action: Some(&self.action),
+            protocol: self.protocol,
+        })
+    }
+}
+
+/// An update that borrows its parts, such as a command from its client's request.
+#[derive(Clone, Copy, Debug)]
+pub struct UpdateRef<'a> {
+    /// The slot of its first key.
+    pub slot: Slot,
+    /// The keys that it names.
+    pub keys: &'a [&'a [u8]],
+    /// The name and the arguments of a single command.
+    pub args: &'a [&'a [u8]],
+    /// What it does; `None` stands for the command in `args`.
+    pub action: Option<&'a Action>,
+    /// The version of RESP for the reply.
+    pub protocol: Protocol,
+}
