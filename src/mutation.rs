@@ -105,6 +105,10 @@ pub enum Mutation {
     AbandonedWriteIsAdopted,
     /// A replica calls a write stale although an update to which it has made a promise may have built on it.
     AdoptedWriteIsStale,
+    /// A group is written as it was computed on its proposer's own copies, whatever the replicas have shown.
+    PredictionIsNotConfirmed,
+    /// WATCH does not notice the change of an earlier member of its group.
+    WatchMissesEarlierMember,
     /// A node reads its own copy although that lacks an update whose reply it has passed on.
     LaggingCopyIsRead,
     /// A replica shows the old value of a key whose transaction may have been settled for other keys.
@@ -210,6 +214,8 @@ impl Mutation {
         Self::AdoptedWriteIsRepeated,
         Self::AbandonedWriteIsAdopted,
         Self::AdoptedWriteIsStale,
+        Self::PredictionIsNotConfirmed,
+        Self::WatchMissesEarlierMember,
         Self::LaggingCopyIsRead,
         Self::OverdueKeyIsRead,
         Self::ReleasedWritesStayRecorded,

@@ -18,6 +18,8 @@ mod deltas;
 mod expiry;
 #[path = "quorum/flushes.rs"]
 mod flushes;
+#[path = "quorum/groups.rs"]
+mod groups;
 #[path = "quorum/health.rs"]
 mod health;
 #[path = "quorum/hints.rs"]

@@ -23,6 +23,8 @@ mod disk_scenarios;
 mod fault_injector;
 #[path = "simulation/fixed_scenarios.rs"]
 mod fixed_scenarios;
+#[path = "simulation/jobs.rs"]
+mod jobs;
 #[path = "simulation/member_scenarios.rs"]
 mod member_scenarios;
 #[cfg(feature = "mutations")]

@@ -48,7 +48,8 @@ pub use update::{
     Action, Keys, ScriptCall, ScriptMode, Step, StepRef, Traits, Transaction, Update, UpdateRef, WatchedKey,
 };
 pub use update::{
-    ClusterReader, Executor, KeyListing, KeyListings, LocalResult, Reading, RunScope, UpdateEngine, off_thread,
+    ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, LocalResult, Reading, RunScope, UpdateEngine,
+    off_thread,
 };
 
 pub use cluster::written_slots::WrittenSlots;

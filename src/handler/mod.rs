@@ -146,6 +146,6 @@ impl<'a> UpdateContext<'a> {
 pub enum Interruption {
     /// It needs a thread that serves no clients.
     TooSlow,
-    /// It needs the store, which it cannot use while it holds the locks of slots.
+    /// It needs the whole store, which it cannot use while it holds the locks of slots, or follows changes of its group.
     NeedsStore,
 }

@@ -73,6 +73,7 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::LaggingCopyIsRead
         | Mutation::OverdueKeyIsRead
         | Mutation::ReleasedWritesStayRecorded => &[theme::SHARED_KEYS],
+        Mutation::PredictionIsNotConfirmed | Mutation::WatchMissesEarlierMember => &[theme::GROUPS],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
         Mutation::DeltaOnAnyBase
         | Mutation::ExpiredBaseCounts

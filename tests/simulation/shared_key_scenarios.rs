@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringkv::mutation::Mutation;
 use ringkv::peer::{PeerRequest, TransactionRequest};
 
-use crate::support::cluster::transfers::READ_AND_WRITE;
+use crate::support::cluster::transfers::{ENQUEUE, READ_AND_WRITE, update_of};
 use crate::support::cluster::{ClientReply, Setup, TestCluster, index};
 
 /// The scenario that fails if this rule is broken.
@@ -19,6 +19,8 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::AdoptedWriteIsRepeated => Some(a_write_that_an_update_has_adopted_is_acknowledged),
         Mutation::AbandonedWriteIsAdopted => Some(a_write_that_is_repeated_is_not_adopted_as_well),
         Mutation::AdoptedWriteIsStale => Some(a_slow_write_that_was_adopted_and_overwritten_is_not_repeated),
+        Mutation::PredictionIsNotConfirmed => Some(a_group_that_was_computed_on_an_old_copy_is_computed_again),
+        Mutation::WatchMissesEarlierMember => Some(a_watch_sees_the_change_of_an_earlier_member_of_its_group),
         Mutation::OverdueKeyIsRead => Some(a_key_that_was_left_out_does_not_show_its_old_value),
         Mutation::ReleasedWritesStayRecorded => Some(a_released_key_is_not_written_again_when_the_others_return),
         _ => None,
@@ -132,6 +134,26 @@ async fn a_slow_write_that_was_adopted_and_overwritten_is_not_repeated() {
     assert!(first.is_done() && second.is_done(), "{first:?}, {second:?}");
     assert_eq!(appended, ClientReply::value(":5"));
     assert_eq!(cluster.value_at(1, &key).as_deref(), Some("second"));
+}
+
+/// The proposer has not got the last write of the counter yet.
+#[tokio::test(start_paused = true)]
+async fn a_group_that_was_computed_on_an_old_copy_is_computed_again() {
+    let cluster = Setup::new(3, (3, 2, 1)).with_two_rounds().start().await;
+    let counter = cluster.key_on(&[0, 1, 2]);
+    delay(&cluster, 1, &[0], 50);
+    assert!(cluster.set(1, &counter, "7").await.is_done());
+    let jobs = ["a", "b"].map(|job| update_of(&[ENQUEUE, &counter, job]));
+    assert_eq!(cluster.update_at_once(0, jobs.into()).await, [":8", ":9"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_sees_the_change_of_an_earlier_member_of_its_group() {
+    let cluster = Setup::new(3, (3, 2, 1)).start().await;
+    assert!(cluster.set(0, "stock", "1").await.is_done());
+    let seen = cluster.version_at(0, "stock").unwrap().to_string();
+    let buy = |buyer| update_of(&["REXEC", "1 2 2", "stock", &seen, "DECR", "stock", "INCR", buyer]);
+    assert_eq!(cluster.update_at_once(0, vec![buy("first"), buy("second")]).await, ["*2 :0 :1", "*-1"]);
 }
 
 /// Five nodes, of which 3 and 4 are cut off from the others as soon as a transaction of these two keys is decided.

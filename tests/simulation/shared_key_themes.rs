@@ -45,7 +45,26 @@ const FAULTS: Theme = Theme {
     ..RACES
 };
 
-pub(super) static SHARED_KEY_THEMES: [Theme; 5] = [
+const GROUPS: Theme = Theme {
+    name: "shared keys in groups",
+    weight: 1,
+    clusters: &[(3, (3, 2, 2)), (3, (3, 2, 1)), (5, (3, 2, 1))],
+    clients: 6..10,
+    requests: 10..20,
+    request_intervals_ms: &[10, 60],
+    delays_ms: &[2, 4, 10],
+    ..RACES
+};
+
+pub(super) static SHARED_KEY_THEMES: [Theme; 7] = [
+    GROUPS,
+    Theme {
+        name: "shared keys in groups whose proposers die",
+        request_intervals_ms: &[60, 200],
+        fault_intervals_ms: FAULTS.fault_intervals_ms,
+        fault_groups: FAULTS.fault_groups,
+        ..GROUPS
+    },
     RACES,
     Theme {
         name: "shared keys and a slow proposer",

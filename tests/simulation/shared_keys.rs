@@ -4,6 +4,7 @@
 use std::sync::{Mutex, OnceLock};
 
 use crate::checker::serializability::{Access, INITIAL, is_strictly_serializable};
+use crate::jobs::Jobs;
 use crate::simulation::Simulation;
 use crate::support::cluster::ClientReply;
 use crate::support::cluster::transfers::READ_AND_WRITE;
@@ -21,6 +22,7 @@ pub(crate) struct SharedKeys {
     /// The first read that has missed the update before it.
     missed_update: OnceLock<String>,
     first_error: OnceLock<String>,
+    jobs: Jobs,
 }
 
 /// One client's request at one node.
@@ -33,6 +35,9 @@ struct Request<'a> {
 impl SharedKeys {
     /// Sends a random request to `node`. No other request has the same `value`.
     pub(crate) async fn ask(&self, simulation: &Simulation, rng: &mut SeededRng, node: usize, value: &str) {
+        if simulation.scenario.theme.has_groups() && rng.happens(50) {
+            return self.jobs.add(simulation, rng, node, value).await;
+        }
         let request = Request { told: self, simulation, node };
         let (first, step) = (rng.index(3), 1 + rng.index(2));
         let [key, other] = [first, (first + step) % 3].map(|place| REGISTERS[place]);
@@ -67,6 +72,9 @@ impl SharedKeys {
         }
         if let Some(read) = self.missed_update.get() {
             return Err(format!("a read has missed the update before it:\n{read}"));
+        }
+        if simulation.scenario.theme.has_groups() {
+            self.jobs.check(simulation).await?;
         }
         let request = Request { told: self, simulation, node: simulation.cluster.running()[0] };
         request.read_and_write(3, &REGISTERS, &[], "-").await;

@@ -28,6 +28,8 @@ pub(crate) const SKEW_MS_MAX: u64 = 180_000;
 
 /// What the names of the themes begin with that have seeds of their own.
 pub(crate) const SHARED_KEYS: &str = "shared keys";
+/// What the names of those among them begin with whose clients are so many that their updates are committed in groups.
+pub(crate) const GROUPS: &str = "shared keys in groups";
 
 /// What a scenario may choose from. The entries of a list are equally likely; a double entry is twice as likely.
 pub(crate) struct Theme {
@@ -65,6 +67,11 @@ pub(crate) struct Theme {
 impl Theme {
     pub(crate) fn changes_members(&self) -> bool {
         self.name.starts_with("members")
+    }
+
+    /// Whether these also add jobs (`jobs.rs`).
+    pub(crate) fn has_groups(&self) -> bool {
+        self.name.starts_with(GROUPS)
     }
 
     /// Whether its clients are those of `shared_keys.rs`.

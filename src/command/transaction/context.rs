@@ -246,7 +246,7 @@ impl<'a> TransactionContext<'a> {
         let is_stopped = self.is_stopped();
         let Self { keys, missing, now, messages, interruption, .. } = self;
         let further = &keys[update.keys.len()..];
-        update.peeked = further.iter().map(|key| key.peeked.as_ref().map(StoredRecord::version)).collect();
+        update.peeked = further.iter().map(|key| Some(key.before()?.version)).collect();
         update.more_keys = further.iter().map(|key| Bytes::copy_from_slice(&key.name)).chain(missing).collect();
         update.interruption = interruption;
         if !is_stopped {
@@ -257,23 +257,37 @@ impl<'a> TransactionContext<'a> {
         Ok(())
     }
 
-    /// Adds this node's own copy of a key and returns its position; `None` if the run has to stop.
+    /// Adds a key that the update was not given, as its group or else this node has it, and returns its position; `None` if
+    /// the run has to stop.
     fn peek(&mut self, key: &[u8]) -> Option<usize> {
-        let (RunScope { replica, locks, .. }, slot) = (self.scope?, Slot::of_key(key));
-        // A key that only others keep is taken for absent, unless no quorum is going to confirm that.
-        if replica.topology.quorum.replicas == 1 && !replica.topology.replicas(slot).contains(replica.number) {
-            return None;
-        }
-        let peeked = match locks {
-            // Once one lock has been refused, the run is over, and no other one is worth waiting for.
-            Some(_) if !self.missing.is_empty() => return None,
-            Some(locks) => locks.lock_and_read(slot, key).ok()?,
-            None => replica.store.peek(slot, key, self.now),
+        let scope = self.scope?;
+        let (given, peeked) = match scope.group.and_then(|group| group.get(key)) {
+            Some(given) => (given, None),
+            None => (None, self.own_copy(scope, key).ok()?),
         };
         let (name, position) = (Cow::<[u8]>::Owned(key.to_vec()), self.keys.len());
         self.positions.insert(name.clone(), position);
-        self.keys.push(WorkingCopy { name, given: None, peeked, change: None });
+        self.keys.push(WorkingCopy { name, given, peeked, change: None });
         Some(position)
+    }
+
+    /// This node's own live record of a key, if the run can have it.
+    fn own_copy(
+        &self,
+        RunScope { replica, locks, .. }: RunScope<'_>,
+        key: &[u8],
+    ) -> Result<Option<StoredRecord>, MissingKeys> {
+        let slot = Slot::of_key(key);
+        // A key that only others keep is taken for absent, unless no quorum is going to confirm that.
+        if replica.topology.quorum.replicas == 1 && !replica.topology.replicas(slot).contains(replica.number) {
+            return Err(MissingKeys);
+        }
+        match locks {
+            // Once one lock has been refused, the run is over, and no other one is worth waiting for.
+            Some(_) if !self.missing.is_empty() => Err(MissingKeys),
+            Some(locks) => locks.lock_and_read(slot, key).map_err(|_| MissingKeys),
+            None => Ok(replica.store.peek(slot, key, self.now)),
+        }
     }
 
     /// The positions of a command's keys.

@@ -11,7 +11,7 @@ use super::request::{Action, Keys, Traits};
 use super::time_readings::TimeReadings;
 use crate::coordinator::{QuorumError, ScanRange};
 use crate::database::Database;
-use crate::handler::UpdateContext;
+use crate::handler::{CurrentValue, UpdateContext};
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::store::LockingReader;
@@ -46,6 +46,16 @@ pub trait ClusterReader: Sync {
     fn kinds_of<'a>(&'a self, keys: &'a [Bytes]) -> Reading<'a, Vec<Option<Kind>>>;
 }
 
+/// The keys of the group in which an update runs, as the updates before it have left them.
+pub trait GroupKeys {
+    /// The value of a key, if the group has it.
+    #[allow(clippy::option_option, reason = "a key that the group has may have no value")]
+    fn get(&self, key: &[u8]) -> Option<Option<CurrentValue<'_>>>;
+
+    /// Whether there are changes that the store does not show yet.
+    fn has_changes(&self) -> bool;
+}
+
 /// The node on which an update runs, and what it may do there.
 #[derive(Clone, Copy)]
 pub struct RunScope<'a> {
@@ -57,6 +67,8 @@ pub struct RunScope<'a> {
     pub cluster: &'a dyn ClusterReader,
     /// Set while slots are locked. Then the store must be used in no other way.
     pub locks: Option<&'a dyn LockingReader>,
+    /// Set in a group. Its keys count in place of the store's.
+    pub group: Option<&'a dyn GroupKeys>,
     /// Whether the thread serves no clients, so that the run may take long.
     pub may_block: bool,
     /// What earlier runs of the same update have listed.

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::forwarding::{Forwarding, Proposers, Target};
-use super::queue::{QueuedUpdate, ReplyTo};
+use super::queued_update::{QueuedUpdate, ReplyTo};
 use super::result::{failed, refused};
 use super::{Update, UpdateEngine, older_releases};
 use crate::codec::LARGE_BULK_BYTES;

@@ -10,8 +10,8 @@
 //!   asked. A DEL must not fail because another node does, so its coordinator is the proposer until another update gets
 //!   in its way.
 //! * At the proposer (`proposer.rs`), the updates of a key wait for one another (`queue.rs`), so that they hardly ever
-//!   conflict at the replicas. Those that wait share a round: they are computed one after the other, and the last
-//!   result is written (`proposal/`).
+//!   conflict at the replicas. Those that would wait for each other form a *group*: they are computed one after
+//!   the other (`workspace.rs`), and the net result is written as one update (`proposal/`).
 //! * The proposer reads the key from the replicas and writes the result (`round.rs`), under a ballot that they have
 //!   promised (`store/updates/promise.rs`). Keys that are updated at the same time share messages, but none waits for another.
 //! * The reply is kept until the node that forwarded the update has it (`replies.rs`): the link to that node may be
@@ -42,6 +42,7 @@ mod proposal;
 mod proposer;
 mod query;
 mod queue;
+mod queued_update;
 mod repair;
 mod replies;
 mod request;
@@ -54,6 +55,7 @@ mod time_readings;
 pub(super) mod transaction;
 mod words;
 mod working_copy;
+mod workspace;
 
 use std::sync::Arc;
 
@@ -69,7 +71,7 @@ use queue::KeyQueues;
 use replies::{UnconfirmedReplies, UpdateReply};
 use settling::Settling;
 
-pub use executor::{ClusterReader, Executor, KeyListing, KeyListings, Reading, RunScope};
+pub use executor::{ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
 pub use local::LocalResult;
 pub use request::{
     Action, Keys, ScriptCall, ScriptMode, Step, StepRef, Traits, Transaction, Update, UpdateRef, WatchedKey,

@@ -11,16 +11,20 @@ use tokio::time::{Instant, sleep};
 
 use super::forward::REPLY_TIMEOUTS;
 use super::proposal::Proposal;
-use super::queue::{QueuedUpdate, ReplyTo, UpdateGroup};
+use super::queue::UpdateGroup;
+use super::queued_update::{QueuedUpdate, ReplyTo};
 use super::replies::{PeerReplies, UpdateReply};
 use super::result::{failed, refused, refused_with, too_much_at_once};
 use super::round::Retries;
 use super::{Action, LocalResult, Traits, Update, UpdateEngine, repair, slow};
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, TransactionError};
-use crate::peer::{Reason, UpdateResult};
+use crate::peer::{Reason, Release, UpdateResult};
 use crate::replica::{ForwardResult, ForwardedUpdate};
 use crate::ring::NodeNumber;
+
+/// The most keys that the updates of a group name.
+const GROUP_KEYS_MAX: usize = 1024;
 
 /// Carries out the updates of which this node is the proposer, until the future is dropped.
 pub(super) async fn run(engine: Arc<UpdateEngine>) {
@@ -30,7 +34,7 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         let (forwarded, to_refresh) = (engine.replica.forwarded.drain(), engine.replica.forwarded.drain_refreshes());
         engine.update_for_peers(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
         let (single, several): (Vec<_>, Vec<_>) = to_refresh.into_iter().partition(|keys| keys.len() == 1);
-        let groups = engine.queues.next(single.into_iter().map(refresh));
+        let groups = engine.queues.next(single.into_iter().map(refresh), engine.group_keys_max());
         for keys in several {
             let (engine, retries) = (Arc::clone(&engine), retries.clone());
             // Keys that cannot be settled here must not join those that can, and keep them from it.
@@ -120,7 +124,7 @@ impl UpdateEngine {
             return None;
         }
         let mut proposal = Proposal::new(group, request_timeout);
-        proposal.is_slow = is_alone;
+        proposal.is_slow |= is_alone;
         Some(proposal)
     }
 
@@ -234,17 +238,18 @@ impl UpdateEngine {
         }
     }
 
-    /// Queues updates again that have found out about further keys. Those whose keys cannot be updated at once are
-    /// refused.
-    pub(super) fn enqueue_incomplete(&self, updates: Vec<QueuedUpdate>) {
-        let mut possible = Vec::with_capacity(updates.len());
-        for update in updates {
-            match self.coordinator.check_transaction(&update.command.slots()) {
-                Ok(()) => possible.push(update),
-                Err(error) => self.refuse(update, &error),
-            }
+    /// Queues an update again that has found out about further keys, unless these cannot be updated at once.
+    pub(super) fn enqueue_incomplete(&self, update: QueuedUpdate) {
+        match self.coordinator.check_transaction(&update.command.slots()) {
+            Ok(()) => self.enqueue_updates(vec![update]),
+            Err(error) => self.refuse(update, &error),
         }
-        self.enqueue_updates(possible);
+    }
+
+    /// How many keys the updates of a group may name. The rest of what a transaction may have is for further keys.
+    fn group_keys_max(&self) -> usize {
+        let has_transactions = self.replica.all_have(Release::Second);
+        if has_transactions { GROUP_KEYS_MAX.min(self.coordinator.transaction_keys_max() / 4).max(1) } else { 1 }
     }
 
     /// Releases keys, so that the next updates of them can start.

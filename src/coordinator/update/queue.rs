@@ -1,87 +1,30 @@
-//! Updates that wait at their proposer: one round at a time for each key.
+//! Updates that wait at their proposer, and the groups in which they are proposed: a plain state machine.
 //!
-//! Updates of different keys are independent. Updates of one key that wait for its round to end share the next one. An
-//! update of several keys waits until it has them all, and later updates of any of these wait behind it. It enters the
-//! queues of all its keys at the same moment, so there is no deadlock.
+//! A key is in one group at a time. An update enters the queues of all its keys at the same moment, so there is no
+//! deadlock, and it never overtakes an earlier one with which it shares a key. When keys become free, the first waiting
+//! update is taken, and with it every further one whose keys are free or already in the group. Updates that would not
+//! have waited for each other are in different groups.
 
+use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
-use foldhash::fast::RandomState;
+use foldhash::HashMap;
 use parking_lot::Mutex;
-use smallvec::{SmallVec, smallvec};
-use tokio::sync::oneshot;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::result::failed;
-use super::{KeyListings, Update};
-use crate::coordinator::QuorumError;
-use crate::peer::{Reason, UpdateResult};
-use crate::replica::ForwardResult;
-use crate::ring::NodeNumber;
+use super::queued_update::{Company, QueuedUpdate};
+use super::{Action, Keys};
 
-/// While these exist, further updates of their keys at this node take two rounds: see `one_round/schedule.rs`.
-pub(super) type KeyClaims = SmallVec<[Arc<()>; 1]>;
+/// The most updates of a group, and the most bytes of their arguments. A single update may have more.
+const MEMBERS_MAX: usize = 1024;
+const BYTES_MAX: usize = 1 << 20;
 
-/// An update at its proposer.
-pub(super) struct QueuedUpdate {
-    pub(super) command: Update,
-    pub(super) reply_to: ReplyTo,
-    pub(super) arrived_at: Instant,
-    /// Whether another node is its preferred proposer, which carries it out if other updates are in its way here.
-    pub(super) may_forward: bool,
-    /// Whether an attempt has left an abandoned write on a replica. Unless a later one covers it, that may take effect.
-    pub(super) has_left_write: bool,
-    pub(super) listings: KeyListings,
-    pub(super) claims: KeyClaims,
-}
-
-impl QueuedUpdate {
-    pub(super) fn new(command: Update, reply_to: ReplyTo) -> Self {
-        Self {
-            command,
-            reply_to,
-            arrived_at: Instant::now(),
-            may_forward: false,
-            has_left_write: false,
-            listings: KeyListings::default(),
-            claims: KeyClaims::new(),
-        }
-    }
-
-    /// The same update, which holds these claims until it is answered.
-    pub(super) fn holding(mut self, claims: KeyClaims) -> Self {
-        self.claims = claims;
-        self
-    }
-
-    /// Its result if its latest attempt has failed in this way. `needed` is the write quorum.
-    pub(super) fn failure(&self, latest: UpdateResult, needed: u16) -> UpdateResult {
-        if !self.has_left_write {
-            return latest;
-        }
-        let reason = Some("an earlier attempt could not be reverted".to_owned());
-        failed(&QuorumError::Indeterminate { acks: 0, needed, reason }, Reason::Refused)
-    }
-}
-
-/// Where the reply is sent.
-pub(super) enum ReplyTo {
-    /// A session of this node.
-    Session(oneshot::Sender<ForwardResult>),
-    /// The node that has forwarded the update, and its id there.
-    Peer(NodeNumber, u64),
-    /// Nowhere: the node itself has started the update.
-    Discard,
-}
-
-/// Updates that are proposed together: those of one key, or one of several keys. The keys are in use until
-/// [`KeyQueues::release`].
+/// Updates that are proposed together, in their order. The keys are in use until [`KeyQueues::release`].
 pub(super) struct UpdateGroup {
     /// Sorted, without duplicates.
-    pub(super) keys: SmallVec<[Bytes; 1]>,
+    pub(super) keys: Keys,
     pub(super) updates: SmallVec<[QueuedUpdate; 1]>,
 }
 
@@ -89,31 +32,94 @@ pub(super) struct UpdateGroup {
 #[derive(Default)]
 pub(super) struct KeyQueues(Mutex<QueueState>);
 
+/// Orders the updates that have a key in common.
+type Ticket = i64;
+
 #[derive(Default)]
 struct QueueState {
     /// Updates of this node's sessions that are not queued yet.
     incoming: Vec<QueuedUpdate>,
-    /// The groups that can start.
-    ready: Vec<UpdateGroup>,
-    /// The keys in use, each with the updates that wait for it. An update of several keys uses those that it has.
-    busy: HashMap<Bytes, VecDeque<QueueEntry>, RandomState>,
-    /// Updates of several keys.
-    multi_key: HashMap<u64, MultiKeyUpdate, RandomState>,
-    next_id: u64,
+    /// The keys that are in use or waited for.
+    keys: HashMap<Bytes, KeyQueue>,
+    waiting: HashMap<Ticket, Waiting>,
+    /// The updates that have come to the front of a queue, or whose key has become free.
+    candidates: Vec<Ticket>,
+    /// The tickets that were given out so far are `first..next`.
+    first: Ticket,
+    next: Ticket,
+    /// How often groups were formed.
+    pass: u64,
 }
 
-enum QueueEntry {
-    /// An update of this key alone.
-    Single(QueuedUpdate),
-    /// The id of an update in [`QueueState::multi_key`].
-    MultiKey(u64),
+#[derive(Default)]
+struct KeyQueue {
+    tickets: VecDeque<Ticket>,
+    user: User,
 }
 
-struct MultiKeyUpdate {
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum User {
+    #[default]
+    Nobody,
+    /// The group with this number among those that are being formed.
+    Forming(usize),
+    Running,
+}
+
+struct Waiting {
     update: QueuedUpdate,
-    keys: SmallVec<[Bytes; 1]>,
-    /// How many of its keys it still waits for.
-    missing_keys: usize,
+    /// Sorted, without duplicates.
+    keys: Keys,
+    /// A pass, and how many of the keys are known to be its turn in that one.
+    checked: (u64, usize),
+}
+
+/// A group that is being formed.
+#[derive(Default)]
+struct Forming {
+    /// The group that has taken this one in.
+    merged_into: Option<usize>,
+    keys: Keys,
+    members: SmallVec<[(Ticket, QueuedUpdate); 1]>,
+    load: Load,
+}
+
+/// What decides whether updates fit into one group.
+#[derive(Clone, Copy, Default)]
+struct Load {
+    members: usize,
+    keys: usize,
+    bytes: usize,
+    has_loner: bool,
+    /// Whether one of them repairs or refreshes its key, which is not done by a transaction.
+    has_upkeep: bool,
+}
+
+impl Load {
+    fn of(update: &QueuedUpdate, new_keys: usize) -> Self {
+        Self {
+            members: 1,
+            keys: new_keys,
+            bytes: update.command.argument_bytes(),
+            has_loner: matches!(update.company, Company::Alone | Company::Slow),
+            has_upkeep: matches!(update.command.action, Action::Repair | Action::Refresh),
+        }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            members: self.members + other.members,
+            keys: self.keys + other.keys,
+            bytes: self.bytes + other.bytes,
+            has_loner: self.has_loner || other.has_loner,
+            has_upkeep: self.has_upkeep || other.has_upkeep,
+        }
+    }
+
+    fn fits(self, keys_max: usize) -> bool {
+        let keys_max = if self.has_upkeep { 1 } else { keys_max };
+        self.members <= MEMBERS_MAX && self.keys <= keys_max && self.bytes <= BYTES_MAX && !self.has_loner
+    }
 }
 
 impl KeyQueues {
@@ -122,95 +128,150 @@ impl KeyQueues {
         self.0.lock().incoming.extend(updates);
     }
 
-    /// Queues all new updates and `more`, and returns the groups that can start.
-    pub(super) fn next(&self, more: impl Iterator<Item = QueuedUpdate>) -> Vec<UpdateGroup> {
+    /// Queues all new updates and `more`, and returns the groups that can start. One of several updates has at most
+    /// `keys_max` keys.
+    pub(super) fn next(&self, more: impl Iterator<Item = QueuedUpdate>, keys_max: usize) -> Vec<UpdateGroup> {
         let more: Vec<QueuedUpdate> = more.collect();
         let mut state = self.0.lock();
-        let (mut free, incoming) = (Vec::new(), std::mem::take(&mut state.incoming));
-        for update in incoming.into_iter().chain(more) {
-            state.enqueue(update, &mut free);
+        for update in std::mem::take(&mut state.incoming).into_iter().chain(more) {
+            let ticket = state.next;
+            state.next += 1;
+            state.enqueue(update, ticket, VecDeque::push_back);
+            state.candidates.push(ticket);
         }
-        for key in &free {
-            state.advance_key(key);
-        }
-        std::mem::take(&mut state.ready)
+        state.form_groups(keys_max)
     }
 
-    /// Takes keys until [`Self::release`] if all are free. It never waits, so a group may hold others meanwhile.
-    pub(super) fn try_acquire(&self, keys: &[Bytes]) -> bool {
-        let busy = &mut self.0.lock().busy;
-        let are_free = !keys.iter().any(|key| busy.contains_key(key));
-        if are_free {
-            busy.extend(keys.iter().map(|key| (key.clone(), VecDeque::new())));
+    /// Puts members of a running group back, before all that wait. The group has all their keys.
+    pub(super) fn put_back(&self, updates: impl DoubleEndedIterator<Item = QueuedUpdate>) {
+        let mut state = self.0.lock();
+        for update in updates.rev() {
+            state.first -= 1;
+            let ticket = state.first;
+            state.enqueue(update, ticket, VecDeque::push_front);
+        }
+    }
+
+    /// Takes further keys for a running group until [`Self::release`], unless another group has one of them or an update that
+    /// has arrived before `arrived_at` waits for it. It never waits itself.
+    pub(super) fn try_acquire(&self, keys: &[Bytes], arrived_at: Instant) -> bool {
+        let state = &mut *self.0.lock();
+        let is_earlier =
+            |ticket: &Ticket| state.waiting.get(ticket).is_some_and(|first| first.update.arrived_at < arrived_at);
+        let is_taken = |queue: &KeyQueue| queue.user != User::Nobody || queue.tickets.front().is_some_and(is_earlier);
+        let are_free = !keys.iter().filter_map(|key| state.keys.get(key)).any(is_taken);
+        for key in keys.iter().filter(|_| are_free) {
+            state.keys.entry(key.clone()).or_default().user = User::Running;
         }
         are_free
     }
 
-    /// Releases keys. Returns whether a group can start.
+    /// Releases keys. Returns whether an update waits for one of them.
     pub(super) fn release(&self, keys: &[Bytes]) -> bool {
-        let mut state = self.0.lock();
+        let state = &mut *self.0.lock();
         for key in keys {
-            state.advance_key(key);
+            let Some(queue) = state.keys.get_mut(key) else { continue };
+            queue.user = User::Nobody;
+            match queue.tickets.front() {
+                Some(&ticket) => state.candidates.push(ticket),
+                None => drop(state.keys.remove(key)),
+            }
         }
-        !state.ready.is_empty()
+        !state.candidates.is_empty()
     }
 }
 
 impl QueueState {
-    /// Queues an update for its keys. Those that were free are added to `free`.
-    fn enqueue(&mut self, update: QueuedUpdate, free: &mut Vec<Bytes>) {
-        if let [key] = &update.command.keys[..] {
-            let key = key.clone();
-            return self.enqueue_for(key, QueueEntry::Single(update), free);
-        }
+    fn enqueue(&mut self, update: QueuedUpdate, ticket: Ticket, push: fn(&mut VecDeque<Ticket>, Ticket)) {
         let mut keys = update.command.keys.clone();
         keys.sort_unstable();
         keys.dedup();
-        let id = self.next_id;
-        self.next_id += 1;
-        self.multi_key.insert(id, MultiKeyUpdate { update, missing_keys: keys.len(), keys: keys.clone() });
-        keys.into_iter().for_each(|key| self.enqueue_for(key, QueueEntry::MultiKey(id), free));
+        for key in &keys {
+            push(&mut self.keys.entry(key.clone()).or_default().tickets, ticket);
+        }
+        self.waiting.insert(ticket, Waiting { update, keys, checked: (0, 0) });
     }
 
-    fn enqueue_for(&mut self, key: Bytes, entry: QueueEntry, free: &mut Vec<Bytes>) {
-        match self.busy.entry(key) {
-            Entry::Occupied(mut queue) => queue.get_mut().push_back(entry),
-            Entry::Vacant(vacant) => {
-                free.push(vacant.key().clone());
-                vacant.insert(VecDeque::from([entry]));
+    fn form_groups(&mut self, keys_max: usize) -> Vec<UpdateGroup> {
+        self.pass += 1;
+        let (mut forming, mut next) = (Vec::new(), 0);
+        while let Some(&ticket) = self.candidates.get(next) {
+            next += 1;
+            self.try_take(ticket, &mut forming, keys_max);
+        }
+        self.candidates.clear();
+        let start = |Forming { mut keys, mut members, .. }| {
+            for key in &keys {
+                self.keys.get_mut(key).expect("a group's keys have queues").user = User::Running;
             }
-        }
-    }
-
-    /// Gives a key to the next updates in its queue. If there are none, the key is free.
-    fn advance_key(&mut self, key: &Bytes) {
-        let Some(queue) = self.busy.get_mut(key) else { return };
-        let single_count = queue.iter().take_while(|entry| matches!(entry, QueueEntry::Single(_))).count();
-        if single_count > 0 {
-            let update = |entry| if let QueueEntry::Single(update) = entry { Some(update) } else { None };
-            let updates = queue.drain(..single_count).filter_map(update).collect();
-            self.ready.push(UpdateGroup { keys: smallvec![key.clone()], updates });
-            return;
-        }
-        let Some(QueueEntry::MultiKey(id)) = queue.pop_front() else {
-            self.busy.remove(key);
-            return;
+            keys.sort_unstable();
+            members.sort_unstable_by_key(|(ticket, _)| *ticket);
+            UpdateGroup { keys, updates: members.into_iter().map(|(_, update)| update).collect() }
         };
-        if let Entry::Occupied(mut multi_key) = self.multi_key.entry(id) {
-            multi_key.get_mut().missing_keys -= 1;
-            if multi_key.get().missing_keys == 0 {
-                let MultiKeyUpdate { update, keys, .. } = multi_key.remove();
-                self.ready.push(UpdateGroup { keys, updates: smallvec![update] });
+        forming.into_iter().filter(|group| group.merged_into.is_none()).map(start).collect()
+    }
+
+    /// Adds an update to a group if it is its turn at all its keys, and it fits in with the groups that have some of them.
+    fn try_take(&mut self, ticket: Ticket, forming: &mut Vec<Forming>, keys_max: usize) {
+        let Entry::Occupied(mut entry) = self.waiting.entry(ticket) else { return };
+        let (Waiting { update, keys, checked }, queues) = (entry.get_mut(), &mut self.keys);
+        let is_its_turn = |key: &&Bytes| queues[*key].user != User::Running && queues[*key].tickets[0] == ticket;
+        let known = if checked.0 == self.pass { checked.1 } else { 0 };
+        *checked = (self.pass, known + keys[known..].iter().take_while(is_its_turn).count());
+        if checked.1 < keys.len() {
+            return;
+        }
+        let (mut groups, mut new_keys) = (SmallVec::<[usize; 2]>::new(), 0);
+        for key in &*keys {
+            match queues[key].user {
+                User::Forming(group) => groups.push(last_of(forming, group)),
+                User::Nobody | User::Running => new_keys += 1,
             }
         }
+        groups.sort_unstable();
+        groups.dedup();
+        let load = groups.iter().fold(Load::of(update, new_keys), |load, &group| load.plus(forming[group].load));
+        if !(groups.is_empty() || load.fits(keys_max) && update.company == Company::Any) {
+            return;
+        }
+        let number = groups.first().copied().unwrap_or_else(|| {
+            forming.push(Forming::default());
+            forming.len() - 1
+        });
+        for &other in groups.iter().skip(1) {
+            let merged = Forming { merged_into: Some(number), ..Forming::default() };
+            let Forming { keys, members, .. } = std::mem::replace(&mut forming[other], merged);
+            forming[number].keys.extend(keys);
+            forming[number].members.extend(members);
+        }
+        let (Waiting { update, keys, .. }, group) = (entry.remove(), &mut forming[number]);
+        for key in keys {
+            let queue = queues.get_mut(&key).expect("it has waited there");
+            queue.tickets.pop_front();
+            self.candidates.extend(queue.tickets.front());
+            if std::mem::replace(&mut queue.user, User::Forming(number)) == User::Nobody {
+                group.keys.push(key);
+            }
+        }
+        group.members.push((ticket, update));
+        group.load = load;
     }
+}
+
+/// The group that has the members of this one by now.
+fn last_of(forming: &[Forming], group: usize) -> usize {
+    std::iter::successors(Some(group), |&group| forming[group].merged_into).last().unwrap_or(group)
 }
 
 #[cfg(test)]
 pub(super) mod tests {
+    use super::super::queued_update::ReplyTo;
     use super::*;
     use crate::codec::Protocol;
-    use crate::coordinator::{Action, Traits};
+    use crate::coordinator::{Traits, Update};
+    use crate::ring::NodeNumber;
+
+    const KEYS_MAX: usize = 4;
 
     /// An update of these keys that does nothing.
     pub(in crate::coordinator::update) fn command(keys: &'static str) -> Update {
@@ -229,7 +290,7 @@ pub(super) mod tests {
 
     /// The groups that can start after these updates have come, by the numbers of their updates.
     fn next(queue: &KeyQueues, more: &[(u64, &'static str)]) -> Vec<Vec<u64>> {
-        let groups = queue.next(more.iter().map(|&(number, keys)| update(number, keys)));
+        let groups = queue.next(more.iter().map(|&(number, keys)| update(number, keys)), KEYS_MAX);
         let number = |update: &QueuedUpdate| if let ReplyTo::Peer(_, number) = update.reply_to { number } else { 0 };
         groups.iter().map(|group| group.updates.iter().map(number).collect()).collect()
     }
@@ -238,8 +299,10 @@ pub(super) mod tests {
         queue.release(&keys.split(' ').map(Bytes::from).collect::<Vec<_>>())
     }
 
+    const NONE: [[u64; 0]; 0] = [];
+
     #[test]
-    fn updates_of_one_key_share_its_next_round_and_others_do_not_wait_for_it() {
+    fn updates_of_one_key_share_its_next_group_and_others_do_not_wait_for_it() {
         let queue = KeyQueues::default();
         assert_eq!(next(&queue, &[(1, "a"), (2, "b"), (3, "a")]), [vec![1, 3], vec![2]]);
         assert_eq!(next(&queue, &[(4, "a"), (5, "c"), (6, "a")]), [vec![5]]);
@@ -250,23 +313,52 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_update_of_several_keys_waits_for_all_and_later_updates_wait_for_it() {
+    fn updates_that_would_wait_for_each_other_form_one_group() {
         let queue = KeyQueues::default();
-        assert_eq!(next(&queue, &[(1, "a")]), [vec![1]]);
-        assert_eq!(next(&queue, &[(2, "a b"), (3, "b"), (4, "c b"), (5, "c")]), Vec::<Vec<u64>>::new());
+        assert_eq!(next(&queue, &[(1, "a")]), [[1]]);
+        assert_eq!(next(&queue, &[(2, "a b"), (3, "b"), (4, "d"), (5, "c b"), (6, "c c")]), [[4]]);
         assert!(release(&queue, "a"));
-        assert_eq!(next(&queue, &[]), [vec![2]]);
-        assert!(release(&queue, "a b"));
-        assert_eq!(next(&queue, &[]), [vec![3]]);
-        assert!(release(&queue, "b"));
-        assert_eq!(next(&queue, &[]), [vec![4]]);
-        assert!(release(&queue, "b c"));
-        assert_eq!(next(&queue, &[]), [vec![5]]);
-        assert!(!release(&queue, "c"));
-        assert_eq!(next(&queue, &[(6, "a a"), (7, "b c")]), [vec![6], vec![7]]);
-        release(&queue, "a");
-        release(&queue, "b c");
+        assert_eq!(next(&queue, &[(7, "x"), (8, "y"), (9, "y x"), (10, "a d")]), [vec![2, 3, 5, 6], vec![7, 8, 9]]);
+        assert!(release(&queue, "a b c x y"));
+        assert_eq!(next(&queue, &[(11, "a")]), NONE, "none overtakes one that waits for another key");
+        release(&queue, "d");
+        assert_eq!(next(&queue, &[]), [[10, 11]]);
+        release(&queue, "a d");
         let state = queue.0.lock();
-        assert!(state.busy.is_empty() && state.multi_key.is_empty(), "nothing is left behind");
+        assert!(state.keys.is_empty() && state.waiting.is_empty(), "nothing is left behind");
+    }
+
+    #[test]
+    fn a_group_is_bounded_and_a_single_update_is_not() {
+        let queue = KeyQueues::default();
+        assert_eq!(next(&queue, &[(1, "a b c"), (2, "a d"), (3, "a e f g h"), (4, "a")]), [[1, 2]]);
+        release(&queue, "a b c d");
+        assert_eq!(next(&queue, &[]), [[3]]);
+        release(&queue, "a e f g h");
+        assert_eq!(next(&queue, &[(5, "a"); MEMBERS_MAX])[0].len(), MEMBERS_MAX);
+    }
+
+    #[test]
+    fn members_that_are_put_back_keep_their_places_and_their_company() {
+        let queue = KeyQueues::default();
+        let mut members =
+            queue.next([1, 2, 3, 4, 5].map(|number| update(number, "a")).into_iter(), 1).remove(0).updates;
+        assert_eq!(next(&queue, &[(6, "a")]), NONE);
+        (members[1].company, members[3].company) = (Company::Slow, Company::NoneBefore);
+        queue.put_back(members.into_iter());
+        for group in [&[1][..], &[2], &[3], &[4, 5, 6]] {
+            release(&queue, "a");
+            assert_eq!(next(&queue, &[]), [group]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_takes_no_further_key_for_which_an_earlier_update_waits() {
+        let (queue, before) = (KeyQueues::default(), Instant::now());
+        assert_eq!(next(&queue, &[(1, "a")]), [[1]]);
+        assert_eq!(next(&queue, &[(2, "a b")]), NONE);
+        tokio::time::advance(std::time::Duration::from_millis(1)).await;
+        assert!(!queue.try_acquire(&["a".into()], before) && !queue.try_acquire(&["b".into()], Instant::now()));
+        assert!(queue.try_acquire(&["b".into(), "c".into()], before));
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::distributed::DistributedWrites;
 use super::proposal::{AttemptResult, NextWrites, Proposal};
-use super::queue::{QueuedUpdate, ReplyTo};
+use super::queued_update::{QueuedUpdate, ReplyTo};
 use super::replies::PeerReplies;
 use crate::coordinator::UpdateEngine;
 use crate::coordinator::batch::Batch;
@@ -104,6 +104,7 @@ impl UpdateEngine {
 impl Round<'_> {
     /// Sends the prepares for all keys at once.
     fn prepare_all(&mut self) {
+        self.predict_all();
         let (mut keys, mut states) = (Vec::new(), Vec::new());
         for (place, proposal) in self.proposals.iter_mut().enumerate() {
             let prepares = proposal.iter_mut().flat_map(|proposal| proposal.start_attempt(self.engine));
@@ -112,7 +113,21 @@ impl Round<'_> {
                 states.push(prepare);
             }
         }
-        self.send(keys, states);
+        if !keys.is_empty() {
+            self.send(keys, states);
+        }
+    }
+
+    /// Finds the keys of open updates. A proposal that turns out slow, or has no update left, leaves the round.
+    fn predict_all(&mut self) {
+        for proposal in
+            self.proposals.iter_mut().filter_map(|proposal| proposal.take_if(|proposal| !proposal.predict(self.engine)))
+        {
+            match proposal.is_empty() {
+                true => self.engine.release_keys(&proposal.into_parts().0, false),
+                false => self.retries.push(self.engine, proposal),
+            }
+        }
     }
 
     fn send(&mut self, keys: Vec<(usize, Option<usize>)>, states: Vec<OperationState>) {
@@ -190,16 +205,16 @@ impl Round<'_> {
             AttemptResult::Retry => return self.retries.push(self.engine, proposal),
             AttemptResult::Reply(replies) => replies,
         };
-        let (settles, versions, replica) = (proposal.settles(), proposal.versions(), &self.engine.replica);
+        let (settles, replica) = (proposal.settles(), &self.engine.replica);
         let (keys, updates) = proposal.into_parts();
-        if updates.iter().any(|update| matches!(update.reply_to, ReplyTo::Session(_))) {
-            let now = replica.wall.now();
-            versions.iter().for_each(|(_, key, version)| replica.expect_version(key, *version, now));
-        }
-        for (QueuedUpdate { reply_to, command, .. }, result) in updates.into_iter().zip(replies) {
+        let now = replica.wall.now();
+        for (QueuedUpdate { reply_to, command, .. }, (result, versions)) in updates.into_iter().zip(replies) {
             match reply_to {
-                // The session may have ended.
-                ReplyTo::Session(session) => drop(session.send(ForwardResult::Result(result))),
+                ReplyTo::Session(session) => {
+                    versions.iter().for_each(|(_, key, version)| replica.expect_version(key, *version, now));
+                    // The session may have ended.
+                    drop(session.send(ForwardResult::Result(result)));
+                }
                 ReplyTo::Peer(node, id) => {
                     let versions = versions.iter().map(|(slot, key, version)| (*slot, key, *version));
                     self.replies.push(replica, (node, id), (Some(&command), result), versions);

@@ -28,6 +28,7 @@ impl UpdateEngine {
             replica: &self.replica,
             cluster: &*self.coordinator,
             locks: None,
+            group: None,
             may_block,
             listings,
             times: None,
@@ -69,14 +70,6 @@ impl RunResult {
     /// Whether the run has reached its end, if only with own copies of further keys.
     pub(super) fn has_ended(&self) -> bool {
         self.interruption.is_none() && self.peeked.len() == self.more_keys.len()
-    }
-
-    /// The slots of the keys that it changes, of which `named` are those that the update names.
-    pub(super) fn changed_slots<'a>(&'a self, named: &'a [impl AsRef<[u8]>]) -> impl Iterator<Item = Slot> {
-        let key = |position: usize| {
-            named.get(position).map_or_else(|| &*self.more_keys[position - named.len()], AsRef::as_ref)
-        };
-        self.changes.iter().map(move |(position, _)| Slot::of_key(key(*position)))
     }
 
     pub(super) fn is_too_slow(&self) -> bool {

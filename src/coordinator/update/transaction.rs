@@ -98,10 +98,16 @@ impl ConsistentHashingKvStore {
         is_supported && self.have_same_replicas(slots.iter().copied())
     }
 
+    /// How many keys rounds can update at once.
+    pub(super) fn transaction_keys_max(&self) -> usize {
+        usize::try_from(self.replica.config.request_timeout_ms)
+            .unwrap_or(usize::MAX)
+            .saturating_mul(KEYS_PER_TIMEOUT_MS)
+    }
+
     /// Checks that rounds can update so many keys at once.
     pub(super) fn check_key_count(&self, keys: usize) -> Result<(), TransactionError> {
-        let timeout_ms = usize::try_from(self.replica.config.request_timeout_ms).unwrap_or(usize::MAX);
-        let keys_max = timeout_ms.saturating_mul(KEYS_PER_TIMEOUT_MS);
+        let keys_max = self.transaction_keys_max();
         if keys > keys_max { Err(TransactionError::TooManyKeys(keys_max)) } else { Ok(()) }
     }
 

@@ -7,6 +7,7 @@ use super::key_write::KeyContent;
 use super::run::RunResult;
 use super::{Traits, Update, UpdateEngine};
 use crate::handler::{Change, CurrentValue, UpdateContext};
+use crate::mutation::{Mutation, is_on};
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
 use crate::value::limits::in_place_bytes_max;
@@ -34,6 +35,11 @@ impl WorkingCopy {
         Self { held: record.map_or(Held::Content((None, None)), Held::Record), version, is_changed: false }
     }
 
+    /// Begins with what the replicas have shown.
+    pub(super) fn of_content(content: KeyContent, version: Version) -> Self {
+        Self { held: Held::Content(content), version, is_changed: false }
+    }
+
     /// The value that the next update sees.
     pub(super) fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
         match &self.held {
@@ -47,7 +53,11 @@ impl WorkingCopy {
 
     /// The ballot may not be drawn yet. To a WATCH, any other version than the first is a change.
     fn shown_version(&self) -> Version {
-        if self.is_changed { Version::of_writer(self.version.hlc().next(), u64::MAX) } else { self.version }
+        if self.is_changed && !is_on(Mutation::WatchMissesEarlierMember) {
+            Version::of_writer(self.version.hlc().next(), u64::MAX)
+        } else {
+            self.version
+        }
     }
 
     pub(super) fn is_changed(&self) -> bool {
@@ -64,6 +74,14 @@ impl WorkingCopy {
     }
 
     /// What the key has to hold, unless no update has changed it.
+    pub(super) fn change(&self) -> Option<&KeyContent> {
+        match &self.held {
+            Held::Content(content) if self.is_changed => Some(content),
+            _ => None,
+        }
+    }
+
+    /// The same, without a copy.
     pub(super) fn into_change(self) -> Option<KeyContent> {
         match self.held {
             Held::Content(content) if self.is_changed => Some(content),

@@ -1,12 +1,13 @@
 //! The transactions of tests. Most are transfers between accounts: updates of two keys whose sum stays the same.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringkv::codec::{Protocol, reply};
-use ringkv::command::{Commands, parse_update};
-use ringkv::coordinator::{Action, Executor, Keys, RunScope, Traits};
-use ringkv::handler::{Change, UpdateContext};
+use ringkv::command::{Commands, parse_update, reply_of};
+use ringkv::coordinator::{Action, Executor, Keys, RunScope, Traits, Update};
+use ringkv::handler::{Change, Interruption, UpdateContext};
 
 use super::{ClientReply, TestCluster, index};
 
@@ -20,8 +21,17 @@ pub(crate) const TOTAL: &str = "TOTAL";
 /// out about all but the first `declared` keys only when it runs.
 pub(crate) const READ_AND_WRITE: &str = "READWRITE";
 
+/// Draws a number from a counter, writes a value to the key `counter:number`, and replies with the number: `ENQUEUE counter value`.
+pub(crate) const ENQUEUE: &str = "ENQUEUE";
+/// Appends `s` to its keys, but only on a thread that serves no clients: `SLOW key..`.
+pub(crate) const SLOW: &str = "SLOW";
 /// Panics, as an update with a bug would: `PANIC key`.
 pub(crate) const PANIC: &str = "PANIC";
+
+thread_local! {
+    /// How often scripts have run on this thread.
+    pub(crate) static SCRIPT_RUNS: Cell<usize> = const { Cell::new(0) };
+}
 
 /// The commands of a node, and those above.
 pub(crate) struct TestCommands;
@@ -36,8 +46,8 @@ impl Executor for TestCommands {
                 (args[3..].iter().take(declared).map(|word| key_of(word)).collect(), traits)
             }
             name if name == TRANSFER => (args[1..3].into(), Traits::empty()),
-            name if name == OPEN_TRANSFER => (args[1..2].into(), Traits::OPEN),
-            name if name == TOTAL || name == PANIC => (args[1..].into(), Traits::empty()),
+            name if name == OPEN_TRANSFER || name == ENQUEUE => (args[1..2].into(), Traits::OPEN),
+            name if name == TOTAL || name == PANIC || name == SLOW => (args[1..].into(), Traits::empty()),
             _ => return Commands::default().describe(action),
         })
     }
@@ -48,7 +58,14 @@ impl Executor for TestCommands {
             Some(TRANSFER | OPEN_TRANSFER) => transfer(context),
             Some(TOTAL) => total(context),
             Some(PANIC) => panic!("a bug"),
-            _ => Commands::default().run(action, context, scope),
+            Some(ENQUEUE) => enqueue(context),
+            Some(SLOW) => append_slowly(context),
+            Some(_) => Commands::default().run(action, context, scope),
+            None => {
+                SCRIPT_RUNS.set(SCRIPT_RUNS.get() + usize::from(matches!(action, Some(Action::Script(_)))));
+                // A busy machine must not make a script or a transaction count as slow.
+                Commands::default().run(action, context, scope.map(|scope| RunScope { may_block: true, ..scope }));
+            }
         }
     }
 }
@@ -76,6 +93,30 @@ fn total(context: &mut UpdateContext<'_>) {
     reply::integer(context.out, total);
 }
 
+fn enqueue(context: &mut UpdateContext<'_>) {
+    let number = balance(context, 0) + 1;
+    let job = format!("{}:{number}", super::text(context.args[1]));
+    let Some(position) = context.keys.iter().position(|key| *key == job.as_bytes()) else {
+        return context.more_keys.push(job.into());
+    };
+    for (key, value) in [(0, number.to_string()), (position, super::text(context.args[2]))] {
+        context.changes.push((key, Change::Put { value: value.into(), expires_at: None }));
+    }
+    reply::integer(context.out, number);
+}
+
+fn append_slowly(context: &mut UpdateContext<'_>) {
+    if context.must_be_quick() {
+        context.interruption = Some(Interruption::TooSlow);
+        return;
+    }
+    for (key, current) in context.current.iter().enumerate() {
+        let before = current.and_then(|current| current.value.as_string()).unwrap_or_default();
+        context.changes.push((key, Change::Put { value: (super::text(before) + "s").into(), expires_at: None }));
+    }
+    reply::ok(context.out);
+}
+
 fn key_of(word: &[u8]) -> Bytes {
     Bytes::copy_from_slice(word.strip_suffix(b"!").unwrap_or(word))
 }
@@ -90,6 +131,12 @@ fn read_and_write(context: &mut UpdateContext<'_>) {
     for (key, _) in words.iter().enumerate().filter(|(_, word)| word.ends_with(b"!")) {
         context.changes.push((key, Change::Put { value: value.clone().into(), expires_at: None }));
     }
+}
+
+/// The update with these words, which may have spaces.
+pub(crate) fn update_of(words: &[&str]) -> Update {
+    Update::parse(words.iter().map(|word| super::bytes(word)).collect(), Protocol::Resp2, &TestCommands)
+        .expect("an update")
 }
 
 impl TestCluster {
@@ -119,6 +166,12 @@ impl TestCluster {
             Some((_, count)) if replies[0].starts_with(b"*") => ClientReply::value(count),
             _ => ClientReply::of_update(&replies[0]),
         }
+    }
+
+    /// Several clients send `node` an update each, at the same time.
+    pub(crate) async fn update_at_once(&self, node: usize, updates: Vec<Update>) -> Vec<String> {
+        let results = self.node(node).updates.update(updates).await;
+        results.into_iter().map(|result| super::text(&reply_of(result)).trim_end().replace("\r\n", " ")).collect()
     }
 
     /// Adds amounts to accounts as a client with WATCH does: it reads them, and writes the sums if they are unchanged.

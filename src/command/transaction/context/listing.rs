@@ -125,7 +125,7 @@ impl TransactionContext<'_> {
     ) -> Result<Option<Arc<KeyListing>>, CommandError> {
         let listings = self.scope.ok_or(CommandError::NotInUpdate("scan"))?.listings;
         let query = (database, words.iter().map(|word| word.to_vec()).collect());
-        if let Some(known) = listings.lock().get(&query) {
+        if let Some(known) = listings.lock().get(&query).filter(|_| !self.follows_changes()) {
             return Ok(Some(Arc::clone(known)));
         }
         self.count_listed(words.iter().map(|word| word.len() + ENTRY_BYTES).sum())?;

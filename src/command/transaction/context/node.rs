@@ -11,7 +11,7 @@ use crate::codec::Protocol;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
 use crate::command::work::Work;
-use crate::coordinator::RunScope;
+use crate::coordinator::{GroupKeys, RunScope};
 use crate::database::Database;
 use crate::handler::Interruption;
 
@@ -77,13 +77,19 @@ impl<'a> TransactionContext<'a> {
         Ok(())
     }
 
-    /// The scope, for a command that uses the whole store. `None`: the run is stopped, to be repeated without locks.
+    /// The scope, for a command that uses the whole store. `None`: the run is stopped, to be repeated without locks
+    /// and after the changes of its group.
     pub(super) fn scope_without_locks(&mut self) -> Option<RunScope<'a>> {
-        if self.scope?.locks.is_some() {
+        if self.scope?.locks.is_some() || self.follows_changes() {
             self.interruption = Some(Interruption::NeedsStore);
             return None;
         }
         self.scope
+    }
+
+    /// Whether earlier updates of its group have made changes that the store does not show yet.
+    pub(super) fn follows_changes(&self) -> bool {
+        self.scope.and_then(|scope| scope.group).is_some_and(GroupKeys::has_changes)
     }
 
     /// Blocks the thread until other nodes have answered. `None`: the run is stopped, because it has no time for that.

@@ -1,11 +1,13 @@
 //! Computes the updates of one key from this node's own copy.
 
+use tokio::time::Instant;
+
 use super::submission::{Caller, Submitted};
-use crate::coordinator::UpdateEngine;
 use crate::coordinator::update::key_write::{KeyContent, delta_of, fits_in_hint};
 use crate::coordinator::update::prepare::LONG_BYTES;
 use crate::coordinator::update::working_copy::WorkingCopy;
-use crate::coordinator::{KeyListings, Traits};
+use crate::coordinator::update::workspace::GROUP_TIME_MAX;
+use crate::coordinator::{KeyListings, Traits, UpdateEngine};
 use crate::peer::{ConditionalWrite, Format, Payload};
 use crate::record::Record;
 use crate::store::StoredRecord;
@@ -15,6 +17,9 @@ use crate::version::{Base, Version};
 
 /// The longest value or delta that shares the message of a round.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 32 << 10;
+
+/// The clock is read after so many members of a series.
+const MEMBERS_PER_TIME_CHECK: usize = 8;
 
 /// The replies of a round's updates, back to back. Each counts once its key is decided.
 #[derive(Default)]
@@ -40,7 +45,7 @@ impl Computed {
     pub(super) fn new(
         engine: &UpdateEngine,
         updates: &[Submitted],
-        now: UnixMs,
+        (began, now): (Instant, UnixMs),
         replies: &mut Replies,
     ) -> Option<Self> {
         let (replica, first) = (&engine.replica, &updates.first()?.command);
@@ -49,10 +54,16 @@ impl Computed {
         for Submitted { command, .. } in updates {
             let mut has_changed = false;
             command.begin_reply(&mut replies.bytes);
-            for member in command.members() {
+            for (number, member) in command.members().iter().enumerate() {
                 let result = copy.run(engine, member, engine.scope(false, &listings), now, &mut replies.bytes);
                 // Messages about a key are in order only if one node sends them all.
-                if result.interruption.is_some() || !result.more_keys.is_empty() || !result.messages.is_empty() {
+                let is_too_long =
+                    (number + 1).is_multiple_of(MEMBERS_PER_TIME_CHECK) && began.elapsed() > GROUP_TIME_MAX;
+                if is_too_long
+                    || result.interruption.is_some()
+                    || !result.more_keys.is_empty()
+                    || !result.messages.is_empty()
+                {
                     replies.ends.push((replies.bytes.len(), false));
                     return None;
                 }

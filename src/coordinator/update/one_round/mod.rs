@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::queue::{KeyClaims, QueuedUpdate, ReplyTo};
+use super::queued_update::{KeyClaims, QueuedUpdate, ReplyTo};
 use super::{Action, Update};
 use crate::coordinator::UpdateEngine;
 use crate::coordinator::update::key_write::fits_in_hint;

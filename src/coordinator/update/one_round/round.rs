@@ -25,8 +25,9 @@ use crate::coordinator::update::result::failed;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
 use crate::coordinator::{QuorumError, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ChangedSlots, Reason, UpdateResult};
-use crate::peer::{ConditionalWrite, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse};
+use crate::peer::{
+    ChangedSlots, ConditionalWrite, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, Reason, UpdateResult,
+};
 use crate::record::Record;
 use crate::replica::{MissedWrites, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -167,7 +168,7 @@ impl<'a> Round<'a> {
                 slot: updates[0].command.slot,
                 name: updates[0].command.keys[0].clone(),
                 first_reply: replies.ends.len(),
-                computed: Computed::new(self.engine, updates, now, &mut replies),
+                computed: Computed::new(self.engine, updates, (self.began, now), &mut replies),
                 ballot: None,
                 votes: [Vote::Absent; 2],
                 is_committed: false,

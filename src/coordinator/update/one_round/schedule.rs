@@ -14,7 +14,7 @@ use smallvec::{SmallVec, smallvec};
 use tokio::time::Instant;
 
 use super::submission::Submitted;
-use crate::coordinator::update::queue::KeyClaims;
+use crate::coordinator::update::queued_update::KeyClaims;
 
 /// A round leaves at once when it has so many updates, which bounds its message and the time to compute it.
 const ROUND_UPDATES_MAX: usize = 256;

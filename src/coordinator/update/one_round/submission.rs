@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::coordinator::Update;
-use crate::coordinator::update::queue::KeyClaims;
+use crate::coordinator::update::queued_update::KeyClaims;
 use crate::peer::UpdateResult;
 use crate::ring::NodeNumber;
 

@@ -1,152 +1,214 @@
-//! Computes the updates of a proposal, and adds the keys that they turn out to need.
+//! Computes the updates of a group, and adds the keys that they turn out to need.
+//!
+//! A group with open updates is computed before its keys are prepared, on this node's own copies. If the replicas then show
+//! the same versions, that result stands, also for a later attempt, so that no script runs twice.
 //!
 //! A proposal keeps its keys while it takes further ones, if these are free. Otherwise scripts that name a key after a
 //! counter would keep taking each other's numbers, and with them need other keys again.
 
 use bytes::Bytes;
-use smallvec::SmallVec;
+use foldhash::HashSet;
 use tokio::time::Instant;
 
 use super::{KeyState, Proposal, ProposalKey};
-use crate::coordinator::UpdateEngine;
 use crate::coordinator::update::prepare::PrepareOptions;
-use crate::coordinator::update::run::RunResult;
-use crate::coordinator::{RunScope, Update};
-use crate::handler::CurrentValue;
+use crate::coordinator::update::queued_update::Company;
+use crate::coordinator::update::result::too_much_at_once;
+use crate::coordinator::update::working_copy::WorkingCopy;
+use crate::coordinator::update::workspace::{Stop, Workspace};
+use crate::coordinator::{Action, UpdateEngine};
+use crate::handler::Interruption;
+use crate::mutation::{Mutation, is_on};
 use crate::peer::Release;
-use crate::peer::{ChangedSlots, UpdateResult};
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
+use crate::version::Version;
+
+/// The values on which a group is computed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Values {
+    OwnCopies,
+    Prepared,
+}
 
 impl Proposal {
-    /// Before the first attempt of an open update: adds the keys that it needs according to this node's own copies.
-    pub(super) fn predict_keys(&mut self, engine: &UpdateEngine) {
-        let ([update], replica) = (&self.updates[..], &*engine.replica) else { return };
-        if !update.command.is_open() || self.is_slow || self.extensions > 0 {
-            return;
-        }
-        let scope = engine.scope(false, &update.listings);
-        let (result, _) =
-            update.command.with_ref(|update| engine.run_on_copies(update, scope, replica.wall.now(), &mut Vec::new()));
-        if !result.more_keys.is_empty() && self.extend(engine, result.more_keys.clone()) {
-            self.updates[0].command.keys.extend(result.more_keys);
-        }
-    }
-
-    /// Calls the updates' functions on the current values, one after the other. False: the attempt has ended without
-    /// effect, because one of them is slow or needs more keys.
-    pub(super) fn apply_updates(&mut self, engine: &UpdateEngine) -> bool {
-        self.times.begin(self.repeated_time.is_some());
-        let now = self.repeated_time.take().unwrap_or_else(|| engine.replica.wall.now());
-        let (mut incomplete, mut missing) = (Vec::new(), Vec::new());
-        for place in 0..self.updates.len() {
-            let result = self.apply_update(place, engine, now);
-            if result.is_too_slow() {
-                self.repeat_slowly();
-                return false;
-            }
-            self.messages.extend(result.messages);
-            if !result.more_keys.is_empty() {
-                missing.extend_from_slice(&result.more_keys);
-                incomplete.push((place, result.more_keys));
-            }
-        }
-        if incomplete.is_empty() {
+    /// Before the first attempt of a group with open updates: computes it on this node's own copies, and takes the keys that
+    /// it needs according to these. False: no attempt follows here, because it is slow or no update is left.
+    pub(in crate::coordinator::update) fn predict(&mut self, engine: &UpdateEngine) -> bool {
+        let has_copies = || self.keys.iter().all(|key| engine.coordinator.is_replica(key.slot));
+        if self.attempts > 0 || !self.has_open_update() || self.is_slow && !has_copies() {
             return true;
         }
-        let (is_extended, mut requeued) = (self.extend(engine, missing), Vec::new());
-        // Keys that differ in each run may be named after the time.
-        self.repeated_time = (is_extended && self.extensions > 1).then_some(now);
-        for (place, keys) in incomplete {
-            let place = place - requeued.len();
-            self.updates[place].command.keys.extend(keys);
-            if !is_extended {
-                requeued.push(self.updates.remove(place));
+        let Some(workspace) = self.compute(engine, Values::OwnCopies, engine.replica.wall.now()) else { return false };
+        self.began = Instant::now();
+        self.computed = self.take_further_keys(engine, &workspace).then_some(workspace);
+        !self.updates.is_empty()
+    }
+
+    fn has_open_update(&self) -> bool {
+        self.updates.iter().any(|update| update.command.is_open())
+    }
+
+    /// Gives the keys, all of which were read, the values that the updates leave. False: the attempt has ended without effect,
+    /// because an update is slow or needs more keys.
+    pub(super) fn apply_updates(&mut self, engine: &UpdateEngine) -> bool {
+        let workspace = self
+            .computed
+            .take()
+            .filter(|_| self.has_open_update())
+            .filter(|workspace| self.confirms(workspace, engine.replica.wall.now()))
+            .or_else(|| {
+                let now = self.repeated_time.unwrap_or_else(|| engine.replica.wall.now());
+                self.compute(engine, Values::Prepared, now)
+            });
+        self.repeated_time = None;
+        let Some(workspace) = workspace else { return self.end_attempt() };
+        if workspace.assumptions().any(|(name, _)| self.position_of(name).is_none()) {
+            let has_all = self.take_further_keys(engine, &workspace);
+            // Keys that differ in each run may be named after the time.
+            self.repeated_time = (has_all && self.extensions > 1).then_some(workspace.now);
+            self.computed = has_all.then_some(workspace);
+            return self.end_attempt();
+        }
+        for (name, changed) in workspace.changes() {
+            let position = self.position_of(name).expect("it has all keys");
+            if let ProposalKey { state: KeyState::Seen { content, .. }, is_changed, .. } = &mut self.keys[position] {
+                (*content, *is_changed) = (changed.clone(), true);
             }
         }
-        engine.enqueue_incomplete(requeued);
-        self.end_attempt();
-        false
-    }
-
-    /// Runs one update and applies its changes. Those of an incomplete one count, too, so that the updates behind it
-    /// find the keys that they will need.
-    fn apply_update(&mut self, place: usize, engine: &UpdateEngine, now: UnixMs) -> RunResult {
-        let (update, mut out, mut changed) = (self.updates[place].command.clone(), Vec::new(), ChangedSlots::new());
-        update.begin_reply(&mut out);
-        let mut all = None::<RunResult>;
-        for member in update.members() {
-            let mut result = self.apply_member((place, member), engine, now, &mut out);
-            changed.extend(result.changed_slots(&member.keys));
-            for (key, change) in result.changes.drain(..) {
-                if let Some(position) = member.keys.get(key).and_then(|name| self.position_of(name)) {
-                    self.keys[position].apply(change, now);
-                }
-            }
-            if let Some(earlier) = all.take() {
-                result.messages.splice(..0, earlier.messages);
-                result.interruption = result.interruption.or(earlier.interruption);
-            }
-            all = Some(result);
-        }
-        self.results
-            .push(UpdateResult::Done { reply: out.into(), changed_slots: ascending_slots(changed.into_iter()) });
-        all.expect("a series has members")
-    }
-
-    fn apply_member(
-        &self,
-        (place, member): (usize, &Update),
-        engine: &UpdateEngine,
-        now: UnixMs,
-        out: &mut Vec<u8>,
-    ) -> RunResult {
-        let positions = member.keys.iter().filter_map(|name| self.position_of(name));
-        let current: SmallVec<[Option<CurrentValue<'_>>; 2]> =
-            positions.map(|position| self.keys[position].current_value(now)).collect();
-        let scope = RunScope { times: Some(&self.times), ..engine.scope(self.is_slow, &self.updates[place].listings) };
-        member.with_ref(|update| engine.run_on(update, &current, scope, now, out))
-    }
-
-    fn position_of(&self, name: &Bytes) -> Option<usize> {
-        self.keys.binary_search_by(|key| key.name.cmp(name)).ok()
-    }
-
-    /// Adds keys, unless one is in use or cannot be updated together with the others.
-    fn extend(&mut self, engine: &UpdateEngine, mut names: Vec<Bytes>) -> bool {
-        names.sort_unstable();
-        names.dedup();
-        names.retain(|name| self.position_of(name).is_none());
-        let slots = ascending_slots(names.iter().map(|name| Slot::of_key(name)).chain([self.keys[0].slot]));
-        let is_possible = engine.replica.all_have(Release::Second)
-            && engine
-                .coordinator
-                .check_transaction(&slots)
-                .and(engine.coordinator.check_key_count(self.keys.len() + names.len()))
-                .is_ok();
-        if !is_possible || !engine.queues.try_acquire(&names) {
-            return false;
-        }
-        let options = PrepareOptions { force: false, needs_value: true, needs_tree: false };
-        self.keys.extend(names.into_iter().map(|name| ProposalKey::new(Slot::of_key(&name), name, options)));
-        self.keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        self.extensions += 1;
+        self.computed = Some(workspace);
         true
     }
 
-    /// Ends the attempt. The next one runs on a thread that serves no clients.
+    /// Whether the replicas have shown the values on which an earlier computation rests, and none has expired since.
+    fn confirms(&self, workspace: &Workspace, now: UnixMs) -> bool {
+        let shown =
+            |name| self.position_of(name).map(|position| self.keys[position].live_version(now.max(workspace.now)));
+        workspace
+            .assumptions()
+            .all(|(name, version)| shown(name) == Some(version) || is_on(Mutation::PredictionIsNotConfirmed))
+    }
+
+    /// Computes as many of the first updates as can be, and puts the others back. `None` if the first cannot be computed here.
+    fn compute(&mut self, engine: &UpdateEngine, values: Values, now: UnixMs) -> Option<Workspace> {
+        self.times.begin(self.repeated_time.is_some());
+        loop {
+            let copy = |key: &ProposalKey| match &key.state {
+                KeyState::Seen { prepared, content } if values == Values::Prepared => {
+                    WorkingCopy::of_content(content.clone(), prepared.base())
+                }
+                _ => WorkingCopy::of_record(engine.replica.store.peek(key.slot, &key.name, now)),
+            };
+            let mut workspace =
+                Workspace::new(self.keys.iter().map(|key| (key.name.clone(), key.slot, copy(key))), now);
+            let computed =
+                self.updates.iter().try_for_each(|update| workspace.compute(engine, update, self.is_slow, &self.times));
+            let (Err(stop), place) = (computed, workspace.outputs.len()) else { return Some(workspace) };
+            self.leave_out(engine, place, stop);
+            if stop == Stop::GroupIsFull {
+                return Some(workspace);
+            } else if place == 0 {
+                return None;
+            }
+        }
+    }
+
+    /// Ends the group before the update at `place`, which was stopped. The others do not wait for a slow one.
+    fn leave_out(&mut self, engine: &UpdateEngine, place: usize, stop: Stop) {
+        let is_series = matches!(self.updates[place].command.action, Action::Series(_));
+        let company = match stop {
+            Stop::GroupIsFull => Company::Any,
+            _ if is_series && place == 0 => {
+                engine.end(self.updates.remove(0), too_much_at_once());
+                return self.put_back_from(engine, 0);
+            }
+            Stop::Interrupted(Interruption::TooSlow) if !is_series => Company::Slow,
+            Stop::Interrupted(_) | Stop::SeriesIsTooLong => Company::NoneBefore,
+        };
+        self.updates[place].company = company;
+        if self.updates.len() == 1 {
+            (self.is_slow, self.began) = (true, Instant::now());
+        } else {
+            self.put_back_from(engine, place);
+        }
+    }
+
+    /// Puts the updates from `place` on back into their queues, where they are the next.
+    pub(super) fn put_back_from(&mut self, engine: &UpdateEngine, place: usize) {
+        self.computed = None;
+        engine.queues.put_back(self.updates.drain(place..));
+    }
+
+    pub(super) fn position_of(&self, name: &Bytes) -> Option<usize> {
+        self.keys.binary_search_by(|key| key.name.cmp(name)).ok()
+    }
+
+    /// Takes the keys that the updates have used without naming them. False if the group has to end before one of them, which
+    /// then waits for its keys.
+    fn take_further_keys(&mut self, engine: &UpdateEngine, workspace: &Workspace) -> bool {
+        let (coordinator, mut added, mut taken) = (&engine.coordinator, Vec::new(), HashSet::default());
+        let mut outputs = workspace.outputs.iter().zip(&self.updates);
+        let stopped = outputs.position(|(output, update)| {
+            let mut names = output.further_keys.clone();
+            names.retain(|name| self.position_of(name).is_none() && taken.insert(name.clone()));
+            if names.is_empty() {
+                return false;
+            }
+            let slots: Vec<Slot> = names.iter().map(|name| Slot::of_key(name)).collect();
+            let may_take = engine.replica.all_have(Release::Second)
+                && coordinator
+                    .check_transaction(&ascending_slots(slots.iter().copied().chain([self.keys[0].slot])))
+                    .is_ok()
+                && coordinator.check_key_count(self.keys.len() + taken.len()).is_ok()
+                && engine.queues.try_acquire(&names, update.arrived_at);
+            let options = PrepareOptions { force: false, needs_value: true, needs_tree: false };
+            added.extend(
+                names
+                    .into_iter()
+                    .zip(slots)
+                    .filter(|_| may_take)
+                    .map(|(name, slot)| ProposalKey::new(slot, name, options)),
+            );
+            !may_take
+        });
+        if !added.is_empty() {
+            self.keys.extend(added);
+            self.keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+            self.extensions += 1;
+        }
+        match stopped {
+            None => return true,
+            Some(0) => {
+                let mut update = self.updates.remove(0);
+                update.command.keys.extend(workspace.outputs[0].further_keys.iter().cloned());
+                self.put_back_from(engine, 0);
+                engine.enqueue_incomplete(update);
+            }
+            Some(place) => self.put_back_from(engine, place),
+        }
+        false
+    }
+
+    /// Ends the attempt, whose writes take long to make. The next one runs on a thread that serves no clients.
     pub(super) fn repeat_slowly(&mut self) {
         (self.is_slow, self.began) = (true, Instant::now());
         self.end_attempt();
     }
 
-    /// Drops what was computed. The next attempt follows at once, if any update is left.
-    fn end_attempt(&mut self) {
-        self.results.clear();
-        self.messages.clear();
+    /// Ends the attempt without effect, and returns false. The next attempt follows at once, if any update is left.
+    pub(super) fn end_attempt(&mut self) -> bool {
         for key in &mut self.keys {
             key.state = if self.updates.is_empty() { KeyState::Done } else { KeyState::Unknown };
         }
+        false
+    }
+}
+
+impl ProposalKey {
+    /// The version of the value that the replicas have shown, if it is live.
+    fn live_version(&self, now: UnixMs) -> Option<Version> {
+        let KeyState::Seen { prepared, content: (Some(_), expires_at) } = &self.state else { return None };
+        expires_at.is_none_or(|at| now < at).then(|| prepared.base())
     }
 }

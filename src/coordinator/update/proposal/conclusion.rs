@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::{KeyState, Proposal, ProposalKey};
+use crate::coordinator::update::queued_update::QueuedUpdate;
 use crate::coordinator::update::result::{CONTENDED, failed};
+use crate::coordinator::update::workspace::{Output, Workspace};
 use crate::coordinator::{QuorumError, UpdateEngine};
 use crate::peer::{Reason, UpdateResult};
 use crate::replica::AdoptionEnd;
-use crate::ring::NodeNumber;
+use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::{Hlc, Version};
 
@@ -26,10 +30,13 @@ const LEAD_DIVISOR: u32 = 10;
 /// The error of updates that gave way, because another node is their preferred proposer.
 const NOT_PROPOSER: &str = "other updates of the key were in the way, which its proposer would have put in order";
 
+/// Keys, each with its slot and a version.
+pub(in crate::coordinator::update) type KeyVersions = SmallVec<[(Slot, Bytes, Version); 1]>;
+
 /// What follows an attempt.
 pub(in crate::coordinator::update) enum AttemptResult {
-    /// These are the results, in order.
-    Reply(Vec<UpdateResult>),
+    /// These are the results, in order, each with the versions that its update has left.
+    Reply(Vec<(UpdateResult, KeyVersions)>),
     /// Another attempt, after a pause: nothing was done.
     Retry,
 }
@@ -39,14 +46,25 @@ impl Proposal {
     pub(in crate::coordinator::update) fn finish_attempt(&mut self, engine: &UpdateEngine) -> AttemptResult {
         self.end_adoptions(engine);
         if self.is_done() {
-            engine.coordinator.publish_all(&self.messages);
-            return AttemptResult::Reply(std::mem::take(&mut self.results));
+            let Some(Workspace { outputs, messages, .. }) = self.computed.take() else {
+                return AttemptResult::Reply(Vec::new());
+            };
+            engine.coordinator.publish_all(&messages);
+            let outputs = outputs.into_iter().zip(&self.updates);
+            let result = |(Output { reply, changed_slots, further_keys }, update): (Output, &QueuedUpdate)| {
+                let versions = self.versions_of(update.command.keys.iter().chain(&further_keys));
+                (UpdateResult::Done { reply: reply.into(), changed_slots }, versions)
+            };
+            return AttemptResult::Reply(outputs.map(result).collect());
         }
         if let Some((error, reason)) = self.failure(engine) {
             tracing::debug!(%error, keys = self.keys.len(), "an update has failed");
             let needed = engine.coordinator.quorum().write;
             return AttemptResult::Reply(
-                self.updates.iter().map(|update| update.failure(failed(&error, reason), needed)).collect(),
+                self.updates
+                    .iter()
+                    .map(|update| (update.failure(failed(&error, reason), needed), KeyVersions::new()))
+                    .collect(),
             );
         }
         (self.pause, self.last_conflict) = (Duration::ZERO, self.conflicting_ballot());
@@ -57,6 +75,13 @@ impl Proposal {
             self.next_pause = (self.next_pause * 2).min(engine.replica.config.request_timeout() / PAUSE_DIVISOR_MIN);
         }
         AttemptResult::Retry
+    }
+
+    /// The versions with which the attempt has left those of these keys that have any.
+    fn versions_of<'a>(&self, names: impl Iterator<Item = &'a Bytes>) -> KeyVersions {
+        let keys = names.filter_map(|name| Some(&self.keys[self.position_of(name)?]));
+        let keys = keys.filter(|key| key.version > Version::default() && !key.is_commit_record());
+        keys.map(|key| (key.slot, key.name.clone(), key.version)).collect()
     }
 
     /// The error with which the updates end at this proposer, if they do.

@@ -1,4 +1,4 @@
-//! The updates of one key, or one update of several keys, in the rounds of their proposer: a plain state machine.
+//! A group of updates in the rounds of their proposer: a plain state machine.
 
 mod compute;
 mod conclusion;
@@ -11,18 +11,17 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::queue::{QueuedUpdate, ReplyTo, UpdateGroup};
+use super::queue::UpdateGroup;
+use super::queued_update::{Company, QueuedUpdate, ReplyTo};
 use super::time_readings::TimeReadings;
+use super::workspace::Workspace;
 use crate::coordinator::batch::operation_state::{Completion, OperationState};
 use crate::coordinator::update::key_write::{KeyContent, KeyWrite};
 use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
-use crate::coordinator::{Action, Traits};
-use crate::coordinator::{Outcome, QuorumError, UpdateEngine};
-use crate::handler::{Change, CurrentValue};
+use crate::coordinator::{Action, Outcome, QuorumError, Traits, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ReadValue, UpdateResult};
-use crate::pubsub::OwnedMessage;
+use crate::peer::ReadValue;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -35,10 +34,11 @@ use conclusion::PAUSE_DIVISOR_FIRST;
 pub(super) struct Proposal {
     keys: SmallVec<[ProposalKey; 1]>,
     updates: SmallVec<[QueuedUpdate; 1]>,
-    /// The results of all updates, which count once the result is written. Empty until the updates are computed.
-    results: Vec<UpdateResult>,
-    /// What they publish then.
-    messages: Vec<OwnedMessage>,
+    /// The latest computation of the updates. Its outputs count once its changes are written.
+    computed: Option<Workspace>,
+    attempts: usize,
+    /// How many updates it has begun with.
+    first_members: usize,
     /// Whether its attempts need a thread that serves no clients.
     pub(super) is_slow: bool,
     /// How often keys were added.
@@ -135,7 +135,8 @@ impl Proposal {
         let UpdateGroup { keys, updates } = group;
         // Only deletions are proposed locally, and they do not look at what they delete.
         let needs_value = !updates.iter().all(|update| update.command.traits.contains(Traits::PROPOSE_LOCALLY));
-        let settles = keys.len() > 1 && matches!(updates[0].reply_to, ReplyTo::Discard);
+        let settles = keys.len() > 1 && updates[0].command.action == Action::Refresh;
+        let (is_slow, first_members) = (updates[0].company == Company::Slow, updates.len());
         // Others wait for a transaction to be settled, so that does not give way to them.
         let options = PrepareOptions { force: settles, needs_value, needs_tree: false };
         let is_repaired = updates.iter().any(|update| update.command.action == Action::Repair);
@@ -149,9 +150,10 @@ impl Proposal {
             settles,
             keys: keys.into_iter().map(key).collect(),
             updates,
-            results: Vec::new(),
-            messages: Vec::new(),
-            is_slow: false,
+            computed: None,
+            attempts: 0,
+            first_members,
+            is_slow,
             extensions: 0,
             repeated_time: None,
             times: TimeReadings::default(),
@@ -188,19 +190,14 @@ impl Proposal {
         &self.remainders
     }
 
+    /// Whether all its updates have left it.
+    pub(super) fn is_empty(&self) -> bool {
+        self.updates.is_empty()
+    }
+
     /// Whether it has only one key.
     pub(super) fn is_of_one_key(&self) -> bool {
         self.keys.len() == 1
-    }
-
-    /// The versions with which it has left its clients' keys, if it has succeeded.
-    pub(super) fn versions(&self) -> SmallVec<[(Slot, Bytes, Version); 1]> {
-        let keys = self.keys.iter().filter(|key| key.version > Version::default() && !key.is_commit_record());
-        if self.is_done() {
-            keys.map(|key| (key.slot, key.name.clone(), key.version)).collect()
-        } else {
-            SmallVec::new()
-        }
     }
 
     /// The other nodes that have forwarded these updates.
@@ -228,12 +225,10 @@ impl Proposal {
 
     /// Starts an attempt. Returns an operation for each key, which prepares it.
     pub(super) fn start_attempt(&mut self, engine: &UpdateEngine) -> impl Iterator<Item = OperationState> {
-        self.predict_keys(engine);
+        self.attempts += 1;
         self.begin_transaction(engine);
         self.get_ahead_of_writes(engine);
         self.awaited = self.keys.len();
-        self.results.clear();
-        self.messages.clear();
         let (transaction, requesters) = (&self.transaction, self.requesters());
         let has_left_write = self.updates.iter().any(|update| update.has_left_write);
         self.keys.iter_mut().map(move |key| {
@@ -288,7 +283,7 @@ impl Proposal {
     }
 
     fn compute_separate_writes(&mut self, engine: &UpdateEngine) -> Vec<SeparateWrite> {
-        if self.refuse_large_values(engine.coordinator.quorum().write) {
+        if self.refuse_large_values(engine) {
             return Vec::new();
         }
         self.keys.iter_mut().for_each(|key| key.find_tree(engine));
@@ -299,7 +294,7 @@ impl Proposal {
             return Vec::new();
         }
         let needed = usize::from(engine.coordinator.quorum().update_quorum());
-        if self.refuse_large_values(engine.coordinator.quorum().write) {
+        if self.refuse_large_values(engine) {
             return Vec::new();
         }
         match self.settles {
@@ -415,16 +410,6 @@ impl ProposalKey {
         self.is_changed || prepared.holder_count() < needed || is_rewritten
     }
 
-    fn current_value(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
-        match &self.state {
-            KeyState::Seen { content: (Some(value), expires_at), prepared } if expires_at.is_none_or(|at| now < at) => {
-                let version = if self.is_changed { prepared.ballot } else { prepared.base() };
-                Some(CurrentValue { value: value.as_ref(), expires_at: *expires_at, version })
-            }
-            _ => None,
-        }
-    }
-
     /// Whether the key has to be written or is that of a transaction, but its newest record is above the ballot.
     fn is_above_ballot(&self, needed: usize, is_transaction: bool) -> bool {
         let KeyState::Seen { prepared, .. } = &self.state else { return false };
@@ -438,13 +423,6 @@ impl ProposalKey {
         !self.options.needs_value
             && prepared.holder_count() < needed
             && value.is_some_and(|value| value.byte_len() == 0)
-    }
-
-    fn apply(&mut self, change: Change, now: UnixMs) {
-        self.is_changed = true;
-        if let KeyState::Seen { content, .. } = &mut self.state {
-            *content = change.apply(|| content.0.take(), now);
-        }
     }
 }
 

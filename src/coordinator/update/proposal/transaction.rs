@@ -7,14 +7,13 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::{KeyState, Proposal, ProposalKey};
-use crate::coordinator::Traits;
 use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::commit_record::{self, RecordedWrite};
 use crate::coordinator::update::prepare::PreparedKey;
-use crate::coordinator::update::queue::QueuedUpdate;
+use crate::coordinator::update::queued_update::Company;
 use crate::coordinator::update::result::refused;
 use crate::coordinator::update::transaction::{DISTRIBUTED_BYTES_MAX, TransactionKeys, TransactionWrites};
-use crate::coordinator::{QuorumError, TransactionError, UpdateEngine};
+use crate::coordinator::{QuorumError, Traits, TransactionError, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ReadValue, Release};
 use crate::ring::{NodeNumber, Slot};
@@ -84,8 +83,9 @@ impl Proposal {
         }
     }
 
-    /// Ends a distributed transaction with an error if its values are too large. Returns whether it has.
-    pub(super) fn refuse_large_values(&mut self, needed: u16) -> bool {
+    /// Ends a distributed transaction if its values are too large: a single update with an error, while the members of a group
+    /// are proposed again one by one. Returns whether it has.
+    pub(super) fn refuse_large_values(&mut self, engine: &UpdateEngine) -> bool {
         let bytes = |key: &ProposalKey| match &key.state {
             KeyState::Seen { content: (Some(value), _), .. } => value.as_ref().byte_len(),
             KeyState::Seen { prepared, .. } => {
@@ -96,12 +96,15 @@ impl Proposal {
         if !self.is_distributed || self.settles || self.keys.iter().map(bytes).sum::<usize>() <= DISTRIBUTED_BYTES_MAX {
             return false;
         }
-        let refusal = |update: &QueuedUpdate| {
-            update.failure(refused(&TransactionError::TooLarge, &update.command.action), needed)
-        };
-        self.results = self.updates.iter().map(refusal).collect();
-        self.messages.clear();
-        self.complete_together(&KeyState::Done);
+        // Otherwise it may have keys of members that have left.
+        if self.first_members == 1 {
+            let update = self.updates.remove(0);
+            let refusal = refused(&TransactionError::TooLarge, &update.command.action);
+            engine.end(update, refusal);
+        }
+        self.updates.iter_mut().for_each(|update| update.company = Company::Alone);
+        self.put_back_from(engine, 0);
+        self.end_attempt();
         true
     }
 

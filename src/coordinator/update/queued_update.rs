@@ -1,0 +1,83 @@
+//! An update at its proposer, and who waits for its result.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::result::failed;
+use super::{KeyListings, Update};
+use crate::coordinator::QuorumError;
+use crate::peer::{Reason, UpdateResult};
+use crate::replica::ForwardResult;
+use crate::ring::NodeNumber;
+
+/// While these exist, further updates of their keys at this node take two rounds: see `one_round/schedule.rs`.
+pub(super) type KeyClaims = SmallVec<[Arc<()>; 1]>;
+
+/// An update at its proposer.
+pub(super) struct QueuedUpdate {
+    pub(super) command: Update,
+    pub(super) reply_to: ReplyTo,
+    pub(super) arrived_at: Instant,
+    /// Whether another node is its preferred proposer, which carries it out if other updates are in its way here.
+    pub(super) may_forward: bool,
+    /// Whether an attempt has left an abandoned write on a replica. Unless a later one covers it, that may take effect.
+    pub(super) has_left_write: bool,
+    pub(super) company: Company,
+    pub(super) listings: KeyListings,
+    pub(super) claims: KeyClaims,
+}
+
+/// Whether an update may be in a group with others.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Company {
+    Any,
+    /// It is the first of its group, because it has to see the store as the updates before it have left it.
+    NoneBefore,
+    /// It is alone, because its values are large.
+    Alone,
+    /// It is alone, on a thread that serves no clients.
+    Slow,
+}
+
+impl QueuedUpdate {
+    pub(super) fn new(command: Update, reply_to: ReplyTo) -> Self {
+        Self {
+            command,
+            reply_to,
+            arrived_at: Instant::now(),
+            may_forward: false,
+            has_left_write: false,
+            company: Company::Any,
+            listings: KeyListings::default(),
+            claims: KeyClaims::new(),
+        }
+    }
+
+    /// The same update, which holds these claims until it is answered.
+    pub(super) fn holding(mut self, claims: KeyClaims) -> Self {
+        self.claims = claims;
+        self
+    }
+
+    /// Its result if its latest attempt has failed in this way. `needed` is the write quorum.
+    pub(super) fn failure(&self, latest: UpdateResult, needed: u16) -> UpdateResult {
+        if !self.has_left_write {
+            return latest;
+        }
+        let reason = Some("an earlier attempt could not be reverted".to_owned());
+        failed(&QuorumError::Indeterminate { acks: 0, needed, reason }, Reason::Refused)
+    }
+}
+
+/// Where the reply is sent.
+pub(super) enum ReplyTo {
+    /// A session of this node.
+    Session(oneshot::Sender<ForwardResult>),
+    /// The node that has forwarded the update, and its id there.
+    Peer(NodeNumber, u64),
+    /// Nowhere: the node itself has started the update.
+    Discard,
+}

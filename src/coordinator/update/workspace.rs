@@ -1,0 +1,224 @@
+//! The keys of a group while its updates are computed one after the other, each on what those before it have left.
+//!
+//! An update that uses a further key gets this node's own copy of it, so that one computation finds the keys of the whole
+//! group. Nothing rests on such a copy until a quorum has shown the same version.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use foldhash::HashMap;
+use smallvec::SmallVec;
+use tokio::time::Instant;
+
+use super::executor::{GroupKeys, RunScope};
+use super::key_write::KeyContent;
+use super::queued_update::QueuedUpdate;
+use super::run::RunResult;
+use super::time_readings::TimeReadings;
+use super::working_copy::WorkingCopy;
+use super::{Traits, Update, UpdateEngine, UpdateRef};
+use crate::handler::{CurrentValue, Interruption};
+use crate::peer::ChangedSlots;
+use crate::pubsub::OwnedMessage;
+use crate::ring::Slot;
+use crate::store::ascending_slots;
+use crate::time::UnixMs;
+use crate::version::Version;
+
+/// After this time, and after so many bytes of replies, no further update of a group or member of a series is computed.
+pub(super) const GROUP_TIME_MAX: Duration = Duration::from_millis(25);
+const REPLY_BYTES_MAX: usize = 16 << 20;
+
+/// The keys of a group, and what its updates have done so far.
+pub(super) struct Workspace {
+    /// First those that the group was given, sorted, then further ones.
+    keys: Vec<WorkspaceKey>,
+    given: usize,
+    further: HashMap<Bytes, usize>,
+    pub(super) now: UnixMs,
+    has_changes: bool,
+    /// One for each update that was computed.
+    pub(super) outputs: Vec<Output>,
+    /// What they publish, in their order.
+    pub(super) messages: Vec<OwnedMessage>,
+    began: Instant,
+    reply_bytes: usize,
+}
+
+struct WorkspaceKey {
+    name: Bytes,
+    slot: Slot,
+    /// The version of the value that the first update has seen; `None` if there was none.
+    seen: Option<Version>,
+    copy: WorkingCopy,
+}
+
+/// What one update has done.
+#[derive(Default)]
+pub(super) struct Output {
+    pub(super) reply: Vec<u8>,
+    pub(super) changed_slots: ChangedSlots,
+    /// The keys that it has used and does not name.
+    pub(super) further_keys: Vec<Bytes>,
+}
+
+/// Why an update was not computed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stop {
+    /// The updates before it have used up what a group may take. It has not begun.
+    GroupIsFull,
+    /// The same has happened between the members of a series, the first of which have left their changes.
+    SeriesIsTooLong,
+    /// It was interrupted, and may have left a part of its changes.
+    Interrupted(Interruption),
+}
+
+impl Workspace {
+    /// Begins with these copies of the group's keys, which are sorted.
+    pub(super) fn new(keys: impl Iterator<Item = (Bytes, Slot, WorkingCopy)>, now: UnixMs) -> Self {
+        let keys: Vec<_> = keys.map(|(name, slot, copy)| WorkspaceKey::new(name, slot, copy, now)).collect();
+        Self {
+            given: keys.len(),
+            keys,
+            further: HashMap::default(),
+            now,
+            has_changes: false,
+            outputs: Vec::new(),
+            messages: Vec::new(),
+            began: Instant::now(),
+            reply_bytes: 0,
+        }
+    }
+
+    /// Each key, with the version of the value on which the outputs rest.
+    pub(super) fn assumptions(&self) -> impl Iterator<Item = (&Bytes, Option<Version>)> {
+        self.keys.iter().map(|key| (&key.name, key.seen))
+    }
+
+    /// The keys that have changed, with what they have to hold.
+    pub(super) fn changes(&self) -> impl Iterator<Item = (&Bytes, &KeyContent)> {
+        self.keys.iter().filter_map(|key| Some((&key.name, key.copy.change()?)))
+    }
+
+    /// Computes the next update of the group. `may_block` is that of [`RunScope`].
+    ///
+    /// # Errors
+    /// It has no output.
+    pub(super) fn compute(
+        &mut self,
+        engine: &UpdateEngine,
+        QueuedUpdate { command: update, listings, .. }: &QueuedUpdate,
+        may_block: bool,
+        times: &TimeReadings,
+    ) -> Result<(), Stop> {
+        if !self.outputs.is_empty() && self.is_full(0) {
+            return Err(Stop::GroupIsFull);
+        }
+        let (mut output, scope) =
+            (Output::default(), RunScope { times: Some(times), ..engine.scope(may_block, listings) });
+        update.begin_reply(&mut output.reply);
+        for (number, member) in update.members().iter().enumerate() {
+            if number > 0 && self.is_full(output.reply.len()) {
+                return Err(Stop::SeriesIsTooLong);
+            }
+            self.compute_member(engine, member, scope, &mut output).map_err(Stop::Interrupted)?;
+        }
+        output.changed_slots = ascending_slots(output.changed_slots.into_iter());
+        self.reply_bytes += output.reply.len();
+        self.outputs.push(output);
+        Ok(())
+    }
+
+    fn is_full(&self, more_reply_bytes: usize) -> bool {
+        self.reply_bytes + more_reply_bytes > REPLY_BYTES_MAX || self.began.elapsed() > GROUP_TIME_MAX
+    }
+
+    /// Runs an update that is no series until it has had all its keys, and applies its changes.
+    fn compute_member(
+        &mut self,
+        engine: &UpdateEngine,
+        update: &Update,
+        scope: RunScope<'_>,
+        output: &mut Output,
+    ) -> Result<(), Interruption> {
+        let mut positions: SmallVec<[usize; 4]> = update.keys.iter().map(|key| self.find_or_add(engine, key)).collect();
+        let (reply_at, now) = (output.reply.len(), self.now);
+        let result = loop {
+            let mut result = self.run(engine, update, &positions, scope, &mut output.reply);
+            if let Some(interruption) = result.interruption {
+                return Err(interruption);
+            }
+            let (has_ended, before) = (result.has_ended(), positions.len());
+            positions.extend(result.more_keys.iter().map(|key| self.find_or_add(engine, key)));
+            output.further_keys.append(&mut result.more_keys);
+            // This node's copy of a key may have changed since the run has looked at it.
+            let versions = positions[before..].iter().map(|&key| Some(self.keys[key].copy.current(now)?.version));
+            if has_ended && versions.eq(result.peeked.iter().copied()) {
+                break result;
+            }
+            output.reply.truncate(reply_at);
+        };
+        if update.traits.contains(Traits::IN_PLACE) && self.keys[positions[0]].copy.is_changed() {
+            output.changed_slots.push(update.slot);
+        }
+        for (key, change) in result.changes {
+            let key = &mut self.keys[positions[key]];
+            key.copy.apply(change, now);
+            output.changed_slots.push(key.slot);
+            self.has_changes = true;
+        }
+        self.messages.extend(result.messages);
+        Ok(())
+    }
+
+    /// One run of an update on the keys at these positions.
+    fn run(
+        &mut self,
+        engine: &UpdateEngine,
+        update: &Update,
+        positions: &[usize],
+        scope: RunScope<'_>,
+        out: &mut Vec<u8>,
+    ) -> RunResult {
+        if let (&[only], true) = (positions, update.traits.contains(Traits::IN_PLACE)) {
+            return self.keys[only].copy.run(engine, update, scope, self.now, out);
+        }
+        let names: SmallVec<[&[u8]; 4]> = positions.iter().map(|&key| &*self.keys[key].name).collect();
+        let current: SmallVec<[_; 4]> = positions.iter().map(|&key| self.keys[key].copy.current(self.now)).collect();
+        let scope = RunScope { group: Some(self), ..scope };
+        update.with_ref(|update| engine.run_on(&UpdateRef { keys: &names, ..*update }, &current, scope, self.now, out))
+    }
+
+    fn find(&self, name: &[u8]) -> Option<usize> {
+        self.keys[..self.given]
+            .binary_search_by(|key| key.name[..].cmp(name))
+            .ok()
+            .or_else(|| self.further.get(name).copied())
+    }
+
+    fn find_or_add(&mut self, engine: &UpdateEngine, name: &Bytes) -> usize {
+        self.find(name).unwrap_or_else(|| {
+            let slot = Slot::of_key(name);
+            let copy = WorkingCopy::of_record(engine.replica.store.peek(slot, name, self.now));
+            self.further.insert(name.clone(), self.keys.len());
+            self.keys.push(WorkspaceKey::new(name.clone(), slot, copy, self.now));
+            self.keys.len() - 1
+        })
+    }
+}
+
+impl WorkspaceKey {
+    fn new(name: Bytes, slot: Slot, copy: WorkingCopy, now: UnixMs) -> Self {
+        Self { name, slot, seen: copy.current(now).map(|current| current.version), copy }
+    }
+}
+
+impl GroupKeys for Workspace {
+    fn get(&self, key: &[u8]) -> Option<Option<CurrentValue<'_>>> {
+        Some(self.keys[self.find(key)?].copy.current(self.now))
+    }
+
+    fn has_changes(&self) -> bool {
+        self.has_changes
+    }
+}
