@@ -387,6 +387,10 @@ impl Session {
                 }
                 Flow::Barrier => {
                     self.resume_at = Some(from);
+                    // Further commands would wait with it, so it may be worth an update of its own.
+                    if self.requests.at(self.requests.position() + 1).is_some() && self.batch.note_that_it_goes_on() {
+                        continue;
+                    }
                     break BatchEnd::Continue;
                 }
                 Flow::Resume(argument) => {

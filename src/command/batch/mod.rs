@@ -78,6 +78,10 @@ pub struct RequestBatch {
     updates: Vec<Update>,
     /// Whether they have to wait until the operations have ended.
     pub(crate) updates_wait: bool,
+    /// Whether the pipeline goes on behind a command that has to wait for one of them.
+    pub(crate) goes_on: bool,
+    /// How many of them may have large replies.
+    large_replies: usize,
     /// Whether one of them may use any key.
     has_open_update: bool,
     /// The slots of the keys that they name.
@@ -252,6 +256,23 @@ impl RequestBatch {
         }
     }
 
+    /// Whether it has plain writes.
+    pub(crate) fn has_writes(&self) -> bool {
+        !self.write_slots.is_empty()
+    }
+
+    /// Notes that the pipeline goes on behind a command that has to wait. Returns whether that may change its route.
+    #[cold]
+    pub(crate) fn note_that_it_goes_on(&mut self) -> bool {
+        !self.updates.is_empty() && !std::mem::replace(&mut self.goes_on, true)
+    }
+
+    /// Counts an update whose reply may be large, like a read. Returns whether another one fits.
+    pub(crate) fn has_room_for_large_reply(&mut self) -> bool {
+        self.large_replies += 1;
+        self.large_replies < self.read_window.reads_max()
+    }
+
     /// Whether this batch may update `slot`. Commands that depend on the result have to wait for it.
     #[inline]
     pub(crate) fn has_update_of(&self, slot: Slot) -> bool {
@@ -333,7 +354,7 @@ impl RequestBatch {
 
     /// Takes the updates that have to be started, and the slots of their keys.
     pub(crate) fn take_updates(&mut self) -> (Vec<Update>, SmallVec<[Slot; 4]>) {
-        (self.assigned_updates, self.updates_wait, self.has_open_update) = (0, false, false);
+        (self.assigned_updates, self.updates_wait, self.has_open_update, self.goes_on) = (0, false, false, false);
         let empty = Vec::with_capacity(self.updates.len());
         (std::mem::replace(&mut self.updates, empty), std::mem::take(&mut self.updated_slots))
     }
@@ -386,6 +407,10 @@ impl RequestBatch {
     pub(crate) fn finish(&mut self, outcomes: Outcomes, updated: Vec<UpdateResult>) {
         if self.replies.is_empty() {
             return;
+        }
+        if self.large_replies > 0 {
+            let bytes = updated.iter().map(|result| result.bytes().len()).sum();
+            self.read_window.adapt(std::mem::take(&mut self.large_replies), bytes, OPERATIONS_MAX);
         }
         let totals = ReadTotals::of(&outcomes);
         self.timer.add_lookups(totals.reads, totals.found);

@@ -158,6 +158,12 @@ impl CommandSpec {
             && !self.uses_unnamed_keys
     }
 
+    /// Whether it may add elements to a list, a set, a sorted set or a stream, from which other clients take them.
+    pub(crate) fn pushes(&self) -> bool {
+        self.flags.contains(Flags::DENYOOM)
+            && matches!(self.group, Group::List | Group::Set | Group::SortedSet | Group::Stream)
+    }
+
     /// Whether others notice it: it writes or publishes. Redis calls the latter "may replicate".
     #[must_use]
     pub fn has_effect(&self) -> bool {

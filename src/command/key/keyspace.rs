@@ -28,7 +28,7 @@ impl Context<'_> {
         let request = self.request;
         let slot = self.slot;
         if self.batch.has_update_of(slot) {
-            return Flow::Barrier;
+            return self.follow();
         }
         self.read_key(request, 1, slot, query);
         Flow::Next
@@ -46,7 +46,7 @@ impl Context<'_> {
         let query = parse(&args, self.now)?;
         let slot = if argument == 1 { self.slot } else { Slot::of_key(args[argument]) };
         if self.batch.has_update_of(slot) {
-            return Ok(Flow::Barrier);
+            return Ok(if argument == 1 { self.follow() } else { Flow::Barrier });
         }
         self.read_key(request, argument, slot, query);
         Ok(Flow::Next)
@@ -227,7 +227,7 @@ impl Context<'_> {
     fn write_single(&mut self, value: usize, expires_at: Option<UnixMs>) -> Flow {
         let (request, slot) = (self.request, self.slot);
         if self.batch.has_read_of(slot) {
-            return Flow::Barrier;
+            return self.follow();
         }
         match self.write_key(request, (1, value), slot, expires_at) {
             true => self.batch.push_reply(1, ReplyKind::Stored, self.state.protocol),

@@ -37,7 +37,7 @@ use state::Transaction;
 use watch::watch;
 
 pub(super) use queue::{is_in_update, is_message};
-pub(super) use update::{apply, keys_of};
+pub(super) use update::{apply, describe};
 pub(super) use watch::Watch;
 
 /// After so many commands at once, other clients are served.

@@ -19,12 +19,12 @@ use crate::command::key::wait;
 use crate::command::scripting;
 use crate::command::server::Server;
 use crate::command::updates::{self, reply_of, require_transactions};
-use crate::coordinator::{Action, Outcomes, Step, Traits, Transaction, Update, WatchedKey};
+use crate::coordinator::{Action, Outcomes, Transaction, Update, WatchedKey};
 use crate::ring::Slot;
 
 use super::messages::{QueuedMessage, count_subscribers};
 use super::queue::{Part, QueuedCommands};
-use super::update::keys_of;
+use super::update::describe;
 
 /// A transaction that EXEC has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,8 +68,7 @@ impl Execution {
 }
 
 fn update_of(transaction: Transaction, protocol: Protocol) -> Update {
-    let has_scripts = transaction.steps.iter().any(|step| matches!(step, Step::Script(_)));
-    let (keys, traits) = (keys_of(&transaction), if has_scripts { Traits::OPEN } else { Traits::empty() });
+    let (keys, traits) = describe(&transaction);
     Update::new(Action::Transaction(Arc::new(transaction)), keys, traits, protocol)
 }
 

@@ -9,7 +9,7 @@ use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::limits::REPLY_BYTES_MAX;
 use crate::command::scripting;
-use crate::coordinator::{Keys, StepRef, Transaction, WatchedKey};
+use crate::coordinator::{Keys, StepRef, Traits, Transaction, WatchedKey};
 use crate::handler::UpdateContext;
 
 use super::context::TransactionContext;
@@ -20,21 +20,33 @@ const COMMANDS_PER_TIME_CHECK: usize = 8;
 /// Up to so many keys are compared with each other rather than hashed.
 const FEW_KEYS: usize = 8;
 
-/// The keys that a transaction names, each once: the watched ones, then those of its commands and scripts.
-pub(in crate::command) fn keys_of(transaction: &Transaction) -> Keys {
+/// The keys that a transaction names, each once: the watched ones, then those of its commands and scripts. Also its traits.
+pub(in crate::command) fn describe(transaction: &Transaction) -> (Keys, Traits) {
+    let mut traits = Traits::empty();
     let mut named: SmallVec<[&Bytes; FEW_KEYS]> = transaction.watched.iter().map(|watched| &watched.key).collect();
     for step in transaction.steps() {
         match step {
-            StepRef::Script(call) => named.extend(call.keys()),
+            StepRef::Script(call) => {
+                traits |= Traits::OPEN | Traits::PUSH;
+                named.extend(call.keys());
+            }
             StepRef::Command(words) => {
                 if let Ok(spec) = table::resolve(words.iter().map(|word| &**word))
                     && !is_message(spec.id)
                 {
+                    if spec.pushes() {
+                        traits |= Traits::PUSH;
+                    }
                     named.extend(spec.key_positions(words).into_iter().map(|argument| &words[argument]));
                 }
             }
         }
     }
+    (distinct(named), traits)
+}
+
+/// The first of each key.
+fn distinct(named: SmallVec<[&Bytes; FEW_KEYS]>) -> Keys {
     if named.len() <= FEW_KEYS {
         let is_first = |&(place, key): &(usize, &&Bytes)| !named[..place].contains(key);
         return named.iter().enumerate().filter(is_first).map(|(_, &key)| key.clone()).collect();
@@ -92,7 +104,7 @@ mod tests {
             let words: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
             let (watched, lengths) = (vec![WatchedKey { key: "w".into(), version: None }], [3, words.len() - 4, 1]);
             assert_eq!(
-                keys_of(&Transaction { watched, steps: lengths.map(Step::Command).into(), words })[..],
+                describe(&Transaction { watched, steps: lengths.map(Step::Command).into(), words }).0[..],
                 ["w", "a", "b"]
             );
         }

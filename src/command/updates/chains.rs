@@ -1,21 +1,30 @@
 //! Keeps the updates of one batch in order: a plain state machine.
 //!
 //! Updates that have a key in common form a *chain*, and with an open update, which may use any key, all do. Chains go
-//! side by side. Each sends its next piece once the one before has ended: a series, or updates of one key each, which the
+//! side by side. Each sends its next piece once the one before has ended: a series, or updates of the same key, which the
 //! engine keeps in order itself, or else a single update.
+//!
+//! One order holds across chains: whoever pops an element finds what its connection has written before it, such as the job
+//! to which an id belongs. So a push waits until the updates before it have reached their replicas, unless these are in its
+//! series or are pushes themselves.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use foldhash::HashMap;
+use smallvec::SmallVec;
 
 use crate::codec::split_array;
-use crate::coordinator::{Action, Update};
+use crate::coordinator::{Action, Traits, Update};
 use crate::peer::{Reason, UpdateResult};
+use crate::ring::Slot;
 
-/// The most members of a series, and the most bytes of their arguments. They bound its time and its delta.
+/// The most members of a series, and the most members that are no single commands. They bound its time.
 const MEMBERS_MAX: usize = 512;
-const BYTES_MAX: usize = 8 << 10;
+const PROGRAMS_MAX: usize = 128;
+/// The most bytes of the arguments of a series. The delta of one key has to fit into the message of one round.
+const BYTES_MAX: usize = 256 << 10;
+const ONE_KEY_BYTES_MAX: usize = 16 << 10;
 
 /// The updates of a batch, and their results so far.
 pub(super) struct Chains {
@@ -23,6 +32,8 @@ pub(super) struct Chains {
     /// What is under way, in the order in which it was sent.
     sent: Vec<Piece>,
     results: Vec<Option<UpdateResult>>,
+    /// The position and the slots of each update that is no push and was sent, and for which pushes have not waited yet.
+    written: Vec<(usize, SmallVec<[Slot; 4]>)>,
 }
 
 struct Chain {
@@ -47,10 +58,23 @@ fn is_ordered_by_engine(update: &Update) -> bool {
     update.has_one_key() && !update.is_open()
 }
 
+fn is_push(update: &Update) -> bool {
+    update.traits.contains(Traits::PUSH)
+}
+
+/// What is sent next.
+#[derive(Default)]
+pub(super) struct Step {
+    /// These slots have to reach all their replicas first.
+    pub(super) awaited: Vec<Slot>,
+    pub(super) pieces: Vec<Update>,
+}
+
 /// Whether these updates gain nothing from chains, so that all can be sent at once.
 pub(super) fn are_independent(updates: &[Update]) -> bool {
+    let are_apart = |pair: &[Update]| pair[0].slot != pair[1].slot && (is_push(&pair[0]) || !is_push(&pair[1]));
     matches!(updates, [only] if !only.keys.is_empty())
-        || updates.iter().all(is_ordered_by_engine) && updates.windows(2).all(|pair| pair[0].slot != pair[1].slot)
+        || updates.iter().all(is_ordered_by_engine) && updates.windows(2).all(are_apart)
 }
 
 /// For each update, the position of the first one of its chain.
@@ -89,28 +113,43 @@ impl Chains {
             }
             chains[numbers[position]].waiting.push_back((position, update));
         }
-        Self { chains, sent: Vec::new(), results }
+        Self { chains, sent: Vec::new(), results, written: Vec::new() }
     }
 
-    /// The next piece of each chain. [`Self::complete`] has to follow. Without any, all updates have ended.
-    pub(super) fn next_pieces(&mut self) -> Vec<Update> {
-        let mut pieces = Vec::new();
+    /// The next piece of each chain that may go on. [`Self::complete`] has to follow. Without any, all updates have ended.
+    pub(super) fn next_step(&mut self) -> Step {
+        // The first update that is no push in each of two chains, so that one of them is of another chain than any push.
+        let first_write = |(number, chain): (usize, &Chain)| {
+            Some((chain.waiting.iter().find(|(_, update)| !is_push(update))?.0, number))
+        };
+        let mut first_writes: Vec<_> = self.chains.iter().enumerate().filter_map(first_write).collect();
+        first_writes.sort_unstable();
+        let (mut step, sent_before, mut last_push) = (Step::default(), self.written.len(), 0);
         for (number, chain) in self.chains.iter_mut().enumerate() {
-            let members = chain.series_len();
-            if members > 1 {
-                let (positions, members): (Vec<_>, Vec<_>) = chain.waiting.drain(..members).unzip();
-                let (protocol, members) = (members[0].protocol, Arc::new(members));
-                pieces.push(Update::series(Arc::clone(&members), protocol));
-                self.sent.push(Piece::Series { chain: number, positions, members });
-                continue;
+            let other = first_writes.iter().find(|(_, of)| *of != number).map_or(usize::MAX, |(position, _)| *position);
+            let ready =
+                chain.waiting.iter().take_while(|(position, update)| *position < other || !is_push(update)).count();
+            let members = chain.series_len(ready);
+            let count = if members > 1 { members } else { chain.singles_len(ready) };
+            for (position, update) in chain.waiting.range(..count) {
+                match is_push(update) {
+                    true => last_push = last_push.max(*position),
+                    false => self.written.push((*position, update.slots())),
+                }
             }
-            let ordered = chain.waiting.iter().take_while(|(_, update)| is_ordered_by_engine(update)).count();
-            for (position, update) in chain.waiting.drain(..ordered.max(1).min(chain.waiting.len())) {
-                pieces.push(update);
-                self.sent.push(Piece::Single(position));
+            let (positions, updates): (Vec<_>, Vec<_>) = chain.waiting.drain(..count).unzip();
+            if members > 1 {
+                let (protocol, members) = (updates[0].protocol, Arc::new(updates));
+                step.pieces.push(Update::series(Arc::clone(&members), protocol));
+                self.sent.push(Piece::Series { chain: number, positions, members });
+            } else {
+                step.pieces.extend(updates);
+                self.sent.extend(positions.into_iter().map(Piece::Single));
             }
         }
-        pieces
+        let awaited = self.written.extract_if(..sent_before, |(position, _)| *position < last_push);
+        step.awaited = awaited.flat_map(|(_, slots)| slots).collect();
+        step
     }
 
     /// Notes the results of the pieces, in their order.
@@ -144,19 +183,27 @@ impl Chains {
 }
 
 impl Chain {
-    /// How many of the next updates can form a series.
-    fn series_len(&self) -> usize {
+    /// How many of the next updates, of which so many are `ready`, can form a series.
+    fn series_len(&self, ready: usize) -> usize {
         let Some((_, first)) = self.waiting.front() else { return 0 };
-        let mut bytes = 0;
+        let (mut bytes, mut programs, mut has_one_key) = (0, 0, true);
         let fits = |(_, update): &&(usize, Update)| {
             bytes += update.argument_bytes();
-            bytes <= BYTES_MAX
+            programs += usize::from(!matches!(update.action, Action::Command(_)));
+            has_one_key &= is_ordered_by_engine(update) && update.keys[0] == first.keys[0];
+            bytes <= if has_one_key { ONE_KEY_BYTES_MAX } else { BYTES_MAX }
+                && programs <= PROGRAMS_MAX
                 && update.protocol == first.protocol
-                && matches!(update.action, Action::Command(_))
-                && is_ordered_by_engine(update)
-                && update.keys == first.keys
+                && !update.keys.is_empty()
         };
-        self.waiting.iter().take(self.members_max).take_while(fits).count()
+        self.waiting.iter().take(self.members_max.min(ready)).take_while(fits).count()
+    }
+
+    /// How many of them can be sent at once, each by itself: one, or several of the same key.
+    fn singles_len(&self, ready: usize) -> usize {
+        let Some((_, first)) = self.waiting.front().filter(|_| ready > 0) else { return 0 };
+        let is_alike = |(_, update): &&(usize, Update)| is_ordered_by_engine(update) && update.keys[0] == first.keys[0];
+        self.waiting.iter().take(ready).take_while(is_alike).count().max(1)
     }
 }
 
@@ -180,12 +227,15 @@ mod tests {
 
     use super::*;
     use crate::codec::Protocol;
-    use crate::coordinator::Traits;
 
-    /// An update of the keys that are the letters of `keys`, which is open if a `*` follows them.
+    /// An update of the keys that are the letters of `keys`, which is open if a `*` follows them, and a push after a `!`.
     fn update(keys: &&'static str) -> Update {
-        let traits = if keys.ends_with('*') { Traits::OPEN } else { Traits::empty() };
-        let names = keys.trim_end_matches('*').bytes().map(|letter| Bytes::from(vec![letter])).collect();
+        let traits = match keys.chars().last() {
+            Some('*') => Traits::OPEN,
+            Some('!') => Traits::PUSH,
+            _ => Traits::empty(),
+        };
+        let names = keys.trim_end_matches(['*', '!']).bytes().map(|letter| Bytes::from(vec![letter])).collect();
         Update::new(Action::Command(vec![Bytes::from(*keys)]), names, traits, Protocol::Resp2)
     }
 
@@ -202,7 +252,10 @@ mod tests {
             }
             _ => UpdateResult::NotDone { reason: Reason::TooMuchAtOnce, message: Bytes::new() },
         };
-        while let pieces @ [_, ..] = &chains.next_pieces()[..] {
+        while let Step { awaited, pieces } = chains.next_step()
+            && !pieces.is_empty()
+        {
+            steps.extend((!awaited.is_empty()).then(|| format!("wait for {}", awaited.len())));
             steps.push(pieces.iter().map(|piece| names(piece).join("+")).collect::<Vec<_>>().join(" "));
             chains.complete(pieces.iter().map(result).collect());
         }
@@ -214,8 +267,26 @@ mod tests {
     #[test]
     fn without_series_an_update_waits_for_those_that_share_a_key_with_it() {
         assert_eq!(steps(&["a", "b", "a"], false, 1), ["a a b"]);
-        assert_eq!(steps(&["a", "b", "ab", "c", "b", "cd"], false, 1), ["a b c", "ab cd", "b"]);
-        assert_eq!(steps(&["a", "b*", "c", "d"], false, 1), ["a", "b*", "c d"]);
+        assert_eq!(steps(&["a", "b", "ab", "c", "b", "cd"], false, 1), ["a c", "b cd", "ab", "b"]);
+        assert_eq!(steps(&["a", "b*", "c", "d"], false, 1), ["a", "b*", "c", "d"]);
+    }
+
+    #[test]
+    fn updates_that_depend_on_each_other_travel_together() {
+        assert_eq!(steps(&["a", "b", "ab", "c", "b", "cd", "e"], true, 9), ["a+b+ab+b c+cd e"]);
+        assert_eq!(steps(&["a", "b*", "c"], true, 9), ["a+b*+c"]);
+        assert_eq!(steps(&["a", "a", "*", "c"], true, 9), ["a+a", "*", "c"], "one without keys is tried first");
+    }
+
+    #[test]
+    fn a_push_follows_what_was_written_before_it() {
+        assert_eq!(steps(&["a", "q!", "b", "q!", "q", "c"], true, 9), ["a b c", "wait for 2", "q!+q!+q"]);
+        assert_eq!(steps(&["q!", "r!", "a", "q!"], true, 9), ["q! r! a", "wait for 1", "q!"]);
+        assert_eq!(steps(&["q", "q!", "q!"], true, 9), ["q+q!+q!"]);
+        assert!(
+            are_independent(&["q!", "r!", "a"].each_ref().map(update))
+                && !are_independent(&["a", "q!"].each_ref().map(update))
+        );
     }
 
     #[test]

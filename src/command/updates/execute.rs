@@ -12,7 +12,7 @@ use crate::peer::{Reason, Release, UpdateResult};
 use crate::replica::Replica;
 use crate::time::UnixMs;
 
-use super::chains::{Chains, are_independent};
+use super::chains::{Chains, Step, are_independent};
 
 /// The client's reply.
 #[must_use]
@@ -71,7 +71,11 @@ pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> V
     let replica = &engine.coordinator.replica;
     let mut chains = Chains::new(updates, replica.all_have(Release::Third) && !replica.topology.is_unreplicated());
     loop {
-        let results = match <[Update; 1]>::try_from(chains.next_pieces()) {
+        let Step { awaited, pieces } = chains.next_step();
+        if !awaited.is_empty() && !replica.topology.is_unreplicated() {
+            Box::pin(engine.coordinator.wait_for_updates(awaited)).await;
+        }
+        let results = match <[Update; 1]>::try_from(pieces) {
             Ok([only]) => vec![Box::pin(run_in_cluster(engine, only)).await],
             Err(none) if none.is_empty() => return chains.into_results(),
             Err(pieces) => engine.update(pieces).await,

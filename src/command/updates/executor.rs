@@ -8,6 +8,7 @@ use crate::codec::{Protocol, reply};
 use crate::command::catalog::spec::{CommandId, CommandSpec, Release};
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
+use crate::command::key::read_query;
 use crate::command::transaction::context::{NodeCommands, TransactionContext};
 use crate::command::{scripting, transaction};
 use crate::coordinator::{Action, Executor, Keys, RunScope, Traits, Update};
@@ -40,12 +41,12 @@ impl Executor for Commands {
             Action::Command(words) => words,
             Action::Query(query) => &query.words,
             Action::Script(call) => return Ok((call.keys().into(), Traits::empty())),
-            Action::Transaction(transaction) => return Ok((transaction::keys_of(transaction), Traits::empty())),
+            Action::Transaction(transaction) => return Ok(transaction::describe(transaction)),
             Action::Series(_) | Action::Repair | Action::Refresh => return Err(CommandError::Syntax.to_string()),
         };
         let spec = table::resolve(words.iter().map(|word| &**word)).map_err(|error| error.to_string())?;
         let keys: Keys = spec.key_positions(words).iter().map(|&position| words[position].clone()).collect();
-        if spec.handler.is_none() || keys.is_empty() {
+        if spec.handler.is_none() && spec.read.is_none() || keys.is_empty() {
             return Err(CommandError::unknown_command(&words[0], []).to_string());
         }
         let traits = traits_of(spec, &keys);
@@ -58,9 +59,10 @@ impl Executor for Commands {
         let result = match action {
             Some(Action::Script(call)) => scripting::apply(call, begin(), update),
             Some(Action::Transaction(steps)) => transaction::apply(steps, begin(), update),
-            _ => table::resolve(update.args.iter().copied()).and_then(|spec| match spec.handler {
-                Some(handler) => call(spec, handler, update),
-                None => Err(CommandError::unknown_command(update.args[0], [])),
+            _ => table::resolve(update.args.iter().copied()).and_then(|spec| match (spec.handler, spec.read) {
+                (Some(handler), _) => call(spec, handler, update),
+                (None, Some(parse)) => read_query::apply(parse(update.args, update.now)?, update),
+                (None, None) => Err(CommandError::unknown_command(update.args[0], [])),
             }),
         };
         if let Err(error) = result.and_then(|()| check_changes(update, scope.map(|scope| scope.replica))) {
@@ -79,6 +81,7 @@ pub(super) fn traits_of(spec: &CommandSpec, keys: &[Bytes]) -> Traits {
     let mut traits = Traits::empty();
     traits.set(Traits::OPEN, spec.uses_unnamed_keys);
     traits.set(Traits::IN_PLACE, spec.in_place);
+    traits.set(Traits::PUSH, spec.pushes());
     // The first release has carried these out with any number of keys.
     if matches!(spec.id, CommandId::MSetNx | CommandId::BitOp) {
         traits.set(Traits::DIVISIBLE, keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])));

@@ -1,8 +1,8 @@
 //! The one rule for where and when a client's update or query runs: a plain function.
 //!
-//! Commands of one connection that have a key in common take effect in order. A batch keeps that order in three ways: its
-//! updates are ordered among each other (`chains.rs`), they may wait for its reads and plain writes, and what fits neither
-//! waits for the next batch.
+//! Commands of one connection that have a key in common take effect in order. A batch keeps that order in these ways: its
+//! updates are ordered among each other (`chains.rs`), they may wait for its reads and plain writes, a read or a plain write
+//! that follows an update may become one, and all else waits for the next batch.
 
 /// What is asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -11,6 +11,8 @@ pub(in crate::command) enum Kind {
     Update,
     /// A command that only reads.
     Query,
+    /// A read or a plain write of one key, in a pipeline that goes on, in a cluster that can make an update of it.
+    Follower,
 }
 
 /// Who is needed to carry it out.
@@ -50,6 +52,9 @@ pub(in crate::command) enum Route {
 pub(in crate::command) fn route(kind: Kind, place: Place, Earlier { reads, writes, updates }: Earlier) -> Route {
     match (kind, place) {
         (_, Place::Nowhere) => Route::Now,
+        (Kind::Follower, _) if updates && (reads || writes) => Route::AfterOperations,
+        (Kind::Follower, _) if updates => Route::WithBatch,
+        (Kind::Follower, _) => Route::NextBatch,
         (Kind::Query, _) | (Kind::Update, Place::Here) if writes || updates => Route::NextBatch,
         (Kind::Update, Place::Here) if reads => Route::NextBatch,
         (_, Place::Here) => Route::Now,
@@ -77,6 +82,7 @@ mod tests {
             (Kind::Update, Place::Nowhere, [Now, Now, Now, Now, Now]),
             (Kind::Update, Place::Here, [Now, NextBatch, NextBatch, NextBatch, NextBatch]),
             (Kind::Update, Place::Cluster, [WithBatch, AfterOperations, AfterOperations, WithBatch, AfterOperations]),
+            (Kind::Follower, Place::Cluster, [NextBatch, NextBatch, NextBatch, WithBatch, AfterOperations]),
             (Kind::Query, Place::Here, [Now, Now, NextBatch, NextBatch, NextBatch]),
             (Kind::Query, Place::Cluster, [WithBatch, WithBatch, NextBatch, NextBatch, NextBatch]),
         ] {

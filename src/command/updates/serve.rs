@@ -6,8 +6,10 @@ use crate::codec::Protocol;
 use crate::command::catalog::spec::{CommandSpec, Flags};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::coordinator::{Action, Keys, LocalResult, Update, UpdateRef};
+use crate::command::server::Server;
+use crate::coordinator::{Action, Keys, LocalResult, Traits, Update, UpdateRef};
 use crate::handler::UpdateContext;
+use crate::peer::Release;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
@@ -18,6 +20,9 @@ use super::execute::{reply_of, require_transactions, run_now};
 use super::executor::traits_of;
 use super::handler::Handler;
 use super::route::{Kind, Place, Route, route};
+
+/// A larger plain write waits for the next batch, since it has a cheaper way than an update.
+const FOLLOWER_BYTES_MAX: usize = 8 << 10;
 
 impl Context<'_> {
     /// The request as an update whose keys are the arguments at `positions`. `slot` is that of the first.
@@ -103,6 +108,34 @@ impl Context<'_> {
         self.server.updates.update_key_local(&update, in_place_bytes, self.now, &mut self.batch.out)
     }
 
+    /// Serves a read or a plain write of the key in argument 1 that has to wait for earlier commands of its batch. As an update
+    /// it can travel with them, which saves a round trip for each such command of a pipeline.
+    #[cold]
+    pub(in crate::command) fn follow(&mut self) -> Flow {
+        let (Server { replica, coordinator, .. }, request, slot) = (self.server, self.request, self.slot);
+        let spec = self.batch.timer.current();
+        // An update knows neither a client's own quorum nor its tracking, and a read must not fail for lack of a write quorum.
+        let may_follow = self.batch.goes_on
+            && request.frame_len() <= FOLLOWER_BYTES_MAX
+            && self.state.quorum == coordinator.quorum()
+            && self.state.tracking().is_none()
+            && replica.all_have(Release::Third)
+            && !replica.topology.is_unreplicated()
+            && replica.reaches_quorums(std::iter::once(request.arg(1)));
+        match route(Kind::Follower, Place::Cluster, self.batch.earlier(|| Some([slot]))) {
+            route @ (Route::WithBatch | Route::AfterOperations) if may_follow => {
+                let flow = self.join_batch(self.to_update(spec, slot, &[1]), route);
+                if spec.flags.contains(Flags::WRITE) { flow } else { self.count_large_reply() }
+            }
+            _ => Flow::Barrier,
+        }
+    }
+
+    /// Notes an update whose reply may be large, and ends the batch if it has enough of these.
+    fn count_large_reply(&mut self) -> Flow {
+        if self.batch.has_room_for_large_reply() { Flow::Next } else { Flow::Yield }
+    }
+
     /// Serves a transaction or a script.
     pub(in crate::command) fn submit(&mut self, update: Update) -> Result<Flow, CommandError> {
         let slots = || (!update.is_open()).then(|| update.slots());
@@ -123,7 +156,9 @@ impl Context<'_> {
         if !update.keys.is_empty() {
             require_transactions(&self.server.replica)?;
         }
-        Ok(self.join_batch(update, route))
+        let may_be_large = update.is_open();
+        let flow = self.join_batch(update, route);
+        Ok(if may_be_large && flow == Flow::Next { self.count_large_reply() } else { flow })
     }
 
     /// Whether an update that was tried here has ended. Then it has its reply.
@@ -140,7 +175,8 @@ impl Context<'_> {
     /// Adds an update to the batch. One that was too slow to run at once ends the batch, so that it starts soon.
     #[inline]
     pub(in crate::command) fn join_batch(&mut self, update: Update, route: Route) -> Flow {
-        self.batch.updates_wait |= route == Route::AfterOperations;
+        self.batch.updates_wait |=
+            route == Route::AfterOperations || update.traits.contains(Traits::PUSH) && self.batch.has_writes();
         self.batch.push_update_with_reply(update);
         if route == Route::Now { Flow::Yield } else { Flow::Next }
     }

@@ -64,6 +64,8 @@ bitflags! {
         const DIVISIBLE = 1 << 3;
         /// It may change the trees of its only key where they are.
         const IN_PLACE = 1 << 4;
+        /// It may add elements that another client takes. Only its client's node knows this.
+        const PUSH = 1 << 5;
     }
 }
 
