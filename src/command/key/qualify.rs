@@ -12,7 +12,9 @@ use crate::database::{Database, name_of};
 
 /// A command with keys of `database` in place of names; `None` if these are the same.
 pub(crate) fn qualify(database: Database, spec: &CommandSpec, args: &[&[u8]]) -> Option<Requests> {
-    if spec.is_internal() || spec.keys.is_some_and(|keys| !keys.are_keys()) {
+    let needs_no_prefix =
+        spec.id != CommandId::Copy && args[1..].iter().all(|word| database.prefix_for(word).is_none());
+    if needs_no_prefix || spec.is_internal() || spec.keys.is_some_and(|keys| !keys.are_keys()) {
         return None;
     }
     let mut prefixes: SmallVec<[Option<[u8; 8]>; 8]> = smallvec![None; args.len()];

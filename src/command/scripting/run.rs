@@ -101,7 +101,7 @@ impl ScriptHost<'_, '_> {
                     context.count_message(args[1], args[2])?;
                 }
                 // The caller sees that the run is stopped.
-                let (Ok(()) | Err(MissingKeys)) = context.execute(args, protocol, out);
+                let (Ok(()) | Err(MissingKeys)) = context.execute_command(spec, args, protocol, out);
             }
         }
         Ok(())

@@ -11,14 +11,14 @@
 
 mod listing;
 mod node;
+mod working_copies;
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use foldhash::fast::RandomState;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
@@ -28,7 +28,7 @@ use crate::command::catalog::table;
 use crate::command::client::connection;
 use crate::command::errors::CommandError;
 use crate::command::key::read_query::{self, ReadQuery};
-use crate::command::updates;
+use crate::command::updates::{self, Handler};
 use crate::command::work::Work;
 use crate::config::EventClasses;
 use crate::coordinator::RunScope;
@@ -37,9 +37,12 @@ use crate::pubsub::{Message, OwnedMessage};
 use crate::ring::Slot;
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
+use crate::value::limits::in_place_bytes_max;
+use crate::value::{Value, ValueRef};
 use crate::version::Version;
 
 use super::queue::{is_executable, is_message};
+use working_copies::{WorkingCopies, WorkingCopy};
 
 pub(in crate::command) use node::{NodeCommands, Serving, is_about_node};
 
@@ -55,9 +58,8 @@ pub(in crate::command) struct MissingKeys;
 
 /// The keys of an update while its commands are carried out.
 pub(in crate::command) struct TransactionContext<'a> {
-    /// In the order of [`UpdateContext::keys`], then further ones. Of a key that occurs twice the first is used.
-    keys: Vec<WorkingCopy<'a>>,
-    positions: HashMap<Cow<'a, [u8]>, usize, RandomState>,
+    /// In the order of [`UpdateContext::keys`], then further ones.
+    keys: WorkingCopies<'a>,
     missing: BTreeSet<Bytes>,
     now: UnixMs,
     scope: Option<RunScope<'a>>,
@@ -74,49 +76,6 @@ pub(in crate::command) struct TransactionContext<'a> {
     interruption: Option<Interruption>,
 }
 
-/// A key's value when the update began, and its change by the commands so far.
-struct WorkingCopy<'a> {
-    name: Cow<'a, [u8]>,
-    /// The value that the update was given.
-    given: Option<CurrentValue<'a>>,
-    /// This node's own copy of a key that it was not given.
-    peeked: Option<StoredRecord>,
-    change: Option<Change>,
-}
-
-impl WorkingCopy<'_> {
-    fn before(&self) -> Option<CurrentValue<'_>> {
-        self.given.or_else(|| CurrentValue::of(self.peeked.as_ref()?))
-    }
-
-    fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
-        match &self.change {
-            None => self.before(),
-            Some(Change::Put { value, expires_at }) if expires_at.is_none_or(|at| now < at) => {
-                let version = self.before().map(|before| before.version).unwrap_or_default();
-                Some(CurrentValue { value: value.as_ref(), expires_at: *expires_at, version })
-            }
-            &Some(Change::Expire(expires_at)) if expires_at.is_none_or(|at| now < at) => {
-                self.before().map(|before| CurrentValue { expires_at, ..before })
-            }
-            Some(_) => None,
-        }
-    }
-
-    fn apply(&mut self, change: Change) {
-        match (&mut self.change, change) {
-            (Some(Change::Put { expires_at, .. }), Change::Expire(at)) => *expires_at = at,
-            (earlier, change) => *earlier = Some(change),
-        }
-    }
-
-    /// The change to carry out. A key that was absent and is absent again does not change.
-    fn into_change(self, now: UnixMs) -> Option<Change> {
-        let is_absent = self.before().is_none() && self.current(now).is_none();
-        self.change.filter(|_| !is_absent)
-    }
-}
-
 impl<'a> TransactionContext<'a> {
     /// Begins with the values that the update was given.
     pub(in crate::command) fn new(
@@ -124,14 +83,8 @@ impl<'a> TransactionContext<'a> {
         scope: Option<RunScope<'a>>,
         node: Option<&'a Weak<dyn NodeCommands>>,
     ) -> Self {
-        let mut positions = HashMap::with_capacity_and_hasher(update.keys.len(), RandomState::default());
-        for (position, key) in update.keys.iter().enumerate() {
-            positions.entry(Cow::Borrowed(*key)).or_insert(position);
-        }
-        let copy = |(&name, &given)| WorkingCopy { name: Cow::Borrowed(name), given, peeked: None, change: None };
         Self {
-            keys: update.keys.iter().zip(update.current).map(copy).collect(),
-            positions,
+            keys: WorkingCopies::new(update.keys, update.current),
             missing: BTreeSet::new(),
             now: update.now,
             scope,
@@ -202,7 +155,7 @@ impl<'a> TransactionContext<'a> {
 
     /// The version of a key's record; `None` if it has no value, or is no key of the update.
     pub(super) fn version_of(&self, key: &[u8]) -> Option<Version> {
-        let position = *self.positions.get(key)?;
+        let position = self.keys.position_of(key)?;
         self.keys[position].before().map(|before| before.version)
     }
 
@@ -216,16 +169,32 @@ impl<'a> TransactionContext<'a> {
         protocol: Protocol,
         out: &mut Vec<u8>,
     ) -> Result<(), MissingKeys> {
-        let spec = match table::resolve(args.iter().copied()) {
-            Ok(spec) if is_executable(spec) => spec,
-            Ok(spec) if is_message(spec.id) => {
-                let is_sharded = spec.id == CommandId::SPublish;
-                self.publish(Message { is_sharded, channel: args[1], payload: args[2] }, out);
-                return Ok(());
-            }
-            Ok(spec) => return reply_error(out, &CommandError::NotInUpdate(spec.name)),
-            Err(error) => return reply_error(out, &error),
-        };
+        match table::resolve(args.iter().copied()) {
+            Ok(spec) => self.execute_command(spec, args, protocol, out),
+            Err(error) => reply_error(out, &error),
+        }
+    }
+
+    /// The same for a command that was looked up.
+    ///
+    /// # Errors
+    /// As [`Self::execute`].
+    pub(in crate::command) fn execute_command(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        protocol: Protocol,
+        out: &mut Vec<u8>,
+    ) -> Result<(), MissingKeys> {
+        if is_message(spec.id) {
+            self.publish(
+                Message { is_sharded: spec.id == CommandId::SPublish, channel: args[1], payload: args[2] },
+                out,
+            );
+            return Ok(());
+        } else if !is_executable(spec) {
+            return reply_error(out, &CommandError::NotInUpdate(spec.name));
+        }
         let keys = self.find_keys(key_names(spec, args))?;
         let reply_at = out.len();
         if let Err(error) = self.run(spec, args, &keys, protocol, out) {
@@ -244,7 +213,7 @@ impl<'a> TransactionContext<'a> {
             return Err(CommandError::ScriptTimedOut);
         }
         let is_stopped = self.is_stopped();
-        let Self { keys, missing, now, messages, interruption, .. } = self;
+        let Self { keys: WorkingCopies { all: keys, .. }, missing, now, messages, interruption, .. } = self;
         let further = &keys[update.keys.len()..];
         update.peeked = further.iter().map(|key| Some(key.before()?.version)).collect();
         update.more_keys = further.iter().map(|key| Bytes::copy_from_slice(&key.name)).chain(missing).collect();
@@ -265,10 +234,7 @@ impl<'a> TransactionContext<'a> {
             Some(given) => (given, None),
             None => (None, self.own_copy(scope, key).ok()?),
         };
-        let (name, position) = (Cow::<[u8]>::Owned(key.to_vec()), self.keys.len());
-        self.positions.insert(name.clone(), position);
-        self.keys.push(WorkingCopy { name, given, peeked, change: None });
-        Some(position)
+        Some(self.keys.push(WorkingCopy { name: Cow::Owned(key.to_vec()), given, peeked, change: None }))
     }
 
     /// This node's own live record of a key, if the run can have it.
@@ -294,7 +260,7 @@ impl<'a> TransactionContext<'a> {
     fn find_keys<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) -> Result<SmallVec<[usize; 4]>, MissingKeys> {
         let mut found = SmallVec::new();
         for key in keys {
-            match self.positions.get(key).copied().or_else(|| self.peek(key)) {
+            match self.keys.position_of(key).or_else(|| self.peek(key)) {
                 Some(position) => found.push(position),
                 None => drop(self.missing.insert(Bytes::copy_from_slice(key))),
             }
@@ -338,6 +304,9 @@ impl<'a> TransactionContext<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
         let handler = spec.handler.ok_or(CommandError::NotInUpdate(spec.name))?;
+        if spec.writes_one_key() {
+            return self.update_one_key(spec, handler, (args, protocol, out), keys[0]);
+        }
         let (mut keys, reply_at) = (SmallVec::<[usize; 4]>::from(keys), out.len());
         loop {
             let (result, interruption) = {
@@ -354,11 +323,7 @@ impl<'a> TransactionContext<'a> {
             if more_keys.is_empty() {
                 self.messages.extend(messages);
                 for (position, change) in changes {
-                    let copy = &mut self.keys[keys[position]];
-                    if copy.change.is_none() && copy.before().is_none() {
-                        self.created.push(keys[position]);
-                    }
-                    copy.apply(change);
+                    self.apply(keys[position], change);
                 }
                 return Ok(());
             }
@@ -366,6 +331,51 @@ impl<'a> TransactionContext<'a> {
             let Ok(found) = self.find_keys(more_keys.iter().map(|key| &**key)) else { return Ok(()) };
             keys.extend(found);
         }
+    }
+
+    /// The same by a shorter way, for a write whose only key is its first argument. Trees that an earlier command has made are
+    /// changed where they are, unless keyspace events need their old value.
+    fn update_one_key(
+        &mut self,
+        spec: &CommandSpec,
+        handler: Handler,
+        (args, protocol, out): (&[&[u8]], Protocol, &mut Vec<u8>),
+        key: usize,
+    ) -> Result<(), CommandError> {
+        let (now, events, is_interruptible, copy) = (self.now, self.events, !self.may_block(), &mut self.keys[key]);
+        let is_small =
+            |value: ValueRef<'_>| value.byte_len() < in_place_bytes_max(args.iter().map(|word| word.len()).sum());
+        let (current, in_place) = match copy {
+            WorkingCopy { change: Some(Change::Put { value: Value::Tree(trees), expires_at }), .. }
+                if spec.in_place
+                    && events.is_none()
+                    && expires_at.is_none_or(|at| now < at)
+                    && is_small(ValueRef::Tree(trees)) =>
+            {
+                let (value, version) = (ValueRef::String(b""), Version::default());
+                ([Some(CurrentValue { value, expires_at: *expires_at, version })], Some(trees))
+            }
+            copy => ([copy.current(now)], None),
+        };
+        let mut context = UpdateContext::new(args, &args[1..2], &current, now, protocol, out);
+        (context.in_place, context.events, context.is_interruptible) = (in_place, events, is_interruptible);
+        let result = updates::call(spec, handler, &mut context);
+        let UpdateContext { changes, messages, interruption, .. } = context;
+        self.interruption = self.interruption.or(interruption);
+        result?;
+        self.messages.extend(messages);
+        for (_, change) in changes {
+            self.apply(key, change);
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, key: usize, change: Change) {
+        let copy = &mut self.keys[key];
+        if copy.change.is_none() && copy.before().is_none() {
+            self.created.push(key);
+        }
+        copy.apply(change);
     }
 
     /// The time for TIME, in microseconds. It is later than any that an earlier update has read.

@@ -205,7 +205,7 @@ impl TransactionContext<'_> {
 
     /// How many more keys a database has than before the update.
     fn added_keys(&self, database: Database) -> isize {
-        let copies = self.keys.iter().filter(|copy| Database::of(&copy.name) == database);
+        let copies = self.keys.all.iter().filter(|copy| Database::of(&copy.name) == database);
         copies.map(|copy| isize::from(copy.current(self.now).is_some()) - isize::from(copy.before().is_some())).sum()
     }
 
@@ -217,9 +217,8 @@ impl TransactionContext<'_> {
         request: &ScanRequest,
     ) -> Vec<&'k [u8]> {
         let has_type = |position| self.current(position).is_some_and(|current| request.wants(current.value.kind()));
-        let listed = listing.keys.iter().map(|(key, had_type)| {
-            (&**key, self.positions.get(&**key).map_or(*had_type, |&position| has_type(position)))
-        });
+        let listed =
+            listing.keys.iter().map(|(key, had_type)| (&**key, self.keys.position_of(key).map_or(*had_type, has_type)));
         let slots = range.from.slot().number()..listing.end;
         let created = self.created.iter().map(|&position| (&*self.keys[position].name, has_type(position)));
         let created = created.filter(|(key, _)| {
