@@ -8,6 +8,9 @@ use mlua::{Lua, LuaString};
 use super::errors;
 use super::limits::{self, Limits, MEMORY_BYTES_MAX};
 
+/// Enough for most strings, so that a buffer seldom grows.
+const INITIAL_BYTES: usize = 256;
+
 pub(super) struct Buffer<'a> {
     limits: &'a Limits,
     bytes: Vec<u8>,
@@ -15,7 +18,7 @@ pub(super) struct Buffer<'a> {
 
 impl<'a> Buffer<'a> {
     pub(super) fn new(limits: &'a Limits) -> Self {
-        Self { limits, bytes: Vec::new() }
+        Self { limits, bytes: Vec::with_capacity(INITIAL_BYTES) }
     }
 
     #[inline]
@@ -34,7 +37,7 @@ impl<'a> Buffer<'a> {
     }
 
     pub(super) fn into_string(self, lua: &Lua) -> mlua::Result<LuaString> {
-        limits::allocate(lua, self.bytes.len(), || lua.create_string(&self.bytes))
+        limits::build(lua, self.bytes.len(), |builder| builder.string(&self.bytes))
     }
 }
 

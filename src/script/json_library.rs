@@ -44,7 +44,7 @@ fn decode(lua: &Lua, run: &RunState, settings: &Settings, args: MultiValue) -> m
     let args = Arguments::new(lua, args);
     check_single(&args)?;
     let text = args.string(1)?.as_bytes();
-    limits::allocate(lua, text.len(), || JsonReader::new(lua, &run.limits, &text, settings).document())
+    limits::build(lua, text.len(), |builder| JsonReader::new(lua, &run.limits, &text, settings).document(builder))
 }
 
 fn encode(lua: &Lua, run: &RunState, settings: &Settings, args: MultiValue) -> mlua::Result<LuaString> {

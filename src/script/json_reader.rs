@@ -1,7 +1,8 @@
 //! Reads JSON into Lua values, with the leniency and the error texts of Redis' `cjson.decode`.
 
-use mlua::{Lua, Value};
+use mlua::Lua;
 
+use super::c_api::Builder;
 use super::errors;
 use super::json_settings::{DEPTH_MAX, Settings};
 use super::limits::Limits;
@@ -60,11 +61,11 @@ impl<'a> JsonReader<'a> {
     }
 
     /// The only value of the text.
-    pub(super) fn document(mut self) -> mlua::Result<Value> {
+    pub(super) fn document(mut self, builder: &mut Builder<'_>) -> mlua::Result<()> {
         let first = self.token();
-        let value = self.value(first)?;
+        self.value(builder, first)?;
         match self.token() {
-            Token::End => Ok(value),
+            Token::End => Ok(()),
             other => Err(self.unexpected("the end", &other)),
         }
     }
@@ -83,33 +84,35 @@ impl<'a> JsonReader<'a> {
         Err(errors::text(self.lua, text))
     }
 
-    fn value(&mut self, token: Token) -> mlua::Result<Value> {
+    fn value(&mut self, builder: &mut Builder<'_>, token: Token) -> mlua::Result<()> {
         self.limits.step(self.lua)?;
         match token {
-            Token::Text(text) => self.lua.create_string(text).map(Value::String),
-            Token::Number(number) => Ok(Value::Number(number)),
-            Token::Boolean(value) => Ok(Value::Boolean(value)),
-            Token::Null => Ok(Value::NULL),
-            Token::ObjectBegin => self.object(),
-            Token::ArrayBegin => self.array(),
-            other => Err(self.unexpected("value", &other)),
+            Token::Text(text) => builder.string(&text)?,
+            Token::Number(number) => builder.number(number),
+            Token::Boolean(value) => builder.boolean(value),
+            Token::Null => builder.null_pointer(),
+            Token::ObjectBegin => self.object(builder)?,
+            Token::ArrayBegin => self.array(builder)?,
+            other => return Err(self.unexpected("value", &other)),
         }
+        Ok(())
     }
 
-    fn object(&mut self) -> mlua::Result<Value> {
+    fn object(&mut self, builder: &mut Builder<'_>) -> mlua::Result<()> {
         self.descend()?;
-        let table = self.lua.create_table()?;
+        builder.table(0, 0)?;
         let mut token = self.token();
         if !matches!(token, Token::ObjectEnd) {
-            loop {
+            for count in 0.. {
                 let Token::Text(key) = token else { return Err(self.unexpected("object key string", &token)) };
+                builder.string(&key)?;
                 let colon = self.token();
                 if !matches!(colon, Token::Colon) {
                     return Err(self.unexpected("colon", &colon));
                 }
                 let first = self.token();
-                let value = self.value(first)?;
-                table.raw_set(self.lua.create_string(key)?, value)?;
+                self.value(builder, first)?;
+                builder.add_pair(count)?;
                 match self.token() {
                     Token::ObjectEnd => break,
                     Token::Comma => token = self.token(),
@@ -118,17 +121,17 @@ impl<'a> JsonReader<'a> {
             }
         }
         self.depth -= 1;
-        Ok(Value::Table(table))
+        Ok(())
     }
 
-    fn array(&mut self) -> mlua::Result<Value> {
+    fn array(&mut self, builder: &mut Builder<'_>) -> mlua::Result<()> {
         self.descend()?;
-        let table = self.lua.create_table()?;
+        builder.table(0, 0)?;
         let mut token = self.token();
         if !matches!(token, Token::ArrayEnd) {
-            for index in 1.. {
-                let value = self.value(token)?;
-                table.raw_seti(index, value)?;
+            for count in 0.. {
+                self.value(builder, token)?;
+                builder.add_element(count)?;
                 match self.token() {
                     Token::ArrayEnd => break,
                     Token::Comma => token = self.token(),
@@ -137,7 +140,7 @@ impl<'a> JsonReader<'a> {
             }
         }
         self.depth -= 1;
-        Ok(Value::Table(table))
+        Ok(())
     }
 
     fn token(&mut self) -> Token {

@@ -11,10 +11,11 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use mlua::state::{GcIncParams, GcMode};
-use mlua::{Error, Lua};
+use mlua::{Error, FromLua, Lua};
 
+use super::c_api::{self, Builder};
 use super::errors::{self, Raised};
-use super::{ScriptOutcome, TimeLimit, c_api};
+use super::{ScriptOutcome, TimeLimit};
 
 /// Memory of one VM.
 pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
@@ -28,7 +29,7 @@ const UNCHECKED_BYTES_MAX: usize = 1 << 30;
 /// Garbage of less than this is not worth a collection of its own.
 const GARBAGE_BYTES_MIN: usize = 1 << 20;
 /// With fewer functions on its stack than this, a VM is far from Lua's limit of 200 nested C calls.
-const SHALLOW_STACK_LEVELS: usize = 150;
+const SHALLOW_STACK_LEVELS: i32 = 150;
 /// What Lua's values take at most for each byte of their input, before a step has looked at the memory: a table is made with
 /// room for all its elements, 16 bytes for 3 of a reply.
 const VALUE_BYTES_PER_INPUT_BYTE: usize = 8;
@@ -133,7 +134,7 @@ impl Limits {
     /// without protection, and the error of such a call would jump over the frames of Rust.
     #[inline]
     pub(super) fn check_depth(&self, lua: &Lua) -> mlua::Result<()> {
-        let is_shallow = !self.has_coroutines.get() && lua.inspect_stack(SHALLOW_STACK_LEVELS, |_| ()).is_none();
+        let is_shallow = !self.has_coroutines.get() && !c_api::has_stack_level(lua, SHALLOW_STACK_LEVELS);
         if is_shallow || c_api::has_room_for_call(lua) {
             return Ok(());
         }
@@ -177,20 +178,20 @@ pub(super) fn make_room(lua: &Lua, bytes: usize) {
     }
 }
 
-/// Makes Lua values of an input of this length; `make` has to count a [step](Limits::step) for each.
+/// Makes a Lua value of an input of this length; `make` has to count a [step](Limits::step) for each of its parts.
 ///
-/// Under the VM's limit each allocation is a protected call, which takes longer than all the rest. So the limit is lifted for an
-/// input that is small beside the free memory, and the steps enforce it.
+/// For an input that is small beside the free memory, the steps enforce the VM's limit. Otherwise each allocation is checked.
 #[inline]
-pub(super) fn allocate<R>(lua: &Lua, input_bytes: usize, make: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
-    if lua.used_memory() + input_bytes.saturating_mul(VALUE_BYTES_PER_INPUT_BYTE) > MEMORY_BYTES_MAX {
+pub(super) fn build<R: FromLua>(
+    lua: &Lua,
+    input_bytes: usize,
+    make: impl FnOnce(&mut Builder<'_>) -> mlua::Result<()>,
+) -> mlua::Result<R> {
+    let is_tight = lua.used_memory() + input_bytes.saturating_mul(VALUE_BYTES_PER_INPUT_BYTE) > MEMORY_BYTES_MAX;
+    if is_tight {
         make_room(lua, input_bytes);
-        return make();
     }
-    lua.set_memory_limit(0)?;
-    let made = make();
-    lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-    made
+    c_api::build(lua, is_tight.then_some(MEMORY_BYTES_MAX), make)
 }
 
 #[cfg(test)]

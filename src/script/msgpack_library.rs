@@ -6,6 +6,7 @@ use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::arguments::{Arguments, RESULTS_MAX};
 use super::buffer::Buffer;
+use super::c_api::Builder;
 use super::limits::{self, Limits};
 use super::run_state::RunState;
 use super::{errors, numbers};
@@ -190,13 +191,21 @@ fn unpack_some(
             let text = "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)";
             return Err(errors::text(lua, text));
         }
-        values.push_back(limits::allocate(lua, reader.rest.len(), || reader.value(0))?);
+        values.push_back(limits::build(lua, reader.rest.len(), |builder| reader.value(builder, 0))?);
     }
     if limit.is_some() {
         let next = if reader.rest.is_empty() { -1 } else { i64::try_from(length - reader.rest.len()).unwrap_or(-1) };
         values.push_front(Value::Number(numbers::from_integer(next)));
     }
     Ok(values)
+}
+
+/// What follows the head of a value.
+#[derive(Clone, Copy)]
+enum Content {
+    None,
+    Elements(usize),
+    Pairs(usize),
 }
 
 struct PackedReader<'a> {
@@ -223,70 +232,64 @@ impl<'a> PackedReader<'a> {
         self.unsigned(length_bytes).map(|length| usize::try_from(length).unwrap_or(usize::MAX))
     }
 
-    fn signed(&mut self, length: usize) -> mlua::Result<Value> {
+    fn signed(&mut self, length: usize) -> mlua::Result<f64> {
         let unused = 64 - 8 * length;
-        let number = self.unsigned(length)?.cast_signed() << unused >> unused;
-        Ok(Value::Number(numbers::from_integer(number)))
+        Ok(numbers::from_integer(self.unsigned(length)?.cast_signed() << unused >> unused))
     }
 
+    /// Calls itself for each level. All that needs much stack is in [`Self::begin`], which does not.
+    fn value(&mut self, builder: &mut Builder<'_>, depth: usize) -> mlua::Result<()> {
+        match self.begin(builder, depth)? {
+            Content::None => {}
+            Content::Elements(length) => {
+                for count in 0..length {
+                    self.value(builder, depth + 1)?;
+                    builder.add_element(count)?;
+                }
+            }
+            Content::Pairs(length) => {
+                for count in 0..length {
+                    self.value(builder, depth + 1)?;
+                    self.value(builder, depth + 1)?;
+                    builder.add_pair(count)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds a whole value, or the empty table of one with content.
     #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, reason = "Lua 5.1 has no other numbers")]
-    fn value(&mut self, depth: usize) -> mlua::Result<Value> {
+    #[inline(never)]
+    fn begin(&mut self, builder: &mut Builder<'_>, depth: usize) -> mlua::Result<Content> {
         self.limits.step(self.lua)?;
         let kind = self.bytes(1)?[0];
-        let small = usize::from(kind);
+        let (small, mut content) = (usize::from(kind), Content::None);
         match kind {
-            0x00..=0x7f => Ok(Value::Number(f64::from(kind))),
-            0xe0..=0xff => Ok(Value::Number(f64::from(kind.cast_signed()))),
-            0x80..=0x8f => self.map(small & 0xf, depth),
-            0x90..=0x9f => self.array(small & 0xf, depth),
-            0xa0..=0xbf => self.text(small & 0x1f),
-            0xc0 => Ok(Value::Nil),
-            0xc2 | 0xc3 => Ok(Value::Boolean(kind == 0xc3)),
-            0xca => Ok(Value::Number(f64::from(f32::from_bits(self.unsigned(4)? as u32)))),
-            0xcb => Ok(Value::Number(f64::from_bits(self.unsigned(8)?))),
-            0xcc..=0xcf => Ok(Value::Number(self.unsigned(1 << (kind - 0xcc))? as f64)),
-            0xd0..=0xd3 => self.signed(1 << (kind - 0xd0)),
+            0x00..=0x7f => builder.number(f64::from(kind)),
+            0xe0..=0xff => builder.number(f64::from(kind.cast_signed())),
+            0x80..=0x8f => content = Content::Pairs(small & 0xf),
+            0x90..=0x9f => content = Content::Elements(small & 0xf),
+            0xa0..=0xbf => builder.string(self.bytes(small & 0x1f)?)?,
+            0xc0 => builder.nil(),
+            0xc2 | 0xc3 => builder.boolean(kind == 0xc3),
+            0xca => builder.number(f64::from(f32::from_bits(self.unsigned(4)? as u32))),
+            0xcb => builder.number(f64::from_bits(self.unsigned(8)?)),
+            0xcc..=0xcf => builder.number(self.unsigned(1 << (kind - 0xcc))? as f64),
+            0xd0..=0xd3 => builder.number(self.signed(1 << (kind - 0xd0))?),
             0xd9..=0xdb => {
                 let length = self.length(1 << (kind - 0xd9))?;
-                self.text(length)
+                builder.string(self.bytes(length)?)?;
             }
-            0xdc | 0xdd => {
-                let length = self.length(2 << (kind - 0xdc))?;
-                self.array(length, depth)
-            }
-            0xde | 0xdf => {
-                let length = self.length(2 << (kind - 0xde))?;
-                self.map(length, depth)
-            }
-            _ => Err(errors::text(self.lua, "Bad data format in input.")),
+            0xdc | 0xdd => content = Content::Elements(self.length(2 << (kind - 0xdc))?),
+            0xde | 0xdf => content = Content::Pairs(self.length(2 << (kind - 0xde))?),
+            _ => return Err(errors::text(self.lua, "Bad data format in input.")),
         }
-    }
-
-    fn text(&mut self, length: usize) -> mlua::Result<Value> {
-        let bytes = self.bytes(length)?;
-        self.lua.create_string(bytes).map(Value::String)
-    }
-
-    fn check_depth(&self, depth: usize) -> mlua::Result<()> {
-        if depth < UNPACKED_DEPTH_MAX { Ok(()) } else { Err(errors::text(self.lua, "stack overflow")) }
-    }
-
-    fn array(&mut self, length: usize, depth: usize) -> mlua::Result<Value> {
-        self.check_depth(depth)?;
-        let table = self.lua.create_table()?;
-        for index in 1..=length {
-            table.raw_seti(index, self.value(depth + 1)?)?;
+        match content {
+            Content::None => {}
+            _ if depth >= UNPACKED_DEPTH_MAX => return Err(errors::text(self.lua, "stack overflow")),
+            Content::Elements(_) | Content::Pairs(_) => builder.table(0, 0)?,
         }
-        Ok(Value::Table(table))
-    }
-
-    fn map(&mut self, length: usize, depth: usize) -> mlua::Result<Value> {
-        self.check_depth(depth)?;
-        let table = self.lua.create_table()?;
-        for _ in 0..length {
-            let key = self.value(depth + 1)?;
-            table.raw_set(key, self.value(depth + 1)?)?;
-        }
-        Ok(Value::Table(table))
+        Ok(content)
     }
 }

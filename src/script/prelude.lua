@@ -4,9 +4,9 @@
 -- from the table and refuses to be written. Errors of Rust functions are userdata until `visible` makes Lua values of them, which
 -- happens wherever a script can see an error.
 
-local native, failed, contents = ...
+local native, call_script, contents = ...
 
-local error, pcall, xpcall, resume, type, rawget = error, pcall, xpcall, coroutine.resume, type, rawget
+local error, pcall, resume, type, rawget = error, pcall, coroutine.resume, type, rawget
 local setmetatable, visible = setmetatable, native.visible
 
 local function refuse()
@@ -138,7 +138,7 @@ methods.__metatable = guarded({ __index = globals.string })
 local function run(script, keys, arguments)
   globals.KEYS = keys
   globals.ARGV = arguments
-  return xpcall(script, failed)
+  return call_script(script)
 end
 
 return run, environment

@@ -26,9 +26,9 @@ const LOG_LEVELS: [&str; 4] = ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WA
 
 pub(super) fn table(lua: &Lua, run: &Rc<RunState>) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
-    redis.raw_set("call", run.function(lua, |lua, run, args| call(lua, run, &args, OnError::Raise))?)?;
-    redis.raw_set("pcall", run.function(lua, |lua, run, args| call(lua, run, &args, OnError::Return))?)?;
-    redis.raw_set("acl_check_cmd", run.function(lua, |lua, run, args| acl_check_cmd(lua, run, &args))?)?;
+    redis.raw_set("call", run.function(lua, |lua, run, args| call(lua, run, args, OnError::Raise))?)?;
+    redis.raw_set("pcall", run.function(lua, |lua, run, args| call(lua, run, args, OnError::Return))?)?;
+    redis.raw_set("acl_check_cmd", run.function(lua, |lua, run, args| acl_check_cmd(lua, run, args))?)?;
     redis.raw_set("setresp", run.function(lua, |lua, run, args| setresp(lua, run, args))?)?;
     redis.raw_set("error_reply", run.function(lua, |lua, _, args| error_reply(lua, &args))?)?;
     redis.raw_set("status_reply", run.function(lua, |lua, _, args| status_reply(lua, &args))?)?;
@@ -75,17 +75,32 @@ fn error_text(error: ArgumentsError) -> &'static [u8] {
     }
 }
 
-fn call(lua: &Lua, run: &RunState, args: &CommandArguments, on_error: OnError) -> mlua::Result<Value> {
-    // Commands may take longer than the instructions between two calls of the hook.
-    run.limits.check_time_for(lua, args.length())?;
-    let words = match args.words() {
-        Ok(words) => words,
-        Err(error) => return on_error.handle(lua, error_text(error)),
-    };
+/// Passes a command to `execute`, unless the run's time is up: commands may take longer than the instructions between two calls of the
+/// hook.
+fn with_command<R>(
+    lua: &Lua,
+    run: &RunState,
+    args: CommandArguments,
+    execute: impl FnOnce(&[&[u8]]) -> R,
+) -> mlua::Result<Result<R, ArgumentsError>> {
+    let executed = args.consume(|command| {
+        let bytes = command.iter().map(|argument| argument.len()).sum();
+        run.limits.check_time_for(lua, bytes).map(|()| execute(command))
+    });
+    match executed {
+        Ok(result) => result.map(Ok),
+        Err(error) => run.limits.check_time(lua).map(|()| Err(error)),
+    }
+}
+
+fn call(lua: &Lua, run: &RunState, args: CommandArguments, on_error: OnError) -> mlua::Result<Value> {
     let mut reply = run.reply.take();
     reply.clear();
-    if HOST.with(|host| host.call(&words, run.protocol.get(), &mut reply)) == Err(Stop) {
-        return Err(run.limits.end(lua, ScriptOutcome::Stopped));
+    let execute = |command: &[&[u8]]| HOST.with(|host| host.call(command, run.protocol.get(), &mut reply));
+    match with_command(lua, run, args, execute)? {
+        Ok(Ok(())) => {}
+        Ok(Err(Stop)) => return Err(run.limits.end(lua, ScriptOutcome::Stopped)),
+        Err(error) => return on_error.handle(lua, error_text(error)),
     }
     let value = match reply.strip_prefix(b"-") {
         Some(text) => on_error.handle(lua, text.strip_suffix(b"\r\n").unwrap_or(text)),
@@ -97,10 +112,9 @@ fn call(lua: &Lua, run: &RunState, args: &CommandArguments, on_error: OnError) -
     value
 }
 
-fn acl_check_cmd(lua: &Lua, run: &RunState, args: &CommandArguments) -> mlua::Result<bool> {
-    run.limits.check_time_for(lua, args.length())?;
-    let words = args.words().map_err(|error| errors::reply(error_text(error)))?;
-    let allowed = HOST.with(|host| host.may_call(&words));
+fn acl_check_cmd(lua: &Lua, run: &RunState, args: CommandArguments) -> mlua::Result<bool> {
+    let allowed = with_command(lua, run, args, |command| HOST.with(|host| host.may_call(command)))?;
+    let allowed = allowed.map_err(|error| errors::reply(error_text(error)))?;
     allowed.ok_or_else(|| errors::reply("ERR Invalid command passed to redis.acl_check_cmd()"))
 }
 

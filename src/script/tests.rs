@@ -24,6 +24,8 @@ impl CommandHost for TestHost {
         match args[0] {
             b"stop" => return Err(Stop),
             b"panic" => panic!("the host fails"),
+            b"echo" => crate::codec::reply::bulk(out, &args[1..].join(&b' ')),
+            b"reply" => out.extend_from_slice(args[1]),
             b"large" => crate::codec::reply::bulk(out, &vec![b'x'; 100 << 20]),
             _ => crate::codec::reply::integer(out, i64::try_from(args.len()).unwrap_or_default()),
         }
@@ -226,11 +228,34 @@ fn memory_is_bounded() {
         "local t = {} for i = 1, 1e9 do t[i] = ('x'):rep(1e6) .. i end",
         "return (('x'):rep(1e6):gsub('x', ('y'):rep(1e6)))",
         "return redis.call('large')",
+        "return #cmsgpack.unpack('\\221\\0\\160\\0\\0' .. ('\\1'):rep(160 * 2^16))",
+        "return #cjson.decode('[' .. ('{},'):rep(2e6) .. '1]')",
+        "local t, s = {}, ('x'):rep(1000) for i = 1, 1e5 do t[i] = false end for i = 1, 1e5 do t[i] = redis.call('echo', s, i) end",
         "return table.concat({('x'):rep(3e7), ('x'):rep(3e7), ('x'):rep(3e7)})",
     ] {
         let reply = reply(source);
         assert!(reply.starts_with("-ERR not enough memory script: "), "{source}: {reply:.200}");
         assert_works();
+    }
+}
+
+#[test]
+fn numbers_keep_their_places_among_the_arguments_of_a_command() {
+    let source = "return redis.call('echo', 1, 'a', -2.5, '', 3, 4, 2^53, 1e-300 / 3, 'b')";
+    assert_eq!(reply(source), "$56\r\n1 a -2.5  3 4 9007199254740992 3.3333333333333334e-301 b\r\n");
+    assert_eq!(reply("local t = {} for i = 1, 7990 do t[i] = i end return redis.call(unpack(t))"), ":7990\r\n");
+}
+
+#[test]
+fn keys_that_lua_refuses_are_errors_that_a_script_can_catch() {
+    for (work, error) in [
+        (r"cmsgpack.unpack, '\145\129\192\1'", "table index is nil"),
+        (r"cmsgpack.unpack, '\129\202\127\192\0\0\1'", "table index is NaN"),
+        (r"redis.call, 'reply', '%1\r\n_\r\n:1\r\n'", "table index is nil"),
+        (r"redis.call, 'reply', '*2\r\n*1\r\n:1x\r\n'", "ERR the reply of a command is malformed"),
+    ] {
+        let source = format!("local text for i = 1, 3000 do text = select(2, pcall({work})) end return text");
+        assert_eq!(reply(&source), format!("${}\r\n{error}\r\n", error.len()), "{work}");
     }
 }
 
@@ -288,10 +313,11 @@ fn nothing_is_left_for_the_next_script() {
 
 #[test]
 fn a_host_that_panics_takes_only_its_own_run() {
-    let source = "pcall(redis.call, 'panic') return 1";
-    let result = std::panic::catch_unwind(|| run_for(source, PATIENT, &mut TestHost::default()));
-    assert!(result.is_err());
-    assert_works();
+    for source in ["pcall(redis.call, 'panic') return 1", "redis.call('panic') return 1"] {
+        let result = std::panic::catch_unwind(|| run_for(source, PATIENT, &mut TestHost::default()));
+        assert!(result.is_err(), "{source}");
+        assert_works();
+    }
 }
 
 #[test]

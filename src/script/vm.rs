@@ -86,7 +86,12 @@ impl Vm {
         let state = Rc::new(RunState::new(&lua)?);
         let native = install_libraries(&lua, &state)?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name(errors::PRELUDE_NAME);
-        let (run, environment) = prelude.call((native, state.function(&lua, failure)?, &state.contents))?;
+        let note_line = state.function(&lua, |lua, run, ()| {
+            run.failed_line.set(errors::script_line(lua));
+            Ok(())
+        })?;
+        let call_script = c_api::create_script_caller(&lua, &note_line, &state.function(&lua, failure)?)?;
+        let (run, environment) = prelude.call((native, call_script, &state.contents))?;
         lua.set_globals(environment)?;
         let field_names = FieldNames::new(&lua)?;
         let (watched, triggers) = (Rc::clone(&state), HookTriggers::new().every_nth_instruction(1));
@@ -149,19 +154,19 @@ impl Vm {
     }
 
     fn call(&self, function: &Function, keys: &[&[u8]], args: &[&[u8]]) -> mlua::Result<(bool, Value)> {
-        let bytes = keys.iter().chain(args).map(|bytes| bytes.len() + 3).sum();
-        let tables = limits::allocate(&self.lua, bytes, || Ok((self.strings(keys)?, self.strings(args)?)));
-        let (keys, args) = tables?;
-        self.run.call((function, keys, args))
+        self.run.call((function, self.strings(keys)?, self.strings(args)?))
     }
 
     fn strings(&self, texts: &[&[u8]]) -> mlua::Result<Table> {
-        let table = self.lua.create_table_with_capacity(texts.len(), 0)?;
-        for (index, text) in texts.iter().enumerate() {
-            self.state.limits.step(&self.lua)?;
-            table.raw_seti(index + 1, self.lua.create_string(text)?)?;
-        }
-        Ok(table)
+        let bytes = texts.iter().map(|text| text.len() + 3).sum();
+        limits::build(&self.lua, bytes, |builder| {
+            builder.table(texts.len(), 0)?;
+            texts.iter().zip(1..).try_for_each(|(text, index)| {
+                self.state.limits.step(&self.lua)?;
+                builder.string(text)?;
+                builder.set_element(index)
+            })
+        })
     }
 
     /// The error of a script, with the script and the line where it happened.
@@ -204,13 +209,11 @@ fn install_libraries(lua: &Lua, run: &Rc<RunState>) -> mlua::Result<Table> {
     Ok(native)
 }
 
-/// The text of an error that no `pcall` has caught. The stack is still as it was when the error was raised.
+/// The text of an error that no `pcall` has caught.
 fn failure(lua: &Lua, state: &Rc<RunState>, error: Value) -> mlua::Result<Value> {
-    // This must not fail for a run that has ended: Lua would call it for its own error, again and again until the stack is full.
     if state.limits.outcome().is_some() {
         return Ok(Value::Nil);
     }
-    state.failed_line.set(errors::script_line(lua));
     let carried = state.carried.take();
     let error = errors::to_lua(lua, error, carried)?;
     if let Value::Table(table) = &error

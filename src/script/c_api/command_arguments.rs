@@ -1,10 +1,10 @@
-//! The arguments of `redis.call`, read from Lua's stack. As values of mlua, there could not be as many as `unpack` returns.
+//! The arguments of `redis.call`, read where they are on Lua's stack. As values of mlua, there could not be as many as `unpack` returns.
 
 use std::ffi::c_int;
 use std::slice;
 
 use mlua::state::RawLua;
-use mlua::{FromLuaMulti, Lua, MultiValue, ffi};
+use mlua::{FromLuaMulti, Lua, MultiValue, ffi, lua_State};
 use smallvec::SmallVec;
 
 use crate::script::numbers::{self, EXACT_DIGITS};
@@ -12,14 +12,14 @@ use crate::script::numbers::{self, EXACT_DIGITS};
 /// Bytes of all arguments of a command. One long string can be thousands of them.
 const BYTES_MAX: usize = 64 << 20;
 
-/// The words of a command.
-#[derive(Default)]
+/// The top values of the stack of a running function. They have to be [consumed](Self::consume) before it pushes or returns anything.
 pub(in crate::script) struct CommandArguments {
-    bytes: SmallVec<[u8; 192]>,
-    /// Where each word ends in `bytes`.
-    ends: SmallVec<[usize; 8]>,
-    error: Option<ArgumentsError>,
+    state: *mut lua_State,
+    count: c_int,
 }
+
+/// The text of a number, and which argument it is.
+type NumberText = (usize, SmallVec<[u8; 24]>);
 
 /// Why arguments are no command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,37 +31,47 @@ pub(in crate::script) enum ArgumentsError {
 }
 
 impl CommandArguments {
-    /// The bytes of all words.
-    pub(in crate::script) fn length(&self) -> usize {
-        self.bytes.len()
-    }
-
-    /// At least one word.
-    pub(in crate::script) fn words(&self) -> Result<SmallVec<[&[u8]; 8]>, ArgumentsError> {
-        match self.error {
-            Some(error) => Err(error),
-            None if self.ends.is_empty() => Err(ArgumentsError::Missing),
-            None => {
-                let mut start = 0;
-                Ok(self.ends.iter().map(|&end| &self.bytes[std::mem::replace(&mut start, end)..end]).collect())
+    /// Lends `read` the arguments, of which there is at least one. Then removes them: on a stack with 8000 values, mlua could not make
+    /// a result.
+    pub(in crate::script) fn consume<R>(self, read: impl FnOnce(&[&[u8]]) -> R) -> Result<R, ArgumentsError> {
+        let mut number_texts = SmallVec::<[NumberText; 4]>::new();
+        let mut arguments = SmallVec::<[&[u8]; 8]>::new();
+        let (mut bytes, mut error) = (0, (self.count == 0).then_some(ArgumentsError::Missing));
+        for index in -self.count..0 {
+            // SAFETY: the values are on the stack, and stay there until `read` has returned. None is converted in place, so nothing
+            // allocates or fails.
+            unsafe {
+                match ffi::lua_type(self.state, index) {
+                    ffi::LUA_TSTRING => {
+                        let mut length = 0;
+                        let start = ffi::lua_tolstring(self.state, index, &raw mut length);
+                        arguments.push(slice::from_raw_parts(start.cast(), length));
+                        bytes += length;
+                    }
+                    ffi::LUA_TNUMBER => {
+                        number_texts.push((arguments.len(), number_text(ffi::lua_tonumber(self.state, index))));
+                        arguments.push(b"");
+                    }
+                    _ => error = Some(ArgumentsError::WrongType),
+                }
             }
         }
-    }
-
-    fn push(&mut self, word: &[u8]) {
-        if self.bytes.len() + word.len() > BYTES_MAX {
-            self.error = Some(ArgumentsError::TooLarge);
-            return;
+        for (at, text) in &number_texts {
+            arguments[*at] = text;
         }
-        self.bytes.extend_from_slice(word);
-        self.ends.push(self.bytes.len());
+        let error = error.or((bytes > BYTES_MAX).then_some(ArgumentsError::TooLarge));
+        let result = error.map_or_else(|| Ok(read(&arguments)), Err);
+        drop(arguments);
+        // SAFETY: the values are on the stack, and nothing points into them any more.
+        unsafe { ffi::lua_pop(self.state, self.count) };
+        result
     }
+}
 
-    fn push_number(&mut self, number: f64) {
-        match numbers::as_plain_integer(number, EXACT_DIGITS) {
-            Some(integer) => self.push(itoa::Buffer::new().format(integer).as_bytes()),
-            None => self.push(numbers::general(number, EXACT_DIGITS).as_bytes()),
-        }
+fn number_text(number: f64) -> SmallVec<[u8; 24]> {
+    match numbers::as_plain_integer(number, EXACT_DIGITS) {
+        Some(integer) => SmallVec::from_slice(itoa::Buffer::new().format(integer).as_bytes()),
+        None => SmallVec::from_slice(numbers::general(number, EXACT_DIGITS).as_bytes()),
     }
 }
 
@@ -70,24 +80,7 @@ impl FromLuaMulti for CommandArguments {
         Err(mlua::Error::runtime("the arguments of a command are read from the stack"))
     }
 
-    /// Removes the arguments, too: on a stack with 8000 values, mlua could not make the result.
     unsafe fn from_stack_multi(count: c_int, lua: &RawLua) -> mlua::Result<Self> {
-        let (state, mut arguments) = (lua.state(), Self::default());
-        // SAFETY: mlua says that the stack has `count` values. None is converted in place, so nothing allocates or fails.
-        unsafe {
-            for index in -count..0 {
-                match ffi::lua_type(state, index) {
-                    ffi::LUA_TSTRING => {
-                        let mut length = 0;
-                        let start = ffi::lua_tolstring(state, index, &raw mut length);
-                        arguments.push(slice::from_raw_parts(start.cast(), length));
-                    }
-                    ffi::LUA_TNUMBER => arguments.push_number(ffi::lua_tonumber(state, index)),
-                    _ => arguments.error = Some(ArgumentsError::WrongType),
-                }
-            }
-            ffi::lua_pop(state, count);
-        }
-        Ok(arguments)
+        Ok(Self { state: lua.state(), count })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::ffi::c_int;
+use std::mem::MaybeUninit;
 use std::ptr;
 
 use mlua::{Lua, ffi, lua_CFunction, lua_State};
@@ -58,6 +59,13 @@ pub(in crate::script) fn collect_garbage(lua: &Lua) {
         0
     }
     call_protected(lua, collect);
+}
+
+/// Whether the running coroutine has more than so many functions on its stack.
+pub(in crate::script) fn has_stack_level(lua: &Lua, level: c_int) -> bool {
+    let mut frame = MaybeUninit::uninit();
+    // SAFETY: Lua only writes to `frame`.
+    unsafe { ffi::lua_getstack(lua.state(), level, frame.as_mut_ptr()) != 0 }
 }
 
 /// Whether one more call stays within Lua's limits for the depth of its stacks.

@@ -9,7 +9,7 @@ use crate::script::numbers;
 
 /// The upvalues of every such function: the function that it replaces or calls, a callback, and the tables by their guards.
 pub(super) const INNER: c_int = ffi::lua_upvalueindex(1);
-const CALLBACK: c_int = ffi::lua_upvalueindex(2);
+pub(super) const CALLBACK: c_int = ffi::lua_upvalueindex(2);
 const CONTENTS: c_int = ffi::lua_upvalueindex(3);
 
 /// After as many moves or comparisons of elements the clock is looked at.

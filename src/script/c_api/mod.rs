@@ -1,4 +1,4 @@
-//! What needs Lua's C interface, because mlua's safe one cannot do it.
+//! What needs Lua's C interface, because mlua's safe one cannot do it, or takes several times as long.
 //!
 //! mlua holds at most 8000 Lua values at a time, has no way to the next key of a table, and cannot interrupt the compiler. A wrapper
 //! written in Lua does not help: `return unpack(t)` would be a tail call, and its errors would lose the script's line.
@@ -13,6 +13,7 @@
 
 #![allow(unsafe_code, reason = "mlua has no safe way; see the text above")]
 
+mod builder;
 mod command_arguments;
 mod compiler;
 mod control;
@@ -20,10 +21,11 @@ mod elements;
 mod frame;
 mod standard_functions;
 
+pub(super) use builder::{Builder, build};
 pub(super) use command_arguments::{ArgumentsError, CommandArguments};
 pub(super) use compiler::{Compilation, compile};
 pub(super) use control::{
-    collect_garbage, has_collected, has_room_for_call, notice_next_collection, set_hook_interval,
+    collect_garbage, has_collected, has_room_for_call, has_stack_level, notice_next_collection, set_hook_interval,
 };
 pub(super) use elements::visit_texts;
-pub(super) use standard_functions::{Callbacks, create_pcall, replace_standard_functions};
+pub(super) use standard_functions::{Callbacks, create_pcall, create_script_caller, replace_standard_functions};

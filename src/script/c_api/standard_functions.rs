@@ -5,11 +5,11 @@
 
 use std::ffi::c_int;
 
-use mlua::{Function, Lua, Table, ffi, lua_CFunction, lua_State};
+use mlua::{Function, Lua, Table, Value, ffi, lua_CFunction, lua_State};
 
 use super::frame::{
-    BYTES_PER_WORK, INNER, WORK_PER_CHECK, call_back, count_work, integer_or, move_element, open_guard, original,
-    refuse_guard, table_length, wrap_argument,
+    BYTES_PER_WORK, CALLBACK, INNER, WORK_PER_CHECK, call_back, count_work, integer_or, move_element, open_guard,
+    original, refuse_guard, table_length, wrap_argument,
 };
 use crate::script::numbers;
 
@@ -25,9 +25,8 @@ pub(in crate::script) struct Callbacks {
 
 /// Replaces the functions in a VM whose globals are still Lua's own.
 pub(in crate::script) fn replace_standard_functions(lua: &Lua, callbacks: &Callbacks) -> mlua::Result<()> {
-    let replacements: [(&str, &[&str], lua_CFunction); 13] = [
+    let replacements: [(&str, &[&str], lua_CFunction); 12] = [
         ("_G", &["pcall"], pcall),
-        ("_G", &["xpcall"], xpcall),
         ("_G", &["unpack"], unpack),
         ("_G", &["next"], next),
         ("_G", &["pairs"], pairs),
@@ -75,13 +74,46 @@ unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
     }
 }
 
-/// Calls a whole script, of which only the first result counts. So the original has room for its `true`.
-unsafe extern "C-unwind" fn xpcall(state: *mut lua_State) -> c_int {
+/// The function that calls a whole script. It returns `true` and the script's first result, or `false` and its error.
+///
+/// `note_line` is called where an error is raised, and `describe` makes the text of the error afterwards. Unlike with mlua's `xpcall`, no
+/// closure is made for each run.
+pub(in crate::script) fn create_script_caller(
+    lua: &Lua,
+    note_line: &Function,
+    describe: &Function,
+) -> mlua::Result<Function> {
+    // SAFETY: the upvalues are on the stack: those of the handler, and then those of the caller.
+    unsafe {
+        let handler: Function =
+            lua.exec_raw((Value::Nil, note_line), |state| ffi::lua_pushcclosure(state, note_error, 2))?;
+        lua.exec_raw((handler, describe), |state| ffi::lua_pushcclosure(state, call_script, 2))
+    }
+}
+
+/// Leaves the error as it is. It may be a panic, which would go on if Rust looked at it, and call this handler again.
+unsafe extern "C-unwind" fn note_error(state: *mut lua_State) -> c_int {
+    // SAFETY: see the text of the parent module.
+    unsafe { call_back(state) };
+    1
+}
+
+unsafe extern "C-unwind" fn call_script(state: *mut lua_State) -> c_int {
     // SAFETY: see the text of the parent module.
     unsafe {
-        ffi::luaL_checkany(state, 1);
-        wrap_argument(state, 1, call_inner);
-        original(state)
+        ffi::lua_settop(state, 1);
+        ffi::lua_pushvalue(state, INNER);
+        ffi::lua_insert(state, 1);
+        let status = ffi::lua_pcall(state, 0, 1, 1);
+        // Lua has texts of its own for a lack of memory and for a handler that failed.
+        if status == ffi::LUA_ERRRUN {
+            ffi::lua_pushvalue(state, CALLBACK);
+            ffi::lua_insert(state, -2);
+            ffi::lua_call(state, 1, 1);
+        }
+        ffi::lua_pushboolean(state, (status == ffi::LUA_OK).into());
+        ffi::lua_replace(state, 1);
+        2
     }
 }
 
