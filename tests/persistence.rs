@@ -1,5 +1,7 @@
 //! Data that stay and memory that ends: files under faults, eviction in simulated clusters, and real processes.
 
+#[path = "persistence/addresses.rs"]
+mod addresses;
 #[path = "persistence/cluster_id.rs"]
 mod cluster_id;
 #[path = "persistence/eviction.rs"]
@@ -8,6 +10,8 @@ mod eviction;
 mod files;
 #[path = "persistence/format_3.rs"]
 mod format_3;
+#[path = "persistence/machine.rs"]
+mod machine;
 #[path = "persistence/members.rs"]
 mod members;
 #[path = "persistence/processes.rs"]

@@ -41,6 +41,7 @@ async fn start() -> RunningNode {
         config_file: None,
         log: None,
         joined: None,
+        seeds: Vec::new(),
     })
     .await
     .unwrap()

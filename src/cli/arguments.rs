@@ -8,7 +8,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
 use crate::config::{
     AppendFsync, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SaveRules,
-    Secret, Supervised, TlsAuthClients, WORKER_THREADS, parse_http_address, parse_memory,
+    Secret, Supervised, TlsAuthClients, WORKER_THREADS, check_announced, parse_http_address, parse_memory,
 };
 
 use super::join::JoinArguments;
@@ -140,7 +140,8 @@ pub enum Command {
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Serving")]
 pub struct ServeArguments {
-    /// Which node of the file this process is; may be omitted if there is only one. With `join`, its new name
+    /// Which node of the file this process is; may be omitted if there is only one. With `join`, or with --dir and
+    /// no file, its name
     #[arg(long, value_name = "ID", env = "RINGKV_NODE")]
     pub node: Option<String>,
     /// The IP address to bind without a file [default: 127.0.0.1]
@@ -152,6 +153,14 @@ pub struct ServeArguments {
     /// The port to bind without a file; 0 takes a free one [default: 6379]
     #[arg(long, short, value_name = "PORT", env = "RINGKV_PORT")]
     pub port: Option<u16>,
+    /// Where nodes and clients reach this node, instead of the file's `announce` [default: as at its last start, or what
+    /// it binds, or its address on the way to the seed, which it then also binds unless --bind says otherwise]
+    #[arg(long, value_name = "HOST:PORT", env = "RINGKV_ANNOUNCE", value_parser = |text: &str| check_announced(text).map(|()| text.to_owned()))]
+    pub announce: Option<String>,
+    /// Any member, at its TLS port with --tls-replication: for `join`, and to find members that have all moved; may be
+    /// repeated
+    #[arg(long = "seed", value_name = "HOST:PORT", env = "RINGKV_SEED", value_delimiter = ',')]
+    pub seeds: Vec<String>,
     /// The threads that serve requests, instead of the file's `worker_threads` [default: one per processor]
     #[arg(long, value_name = "N", env = "RINGKV_THREADS", value_parser = legal(&WORKER_THREADS))]
     pub threads: Option<usize>,

@@ -1,6 +1,6 @@
 //! `ringkv join` and `ringkv replace`: a node becomes a member of a running cluster, and serves.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
 use clap::Args;
@@ -12,7 +12,8 @@ use crate::topology::{TopologyFile, join_proof};
 
 use super::connection::Access;
 use super::membership::{ask, block_on};
-use super::restart::{ALONE, alone, failure};
+use super::network::{host_toward, host_toward_any};
+use super::restart::{ALONE, Unsaved, alone, failure};
 use super::secrets::password;
 use super::serve::DEFAULT_PORT;
 use super::{FAILURE, Failure, ServeArguments, ServeOptions};
@@ -20,13 +21,6 @@ use super::{FAILURE, Failure, ServeArguments, ServeOptions};
 /// Arguments of a node that joins.
 #[derive(Args, Debug)]
 pub struct JoinArguments {
-    /// Any member, at its TLS port with --tls-replication; may be repeated
-    #[arg(long = "seed", value_name = "HOST:PORT", env = "RINGKV_SEED", value_delimiter = ',', required = true)]
-    seeds: Vec<String>,
-    /// Where nodes and clients reach this node [default: what it binds, or its address on the way to the seed, which it
-    /// then also binds unless --bind says otherwise]
-    #[arg(long, value_name = "HOST:PORT", env = "RINGKV_ANNOUNCE")]
-    announce: Option<String>,
     /// The zone of this node, if the members have zones [default: with `replace`, that of the replaced]
     #[arg(long, value_name = "NAME", env = "RINGKV_ZONE", value_parser = |name: &str| check_name(name).map(|()| name.to_owned()))]
     zone: Option<String>,
@@ -58,24 +52,18 @@ impl JoinArguments {
     /// settings of the server, the secret and the users count.
     pub(super) fn options(self, replaces: Option<String>, config: Option<&Path>) -> Result<ServeOptions, Failure> {
         let own = self.own_config(config)?;
-        let mut node = own.cluster.nodes[0].clone();
-        let saved = own.server.disk().map(|disk| TopologyFile::load(&disk.dir)).transpose().map_err(failure)?.flatten();
-        let topology = match saved {
-            Some(saved) => saved,
-            None => self.ask_seeds(own.clone(), replaces, config.is_some())?,
-        };
-        let member =
-            topology.state.member(topology.node()).ok_or_else(|| failure("the seed has not admitted this node"))?;
-        if member.name != node.id.as_str() {
-            return Err(failure(format!("the directory is that of {}; choose an empty one", member.name)));
-        }
-        // At a restart the seeds may be gone.
-        if self.serve.bind.or(self.serve.default_bind).is_none()
-            && self.announce.is_none()
-            && let Ok(known) = member.address.parse::<SocketAddr>()
+        let node = own.cluster.nodes[0].clone();
+        let dir = own.server.disk().map(|disk| disk.dir);
+        if let Some(dir) = &dir
+            && let Some(topology) = TopologyFile::load(dir).map_err(failure)?
         {
-            node.addr = SocketAddr::new(known.ip(), node.port()).to_string();
+            check_name_in(&topology, &node)?;
+            // As at its first start, a node that is told no other address is reached where it listens.
+            return self.serve.options_of_restart(dir, topology, config, Unsaved::IsBound);
         }
+        let topology = self.ask_seeds(own.clone(), replaces, config.is_some())?;
+        let address = check_name_in(&topology, &node)?;
+        let node = NodeConfig { announce: (*address != node.addr).then(|| address.clone()), ..node };
         self.serve.options_of_member(own, JoinedNode { node, topology }, config)
     }
 
@@ -86,14 +74,10 @@ impl JoinArguments {
             node.as_deref().ok_or_else(|| Failure::usage_error("give the new node a name with --node".to_owned()))?;
         check_name(name).map_err(Failure::usage_error)?;
         let port = self.serve.port_or(DEFAULT_PORT);
-        let toward =
-            |any| self.seeds.iter().filter(|_| self.announce.is_none()).find_map(|seed| host_toward(seed, any));
-        let bind = bind
-            .or(*default_bind)
-            .or_else(|| toward(Ipv4Addr::UNSPECIFIED.into()))
-            .or_else(|| toward(Ipv6Addr::UNSPECIFIED.into()));
+        let toward = || host_toward_any(&self.serve.seeds).filter(|_| self.serve.announce.is_none());
+        let bind = bind.or(*default_bind).or_else(toward);
         let addr = SocketAddr::new(bind.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)), port).to_string();
-        let mut own = alone(config, NodeConfig { id: name.into(), addr, announce: self.announce.clone() })?;
+        let mut own = alone(config, NodeConfig { id: name.into(), addr, announce: self.serve.announce.clone() })?;
         self.serve.clone().apply(&mut own, ALONE)?;
         Ok(own)
     }
@@ -104,10 +88,13 @@ impl JoinArguments {
         replaces: Option<String>,
         has_file: bool,
     ) -> Result<TopologyFile, Failure> {
+        if self.serve.seeds.is_empty() {
+            return Err(Failure::usage_error("name a member of the cluster with --seed HOST:PORT".to_owned()));
+        }
         let bound = check_can_start(&own)?;
         let node = &mut own.cluster.nodes[0];
         if node.announce.is_none() {
-            let host = self.seeds.iter().find_map(|seed| host_toward(seed, bound.ip()));
+            let host = self.serve.seeds.iter().find_map(|seed| host_toward(seed, bound.ip()));
             let host = host.ok_or_else(|| {
                 failure(format!("no seed can be reached from {}; check --seed and --bind", bound.ip()))
             })?;
@@ -130,7 +117,7 @@ impl JoinArguments {
         let password = self.password.clone().or(own.server.requirepass);
         let access = Access { user: self.user.clone(), password, tls: tls.transpose().map_err(failure)? };
         let mut errors = Vec::new();
-        for seed in &self.seeds {
+        for seed in &self.serve.seeds {
             let join = |words: &[String]| block_on(ask(seed, &access, "JOIN", words));
             // Earlier releases do not know the later options.
             let or_join = |reply: Result<String, Failure>, words| match reply {
@@ -146,11 +133,14 @@ impl JoinArguments {
     }
 }
 
-/// The address from which a socket on `bound` reaches `seed`. Connecting a UDP socket sends nothing.
-fn host_toward(seed: &str, bound: IpAddr) -> Option<IpAddr> {
-    let socket = UdpSocket::bind((bound, 0)).ok()?;
-    seed.to_socket_addrs().ok()?.find(|seed| socket.connect(seed).is_ok())?;
-    Some(socket.local_addr().ok()?.ip().to_canonical())
+/// Checks that `topology` is that of `node`. Returns the address that it has there.
+fn check_name_in<'a>(topology: &'a TopologyFile, node: &NodeConfig) -> Result<&'a String, Failure> {
+    let member =
+        topology.state.member(topology.node()).ok_or_else(|| failure("the seed has not admitted this node"))?;
+    match member.name == node.id.as_str() {
+        true => Ok(&member.address),
+        false => Err(failure(format!("the directory is that of {}; choose an empty one", member.name))),
+    }
 }
 
 /// What keeps the node from starting must show before it is a member. Returns the address that it binds.

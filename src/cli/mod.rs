@@ -12,6 +12,7 @@ mod join;
 mod log_filter;
 mod manual;
 mod membership;
+pub(crate) mod network;
 mod output;
 mod redis_conf;
 mod report;

@@ -1,16 +1,27 @@
 //! The start of a member from its directory alone, which says who it is and where the others reach it.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket};
-use std::path::{self, Path};
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{self, Path, PathBuf};
 
 use crate::config::{ClusterConfig, LoadedConfig, NodeConfig, ServerConfig};
-use crate::ring::NodeNumber;
-use crate::topology::TopologyFile;
+use crate::ring::{NodeId, NodeNumber};
+use crate::topology::{AddressFile, TopologyFile};
 
+use super::network::{host_toward_any, local_ip};
 use super::{FAILURE, Failure, JoinedNode, ServeArguments, ServeOptions};
 
 /// The node in a configuration that describes it alone.
 pub(super) const ALONE: NodeNumber = NodeNumber(0);
+
+/// What to make of a member's address if its directory, which an earlier release has written, does not say what it has bound.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Unsaved {
+    /// It has bound that address.
+    IsBound,
+    /// If that is no address of this machine, it was given with `--announce`, and stays.
+    MayBeAnnounced,
+}
 
 impl ServeArguments {
     /// The options of the member whose directory these arguments name. `None` if the directory names no member, or one
@@ -18,32 +29,74 @@ impl ServeArguments {
     pub(super) fn options_from_directory(&self, config: Option<&Path>) -> Result<Option<ServeOptions>, Failure> {
         let file = config.map(ClusterConfig::load).transpose()?;
         let is_listed = |name: &str| file.as_ref().is_some_and(|file| file.cluster.node(name).is_ok());
-        let dir = match (&self.dir, &self.node) {
-            (_, Some(name)) if is_listed(name) => None,
-            (None, Some(name)) => {
-                alone(config, NodeConfig { id: name.as_str().into(), addr: String::new(), announce: None })?.server.dir
-            }
-            (dir, _) => dir.clone(),
-        };
-        let Some(topology) = dir.map(|dir| TopologyFile::load(&dir)).transpose().map_err(failure)?.flatten() else {
-            return Ok(None);
-        };
-        let member = topology.state.member(topology.node()).ok_or_else(|| failure("the directory names no member"))?;
-        let is_first = config.is_none() && self.node.is_none() && topology.is_of(&ClusterConfig::single_node(), ALONE);
-        if is_first && self.port.is_some() || self.node.is_none() && is_listed(&member.name) {
+        if self.node.as_deref().is_some_and(is_listed) {
             return Ok(None);
         }
+        let Some(dir) = self.dir.clone().or_else(|| self.directory_below(file.as_ref()?)) else { return Ok(None) };
+        let Some(topology) = TopologyFile::load(&dir).map_err(failure)? else { return Ok(None) };
+        let member = topology.state.member(topology.node()).ok_or_else(|| failure("the directory names no member"))?;
         if let Some(name) = self.node.as_ref().filter(|name| **name != member.name) {
             return Err(failure(format!("the directory is that of {}, not of {name}; leave --node out", member.name)));
         }
-        let known = NodeConfig { id: member.name.as_str().into(), addr: member.address.clone(), announce: None };
-        let ip =
-            self.bind.or(self.default_bind).or_else(|| local_ip(&known.addr)).unwrap_or(Ipv4Addr::LOCALHOST.into());
-        let addr = SocketAddr::new(ip, self.port_or(known.port())).to_string();
-        let node = NodeConfig { announce: (addr != known.addr).then_some(known.addr), addr, id: known.id };
+        if file.as_ref().is_some_and(|file| is_listed(&member.name) && topology.is_of(&file.cluster, topology.node())) {
+            return Ok(None);
+        }
+        self.options_of_restart(&dir, topology, config, Unsaved::MayBeAnnounced).map(Some)
+    }
+
+    /// The directory of a member that `file` does not list, at or below the file's `dir`: the one that is named after
+    /// `--node`, or without that argument the only one.
+    fn directory_below(&self, file: &LoadedConfig) -> Option<PathBuf> {
+        let parent = file.server.dir.as_ref()?;
+        let of_node = |name: &str| {
+            let mut own = file.clone();
+            own.cluster.nodes = vec![NodeConfig { id: name.into(), addr: String::new(), announce: None }];
+            own.select_node(ALONE);
+            own.server.dir
+        };
+        if let Some(name) = &self.node {
+            return of_node(name).filter(|dir| dir.exists()).or_else(|| Some(parent.clone()));
+        }
+        if file.cluster.nodes.iter().filter_map(|node| of_node(node.id.as_str())).any(|dir| dir.exists()) {
+            return None;
+        }
+        let below = fs::read_dir(parent).ok()?.filter_map(|entry| Some(entry.ok()?.path()));
+        let mut found = below.chain([parent.clone()]).filter(|dir| TopologyFile::is_in(dir));
+        found.next().filter(|_| found.next().is_none())
+    }
+
+    /// The options of the member whose directory `dir` has `topology`. What the arguments do not say of its addresses
+    /// stays as it was, as far as this machine allows.
+    pub(super) fn options_of_restart(
+        &self,
+        dir: &Path,
+        topology: TopologyFile,
+        config: Option<&Path>,
+        unsaved: Unsaved,
+    ) -> Result<ServeOptions, Failure> {
+        let saved = AddressFile::load(dir, topology.node()).map_err(failure)?;
+        let state = topology.state.with_moves(&saved.as_ref().map(|saved| saved.members.clone()).unwrap_or_default());
+        let member = state.member(topology.node()).ok_or_else(|| failure("the directory names no member"))?;
+        let (id, announced) = (NodeId::from(member.name.as_str()), &member.address);
+        let is_own_ip = || announced.parse::<SocketAddr>().is_ok() && local_ip(announced).is_some();
+        let (bound, is_announced) = match saved {
+            Some(saved) => (saved.bound, saved.is_announced),
+            None => (announced.clone(), unsaved == Unsaved::MayBeAnnounced && !is_own_ip()),
+        };
+        let others = state.members.iter().filter(|other| other.name != member.name).map(|other| other.address.clone());
+        let others: Vec<String> = self.seeds.iter().cloned().chain(others).collect();
+        let ip = self.bind.or(self.default_bind).or_else(|| local_ip(&bound)).or_else(|| host_toward_any(&others));
+        let before = NodeConfig { id, addr: bound, announce: None };
+        let addr = SocketAddr::new(ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), self.port_or(before.port()));
+        // A name stays, and so does the address of a gateway. A name of this machine gets its new port.
+        let kept = is_announced.then(|| match announced.strip_suffix(&format!(":{}", before.port())) {
+            Some(host) if addr.port() > 0 && local_ip(announced).is_some() => format!("{host}:{}", addr.port()),
+            _ => announced.clone(),
+        });
+        let node = NodeConfig { addr: addr.to_string(), announce: self.announce.clone().or(kept), ..before };
         let mut own = alone(config, node.clone())?;
-        self.clone().apply(&mut own, ALONE)?;
-        self.options_of_member(own, JoinedNode { node, topology }, config).map(Some)
+        Self { dir: Some(dir.to_owned()), ..self.clone() }.apply(&mut own, ALONE)?;
+        self.options_of_member(own, JoinedNode { node, topology }, config)
     }
 
     /// The port to bind without a file. As in Redis, `--port 0` leaves the TLS port as the only one.
@@ -68,6 +121,7 @@ impl ServeArguments {
             config_file: config.map(path::absolute).transpose().map_err(failure)?,
             log: self.log.clone(),
             joined: Some(member),
+            seeds: self.seeds.clone(),
         })
     }
 }
@@ -81,11 +135,6 @@ pub(super) fn alone(config: Option<&Path>, node: NodeConfig) -> Result<LoadedCon
     own.cluster.nodes = vec![node];
     own.select_node(ALONE);
     Ok(own)
-}
-
-/// The address of this machine that `address` leads to, if there is one.
-fn local_ip(address: &str) -> Option<IpAddr> {
-    address.to_socket_addrs().ok()?.map(|address| address.ip()).find(|&ip| UdpSocket::bind((ip, 0)).is_ok())
 }
 
 pub(super) fn failure(reason: impl std::fmt::Display) -> Failure {

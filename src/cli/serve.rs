@@ -7,7 +7,7 @@ use std::path::{self, Path, PathBuf};
 use super::arguments::Switch;
 use super::redis_conf::RedisConf;
 use super::{Failure, ServeArguments, write_final};
-use crate::config::{ClusterConfig, ConfigError, LoadedConfig, NodeConfig, ServerConfig};
+use crate::config::{ClusterConfig, ConfigError, LoadedConfig, NodeConfig, ServerConfig, check_name};
 use crate::ring::NodeNumber;
 
 /// The port of a node that runs without a file: the one that every Redis client tries.
@@ -28,6 +28,8 @@ pub struct ServeOptions {
     pub log: Option<String>,
     /// Set for a node that is not among those of `cluster`, because it has joined later.
     pub joined: Option<super::JoinedNode>,
+    /// The addresses of any members, at which this node asks for those that it cannot reach.
+    pub seeds: Vec<String>,
 }
 
 impl ServeArguments {
@@ -70,15 +72,17 @@ impl ServeArguments {
         node: NodeNumber,
         config: Option<&Path>,
     ) -> Result<ServeOptions, Failure> {
-        let log = self.log.clone();
+        let (log, seeds) = (self.log.clone(), self.seeds.clone());
         self.apply(&mut loaded, node)?;
         let LoadedConfig { cluster, server } = loaded;
         let config_file = config.map(path::absolute).transpose().map_err(|error| Failure::from_error(&error))?;
-        Ok(ServeOptions { cluster, node, server, config_file, log, joined: None })
+        Ok(ServeOptions { cluster, node, server, config_file, log, joined: None, seeds })
     }
 
     /// Lets these arguments outrank the settings of `node`, and checks the result.
     pub(super) fn apply(self, loaded: &mut LoadedConfig, node: NodeNumber) -> Result<(), ConfigError> {
+        let own = &mut loaded.cluster.nodes[node.as_usize()];
+        own.announce = self.announce.or(own.announce.take());
         let server = &mut loaded.server;
         server.worker_threads = self.threads.unwrap_or(server.worker_threads);
         server.max_clients = self.max_clients.unwrap_or(server.max_clients);
@@ -126,11 +130,16 @@ impl ServeArguments {
 
     /// The configuration of a single node without a file.
     fn single_node(&self) -> Result<(LoadedConfig, NodeNumber), Failure> {
-        if let Some(id) = &self.node {
-            let advice = "name it with --config as well, or the --dir of a node that has joined";
-            return Err(Failure::usage_error(format!("--node {id} is a node of a file; {advice}")));
-        }
         let mut cluster = ClusterConfig::single_node();
+        if let Some(id) = &self.node {
+            // Only a node with a directory can grow into a cluster, in which its name matters.
+            if self.dir.is_none() {
+                let advice = "name it with --config as well, or give the node a --dir";
+                return Err(Failure::usage_error(format!("--node {id} is a node of a file; {advice}")));
+            }
+            check_name(id).map_err(Failure::usage_error)?;
+            cluster.nodes[0].id = id.as_str().into();
+        }
         let ip = self.bind.or(self.default_bind).unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
         cluster.nodes[0].addr = SocketAddr::new(ip, self.port_or(DEFAULT_PORT)).to_string();
         Ok((LoadedConfig { cluster, server: ServerConfig::default() }, NodeNumber(0)))

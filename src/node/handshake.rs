@@ -128,6 +128,10 @@ impl LocalNode for Node {
         self.replica.record_clock_offset(peer, offset_ms);
     }
 
+    fn moved_to(&self, peer: NodeNumber, uses_tls: bool) -> Option<String> {
+        self.addresses.moved_to(peer, uses_tls)
+    }
+
     fn name_of(&self, peer: NodeNumber) -> NodeId {
         self.replica.topology.name(peer).into()
     }

@@ -3,6 +3,7 @@
 //! Each part is a type of its own, which knows the [`Replica`] and none of the other parts. Work that needs several of
 //! them, such as a handshake, a repair or a change of the members, takes the [`Node`].
 
+pub mod addresses;
 mod handshake;
 pub mod history;
 pub mod janitor;
@@ -24,6 +25,7 @@ use crate::pubsub::Subscriptions;
 use crate::replica::Replica;
 use crate::topology::TopologyFile;
 
+pub use addresses::Addresses;
 pub use history::NodeHistory;
 pub use membership::Membership;
 pub use memory::Memory;
@@ -44,6 +46,8 @@ pub struct Node {
     pub persistence: Persistence,
     /// The epochs that the topology follows from.
     pub membership: Membership,
+    /// Where it and the other members are.
+    pub addresses: Addresses,
     /// Which cluster its data belong to.
     pub history: NodeHistory,
     /// How far it agrees with the other replicas.
@@ -89,6 +93,7 @@ impl Node {
             history: NodeHistory::new(Arc::clone(&replica), disk.as_deref()),
             persistence: Persistence::new(Arc::clone(&replica), disk),
             membership: Membership::new(Arc::clone(&replica)),
+            addresses: Addresses::new(Arc::clone(&replica)),
             repairs: Repairs::new(Arc::clone(&replica)),
             replica,
         }

@@ -61,6 +61,11 @@ pub trait LocalNode: Send + Sync + 'static {
     /// second after that.
     fn clock_measured(&self, peer: NodeNumber, offset_ms: i64);
 
+    /// Where `peer` is reached, with TLS or without, if it has left the address that its link was made with.
+    fn moved_to(&self, _peer: NodeNumber, _uses_tls: bool) -> Option<String> {
+        None
+    }
+
     /// The name of `peer`, for the log.
     fn name_of(&self, peer: NodeNumber) -> NodeId;
 }

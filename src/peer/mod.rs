@@ -52,6 +52,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use exchange::{Exchange, LinkFault, PeerResponse};
+pub use greeting::announcement::{Announcement, SignedAnnouncement};
 pub use greeting::dialback::{Dialback, DialbackAnswer, DialbackKey, DialbackQuestion};
 pub use greeting::handshake::{HandshakeError, check_compatible, reply_to_hello};
 pub use greeting::hello::{HELLO_COMMAND, Hello};
@@ -78,6 +79,7 @@ pub use messages::update_result::{ChangedSlots, Reason, UpdateResult};
 pub use messages::wire::ParseError;
 pub use release::{BASE_PROTOCOL, Capabilities, NEWEST_PROTOCOL, Release};
 pub use state::{LinkState, SyncState, Watermark};
+pub(crate) use transport::dial::ask_at;
 pub use transport::health::Health;
 pub use transport::link::LinkOptions;
 pub use transport::resp::RespCommunicator;

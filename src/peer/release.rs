@@ -30,6 +30,7 @@
 //! | deferred acks, and questions about a write | a plain write does not wait for a transaction | `coordinator/writes/inquiry.rs`, `replica/update/transactions.rs` |
 //! | the settling of a part of a transaction | a transaction is settled whole | `coordinator/update/settling.rs` |
 //! | questions about removals | tombstones go by digests alone, and no witness confirms an expiry | `node/repair/early_drop.rs`, `coordinator/cluster/publish/removals.rs` |
+//! | announcements of addresses | it neither tells of a move nor learns of one | `node/addresses/announce.rs` |
 //! | PUBLISH inside a transaction | the messages are sent after its writes | `command/transaction` |
 //!
 //! # How a release extends the protocol between nodes

@@ -4,6 +4,7 @@ mod accept;
 mod log;
 mod membership;
 mod memory;
+mod own_address;
 mod rates;
 mod rebalance;
 mod signals;
@@ -25,13 +26,14 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::cli::ServeOptions;
 use crate::command::{
-    Clients, Commands, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, Users, UsersError,
+    Clients, Commands, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, UsersError,
     replicate_users, start_notifications, wake_clients,
 };
 use crate::config::{DiskConfig, ServerConfig};
 use crate::coordinator::{ConsistentHashingKvStore, UpdateEngine, run_eviction};
 use crate::disk::{LockedDirectory, OpenError, Writer, warn_of_redis_files};
 use crate::http;
+use crate::node::addresses::announce::Announcer;
 use crate::node::history::cluster_id;
 use crate::node::{self, DiskThread, Node, janitor};
 use crate::peer::{LinkOptions, LocalNode, RespCommunicator};
@@ -153,8 +155,8 @@ impl RunningNode {
     /// # Errors
     /// [`ServeError::Bind`] if the address cannot be bound.
     pub async fn start(options: ServeOptions) -> Result<Self, ServeError> {
-        let ServeOptions { cluster, node: index, server: mut settings, config_file, joined, .. } = options;
-        let (own, saved) = match joined {
+        let ServeOptions { cluster, node: index, server: mut settings, config_file, joined, seeds, .. } = options;
+        let (mut own, saved) = match joined {
             Some(joined) => (joined.node, Some(joined.topology)),
             None => (cluster.nodes[index.as_usize()].clone(), membership::saved_topology(&cluster, index, &settings)?),
         };
@@ -171,8 +173,15 @@ impl RunningNode {
         let has_peers = replica.topology.members().len() > 1;
         runtime_config.users.load(&replica.config, settings.disk().map(|disk| disk.dir).as_deref(), has_peers)?;
         local.memory.set_limit(settings.maxmemory);
-        let link_tls = tls.clone().filter(|_| settings.tls_replication);
-        let peers = Arc::new(communicator(&local, link_tls, Arc::clone(&runtime_config.users)));
+        own_address::start(&local, &mut own, address, &settings, &seeds)?;
+        let link_options = LinkOptions {
+            tls: tls.clone().filter(|_| settings.tls_replication),
+            users: Some(runtime_config.users.clone()),
+            ..LinkOptions::new(replica.config.request_timeout(), wall.clone())
+        };
+        let peers = Arc::new(communicator(&local, &link_options));
+        let directory = settings.disk().map(|disk| disk.dir);
+        let announcer = Announcer::new(Arc::clone(&local), peers.clone(), link_options, seeds, directory);
         let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&local), writer)).transpose()?;
         let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&local), peers.clone()));
         let server = Arc::new_cyclic(|server| Server {
@@ -213,6 +222,7 @@ impl RunningNode {
         };
         peers.start(&node.tasks, &node.stop_tasks);
         node.start_tasks(listeners);
+        node.spawn_background(announcer.run());
         if let Some(listener) = http_listener {
             let server = Arc::clone(&node.server);
             node.sessions.spawn(http::serve(server, listener, node.sessions.clone(), node.stop_sessions.clone()));
@@ -349,19 +359,13 @@ async fn join_tasks(tracker: &TaskTracker, what: &str) {
 }
 
 /// The links to all other nodes.
-fn communicator(local: &Arc<Node>, tls: Option<Arc<Tls>>, users: Arc<Users>) -> RespCommunicator {
+fn communicator(local: &Arc<Node>, options: &LinkOptions) -> RespCommunicator {
     let replica = &local.replica;
-    let options = LinkOptions {
-        tls,
-        users: Some(users),
-        ..LinkOptions::new(replica.config.request_timeout(), replica.wall.clone())
-    };
-
     let others = replica.topology.members().iter().filter(|member| member.number != replica.number);
     let dialled: Vec<(NodeNumber, String)> =
         others.map(|member| (member.number, member.address(options.tls.is_some()).to_owned())).collect();
     let node: Arc<dyn LocalNode> = local.clone();
-    RespCommunicator::new(replica.number, dialled, &options, &node)
+    RespCommunicator::new(replica.number, dialled, options, &node)
 }
 
 /// The run id of this process: 40 hexadecimal digits, as in Redis.

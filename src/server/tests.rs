@@ -19,6 +19,7 @@ pub(super) async fn start() -> RunningNode {
         config_file: None,
         log: None,
         joined: None,
+        seeds: Vec::new(),
     })
     .await
     .unwrap()

@@ -125,7 +125,12 @@ impl Draft {
                 ));
             }
             Some(known) if known.address == address => return Ok(()),
-            Some(known) => return Err(format!("{name} is a member at {}; choose another name", known.address)),
+            Some(known) => {
+                return Err(format!(
+                    "{name} is a member at {}; start it with its directory, which it may bring to any address, or choose another name",
+                    known.address
+                ));
+            }
             None => {}
         }
         let label = match replaces {

@@ -124,20 +124,19 @@ impl TopologyFile {
         file.state.check().map(|()| file)
     }
 
+    /// Whether `directory` has such a file.
+    #[must_use]
+    pub fn is_in(directory: &Path) -> bool {
+        directory.join(FILE).exists()
+    }
+
     /// Reads the file in `directory`, if there is one.
     ///
     /// # Errors
     ///
     /// If it cannot be read, or its node is no member any more.
     pub fn load(directory: &Path) -> Result<Option<Self>, String> {
-        let path = directory.join(FILE);
-        let file = match fs::read(&path) {
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-                return Ok(None);
-            }
-            json => json.map_err(|error| error.to_string()).and_then(|json| Self::parse(&json)),
-        };
-        let file = file.map_err(|reason| format!("cannot read {}: {reason}", path.display()))?;
+        let Some(file) = read_file(&directory.join(FILE), Self::parse)? else { return Ok(None) };
         match file.state.has_left(file.node()) {
             true => Err(format!(
                 "the node of {} has left its cluster; use `ringkv join` with an empty directory",
@@ -153,11 +152,27 @@ impl TopologyFile {
     ///
     /// Those of the file system.
     pub fn save(&self, directory: &Path) -> io::Result<()> {
-        let partial = directory.join(FILE).with_extension("new");
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-        file.write_all(&serde_json::to_vec_pretty(self)?)?;
-        file.sync_all()?;
-        fs::rename(partial, directory.join(FILE))?;
-        sync_directory(&File::open(directory)?)
+        replace_file(directory, FILE, self)
     }
+}
+
+/// What `parse` makes of the file at `path`, if there is one.
+pub(super) fn read_file<T>(path: &Path, parse: impl Fn(&[u8]) -> Result<T, String>) -> Result<Option<T>, String> {
+    let content = match fs::read(path) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(None);
+        }
+        json => json.map_err(|error| error.to_string()).and_then(|json| parse(&json)),
+    };
+    content.map(Some).map_err(|reason| format!("cannot read {}: {reason}", path.display()))
+}
+
+/// Replaces a file by the JSON of `content`, durably, and so that only its owner can read it.
+pub(super) fn replace_file(directory: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
+    let partial = directory.join(name).with_extension("new");
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
+    file.write_all(&serde_json::to_vec_pretty(content)?)?;
+    file.sync_all()?;
+    fs::rename(partial, directory.join(name))?;
+    sync_directory(&File::open(directory)?)
 }

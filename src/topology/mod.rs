@@ -1,8 +1,10 @@
-//! The cluster as one immutable value: its members, which of them keep which slots, and how many replicas an operation needs.
+//! The cluster as one value: its members, which of them keep which slots, and how many replicas an operation needs.
 //!
 //! A node that needs several of these facts takes them from one snapshot, so that they fit together whatever changes meanwhile. A
-//! change of the cluster makes another `Topology`, from the [`ClusterState`] that the members have agreed on.
+//! change of the cluster makes another `Topology`, from the [`ClusterState`] that the members have agreed on. Only the
+//! addresses of members that move change in place.
 
+mod addresses;
 mod agreement;
 mod change;
 mod cluster_id;
@@ -18,6 +20,7 @@ mod versioned;
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::ring::{HashRing, NodeId, NodeNumber, PreferenceList, Slot};
 
+pub use addresses::{AddressBook, AddressFile, MemberAddress, MemberKey};
 pub use agreement::{Acceptor, Attempt, Ballot, Votes};
 pub use change::{ChangeOptions, ChangeRequest, NewMember};
 pub use cluster_id::ClusterId;
@@ -49,7 +52,7 @@ impl Member {
 }
 
 /// The members, and the replicas of each slot.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Topology {
     /// The epoch since which ring and quorums are as they are; 0 for what cluster.toml says.
     pub epoch: u64,
@@ -57,8 +60,10 @@ pub struct Topology {
     pub ring: HashRing,
     /// N, W and R as configured.
     pub quorum: Quorum,
-    /// Sorted by number.
-    members: Box<[Member]>,
+    /// Sorted.
+    numbers: Box<[NodeNumber]>,
+    /// In the same order. Only their addresses change.
+    members: Versioned<Box<[Member]>>,
     /// For each number, where its member stands; `None` for a number whose member has left.
     places: Box<[Option<u16>]>,
 }
@@ -83,6 +88,20 @@ impl Topology {
         &self.members
     }
 
+    /// Gives the members that have moved their addresses in `book`. Calls must not overlap.
+    pub fn follow_moves(&self, book: &AddressBook) {
+        let mut members = self.members.to_vec();
+        for member in &mut members {
+            if let Some(moved) = book.moved(member.number) {
+                member.node.announce = Some(moved.address.clone());
+                member.tls_address.clone_from(&moved.tls_address);
+            }
+        }
+        if members != self.members() {
+            self.members.replace(members.into());
+        }
+    }
+
     /// The member with this number; `None` if there is none, or no more.
     #[must_use]
     pub fn member(&self, number: NodeNumber) -> Option<&Member> {
@@ -104,7 +123,7 @@ impl Topology {
 
     /// The numbers of all members.
     pub fn numbers(&self) -> impl Iterator<Item = NodeNumber> {
-        self.members.iter().map(|member| member.number)
+        self.numbers.iter().copied()
     }
 
     /// One more than the largest number: the length of a list that is indexed by number.
@@ -117,7 +136,7 @@ impl Topology {
     #[inline]
     #[must_use]
     pub fn is_fully_replicated(&self) -> bool {
-        usize::from(self.quorum.replicas) == self.members.len()
+        usize::from(self.quorum.replicas) == self.numbers.len()
     }
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::sealed_secret::SealedSecret;
 use super::settings::Settings;
-use super::{Member, Quorum, Topology};
+use super::{AddressBook, Member, Quorum, Topology, Versioned};
 use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret};
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber, RingNode};
 
@@ -272,6 +272,18 @@ impl ClusterState {
         self.change.as_ref().map_or(&self.settings, |change| &change.settings)
     }
 
+    /// The same epoch, with the addresses in `book` for the members that have moved.
+    #[must_use]
+    pub fn with_moves(&self, book: &AddressBook) -> Self {
+        let mut state = self.clone();
+        for member in &mut state.members {
+            if let Some(moved) = book.moved(member.number()) {
+                (member.address, member.tls_address) = (moved.address.clone(), moved.tls_address.clone());
+            }
+        }
+        state
+    }
+
     /// The next epoch, in which nothing else differs.
     #[must_use]
     pub fn next(&self) -> Self {
@@ -322,7 +334,8 @@ impl ClusterState {
             epoch: self.switched_at,
             ring: HashRing::of(&self.layout()),
             quorum: Quorum { replicas, write, read: read_quorum.unwrap_or(config.read_quorum).min(replicas) },
-            members: self.members.iter().map(member).collect(),
+            numbers: self.members.iter().map(MemberState::number).collect(),
+            members: Versioned::new(self.members.iter().map(member).collect()),
             places: places.into(),
         }
     }

@@ -34,8 +34,15 @@ impl Pair {
         }
         let nodes = [0, 1].map(|number| {
             let (cluster, server) = (cluster.clone(), ServerConfig { worker_threads: 1, ..ServerConfig::default() });
-            let options =
-                ServeOptions { cluster, node: index(number), server, config_file: None, log: None, joined: None };
+            let options = ServeOptions {
+                cluster,
+                node: index(number),
+                server,
+                config_file: None,
+                log: None,
+                joined: None,
+                seeds: Vec::new(),
+            };
             let runtime = Builder::new_current_thread().enable_all().build().unwrap();
             (runtime.block_on(RunningNode::start(options)).unwrap(), runtime)
         });

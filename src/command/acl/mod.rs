@@ -24,8 +24,8 @@ mod user;
 mod users;
 
 pub(super) use login::Login;
-pub(super) use peers::check_claim;
 pub(crate) use peers::{PeerClaim, confirm_peer};
+pub(super) use peers::{check_claim, needs_dialback};
 pub(super) use permissions::{Denial, Permissions};
 pub(crate) use replication::replicate_users;
 pub(super) use replication::serve_peer;

@@ -21,7 +21,7 @@ pub(crate) struct PeerClaim {
 }
 
 /// Whether a client could make a handshake, and would gain by it.
-fn needs_dialback(server: &Server) -> bool {
+pub(in crate::command) fn needs_dialback(server: &Server) -> bool {
     let user = &server.users().default_account().user;
     let can_log_in = match &server.replica.config.secret {
         None => user.is_open(),

@@ -12,7 +12,8 @@ use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::{acl, blocking, notifications, scripting};
-use crate::peer::{DialbackQuestion, PeerRequest, UpdateRequest};
+use crate::node::addresses::Trust;
+use crate::peer::{DialbackQuestion, PeerRequest, SignedAnnouncement, UpdateRequest};
 use crate::record::Record;
 use crate::replica::Trees;
 use crate::ring::NodeNumber;
@@ -94,7 +95,7 @@ fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) -> Flo
             return slow_deltas::serve(peer, args.collect(), Vec::new());
         }
         Ok(request) => {
-            context.server.node.serve(peer, request, Some(context.slot), context.now, &mut context.batch.out)
+            context.server.node.serve(peer, request, Some(context.slot), context.now, &mut context.batch.out);
         }
         Err(error) => reply::error(&mut context.batch.out, &format!("ERR {error}")),
     }
@@ -111,6 +112,9 @@ fn handshake(context: &mut Context<'_>) -> Flow {
         let is_own =
             replica.topology.number_of(&asker).is_some_and(|to| context.server.coordinator.peers.has_dialled(to, &key));
         return context.integer(is_own.into());
+    }
+    if let Some(announcement) = SignedAnnouncement::parse(&args) {
+        return serve_announcement(context, announcement);
     }
     let Some(confirmation) = acl::check_claim(context.server, &mut context.state.claim, &args) else {
         context.state.login.outdate();
@@ -136,5 +140,26 @@ fn handshake(context: &mut Context<'_>) -> Flow {
     let peer = result.ok().flatten().map(|peer| peer.number);
     context.state.peer = peer;
     context.client.update_info(|client_info| client_info.peer = peer);
+    Flow::Next
+}
+
+/// `RHELLO addresses`: a member says where it is. The connection does not become a peer's by that.
+fn serve_announcement(context: &mut Context<'_>, announcement: SignedAnnouncement<'_>) -> Flow {
+    let (server, address) = (context.server, &context.client.address);
+    let trust = if acl::needs_dialback(server) { Trust::Signature } else { Trust::Secret };
+    match server.node.addresses.serve(announcement, server.node.history.cluster_id(), trust) {
+        Ok((reply, moved)) => {
+            context.batch.out.extend(reply);
+            for peer in moved {
+                server.coordinator.peers.dial_now(peer);
+            }
+        }
+        Err(error) => {
+            reply::error(&mut context.batch.out, &format!("NOPERM {error}"));
+            if server.rejected_peers.insert(address, &error.to_string()) {
+                tracing::warn!(%address, %error, "refused a peer's announcement");
+            }
+        }
+    }
     Flow::Next
 }

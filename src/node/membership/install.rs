@@ -103,6 +103,7 @@ impl Installer<'_> {
             self.copying.shutdown().await;
         }
         if let Some(topology) = &topology {
+            topology.follow_moves(&self.local.addresses.book());
             self.repairs.shutdown().await;
             self.peers.set_members(replica.number, topology.members());
         }
@@ -122,6 +123,7 @@ impl Installer<'_> {
             }
             (paused_at, view.is_announcing)
         });
+        self.local.addresses.update_topology();
         if next.change != before.change {
             feeds::close_feeds(self.local);
         }

@@ -46,8 +46,12 @@ impl Proposer<'_> {
             let is_outdated = self.node.membership.view.lock().newest().epoch > state.epoch;
             if !is_outdated {
                 self.check_dead(&state, request)?;
-                let next = state.after(request, options, replica.config.secret.as_ref());
-                let Some(mut next) = next.map_err(|reason| format!("ERR {reason}"))? else { return Ok(state) };
+                // An epoch that is decided anyway brings the addresses up to date, for the nodes that join.
+                let present = state.with_moves(&self.node.addresses.book());
+                let next = present.after(request, options, replica.config.secret.as_ref());
+                let Some(mut next) = next.map_err(|reason| format!("ERR {reason}"))? else {
+                    return Ok(Arc::new(present));
+                };
                 if let ([only], Some(addresses)) = (&state.members[..], &reached_at)
                     && only.number() == replica.number
                 {

@@ -121,6 +121,9 @@ pub enum HandshakeError {
     /// The command is not a [`Hello`], or the reply is not a [`HelloReply`](crate::peer::HelloReply).
     #[error("malformed introduction: {0}")]
     Malformed(String),
+    /// A node's statement of its address is not believed.
+    #[error("the announcement of an address is refused: {0}")]
+    Announcement(&'static str),
     /// The other node refused this one; this is its error text.
     #[error("refused by the peer: {0}")]
     Refused(String),

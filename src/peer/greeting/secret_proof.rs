@@ -64,7 +64,7 @@ fn verify(expected: hmac::Tag, received: &[u8], error: HandshakeError) -> Result
     if expected.as_ref().ct_eq(received).into() { Ok(()) } else { Err(error) }
 }
 
-fn encode(words: &[&[u8]]) -> Vec<u8> {
+pub(super) fn encode(words: &[&[u8]]) -> Vec<u8> {
     let mut out = Vec::new();
     reply::array(&mut out, words.len());
     for word in words {

@@ -41,7 +41,7 @@ impl InMemoryCommunicator {
         let local_process = network.join(local, Arc::clone(node));
         let (network, options, node) = (network.clone(), options.clone(), Arc::clone(node));
         let link = move |peer: NodeNumber| {
-            let status_cell = LinkStatusCell::new(peer, format!("in-memory:{}", peer.0), Arc::clone(&node));
+            let status_cell = LinkStatusCell::new(peer, format!("in-memory:{}", peer.0), false, Arc::clone(&node));
             MemoryLink::new(network.clone(), (local, local_process), status_cell, options.clone())
         };
         Self::of(peers.iter().copied().filter(|&peer| peer != local).map(link.clone()), move |member| {

@@ -47,12 +47,12 @@ pub(super) struct Connection {
 }
 
 /// Connects to the peer of `link`. Each of the three phases ends within `request_timeout`.
-pub(in crate::peer) async fn dial(
+pub(super) async fn dial(
     link: &LinkStatusCell,
     options: &LinkOptions,
 ) -> Result<(Connection, HelloReply, ClockSample), ConnectError> {
     let timeout = options.timeout(link);
-    let mut connection = within(timeout, Connection::open(link.address(), options)).await?;
+    let mut connection = within(timeout, Connection::open(&link.address(), options)).await?;
     let secret = within(timeout, connection.prove_secret(link)).await?;
     let mut hello = Vec::new();
     Hello { secret, ..link.node().hello() }.encode_with(&[[KEY_FIELD, &link.renew_dialback_key()]], &mut hello);
@@ -70,13 +70,27 @@ pub(in crate::peer) async fn dial(
 }
 
 /// Puts a question to the peer of `link`, on a connection of its own.
-pub(in crate::peer) async fn dial_back(
+pub(super) async fn dial_back(
     link: &LinkStatusCell,
     options: &LinkOptions,
     question: &DialbackQuestion,
 ) -> Result<DialbackAnswer, ConnectError> {
-    let reply = Connection::open(link.address(), options).await?.ask(&question.encode()).await?;
+    let reply = Connection::open(&link.address(), options).await?.ask(&question.encode()).await?;
     Ok(DialbackAnswer::from_frame(&reply)?)
+}
+
+/// Sends one request to whoever listens at `address`, on a connection of its own.
+///
+/// # Errors
+/// Why there is no reply within `timeout`.
+pub(crate) async fn ask_at(
+    address: &str,
+    options: &LinkOptions,
+    timeout: Duration,
+    request: &[u8],
+) -> Result<ReplyFrame, String> {
+    let reply = async { Connection::open(address, options).await?.ask(request).await };
+    within(timeout, reply).await.map_err(|error| error.to_string())
 }
 
 async fn within<T>(timeout: Duration, phase: impl Future<Output = Result<T, ConnectError>>) -> Result<T, ConnectError> {

@@ -103,7 +103,7 @@ impl TcpLink {
         options: LinkOptions,
         node: Arc<dyn LocalNode>,
     ) -> Self {
-        let status_cell = LinkStatusCell::new(peer, address, node);
+        let status_cell = LinkStatusCell::new(peer, address, options.tls.is_some(), node);
         let (pipeline, transfers) = (Mutex::new(None), TransferQueue::default());
         Self { status_cell, options, pipeline, transfers, writer_wakeup: Notify::new() }
     }

@@ -29,7 +29,9 @@ const SUSPECT: u64 = 1 << 62;
 /// The status of the link to one peer.
 pub struct LinkStatusCell {
     peer: NodeNumber,
+    /// Where the peer is dialled unless it has moved.
     address: String,
+    uses_tls: bool,
     node: Arc<dyn LocalNode>,
     /// 0 when down, otherwise the incarnation of the peer's process with [`UP`] and perhaps [`SUSPECT`]. Only the
     /// link's task changes it.
@@ -54,7 +56,7 @@ struct LinkHistory {
 
 impl LinkStatusCell {
     /// The status of a link that was never up.
-    pub(in crate::peer) fn new(peer: NodeNumber, address: String, node: Arc<dyn LocalNode>) -> Self {
+    pub(in crate::peer) fn new(peer: NodeNumber, address: String, uses_tls: bool, node: Arc<dyn LocalNode>) -> Self {
         let history = LinkHistory {
             since: Instant::now(),
             last_error: String::new(),
@@ -64,6 +66,7 @@ impl LinkStatusCell {
         Self {
             peer,
             address,
+            uses_tls,
             node,
             packed_state: AtomicU64::new(0),
             history: Mutex::new(history),
@@ -77,8 +80,9 @@ impl LinkStatusCell {
         self.peer
     }
 
-    pub(in crate::peer) fn address(&self) -> &str {
-        &self.address
+    /// Where the peer is dialled now.
+    pub(in crate::peer) fn address(&self) -> String {
+        self.node.moved_to(self.peer, self.uses_tls).unwrap_or_else(|| self.address.clone())
     }
 
     pub(in crate::peer) fn node(&self) -> &dyn LocalNode {
@@ -144,7 +148,7 @@ impl LinkStatusCell {
         let previous = self.packed_state.swap(hello_reply.incarnation.get() | UP, Ordering::AcqRel);
         debug_assert_eq!(previous, 0, "a link rises once");
         let (node, start, catch_up) = (&hello_reply.node, hello_reply.incarnation.get(), hello_reply.sync_state);
-        info!(peer = %node, address = %self.address, start, clock_offset_ms, ?catch_up, "link is up");
+        info!(peer = %node, address = %self.address(), start, clock_offset_ms, ?catch_up, "link is up");
         self.node.link_changed(self.peer, LinkState::Up);
         self.node.clock_measured(self.peer, clock_offset_ms);
     }
@@ -177,7 +181,7 @@ impl LinkStatusCell {
             history.last_reply_at = history.since.checked_sub(last_reply_age);
             history.last_error = reason.to_string();
         }
-        warn!(peer = %self.node.name_of(self.peer), address = %self.address, %reason, "link is down");
+        warn!(peer = %self.node.name_of(self.peer), address = %self.address(), %reason, "link is down");
         self.node.link_changed(self.peer, LinkState::Down);
     }
 
@@ -186,17 +190,17 @@ impl LinkStatusCell {
         let mut history = self.history.lock();
         if history.last_error == reason {
             drop(history);
-            debug!(peer = %self.node.name_of(self.peer), address = %self.address, %reason, "no link yet");
+            debug!(peer = %self.node.name_of(self.peer), address = %self.address(), %reason, "no link yet");
             return;
         }
         history.last_error.clone_from(&reason);
         drop(history);
-        warn!(peer = %self.node.name_of(self.peer), address = %self.address, %reason, "no link");
+        warn!(peer = %self.node.name_of(self.peer), address = %self.address(), %reason, "no link");
     }
 
     /// The status for INFO. `liveness` describes the queues if there is a connection, in ticks of the length `tick`.
     pub(in crate::peer) fn status(&self, liveness: Option<Liveness>, tick: Duration) -> LinkStatus {
-        let (state, health) = (self.state(), self.health());
+        let (state, health, address) = (self.state(), self.health(), self.address());
         let lasting = |ticks: u64| tick * u32::try_from(ticks).unwrap_or(u32::MAX);
         let history = self.history.lock();
         let before = history.last_reply_at.map(|replied_at| replied_at.elapsed());
@@ -204,7 +208,7 @@ impl LinkStatusCell {
             state,
             health,
             age: history.since.elapsed(),
-            address: self.address.clone(),
+            address,
             last_error: history.last_error.clone(),
             requests_in_flight: liveness.map_or(0, |queues| queues.requests),
             oldest_request_age: liveness.and_then(|queues| queues.oldest_request_ticks).map(lasting),

@@ -2,7 +2,7 @@
 
 pub(super) mod backoff;
 pub(super) mod clock_probe;
-mod dial;
+pub(super) mod dial;
 pub(super) mod health;
 pub(super) mod link;
 pub(super) mod link_status;

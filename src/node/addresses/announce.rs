@@ -1,0 +1,219 @@
+//! Tells the other members where this node is, and keeps what they reply in its directory.
+//!
+//! Each process of a peer is told once, when the link to it is up. While a link is down, this node tries every place at
+//! which that could be mended: the peer's address if this node has moved, its configured one if the peer has, and the seeds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::codec::ReplyFrame;
+use crate::node::Node;
+use crate::peer::{Announcement, LinkOptions, LinkState, NodeCommunicator, Release, ask_at};
+use crate::ring::NodeNumber;
+use crate::topology::{AddressBook, AddressFile};
+use crate::version::Incarnation;
+
+/// The least time between two rounds. In it, the links of a node that has just started come up.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// The most, and the time after which an address is tried again.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// After this time without any link, a node that has moved says what to do.
+const LOST_AFTER: Duration = Duration::from_secs(3);
+
+/// The task of a node that has a directory or seeds.
+pub struct Announcer {
+    local: Arc<Node>,
+    peers: Arc<dyn NodeCommunicator>,
+    options: LinkOptions,
+    seeds: Vec<String>,
+    directory: Option<PathBuf>,
+    /// What was last written there.
+    saved: Option<AddressFile>,
+    /// The process of each peer that has been told.
+    told: BTreeMap<NodeNumber, Incarnation>,
+    /// The announcements in flight. One at an address that swallows packets must not hold up the others.
+    calls: JoinSet<Call>,
+    /// When each address may be tried again; `None` while a call to it is in flight.
+    next_calls: BTreeMap<String, Option<Instant>>,
+    /// The warnings that were logged.
+    warnings: BTreeSet<String>,
+}
+
+/// An announcement that has ended.
+struct Call {
+    address: String,
+    /// The process that it was meant for, if there is a link to it.
+    to: Option<(NodeNumber, Incarnation)>,
+    reply: Result<ReplyFrame, String>,
+}
+
+impl Announcer {
+    /// It connects as links do, by `options`. The `seeds` are the addresses of any members.
+    #[must_use]
+    pub fn new(
+        local: Arc<Node>,
+        peers: Arc<dyn NodeCommunicator>,
+        options: LinkOptions,
+        seeds: Vec<String>,
+        directory: Option<PathBuf>,
+    ) -> Self {
+        let (told, calls, next_calls, warnings) = Default::default();
+        Self { local, peers, options, seeds, directory, saved: None, told, calls, next_calls, warnings }
+    }
+
+    /// Runs until it is dropped. A node that has always been alone has nobody to tell, and writes no file.
+    ///
+    /// # Panics
+    /// If one of its calls does, which is a bug.
+    pub async fn run(mut self) {
+        if self.directory.is_none() && self.seeds.is_empty() {
+            return;
+        }
+        let (local, began) = (Arc::clone(&self.local), Instant::now());
+        local.membership.until(|state| state.epoch > 0 || state.members.len() > 1).await;
+        loop {
+            if let Some(own) = local.membership.state().member(local.replica.number) {
+                local.addresses.renew((&own.address, own.tls_address.as_deref()));
+            }
+            let changed = local.replica.cluster_changed.notified();
+            self.save().await;
+            sleep(PAUSE_MIN).await;
+            self.call_due();
+            if began.elapsed() >= LOST_AFTER {
+                self.warn_of_obstacles();
+            }
+            tokio::select! {
+                Some(ended) = self.calls.join_next() => self.finish(ended.expect("a call does not panic")),
+                _ = timeout(PAUSE_MAX, changed) => {}
+            }
+            while let Some(ended) = self.calls.try_join_next() {
+                self.finish(ended.expect("a call does not panic"));
+            }
+        }
+    }
+
+    fn call_due(&mut self) {
+        let now = Instant::now();
+        self.next_calls.retain(|_, at| at.is_none_or(|at| at > now));
+        let mut due = self.due();
+        due.retain(|address, _| !self.next_calls.contains_key(address));
+        if due.is_empty() {
+            return;
+        }
+        let Some(request) = self.local.addresses.request(self.local.history.cluster_id()) else { return };
+        for (address, to) in due {
+            let (options, request) = (self.options.clone(), request.clone());
+            let limit = self.local.replica.config.request_timeout();
+            self.next_calls.insert(address.clone(), None);
+            self.calls
+                .spawn(async move { Call { reply: ask_at(&address, &options, limit, &request).await, address, to } });
+        }
+    }
+
+    /// The addresses that have to be told, each with the process there if that is known.
+    fn due(&self) -> BTreeMap<String, Option<(NodeNumber, Incarnation)>> {
+        let (replica, book, uses_tls) = (&self.local.replica, self.local.addresses.book(), self.options.tls.is_some());
+        let (earlier, mut due): (Vec<_>, _) = (replica.nodes_before(Release::Third).collect(), BTreeMap::new());
+        for member in replica.topology.members().iter().filter(|member| member.number != replica.number) {
+            let (peer, address) = (member.number, member.address(uses_tls).to_owned());
+            if earlier.contains(&peer) {
+                continue;
+            }
+            if self.peers.link_state(peer) == LinkState::Up {
+                let process = self.peers.incarnation(peer);
+                due.extend((self.told.get(&peer) != Some(&process)).then_some((address, Some((peer, process)))));
+                continue;
+            }
+            let configured = book.moved(peer).and_then(|_| self.configured_address(peer));
+            let present = book.moved(replica.number).map(|_| address);
+            for address in present.into_iter().chain(configured).chain(self.seeds.iter().cloned()) {
+                due.entry(address).or_default();
+            }
+        }
+        due
+    }
+
+    /// Where cluster.toml expects `peer`: it may have come back there without its directory, or the file may be newer.
+    fn configured_address(&self, peer: NodeNumber) -> Option<String> {
+        let config = self.local.replica.config.first();
+        let plain = config.nodes.get(peer.as_usize())?.announced().to_owned();
+        Some(config.tls_address(peer).filter(|_| self.options.tls.is_some()).unwrap_or(plain))
+    }
+
+    fn finish(&mut self, Call { address, to, reply }: Call) {
+        self.next_calls.insert(address.clone(), Some(Instant::now() + PAUSE_MAX));
+        let is_seed = self.seeds.contains(&address);
+        match reply.and_then(|frame| self.read(&frame)) {
+            Ok(Some(heard)) => {
+                self.local.addresses.learn(&heard).into_iter().for_each(|peer| self.peers.dial_now(peer));
+                self.told.extend(to);
+            }
+            // An earlier release is of no use as a seed.
+            Ok(None) => self.seeds.retain(|seed| *seed != address),
+            Err(reason) if is_seed && self.has_moved() => {
+                self.warn(format!("no addresses from the seed {address}: {reason}"));
+            }
+            Err(reason) => tracing::debug!(%address, %reason, "cannot announce this node's address"),
+        }
+    }
+
+    /// The addresses in a reply; `None` for that of an earlier release.
+    fn read(&self, frame: &ReplyFrame) -> Result<Option<AddressBook>, String> {
+        let addresses = &self.local.addresses;
+        let ours = addresses.announcement(self.local.history.cluster_id(), AddressBook::default());
+        match Announcement::from_reply(frame, addresses.secret()).map_err(|error| error.to_string())? {
+            Some(theirs) if !ours.is_of_same_cluster(&theirs) => Err("it is a node of another cluster".to_owned()),
+            theirs => Ok(theirs.map(|theirs| theirs.members)),
+        }
+    }
+
+    fn has_moved(&self) -> bool {
+        self.local.addresses.moved_to(self.local.replica.number, false).is_some()
+    }
+
+    /// Says why others cannot find a node that has moved.
+    fn warn_of_obstacles(&mut self) {
+        if !self.has_moved() {
+            return;
+        }
+        let replica = Arc::clone(&self.local.replica);
+        for peer in replica.nodes_before(Release::Third) {
+            let name = replica.topology.name(peer);
+            self.warn(format!(
+                "{name} runs an earlier release, which cannot learn that this node has moved; upgrade it"
+            ));
+        }
+        let mut others = replica.topology.numbers().filter(|&node| node != replica.number).peekable();
+        if self.told.is_empty() && others.peek().is_some() && others.all(|peer| !replica.is_linked(peer)) {
+            self.warn(
+                "this node has moved, and reaches no member at the addresses that it knows; if they have moved too, \
+                 start it with --seed and the new address of one of them"
+                    .to_owned(),
+            );
+        }
+    }
+
+    /// Logs each text once.
+    fn warn(&mut self, text: String) {
+        if !self.warnings.contains(&text) {
+            tracing::warn!("{text}");
+            self.warnings.insert(text);
+        }
+    }
+
+    /// Writes the addresses to the directory if they have changed. If that fails, the next round tries again.
+    async fn save(&mut self) {
+        let file = self.local.addresses.file().filter(|file| Some(file) != self.saved.as_ref());
+        let Some((file, directory)) = file.zip(self.directory.clone()) else { return };
+        let saved = tokio::task::spawn_blocking(move || file.save(&directory).map(|()| file)).await;
+        match saved.unwrap_or_else(|panic| Err(panic.into())) {
+            Ok(file) => self.saved = Some(file),
+            Err(error) => self.warn(format!("cannot save the addresses of the members: {error}")),
+        }
+    }
+}
