@@ -1,0 +1,43 @@
+#!/usr/bin/env bash
+# Runs the real BullMQ on three nodes with default settings, while one node after the other is killed and restarted. Fails if a job is
+# lost or ends twice. The top of scripts/measure/bullmq/faults.mjs has the checks. A stage of the gate (scripts/test.sh).
+#
+# Usage: scripts/job_queue_faults.sh [--kills COUNT]
+#
+#   --kills COUNT  how often a node is killed (default: 3, which takes about a minute)
+#   --help         this text
+#
+# BullMQ is installed into target/bullmq. Environment: RINGKV_BIN names the binary to test (default: the release build).
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+
+KILLS=3
+# Time limit for each kill, and again for the check, in case they hang.
+STEP_SECONDS_MAX=300
+
+# start_cluster BASE_PORT
+start_cluster() {
+    node_tables "$1" 3 >"$TEMP/cluster.toml"
+    run_interruptible timeout 120 "$ROOT/scripts/start_cluster.sh" --config "$TEMP/cluster.toml" --dir "$TEMP/state"
+}
+
+# print_logs STATUS: prints the end of each node's log if the test failed. clean_up calls it.
+print_logs() {
+    if (($1)) && [[ -f $TEMP/state/nodes ]]; then tail -n 20 "$TEMP"/state/*.log; fi
+}
+
+main() {
+    read_options --kills=KILLS -- "$@"
+    require_number --kills "$KILLS" 1 1000
+    clean_up_at_exit
+    require_node_packages "$ROOT/scripts/measure/bullmq"
+    find_or_build_binary
+    export RINGKV_BIN=$BIN
+    TEMP=$(mktemp -d)
+    start_on_free_ports 3 start_cluster
+    run_interruptible timeout $(((KILLS + 1) * STEP_SECONDS_MAX)) node "$ROOT/target/bullmq/faults.mjs" \
+        "$ROOT/scripts/start_cluster.sh" "$TEMP/state" "$KILLS"
+}
+
+main "$@"

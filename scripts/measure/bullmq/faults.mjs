@@ -1,0 +1,136 @@
+// The real BullMQ on a cluster whose nodes are killed and restarted in turn, for scripts/job_queue_faults.sh.
+//
+// Usage: node faults.mjs START_CLUSTER_SCRIPT STATE_DIRECTORY KILLS
+//
+// Each node has producers and a worker, which stay with it and connect again when it is back. At the end:
+//   * every job has run, and the queue's events say that it was added once and has ended once;
+//   * a job has ended as failed only if the report of its completion was answered with INDETERMINATE, because the node that carried
+//     it out died. BullMQ takes any error of that report for a failure of the job;
+//   * no job has begun again after its worker was told that it is completed;
+//   * a job has run more than once only after BullMQ had declared it stalled. That is BullMQ's own rule for a worker that could
+//     not report within 30 s, on any server.
+import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
+import { Queue, Worker } from 'bullmq'
+import { Redis } from 'ioredis'
+
+const QUEUE = 'mail'
+const PRODUCERS_PER_NODE = 4
+const WORKER_CONCURRENCY = 8
+// Jobs that are completed before each kill, and again while the node is dead.
+const JOBS_PER_STEP = 200
+// Producers pause while so many jobs have not run.
+const BACKLOG_MAX = 500
+// A job whose fetching got no reply waits for another worker until its lock expires, after 30 s, and this check finds it.
+const STALLED_CHECK_MS = 1000
+const RETRY_MS = 50
+const WAIT_MS_MAX = 90_000
+const EVENTS_PER_READ = 5000
+
+const [startCluster, directory, kills] = process.argv.slice(2)
+
+const nodes = () => readFileSync(`${directory}/nodes`, 'utf8').trim().split('\n').map(line => line.split('\t'))
+  .map(([id, pid, host, port]) => ({ id, pid: Number(pid), host, port: Number(port) }))
+const connection = ({ host, port }) => ({ host, port, maxRetriesPerRequest: null, retryStrategy: () => RETRY_MS })
+const count = (counts, name) => counts.set(name, (counts.get(name) ?? 0) + 1)
+
+const added = new Set(), completed = new Set(), runs = new Map(), errors = new Map(), runsAfterCompletion = []
+let lastId = 0, isProducing = true
+
+// Errors are expected while nodes die. Their kinds are shown at the end.
+function countError(error) {
+  count(errors, error.message.replace(/\d+/g, '#').slice(0, 60))
+}
+
+async function waitUntil(what, condition) {
+  const deadline = performance.now() + WAIT_MS_MAX
+  while (!await condition()) {
+    if (performance.now() > deadline) assert.fail(`waited ${WAIT_MS_MAX} ms until ${what}; errors: ${JSON.stringify([...errors])}`)
+    await sleep(RETRY_MS)
+  }
+}
+
+// Each job has an id of its own, so that it can be added again if its outcome is unknown.
+async function produce(queue) {
+  while (isProducing) {
+    if (added.size - runs.size < BACKLOG_MAX) {
+      const jobId = `job-${++lastId}`
+      await waitUntil(`${jobId} is added`, () => queue.add('send', {}, { jobId }).catch(countError))
+      added.add(jobId)
+    } else {
+      await sleep(RETRY_MS)
+    }
+  }
+}
+
+function startWorker(node) {
+  const options = { concurrency: WORKER_CONCURRENCY, stalledInterval: STALLED_CHECK_MS, maxStalledCount: 1000 }
+  const run = async job => {
+    count(runs, job.id)
+    if (completed.has(job.id)) runsAfterCompletion.push(job.id)
+  }
+  new Worker(QUEUE, run, { connection: connection(node), runRetryDelay: RETRY_MS, ...options })
+    .on('completed', job => completed.add(job.id))
+    .on('error', countError)
+}
+
+async function completeSomeJobs(when) {
+  const goal = completed.size + JOBS_PER_STEP
+  await waitUntil(`jobs are completed ${when}`, () => completed.size >= goal)
+}
+
+async function killAndRestart({ id, pid }) {
+  await completeSomeJobs(`before ${id} is killed`)
+  process.kill(pid, 'SIGKILL')
+  await completeSomeJobs(`while ${id} is dead`)
+  await promisify(execFile)(startCluster, ['--restart', id, '--dir', directory], { timeout: WAIT_MS_MAX })
+}
+
+// How often each event has happened to each job, by 'event id'.
+async function readEvents(client) {
+  const events = new Map()
+  for (let from = '-'; ;) {
+    const entries = await client.xrange(`bull:${QUEUE}:events`, from, '+', 'COUNT', EVENTS_PER_READ)
+    if (entries.length === 0) return events
+    for (const [, fields] of entries) count(events, `${fields[fields.indexOf('event') + 1]} ${fields[fields.indexOf('jobId') + 1]}`)
+    from = `(${entries.at(-1)[0]}`
+  }
+}
+
+async function check() {
+  const client = new Redis(connection(nodes()[0]))
+  await client.call('QUORUM', 'READ', 2)
+  const queue = new Queue(QUEUE, { connection: client, streams })
+  await waitUntil('no job waits or is active', async () => await queue.getJobCountByTypes('waiting', 'active', 'delayed') === 0)
+  const failed = new Map((await queue.getFailed()).map(job => [job.id, job.failedReason]))
+  const ended = new Set([...await client.zrange(`bull:${QUEUE}:completed`, 0, -1), ...failed.keys()]), events = await readEvents(client)
+  const times = (event, id) => events.get(`${event} ${id}`) ?? 0
+  const none = (fault, has) => assert.deepEqual([...added].filter(has), [], `jobs that ${fault}`)
+  none('are lost', id => !ended.has(id) || !runs.has(id))
+  none('were not added exactly once', id => times('added', id) !== 1)
+  none('have not ended exactly once', id => times('completed', id) + times('failed', id) !== 1)
+  none('have failed for another reason than INDETERMINATE', id => failed.has(id) && !failed.get(id).startsWith('INDETERMINATE '))
+  none('ran again after their completion', id => runsAfterCompletion.includes(id))
+  none('ran again without having stalled', id => runs.get(id) > 1 + times('stalled', id))
+  assert.equal(ended.size, added.size, 'jobs that nobody has added')
+  const stalled = [...added].filter(id => times('stalled', id) > 0)
+  const repeated = stalled.filter(id => runs.get(id) > 1)
+  console.log(`BullMQ: ${added.size} jobs and ${kills} kills; none is lost, and each has ended once`)
+  console.log(`  ${failed.size} are marked as failed after INDETERMINATE; ${stalled.length} have stalled, of which ${repeated.length} ran again`)
+  for (const [text, times] of errors) console.log(`  ${times} times: ${text}`)
+}
+
+// No event is trimmed, as the check reads them all.
+const streams = { events: { maxLen: 1e9 } }
+const queues = nodes().map(node => new Queue(QUEUE, { connection: connection(node), streams }).on('error', countError))
+await Promise.all(queues.map(queue => queue.waitUntilReady()))
+nodes().forEach(startWorker)
+const producers = Promise.all(queues.flatMap(queue => Array.from({ length: PRODUCERS_PER_NODE }, () => produce(queue))))
+for (let kill = 0; kill < Number(kills); kill++) await killAndRestart(nodes()[kill % queues.length])
+isProducing = false
+await producers
+await check()
+process.stdout.write('', () => process.exit(0))
