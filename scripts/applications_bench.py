@@ -13,12 +13,12 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from measure.basics import ask, machine, redis_version
+from measure.basics import ask, child, machine, redis_version
 from measure.patterns import CONNECTIONS, PATTERNS, Pattern, Rate, measure_pattern
 from measure.results import markdown_table, publish
 from measure.round_trips import REQUESTS, ROUND_TRIP_US, TRIES, count_round_trips
 from measure.rows import ONE_INSTALLED, THREE_INSTALLED, VALKEY_INSTALLED
-from measure.servers import Redis, Ringkv, Servers
+from measure.servers import SCRIPTS, Redis, Ringkv, Servers
 
 FIVE_INSTALLED = replace(THREE_INSTALLED, nodes=5)
 CLUSTERS = {
@@ -33,8 +33,10 @@ SLOW_CLUSTERS = {
 }
 # The phases of scripts/measure/bullmq/jobs.mjs.
 BULLMQ_TITLES = {"add": "BullMQ: add, 20 callers", "addBulk": "BullMQ: addBulk", "workers": "BullMQ: workers"}
-# How much longer than its phases BullMQ may take: a phase waits for the requests that it has begun.
-BULLMQ_EXTRA_SECONDS_MAX = 120
+# Those of scripts/measure/celery_tasks.py.
+CELERY_TITLES = {"delay": "Celery: delay", "workers": "Celery: workers"}
+# How much longer than its phases a library may take: it has to start, and a phase waits for the requests that it has begun.
+LIBRARY_EXTRA_SECONDS_MAX = 180
 FLUSH_SECONDS_MAX = 60
 
 # Runs a load at these ports. Returns the rates by the titles of their rows.
@@ -50,16 +52,20 @@ class Bench:
     runs: int
     seconds: int
     bullmq: Path
+    # A Python that has Celery.
+    celery: Path | None
     # The errors of all runs, by row, column and text.
     errors: Counter[tuple[str, str, str]] = field(default_factory=Counter)
 
-    def run_bullmq(self, ports: Sequence[int]) -> dict[str, Rate]:
-        """The load of BullMQ."""
-        command = ["node", str(self.bullmq / "jobs.mjs"), str(self.seconds), *map(str, ports)]
-        limit = len(BULLMQ_TITLES) * self.seconds + BULLMQ_EXTRA_SECONDS_MAX
-        output = subprocess.run(command, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, timeout=limit).stdout
+    def run_library(self, program: list[str], titles: dict[str, str], ports: Sequence[int]) -> dict[str, Rate]:
+        """The load of a program that uses a real library, and prints the rates of its phases."""
+        command = [*program, str(self.seconds), *map(str, ports)]
+        with child(command, stdout=subprocess.PIPE) as process:
+            output, _ = process.communicate(timeout=len(titles) * self.seconds + LIBRARY_EXTRA_SECONDS_MAX)
+        if process.returncode != 0:
+            sys.exit(f"{program[-1]} has failed, see above")
         phases = json.loads(output)
-        return {title: Rate(phases[name]["per_second"], Counter(phases[name]["errors"])) for name, title in BULLMQ_TITLES.items()}
+        return {title: Rate(phases[name]["per_second"], Counter(phases[name]["errors"])) for name, title in titles.items()}
 
     def run_pattern(self, pattern: Pattern, ports: Sequence[int]) -> dict[str, Rate]:
         """The load of a pattern."""
@@ -68,7 +74,9 @@ class Bench:
     def loads(self) -> Iterator[Load]:
         """The loads that have a wanted row."""
         if any(self.only.search(title) for title in BULLMQ_TITLES.values()):
-            yield self.run_bullmq
+            yield partial(self.run_library, ["node", str(self.bullmq / "jobs.mjs")], BULLMQ_TITLES)
+        if self.celery and any(self.only.search(title) for title in CELERY_TITLES.values()):
+            yield partial(self.run_library, [str(self.celery), str(SCRIPTS / "measure/celery_tasks.py")], CELERY_TITLES)
         yield from (partial(self.run_pattern, pattern) for pattern in PATTERNS if self.only.search(f"pattern: {pattern.title}"))
 
     def run_at(self, column: str, kind: Redis | Ringkv, load: Load) -> dict[str, float]:
@@ -103,9 +111,12 @@ class Bench:
         """The paragraphs of the file."""
         yield "# Loads of applications"
         bullmq = json.loads((self.bullmq / "package.json").read_text())["dependencies"]["bullmq"]
+        wanted = (SCRIPTS / "requirements-celery.txt").read_text().rpartition("==")[2].strip()
+        celery = f" and Celery {wanted}" if self.celery else ". Celery is not measured, as it could not be installed"
         yield (
             f"Written by `scripts/applications_bench.sh` on {machine()}, beside Valkey {redis_version(str(self.servers.valkey))},\n"
-            f"with BullMQ {bullmq}. All servers have their default settings and no disk, and share the cores with the clients.\n"
+            f"with BullMQ {bullmq}{celery}.\n"
+            "All servers have their default settings and no disk, and share the cores with the clients.\n"
             "Clusters have N = 3, W = 2 and R = 1, and the clients are spread over their nodes."
         )
         if rows := shown(self.rate_rows()):
@@ -154,7 +165,8 @@ def wanted_rows(text: str) -> re.Pattern[str]:
         only = re.compile(text)
     except re.error as error:
         raise argparse.ArgumentTypeError(f"needs a regular expression: {error}") from error
-    names = [*BULLMQ_TITLES.values(), *(f"pattern: {one.title}" for one in PATTERNS), *(f"round trips: {title}" for title in REQUESTS)]
+    names = [*BULLMQ_TITLES.values(), *CELERY_TITLES.values(), *(f"pattern: {pattern.title}" for pattern in PATTERNS)]
+    names += (f"round trips: {title}" for title in REQUESTS)
     if not any(only.search(name) for name in names):
         raise argparse.ArgumentTypeError("finds none of these rows:\n" + "\n".join(names))
     return only
@@ -168,11 +180,12 @@ def main() -> None:
     for name in ("--runs", "--seconds"):
         parser.add_argument(name, type=int, required=True)
     parser.add_argument("--only", type=wanted_rows, default="")
+    parser.add_argument("--celery", type=Path)
     parser.add_argument("--out", type=Path)
     arguments = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with Servers(arguments.directory, core=0, threads=None, valkey=arguments.valkey, proxy=arguments.proxy) as servers:
-        bench = Bench(servers, arguments.only, arguments.runs, arguments.seconds, arguments.bullmq)
+        bench = Bench(servers, arguments.only, arguments.runs, arguments.seconds, arguments.bullmq, arguments.celery)
         publish("\n\n".join(bench.report()) + "\n", arguments.out)
 
 
