@@ -17,7 +17,9 @@ neither the instructions that the kernel executes for the process nor the cost o
                           update waits for another one. HSET overwrites the only field of its hash.
   local-exec              MULTI, an INCR and an HSET of two keys in one slot, and EXEC. The four commands are one operation.
   local-script            EVALSHA of a script that makes the same two calls on the keys that it is given.
-  coordinator-incr, coordinator-hset, coordinator-exec, coordinator-script
+  local-series            The transaction of local-exec, but all 16 of a pipeline have the same two keys, so each depends on the last.
+  local-group             A transaction of two SETs. All clients have the same two keys, so their pipelines wait for each other.
+  coordinator-incr, coordinator-hset, coordinator-exec, coordinator-script, coordinator-series, coordinator-group
                           The same updates, sent to one of three nodes, which is counted as for coordinator-set. All their keys
                           have this node as their first replica, so it proposes each update itself and forwards none.
 
@@ -82,7 +84,7 @@ BACKGROUND = tuple(
     )
 )
 DECODER = "ringkv::codec::request_decoder::RequestDecoder::decode_up_to"
-UPDATE_NAMES = ("incr", "hset", "exec", "script")
+UPDATE_NAMES = ("incr", "hset", "exec", "script", "series", "group")
 # The profile of each measure, and the function whose instructions count (`None`: the whole profile).
 SOURCES = {
     "decode-set": ("local-set", DECODER),
@@ -133,20 +135,40 @@ class Update:
     request: Callable[[bytes], bytes]
     # The reply to the n-th request for the keys of one tag.
     reply: Callable[[int], bytes]
+    # How many consecutive requests have the same tag.
+    requests_per_tag: int = 1
+
+
+# What precedes the two results of a transaction.
+QUEUED = b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n"
+
+
+def multi(*commands: bytes) -> bytes:
+    """These commands as a transaction."""
+    return encode(b"MULTI") + b"".join(commands) + encode(b"EXEC")
+
+
+def transaction(name: bytes, requests_per_tag: int) -> Update:
+    """An INCR and an HSET, of keys that have this name after their tag."""
+    return Update(
+        lambda tag: multi(encode(b"INCR", b"%s:%s-n" % (tag, name)), encode(b"HSET", b"%s:%s-h" % (tag, name), b"field", VALUE)),
+        lambda n: QUEUED + b":%d\r\n:%d\r\n" % (n, n == 1),
+        requests_per_tag,
+    )
 
 
 UPDATES = {
     "incr": Update(lambda tag: encode(b"INCR", tag + b":incr"), lambda n: b":%d\r\n" % n),
     "hset": Update(lambda tag: encode(b"HSET", tag + b":hset", b"field", VALUE), lambda n: b":%d\r\n" % (n == 1)),
-    "exec": Update(
-        lambda tag: encode(b"MULTI")
-        + encode(b"INCR", tag + b":ex-n")
-        + encode(b"HSET", tag + b":ex-h", b"field", VALUE)
-        + encode(b"EXEC"),
-        lambda n: b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:%d\r\n:%d\r\n" % (n, n == 1),
-    ),
+    "exec": transaction(b"ex", requests_per_tag=1),
     "script": Update(
         lambda tag: encode(b"EVALSHA", SCRIPT_SHA, b"2", tag + b":sc-n", tag + b":sc-h", VALUE), lambda n: b":%d\r\n" % n
+    ),
+    "series": transaction(b"se", requests_per_tag=PIPELINE),
+    "group": Update(
+        lambda tag: multi(encode(b"SET", tag + b":gr-a", VALUE), encode(b"SET", tag + b":gr-b", VALUE)),
+        lambda _: QUEUED + b"+OK\r\n+OK\r\n",
+        requests_per_tag=UPDATE_KEYS,
     ),
 }
 
@@ -184,9 +206,11 @@ class Clients:
                 expect(connection, reply * PIPELINE)
 
     def update(self, update: Update, tags: list[bytes], passes: Iterator[int]) -> None:
-        """Runs `UPDATE_ROUNDS` rounds, in which the keys of each tag are updated once. `passes` counts these calls from 1."""
-        replies = update.reply(next(passes)) * PIPELINE
-        requests = (update.request(tag) for tag in tags)
+        """Runs `UPDATE_ROUNDS` rounds, with one turn of each tag. `passes` counts these calls from 0."""
+        per_tag = update.requests_per_tag
+        earlier = next(passes) * per_tag
+        replies = b"".join(update.reply(earlier + at % per_tag + 1) for at in range(PIPELINE))
+        requests = (update.request(tag) for tag in tags for _ in range(per_tag))
         for _ in range(UPDATE_ROUNDS):
             batches = [b"".join(itertools.islice(requests, PIPELINE)) for _ in self.sockets]
             for connection, batch in zip(self.sockets, batches):
@@ -403,7 +427,7 @@ class Cluster:
         counted = self.nodes[0]
         if SCRIPT_SHA not in counted.ask(encode(b"SCRIPT", b"LOAD", SCRIPT)):
             sys.exit("budget.py: the script cannot be loaded")
-        tags, passes = tags_in(counted.first_slots()), itertools.count(1)
+        tags, passes = tags_in(counted.first_slots()), itertools.count()
         # The first pass creates the keys, and the second one warms up the code that changes them.
         for _ in range(2):
             clients.update(update, tags, passes)
