@@ -6,6 +6,8 @@
 mod command_reference;
 #[path = "tidy/cycles.rs"]
 mod cycles;
+#[path = "tidy/impls.rs"]
+mod impls;
 #[path = "tidy/released_examples.rs"]
 mod released_examples;
 

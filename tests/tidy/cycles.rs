@@ -1,4 +1,6 @@
 //! Files that import each other in a cycle have to be read together, so cycles stay short.
+//!
+//! Only `use` declarations and paths count. Calls of methods are not seen; `impls.rs` bounds where methods may be.
 
 use std::collections::{BTreeMap, BTreeSet};
 
