@@ -29,7 +29,7 @@ impl Imports {
     /// Notes the `use` declarations of a file, and the paths that its code spells out.
     fn add(&mut self, module: &ItemPath, text: &str) {
         let text = text.split("mod tests {").next().unwrap();
-        let code = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n");
+        let code = code_of(text);
         let (mut imports, mut exports, mut rest) = (Vec::new(), Vec::new(), String::new());
         // The names with which a path may begin.
         let mut imported = BTreeSet::from(["crate", "super"].map(String::from));
@@ -42,7 +42,8 @@ impl Imports {
             rest = rest + &statement[..declaration.map_or(statement.len(), |(at, ..)| at)] + ";";
             let Some((_, tree, is_export)) = declaration else { continue };
             for target in expand(tree).iter().map(|path| absolute(module, path)) {
-                self.aliases.insert(module.iter().chain(target.last()).cloned().collect(), target.clone());
+                let name = module.iter().chain(target.last()).cloned().collect();
+                self.aliases.entry(name).or_insert_with(|| target.clone());
                 if is_export {
                     exports.push(target);
                 } else {
@@ -88,6 +89,21 @@ impl Imports {
         };
         graph.keys().map(cycle_of).filter(|cycle| cycle.len() > 1).collect()
     }
+}
+
+/// The lines of a file without comments. Paths in its inline modules are written as if they stood in the file itself.
+fn code_of(text: &str) -> String {
+    let mut is_in_module = false;
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with("//")).map(|line| {
+        if line.starts_with(|sign: char| !sign.is_whitespace()) {
+            is_in_module = line.ends_with('{') && line.split(' ').any(|word| word == "mod");
+        }
+        match is_in_module {
+            true => line.replace("super::", "self::").replace("self::self::", "super::"),
+            false => line.to_owned(),
+        }
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 fn reachable<'a>(graph: &'a Graph, from: &'a String) -> BTreeSet<&'a String> {
@@ -163,4 +179,13 @@ fn a_cycle_is_found_through_paths_in_the_code() {
     imports.add(&module("m::d"), "use crate::m;\nfn run() { m::run(); super::e::run() }");
     imports.add(&module("m::e"), "#[cfg(test)]\nmod tests {\n    use crate::m::run;\n}");
     assert_eq!(Vec::from_iter(imports.cycles()), [["m::a", "m::b", "m::c", "m::d"]]);
+}
+
+#[test]
+fn super_in_an_inline_module_is_its_file() {
+    let (mut imports, module) = (Imports::default(), |path| absolute(&Vec::new(), path));
+    imports.add(&module("m"), "pub use a::A;");
+    imports.add(&module("m::a"), "mod inner {\n    use super::A;\n    use super::super::b::B;\n}");
+    imports.add(&module("m::b"), "use super::A;");
+    assert_eq!(Vec::from_iter(imports.cycles()), [["m::a", "m::b"]]);
 }
