@@ -28,7 +28,7 @@ def pairs(pair: Callable[[int], list[Command]]) -> list[Command]:
 
 REQUESTS: dict[str, Request] = {
     "SET": lambda key: [("SET", key, "v")],
-    "GET": lambda key: [("GET", key)],
+    "GET of a missing key": lambda key: [("GET", key)],
     "INCR": lambda key: [("INCR", key)],
     "LPUSH": lambda key: [("LPUSH", key, "v")],
     "MULTI, one key": lambda key: multi(("INCR", key), ("EXPIRE", key, 99)),
