@@ -18,10 +18,15 @@ pub(super) fn set(body: &mut [u8], index: usize, rank: u8) {
     *packed = pack(ranks);
 }
 
+/// All registers, four at a time.
+pub(super) fn ranks(body: &[u8]) -> impl Iterator<Item = [u8; 4]> {
+    body.as_chunks().0.iter().copied().map(unpack)
+}
+
 /// Raises each of `registers` to the one in `body`.
 pub(super) fn merge_into(body: &[u8], registers: &mut Registers) {
-    for (registers, &packed) in registers.as_chunks_mut::<4>().0.iter_mut().zip(body.as_chunks().0) {
-        for (register, rank) in registers.iter_mut().zip(unpack(packed)) {
+    for (registers, ranks) in registers.as_chunks_mut::<4>().0.iter_mut().zip(ranks(body)) {
+        for (register, rank) in registers.iter_mut().zip(ranks) {
             *register = rank.max(*register);
         }
     }

@@ -9,13 +9,21 @@ use super::registers::{RANK_BITS, Registers};
 const ALPHA: f64 = std::f64::consts::LOG2_E / 2.0;
 
 /// The estimated number of distinct elements.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "never negative, and meant to saturate")]
 pub(super) fn cardinality(registers: &Registers) -> u64 {
-    let mut histogram = [0_u32; 64];
-    for &rank in registers {
-        histogram[usize::from(rank)] += 1;
+    cardinality_of(registers.as_chunks().0.iter().copied())
+}
+
+/// As [`cardinality`], for registers that come four at a time.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "never negative, and meant to saturate")]
+pub(super) fn cardinality_of(registers: impl Iterator<Item = [u8; 4]>) -> u64 {
+    // Neighbours often have the same rank. With a histogram for each, no increment has to wait for the one before it.
+    let mut histograms = [[0_u32; 64]; 4];
+    for ranks in registers {
+        for (histogram, rank) in histograms.iter_mut().zip(ranks) {
+            histogram[usize::from(rank) % 64] += 1;
+        }
     }
-    let histogram = histogram.map(f64::from);
+    let histogram: [f64; 64] = std::array::from_fn(|rank| histograms.iter().map(|part| f64::from(part[rank])).sum());
     let all: f64 = histogram.iter().sum();
     let highest = all * tau(1.0 - histogram[RANK_BITS + 1] / all);
     let nonzero = histogram[1..=RANK_BITS].iter().rfold(highest, |sum, count| (sum + count) * 0.5);

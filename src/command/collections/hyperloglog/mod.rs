@@ -2,8 +2,9 @@
 //!
 //! The format, the hash and the estimator are those of Redis, so a value can be moved between the two with GET and SET
 //! and counts the same in both. Unlike there, PFCOUNT does not write its result into the value: that would make a
-//! replicated write of a read.
+//! replicated write of a read. Each node keeps its recent results in memory instead (`counts.rs`).
 
+mod counts;
 mod dense;
 mod estimate;
 mod hash;
@@ -73,8 +74,8 @@ fn add(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
 
 /// `PFCOUNT key [key ...]`.
 fn count(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let count = match open(context, 0)?.cached_count() {
-        Some(count) if context.current.len() == 1 => count,
+    let count = match context.current.len() {
+        1 => open(context, 0)?.count()?,
         _ => estimate::cardinality(&union(context)?.0),
     };
     context.integer(saturating_i64(count));

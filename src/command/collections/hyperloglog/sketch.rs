@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use crate::value::limits::SPARSE_HYPERLOGLOG_BYTES;
 
 use super::registers::{Corrupt, REGISTERS, Registers};
-use super::{dense, sparse};
+use super::{counts, dense, estimate, sparse};
 
 const ENCODING_AT: usize = 4;
 const COUNT_AT: usize = 8;
@@ -40,8 +40,21 @@ impl<'a> Sketch<'a> {
         self.0[ENCODING_AT] == DENSE
     }
 
+    /// The estimated number of distinct elements.
+    pub(super) fn count(&self) -> Result<u64, Corrupt> {
+        self.count_in_header().map_or_else(|| counts::RECENT.get_or(&self.0, || self.count_registers()), Ok)
+    }
+
+    fn count_registers(&self) -> Result<u64, Corrupt> {
+        if self.is_dense() {
+            return Ok(estimate::cardinality_of(dense::ranks(&self.0[HEADER_BYTES..])));
+        }
+        let mut registers = [0; REGISTERS];
+        self.merge_into(&mut registers).map(|()| estimate::cardinality(&registers))
+    }
+
     /// The count in the header, if it is up to date, as it may be in a value from Redis.
-    pub(super) fn cached_count(&self) -> Option<u64> {
+    fn count_in_header(&self) -> Option<u64> {
         let count = u64::from_le_bytes(*self.0[COUNT_AT..].first_chunk()?);
         (self.0[HEADER_BYTES - 1] & STALE == 0).then_some(count)
     }

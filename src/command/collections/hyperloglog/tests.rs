@@ -20,7 +20,8 @@ fn counts_and_lengths_are_those_of_redis() {
             sketch.raise(index, rank).unwrap();
         }
         assert_eq!(estimate::cardinality(&registers_of(&sketch).unwrap()), count);
-        assert_eq!(sketch.into_bytes().len(), bytes);
+        let stored = sketch.into_bytes();
+        assert_eq!((Sketch::open(&stored).unwrap().count(), stored.len()), (Ok(count), bytes));
     }
 }
 
