@@ -104,7 +104,13 @@ pub(super) fn hincrbyfloat(context: &mut UpdateContext<'_>) -> Result<(), Comman
 
 #[cfg(test)]
 mod tests {
-    use crate::command::testing::{TestBench, assert_replies};
+    use crate::codec::Protocol;
+    use crate::command::catalog::table;
+    use crate::command::testing::{NOW, TestBench, assert_replies};
+    use crate::command::updates::call;
+    use crate::handler::{CurrentValue, UpdateContext};
+    use crate::peer::{Capabilities, Hello, LocalNode, Release};
+    use crate::ring::{NodeNumber, Slot};
 
     // The expected replies are those of Valkey 9.1.0.
 
@@ -150,5 +156,38 @@ mod tests {
         assert_eq!(bench.ask("EXEC"), "*1\r\n*2\r\n$1\r\n1\r\n_\r\n");
         let script = r#"EVAL "return redis.call('HGETDEL', KEYS[1], 'FIELDS', 2, 'f1', 'f2')" 1 h"#;
         assert_eq!(bench.ask_pipelined(&[script, "HLEN h", "TTL h"]), "*2\r\n_\r\n$1\r\n2\r\n:998\r\n:100\r\n");
+    }
+
+    #[test]
+    fn hgetdel_has_the_events_of_hdel() {
+        let mut bench = TestBench::single_node();
+        bench.ask("HSET h a 1 b 2");
+        let record = bench.server.replica.store.peek(Slot::of_key(b"h"), b"h", NOW).unwrap();
+        for (fields, expected) in [("1 x", &[][..]), ("1 a", &["hdel"]), ("2 a b", &["hdel", "del"])] {
+            let request = format!("HGETDEL h FIELDS {fields}");
+            let args: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
+            let (spec, current, mut out) = (table::lookup(args[0]).unwrap(), [CurrentValue::of(&record)], Vec::new());
+            let mut context = UpdateContext::new(&args, &args[1..2], &current, NOW, Protocol::Resp2, &mut out);
+            context.events = "KA".parse().ok();
+            call(spec, spec.handler.unwrap(), &mut context).unwrap();
+            let events: Vec<_> =
+                context.messages.iter().map(|event| event.as_message().payload.escape_ascii().to_string()).collect();
+            assert_eq!(events, expected, "{request}");
+        }
+    }
+
+    #[tokio::test]
+    async fn hgetdel_is_refused_by_the_name_of_an_older_node() {
+        for release in [Release::First, Release::Second] {
+            let mut bench = TestBench::three_nodes();
+            let hello = Hello { capabilities: Capabilities::of(release), ..bench.server.node.hello() };
+            bench.server.replica.note_hello(NodeNumber(2), &hello);
+            let refusal = "-ERR HGETDEL can be used when all nodes run this release; upgrade node-3";
+            assert_eq!(bench.ask("HGETDEL h FIELDS 1 a"), format!("{refusal}\r\n"));
+            let replies = bench.ask_pipelined(&["MULTI", "HGETDEL h FIELDS 1 a", "EXEC"]);
+            assert!(replies.starts_with(&format!("+OK\r\n{refusal}\r\n-EXECABORT ")), "{replies}");
+            let reply = bench.ask_and_wait(r#"EVAL "return redis.call('HGETDEL', 'h', 'FIELDS', 1, 'a')" 0"#).await;
+            assert!(reply.starts_with('-') && reply.contains("node-3"), "{reply}");
+        }
     }
 }
