@@ -31,6 +31,8 @@
 //! | the settling of a part of a transaction | a transaction is settled whole | `coordinator/update/settling.rs` |
 //! | questions about removals | tombstones go by digests alone, and no witness confirms an expiry | `node/repair/early_drop.rs`, `coordinator/cluster/publish/removals.rs` |
 //! | announcements of addresses | it neither tells of a move nor learns of one | `node/addresses/announce.rs` |
+//! | the renewal of many waits in one message | each wait is sent again whole | `command/blocking/entries.rs` |
+//! | commands whose specification `needs` the third release | they are refused | `command/updates/call.rs` |
 //! | PUBLISH inside a transaction | the messages are sent after its writes | `command/transaction` |
 //!
 //! # How a release extends the protocol between nodes

@@ -81,6 +81,24 @@ fn a_wait_outlasts_any_other_node_and_ends_when_it_is_told_to() {
 }
 
 #[test]
+fn waits_are_renewed_and_come_back_after_they_have_expired() {
+    let cluster = Cluster::start(&Layout { request_timeout_ms: 400, ..Layout::of(3) });
+    let keys: Vec<String> = (0..12).map(|number| format!("queue{number}")).collect();
+    let block_on = |node| keys.iter().map(|key| block(&cluster, node, &format!("BLPOP {key} 0"))).collect::<Vec<_>>();
+    let (stopped, renewed) = (block_on(0), block_on(1));
+    cluster.node(0).signal(Signal::Stop);
+    // An entry that is not renewed is dropped after three timeouts, by a sweep that takes one more.
+    let mut producer = cluster.node(2).client();
+    assert_eq!(ask(&mut producer, "XREAD BLOCK 1800 STREAMS idle 0"), Reply::Null);
+    cluster.node(0).signal(Signal::Continue);
+    cluster.wait_all_ready();
+    for ((key, mut first), mut second) in keys.iter().zip(stopped).zip(renewed) {
+        ask(&mut producer, &format!("RPUSH {key} job job"));
+        assert_eq!([first.reply(), second.reply()], [strings(&[key, "job"]), strings(&[key, "job"])]);
+    }
+}
+
+#[test]
 fn an_element_goes_back_if_its_client_leaves_during_the_pop() {
     let cluster =
         Cluster::start(&Layout { has_proxies: true, write_quorum: 3, request_timeout_ms: 10_000, ..Layout::of(3) });

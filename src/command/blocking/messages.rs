@@ -3,15 +3,15 @@
 //! | request | meaning |
 //! |---|---|
 //! | `RBLOCK WAIT began client key word ...` | adds or renews an entry, with the client's command for this key |
-//! | `RBLOCK DONE began client key` | removes it |
+//! | `RBLOCK RENEW began client key [began client key ...]` | renews entries; from the third release on |
+//! | `RBLOCK DONE began client key` | removes an entry |
 //! | `RBLOCK WAKE began client key` | the other way: the key has something for this client |
+//! | `RBLOCK LOST began client key` | the other way, after RENEW: this entry has to be added again |
 //!
 //! Any of them may be lost: entries are renewed and expire.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use crate::codec::reply;
 use crate::command::catalog::table;
@@ -20,10 +20,9 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::server::Server;
 use crate::peer::PeerMessage;
-use crate::ring::{NodeNumber, Slot};
-use crate::store::StoredRecord;
+use crate::ring::NodeNumber;
 
-use super::queues::{WAKE_TIMEOUT, Waiter, WaiterId};
+use super::queues::{Renewal, WaiterId};
 
 /// An entry is renewed after each `request_timeout`, and dropped after this many of them.
 const ENTRY_TIMEOUTS: u32 = 3;
@@ -33,6 +32,7 @@ pub(super) enum WaitMessage {
     Wait(Vec<Bytes>),
     Done,
     Wake,
+    Lost,
 }
 
 /// Sends a message to a node, which may be this one.
@@ -44,13 +44,37 @@ pub(super) fn send(server: &Server, to: NodeNumber, id: WaiterId, key: &Bytes, m
         WaitMessage::Wait(words) => (b"WAIT", words),
         WaitMessage::Done => (b"DONE", &[]),
         WaitMessage::Wake => (b"WAKE", &[]),
+        WaitMessage::Lost => (b"LOST", &[]),
     };
-    let (began, client) = (id.began.to_string(), id.client.to_string());
-    let head = [b"RBLOCK", verb, began.as_bytes(), client.as_bytes(), key];
+    send_request(server, to, verb, std::iter::once((id, &**key)), words);
+}
+
+/// Renews entries at a node, which may be this one.
+pub(super) fn send_renewals(server: &Server, to: NodeNumber, entries: &[(WaiterId, Bytes)]) {
+    let entries = entries.iter().map(|(id, key)| (*id, &**key));
+    if to == server.replica.number { renew(server, entries) } else { send_request(server, to, b"RENEW", entries, &[]) }
+}
+
+fn send_request<'a>(
+    server: &Server,
+    to: NodeNumber,
+    verb: &[u8],
+    entries: impl ExactSizeIterator<Item = (WaiterId, &'a [u8])>,
+    words: &[Bytes],
+) {
     let mut request = PeerMessage::new();
     request.push_with(|out| {
-        reply::array(out, head.len() + words.len());
-        head.into_iter().chain(words.iter().map(|word| &**word)).for_each(|word| reply::bulk(out, word));
+        reply::array(out, 2 + 3 * entries.len() + words.len());
+        reply::bulk(out, b"RBLOCK");
+        reply::bulk(out, verb);
+        for (id, key) in entries {
+            reply::bulk(out, itoa::Buffer::new().format(id.began).as_bytes());
+            reply::bulk(out, itoa::Buffer::new().format(id.client).as_bytes());
+            reply::bulk(out, key);
+        }
+        for word in words {
+            reply::bulk(out, word);
+        }
     });
     drop(server.coordinator.peers.exchange(to, request));
 }
@@ -60,61 +84,55 @@ pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, 
     let request = context.request;
     let number = |at| parse_i64(request.arg(at)).map(i64::cast_unsigned).ok_or(CommandError::NotAnInteger);
     let node = context.state.peer.ok_or(CommandError::HandshakeRequired("rblock"))?;
+    let entry = |at| Ok((WaiterId { began: number(at)?, node, client: number(at + 1)? }, request.arg(at + 2)));
     let message = match request.arg(1) {
         b"WAIT" if request.len() > 5 => WaitMessage::Wait(request.args().skip(5).map(Bytes::copy_from_slice).collect()),
+        b"RENEW" if request.len() % 3 == 2 => {
+            let entries: Result<Vec<_>, CommandError> = (2..request.len()).step_by(3).map(entry).collect();
+            renew(context.server, entries?.into_iter());
+            return Ok(context.ok());
+        }
         b"DONE" => WaitMessage::Done,
         b"WAKE" => WaitMessage::Wake,
+        b"LOST" => WaitMessage::Lost,
         _ => return Err(CommandError::Syntax),
     };
-    let id = WaiterId { began: number(2)?, node, client: number(3)? };
-    handle(context.server, id, &Bytes::copy_from_slice(request.arg(4)), message)?;
+    let (id, key) = entry(2)?;
+    handle(context.server, id, &Bytes::copy_from_slice(key), message)?;
     Ok(context.ok())
 }
 
 fn handle(server: &Server, id: WaiterId, key: &Bytes, message: WaitMessage) -> Result<(), CommandError> {
-    let (blocked, replica) = (&server.clients.blocked, &server.replica);
+    let blocked = &server.clients.blocked;
     match message {
         WaitMessage::Wait(words) => {
             let args: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
             let blocking = table::resolve(args.iter().copied())?.blocking.ok_or(CommandError::Syntax)?;
             let awaited = (blocking.awaited)(&args)?;
-            let expires_at = Instant::now() + replica.config.request_timeout() * ENTRY_TIMEOUTS;
-            blocked.queues.lock().insert(key.clone(), id, Waiter { awaited, expires_at, woken_at: None });
+            blocked.queues.lock().insert(key.clone(), id, awaited, entry_expiry(server));
+            server.replica.store.awaited_keys.insert(key);
         }
-        WaitMessage::Done => blocked.queues.lock().remove(key, id),
-        WaitMessage::Wake => {
-            if let Some(signal) = blocked.clients.lock().get(&id.client) {
-                signal.wake(id.began, key);
-            }
-            return Ok(());
+        WaitMessage::Done => {
+            blocked.queues.lock().remove(key, id);
+            server.replica.store.awaited_keys.insert(key);
         }
+        WaitMessage::Wake => blocked.signal(id, Some(key)),
+        WaitMessage::Lost => blocked.signal(id, None),
     }
-    replica.store.awaited_keys.insert(key);
     Ok(())
 }
 
-/// Wakes the clients in this node's wait queues when their keys have something for them, until the future is dropped.
-pub async fn wake_clients(server: Arc<Server>) {
-    let (replica, queues) = (&server.replica, &server.clients.blocked.queues);
-    let mut sweeps = interval(WAKE_TIMEOUT);
-    sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        let keys = tokio::select! {
-            changed = replica.store.awaited_keys.changed() => changed.into_iter().collect(),
-            at = sweeps.tick() => queues.lock().sweep(at),
-        };
-        for key in keys {
-            let now = replica.wall.now();
-            let record = replica.store.read(Slot::of_key(&key), &key, now, |lookup| lookup.live().cloned());
-            let mut queues = queues.lock();
-            let Some(woken) = queues.wake(&key, record.as_ref().and_then(StoredRecord::value), Instant::now()) else {
-                replica.store.awaited_keys.remove(&key);
-                continue;
-            };
-            drop(queues);
-            for id in woken {
-                send(&server, id.node, id, &key, WaitMessage::Wake);
-            }
-        }
+/// Renews entries of this node's queues, and tells the nodes of those that are lost.
+fn renew<'a>(server: &Server, entries: impl Iterator<Item = (WaiterId, &'a [u8])>) {
+    let (mut queues, expires_at) = (server.clients.blocked.queues.lock(), entry_expiry(server));
+    let lost: Vec<_> = entries.filter(|&(id, key)| queues.renew(key, id, expires_at) == Renewal::Lost).collect();
+    drop(queues);
+    for (id, key) in lost {
+        send(server, id.node, id, &Bytes::copy_from_slice(key), WaitMessage::Lost);
     }
+}
+
+/// When an entry that is added or renewed now will expire.
+fn entry_expiry(server: &Server) -> Instant {
+    Instant::now() + server.replica.config.request_timeout() * ENTRY_TIMEOUTS
 }

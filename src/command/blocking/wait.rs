@@ -14,68 +14,40 @@ use crate::command::server::Server;
 use crate::command::{parse_update, updates};
 use crate::coordinator::Outcome;
 use crate::mutation::{Mutation, is_on};
-use crate::ring::{NodeNumber, Slot};
 use crate::topology::Quorum;
 use crate::value::Kind;
 
-use super::clients::{Unblock, WakeSignal};
+use super::clients::{Unblock, Wait};
 use super::command::{BlockingCommand, is_nil, strings_of};
-use super::divided;
-use super::messages::{WaitMessage, send};
 use super::queues::WaiterId;
+use super::{divided, entries};
 
 /// The pause after a client was woken and found nothing, so that a replica that is behind does not keep it busy.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// A client's entries in wait queues, which are removed when this is dropped.
+/// A client that counts as blocked, and has entries in wait queues, until this is dropped.
 struct Registration<'a> {
     server: &'a Server,
     client: &'a Client,
-    command: &'a BlockingCommand,
-    id: WaiterId,
-    signal: Arc<WakeSignal>,
-    /// For each key, the node that has its entry.
-    nodes: Vec<Option<NodeNumber>>,
+    wait: Arc<Wait>,
 }
 
 impl<'a> Registration<'a> {
-    fn new(server: &'a Server, client: &'a Client, command: &'a BlockingCommand) -> Self {
+    fn new(server: &'a Server, client: &'a Client, command: BlockingCommand) -> Self {
         let (replica, blocked) = (&server.replica, &server.clients.blocked);
         blocked.last_began.fetch_max(replica.wall.now_micros(), Ordering::Relaxed);
         let began = blocked.last_began.fetch_add(1, Ordering::Relaxed);
-        let signal = Arc::new(WakeSignal { began, ..WakeSignal::default() });
-        blocked.clients.lock().insert(client.id, Arc::clone(&signal));
+        let wait = Arc::new(Wait::new(WaiterId { began, node: replica.number, client: client.id }, command));
+        blocked.clients.lock().insert(client.id, Arc::clone(&wait));
         client.update_info(|info| info.is_blocked = true);
-        let id = WaiterId { began, node: replica.number, client: client.id };
-        Self { server, client, command, id, signal, nodes: vec![None; command.keys.len()] }
+        Self { server, client, wait }
     }
 
-    /// Adds or renews the entries, each at the first live replica of its key.
-    fn renew(&mut self) {
-        for (position, node) in self.command.keys.clone().zip(&mut self.nodes) {
-            let key = &self.command.words[position];
-            let first = self.server.coordinator.first_eligible(Slot::of_key(key));
-            if let Some(former) = std::mem::replace(node, first).filter(|&former| Some(former) != first) {
-                send(self.server, former, self.id, key, WaitMessage::Done);
-            }
-            if let Some(first) = first {
-                send(self.server, first, self.id, key, WaitMessage::Wait(self.command.for_key(position)));
-            }
-        }
-    }
-
-    /// Waits for the signal, and meanwhile keeps the entries alive.
-    async fn wait(&mut self) {
-        let replica = &self.server.replica;
-        loop {
-            let cluster_changed = replica.cluster_changed.notified();
-            self.renew();
-            tokio::select! {
-                () = self.signal.arrived.notified() => break,
-                () = cluster_changed => {}
-                () = sleep(replica.config.request_timeout()) => {}
-            }
-        }
+    /// Adds the entries and waits for the signal.
+    async fn wait_for_signal(&self) {
+        entries::add(self.server, &self.wait);
+        self.wait.signal.notified().await;
+        self.wait.entries.lock().are_renewed = false;
         if self.server.pause.scope().is_some() {
             self.server.pause.wait_until_over().await;
         }
@@ -84,11 +56,7 @@ impl<'a> Registration<'a> {
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        for (key, node) in self.command.words[self.command.keys.clone()].iter().zip(&self.nodes) {
-            if let Some(node) = *node {
-                send(self.server, node, self.id, key, WaitMessage::Done);
-            }
-        }
+        entries::remove(self.server, &self.wait);
         self.server.clients.blocked.clients.lock().remove(&self.client.id);
         self.client.update_info(|info| info.is_blocked = false);
     }
@@ -111,28 +79,29 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
     if let Some(reply) = try_first(server, quorum, &mut command).await {
         return Some(reply);
     }
-    let mut registration = Registration::new(server, client, &command);
-    let unblocked = loop {
+    let registration = Registration::new(server, client, command);
+    let Wait { command, woken_for, unblocked, .. } = &*registration.wait;
+    let how = loop {
         tokio::select! {
             biased;
             () = left() => return None,
             () = until(deadline) => break Unblock::Timeout,
-            () = registration.wait() => {}
+            () = registration.wait_for_signal() => {}
         }
-        if let Some(how) = registration.signal.unblocked.lock().take() {
+        if let Some(how) = unblocked.lock().take() {
             break how;
         }
-        let woken_for = std::mem::take(&mut *registration.signal.woken_for.lock());
+        let woken_for = std::mem::take(&mut *woken_for.lock());
         for position in command.keys.clone().filter(|&position| woken_for.contains(&command.words[position])) {
             let key = &command.words[position];
             if is_ready(left()).await {
                 return None;
             }
-            let reply = attempt(server, quorum, &command, command.for_key(position)).await;
+            let reply = attempt(server, quorum, command, command.for_key(position)).await;
             if is_nil(&reply) {
                 continue;
             }
-            if let Some(error) = lost_group(server, quorum, &command, key, &reply).await {
+            if let Some(error) = lost_group(server, quorum, command, key, &reply).await {
                 return Some(reply::encoded_error(error));
             }
             if !is_ready(left()).await {
@@ -140,7 +109,7 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
             }
             if let Some(words) = command.put_back(key, &reply)
                 && !is_on(Mutation::CancelledPopIsKept)
-                && let [b'-', error @ ..] = &attempt(server, quorum, &command, words).await[..]
+                && let [b'-', error @ ..] = &attempt(server, quorum, command, words).await[..]
             {
                 tracing::warn!(error = %error.escape_ascii(), "could not put back what a client that has left had popped");
             }
@@ -149,7 +118,7 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
         sleep(PAUSE).await;
     };
     let mut out = Vec::new();
-    match unblocked {
+    match how {
         Unblock::Timeout => reply::null_array(&mut out, command.protocol),
         Unblock::Error => reply::error(&mut out, "UNBLOCKED client unblocked via CLIENT UNBLOCK"),
     }

@@ -1,0 +1,99 @@
+//! Adds, renews and removes the entries that this node's clients have in wait queues.
+//!
+//! A client that waits has no timer and sends nothing. One task renews the entries of all clients, many in a message.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::task::yield_now;
+use tokio::time::timeout;
+
+use crate::command::server::Server;
+use crate::peer::Release;
+use crate::ring::{NodeNumber, Slot};
+
+use super::clients::Wait;
+use super::messages::{WaitMessage, send, send_renewals};
+use super::queues::WaiterId;
+
+/// The entries of so many clients are renewed before other tasks run.
+const CLIENTS_AT_ONCE: usize = 512;
+/// The most entries in one message.
+const ENTRIES_PER_MESSAGE: usize = 512;
+
+/// Adds the entries of a client, each at the first live replica of its key, and has them renewed from now on.
+pub(super) fn add(server: &Server, wait: &Wait) {
+    let mut entries = wait.entries.lock();
+    for (position, node) in wait.command.keys.clone().zip(&mut entries.nodes) {
+        place(server, wait, position, node, queue_node(server, &wait.command.words[position]));
+    }
+    entries.are_renewed = true;
+}
+
+/// Removes the entries of a client.
+pub(super) fn remove(server: &Server, wait: &Wait) {
+    let mut entries = wait.entries.lock();
+    entries.are_renewed = false;
+    for (position, node) in wait.command.keys.clone().zip(&mut entries.nodes) {
+        place(server, wait, position, node, None);
+    }
+}
+
+/// Renews the entries of all clients after each `request_timeout` and each change of the cluster. It never returns.
+pub(super) async fn keep_renewed(server: &Server) {
+    loop {
+        let cluster_changed = server.replica.cluster_changed.notified();
+        let waits: Vec<Arc<Wait>> = server.clients.blocked.clients.lock().values().cloned().collect();
+        for waits in waits.chunks(CLIENTS_AT_ONCE) {
+            renew(server, waits);
+            yield_now().await;
+        }
+        drop(waits);
+        let _ = timeout(server.replica.config.request_timeout(), cluster_changed).await;
+    }
+}
+
+/// Renews the entries of these clients, and moves those whose queue is at another node now.
+fn renew(server: &Server, waits: &[Arc<Wait>]) {
+    let replica = &server.replica;
+    let mut by_node = BTreeMap::<NodeNumber, Vec<(WaiterId, Bytes)>>::new();
+    for wait in waits {
+        let mut entries = wait.entries.lock();
+        if !entries.are_renewed {
+            continue;
+        }
+        for (position, node) in wait.command.keys.clone().zip(&mut entries.nodes) {
+            let key = &wait.command.words[position];
+            match queue_node(server, key) {
+                Some(same)
+                    if *node == Some(same) && (same == replica.number || replica.peer_has(same, Release::Third)) =>
+                {
+                    by_node.entry(same).or_default().push((wait.id, key.clone()));
+                }
+                first => place(server, wait, position, node, first),
+            }
+        }
+    }
+    for (node, entries) in by_node {
+        for entries in entries.chunks(ENTRIES_PER_MESSAGE) {
+            send_renewals(server, node, entries);
+        }
+    }
+}
+
+/// The node that keeps the wait queue of a key.
+fn queue_node(server: &Server, key: &[u8]) -> Option<NodeNumber> {
+    server.coordinator.first_eligible(Slot::of_key(key))
+}
+
+/// Puts the entry for the key at `position` at the node `to`, if any, and removes it from the `node` that had it.
+fn place(server: &Server, wait: &Wait, position: usize, node: &mut Option<NodeNumber>, to: Option<NodeNumber>) {
+    let key = &wait.command.words[position];
+    if let Some(former) = std::mem::replace(node, to).filter(|&former| Some(former) != to) {
+        send(server, former, wait.id, key, WaitMessage::Done);
+    }
+    if let Some(to) = to {
+        send(server, to, wait.id, key, WaitMessage::Wait(wait.command.for_key(position)));
+    }
+}
