@@ -27,6 +27,7 @@ use crate::ring::NodeNumber;
 use crate::script::{self, ScriptDigest};
 
 use super::catalog::spec::{CommandId, CommandSpec};
+use super::catalog::table;
 use super::client::state::SessionState;
 use super::context::{Context, Flow};
 use super::deferred::{DeferredContext, infallible};
@@ -136,8 +137,19 @@ fn update_of(server: &Server, call: ScriptCall, protocol: Protocol) -> Update {
     let is_open = server.replica.topology.is_single_node()
         || call.key_count == 0
         || !declared::uses_only_declared_keys(&call.source);
-    let (keys, traits) = (call.keys().into(), if is_open { Traits::OPEN } else { Traits::empty() });
+    let (keys, mut traits) = (call.keys().into(), if is_open { Traits::OPEN } else { Traits::empty() });
+    // An older proposer would call such a command unknown. This node tells which nodes to upgrade.
+    if !server.replica.all_have(Release::CURRENT) && mentions_new_command(&call.source) {
+        traits |= Traits::PROPOSE_LOCALLY;
+    }
     Update::new(Action::Script(Arc::new(call)), keys, traits, protocol)
+}
+
+/// Whether the text of a script contains the name of a command that needs this release.
+#[cold]
+fn mentions_new_command(source: &[u8]) -> bool {
+    let mut names = table::everything().filter(|spec| spec.needs == Release::CURRENT).map(CommandSpec::short_name);
+    names.any(|name| source.windows(name.len()).any(|word| word.eq_ignore_ascii_case(name.as_bytes())))
 }
 
 /// The call that EVAL or a variant asks for with a script or its SHA1, a number of keys, and the `words` after these.

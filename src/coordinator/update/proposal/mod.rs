@@ -19,7 +19,7 @@ use crate::coordinator::batch::operation_state::{Completion, OperationState};
 use crate::coordinator::update::key_write::{KeyContent, KeyWrite};
 use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
-use crate::coordinator::{Action, Outcome, QuorumError, Traits, UpdateEngine};
+use crate::coordinator::{Action, Outcome, QuorumError, Traits, Update, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::ReadValue;
 use crate::ring::{NodeNumber, Slot};
@@ -133,8 +133,11 @@ pub(super) enum NextWrites {
 impl Proposal {
     pub(super) fn new(group: UpdateGroup, request_timeout: Duration) -> Self {
         let UpdateGroup { keys, updates } = group;
-        // Only deletions are proposed locally, and they do not look at what they delete.
-        let needs_value = !updates.iter().all(|update| update.command.traits.contains(Traits::PROPOSE_LOCALLY));
+        // A single command that is proposed locally is a deletion, which does not look at what it deletes.
+        let is_deletion = |update: &Update| {
+            update.traits.contains(Traits::PROPOSE_LOCALLY) && matches!(update.action, Action::Command(_))
+        };
+        let needs_value = !updates.iter().flat_map(|update| update.command.members()).all(is_deletion);
         let settles = keys.len() > 1 && updates[0].command.action == Action::Refresh;
         let (is_slow, first_members) = (updates[0].company == Company::Slow, updates.len());
         // Others wait for a transaction to be settled, so that does not give way to them.
