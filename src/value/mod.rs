@@ -23,7 +23,7 @@ pub(crate) mod wire;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use self::flat::Flat;
@@ -66,6 +66,17 @@ impl Value {
             Self::Flat(bytes) => ValueRef::Flat(bytes),
             Self::Tree(value) => ValueRef::Tree(value),
         }
+    }
+
+    /// Lets `act` change a string where it is. `None` if this is no string, or if something else shares its bytes.
+    pub fn edit_string<T>(&mut self, act: impl FnOnce(&mut BytesMut) -> T) -> Option<T> {
+        let Self::String(string) = self else { return None };
+        let (result, edited) = match std::mem::take(string).try_into_mut() {
+            Ok(mut bytes) => (Some(act(&mut bytes)), bytes.freeze()),
+            Err(shared) => (None, shared),
+        };
+        *string = edited;
+        result
     }
 }
 

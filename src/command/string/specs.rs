@@ -116,6 +116,7 @@ pub(crate) const STRINGS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, VALUE])
         .handler(strings::append)
+        .in_place()
         .events(Events::Edit('$', "append")),
     range(CommandId::GetRange, "getrange", "2.4.0", "Returns a part of a key's value, the end included."),
     range(CommandId::SubStr, "substr", "1.0.0", "Does the same as GETRANGE."),
@@ -125,6 +126,7 @@ pub(crate) const STRINGS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, Argument::integer("offset"), VALUE])
         .handler(strings::set_range)
+        .in_place()
         .events(Events::Edit('$', "setrange")),
     string(CommandId::Lcs, "lcs", -3, "Returns the longest subsequence that two values have in common.")
         .documented(Group::String, "7.0.0", "O(N*M), N and M being the lengths of the values")
@@ -173,6 +175,7 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "access", "update"]))
         .arguments(&[KEY, OFFSET, Argument::integer("value")])
         .handler(bits::set_bit)
+        .in_place()
         .events(Events::Edit('$', "setbit")),
     bitmap(CommandId::GetBit, "getbit", 3, "Returns a bit.")
         .documented(Group::Bitmap, "2.2.0", "O(1)")
@@ -217,6 +220,7 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
             Argument::one_of("operation", &[GET, Argument::block("write", &[OVERFLOW, WRITES])]).multiple().optional(),
         ])
         .handler(bitfield::bit_field)
+        .in_place()
         .events(Events::Edit('$', "setbit"))
         .key_access(bitfield::key_access),
     bitmap(CommandId::BitFieldRo, "bitfield_ro", -2, "Reads integers at any bits of a value.")

@@ -29,7 +29,7 @@ use crate::database::has_prefix;
 use crate::prefetch::prefetch;
 use crate::record::Record;
 use crate::time::UnixMs;
-use crate::value::{TreeValue, Value, ValueRef};
+use crate::value::{Value, ValueRef};
 use crate::version::Version;
 
 /// There is no value: the key was deleted.
@@ -250,14 +250,11 @@ impl StoredRecord {
         })
     }
 
-    /// Lets `act` change the trees of the value. `None` if there are none, or the record has other owners.
-    pub(in crate::store) fn edit_trees<T>(
-        &mut self,
-        act: impl FnOnce(&mut std::sync::Arc<TreeValue>) -> T,
-    ) -> Option<T> {
+    /// Lets `act` change a value that lies outside the block. `None` if there is none, or the record has other owners.
+    pub(in crate::store) fn edit_value<T>(&mut self, act: impl FnOnce(&mut Value) -> Option<T>) -> Option<T> {
         self.0.with_arc_mut(|block| {
             let BlockHeader::External(external) = Arc::get_mut(block)?.header_mut() else { return None };
-            if let Value::Tree(trees) = &mut external.value { Some(act(trees)) } else { None }
+            act(&mut external.value)
         })
     }
 

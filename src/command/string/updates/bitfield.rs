@@ -1,32 +1,39 @@
 //! The handlers of BITFIELD and `BITFIELD_RO`.
 
+use smallvec::SmallVec;
+
 use crate::codec::reply;
 use crate::command::catalog::spec::Access;
 use crate::command::errors::CommandError;
 use crate::command::string::bitfield::{parse_operations, read_only_fields, write_reply};
-use crate::command::updates::{UpdateContextExt, check_length};
+use crate::command::updates::UpdateContextExt;
 use crate::handler::UpdateContext;
 
-use super::strings::copy_padded;
+use super::edit::EditedString;
+
+/// The most bytes that one field lies in.
+const FIELD_BYTES_MAX: usize = 9;
 
 /// BITFIELD key [GET | SET | INCRBY | OVERFLOW ...]. The value grows as far as operations reach, even if all fail.
 pub(crate) fn bit_field(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let operations = parse_operations(context.args[2..].iter().copied())?;
-    let current = context.string()?;
-    let before = current.map_or(&[][..], |held| held.value);
+    let mut string = EditedString::open(context)?;
     if let Some(fields) = read_only_fields(&operations) {
-        write_reply(&fields, before, context.out);
+        write_reply(&fields, &string, context.out);
         return Ok(());
     }
     let length = operations.iter().map(|operation| operation.bytes_needed()).max().unwrap_or(0);
-    check_length(length)?;
-    let mut value = copy_padded(context, before, length)?;
+    let mut has_changed = length > string.len();
+    let bytes = string.writable(context, length)?;
     reply::array(context.out, operations.len());
     for operation in operations {
-        reply_number(context, operation.apply(&mut value));
+        let field = operation.bytes_needed().saturating_sub(FIELD_BYTES_MAX)..operation.bytes_needed();
+        let before = SmallVec::<[u8; FIELD_BYTES_MAX]>::from_slice(&bytes[field.clone()]);
+        reply_number(context, operation.apply(bytes));
+        has_changed |= bytes[field] != *before;
     }
-    if value != before {
-        context.put(0, value, current.and_then(|held| held.expires_at));
+    if has_changed {
+        string.store(context);
     }
     Ok(())
 }

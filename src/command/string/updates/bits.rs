@@ -7,7 +7,7 @@ use crate::command::updates::{CurrentString, UpdateContextExt};
 use crate::command::work::Work;
 use crate::handler::UpdateContext;
 
-use super::strings::copy_padded;
+use super::edit::EditedString;
 
 /// SETBIT key offset value.
 pub(crate) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -17,13 +17,11 @@ pub(crate) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
         Some(1) => true,
         _ => return Err(CommandError::BitValue),
     };
-    let current = context.string()?;
-    let value = current.map_or(&[][..], |held| held.value);
-    let was_on = bits::is_set(value, offset);
-    if was_on != on || offset / 8 >= value.len() {
-        let mut value = copy_padded(context, value, offset / 8 + 1)?;
-        bits::set(&mut value, offset, on);
-        context.put(0, value, current.and_then(|held| held.expires_at));
+    let mut string = EditedString::open(context)?;
+    let was_on = bits::is_set(&string, offset);
+    if was_on != on || offset / 8 >= string.len() {
+        bits::set(string.writable(context, offset / 8 + 1)?, offset, on);
+        string.store(context);
     }
     context.integer(i64::from(was_on));
     Ok(())

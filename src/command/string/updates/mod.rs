@@ -3,6 +3,7 @@
 pub(crate) mod bitfield;
 pub(crate) mod bits;
 pub(crate) mod counters;
+mod edit;
 pub(crate) mod floats;
 pub(crate) mod set;
 pub(crate) mod strings;

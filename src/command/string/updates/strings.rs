@@ -2,55 +2,46 @@
 
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
-use crate::command::updates::{UpdateContextExt, check_length};
-use crate::command::work::Work;
+use crate::command::updates::UpdateContextExt;
 use crate::handler::UpdateContext;
+
+use super::edit::EditedString;
 
 /// APPEND key value.
 pub(crate) fn append(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let current = context.string()?;
-    let (value, added) = (current.map_or(&[][..], |held| held.value), context.args[2]);
-    let length = value.len() + added.len();
-    check_length(length)?;
-    if current.is_none() || !added.is_empty() {
-        Work::Pass(length).announce(context)?;
-        context.put(0, [value, added].concat(), current.and_then(|held| held.expires_at));
+    let (string, added) = (EditedString::open(context)?, context.args[2]);
+    if added.is_empty() && context.current().is_some() {
+        context.length(string.len());
+        return Ok(());
     }
-    context.length(length);
-    Ok(())
+    let end = string.len();
+    write_at(context, string, end, added)
 }
 
 /// SETRANGE key offset value. A gap between the old end and `offset` is filled with zero bytes.
 pub(crate) fn set_range(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let offset = parse_i64(context.args[2]).ok_or(CommandError::NotAnInteger)?;
     let offset = usize::try_from(offset).map_err(|_| CommandError::OffsetOutOfRange)?;
-    let (current, part) = (context.string()?, context.args[3]);
-    let value = current.map_or(&[][..], |held| held.value);
+    let (string, part) = (EditedString::open(context)?, context.args[3]);
     if part.is_empty() {
-        context.length(value.len());
+        context.length(string.len());
         return Ok(());
     }
-    let end = offset.saturating_add(part.len());
-    check_length(end)?;
-    let mut value = copy_padded(context, value, end)?;
-    value[offset..end].copy_from_slice(part);
-    context.length(value.len());
-    context.put(0, value, current.and_then(|held| held.expires_at));
-    Ok(())
+    write_at(context, string, offset, part)
 }
 
-/// A copy of a string to write to, filled up with zero bytes to at least `length`.
-pub(super) fn copy_padded(
+/// Writes a part of a string, and replies with the new length.
+fn write_at(
     context: &mut UpdateContext<'_>,
-    string: &[u8],
-    length: usize,
-) -> Result<Vec<u8>, CommandError> {
-    let length = length.max(string.len());
-    Work::Pass(length).announce(context)?;
-    let mut copy = Vec::with_capacity(length);
-    copy.extend_from_slice(string);
-    copy.resize(length, 0);
-    Ok(copy)
+    mut string: EditedString<'_>,
+    offset: usize,
+    part: &[u8],
+) -> Result<(), CommandError> {
+    let end = offset.saturating_add(part.len());
+    string.writable(context, end)?[offset..end].copy_from_slice(part);
+    context.length(string.len());
+    string.store(context);
+    Ok(())
 }
 
 #[cfg(test)]
