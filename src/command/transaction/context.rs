@@ -196,6 +196,11 @@ impl<'a> TransactionContext<'a> {
         } else if !is_executable(spec) {
             return reply_error(out, &CommandError::NotInUpdate(spec.name));
         }
+        if let Some(scope) = &self.scope
+            && let Err(refusal) = updates::require_release_within(scope.replica, spec)
+        {
+            return reply_error(out, &refusal);
+        }
         let keys = self.find_keys(key_names(spec, args))?;
         let reply_at = out.len();
         if let Err(error) = self.run(spec, args, &keys, protocol, out) {
@@ -279,9 +284,6 @@ impl<'a> TransactionContext<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
         use CommandId as Id;
-        if let Some(scope) = &self.scope {
-            updates::require_release_within(scope.replica, spec)?;
-        }
         match spec.id {
             Id::Ping => connection::write_pong(args, out)?,
             Id::Echo => reply::bulk(out, args[1]),

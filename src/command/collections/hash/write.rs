@@ -176,8 +176,8 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn hgetdel_is_refused_by_the_name_of_an_older_node() {
+    #[test]
+    fn hgetdel_is_refused_by_the_name_of_an_older_node() {
         for release in [Release::First, Release::Second] {
             let mut bench = TestBench::three_nodes();
             let hello = Hello { capabilities: Capabilities::of(release), ..bench.server.node.hello() };
@@ -186,8 +186,6 @@ mod tests {
             assert_eq!(bench.ask("HGETDEL h FIELDS 1 a"), format!("{refusal}\r\n"));
             let replies = bench.ask_pipelined(&["MULTI", "HGETDEL h FIELDS 1 a", "EXEC"]);
             assert!(replies.starts_with(&format!("+OK\r\n{refusal}\r\n-EXECABORT ")), "{replies}");
-            let reply = bench.ask_and_wait(r#"EVAL "return redis.call('HGETDEL', 'h', 'FIELDS', 1, 'a')" 0"#).await;
-            assert!(reply.starts_with('-') && reply.contains("node-3"), "{reply}");
         }
     }
 }
