@@ -142,7 +142,7 @@ fn reply_from_quorum(query: ReadQuery, found: Option<&ReadRecord>, protocol: Pro
             read_query::write_reply(query, Some((value.as_ref(), expires_at)), protocol, out);
         }
         Some((ReadValue::Summary(summary), expires_at)) => {
-            read_query::write_metadata(query, (summary.kind, summary.bytes), expires_at, protocol, out)
+            read_query::write_metadata(query, (summary.kind, summary.bytes), expires_at, protocol, out);
         }
     }
 }

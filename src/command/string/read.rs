@@ -69,7 +69,7 @@ impl Context<'_> {
             Box::pin(async move {
                 match read_strings(&server.coordinator, quorum, keys).await? {
                     [Some(one), Some(other)] => {
-                        lcs::compare(&one, &other, options, state.protocol, &mut batch.out).await
+                        lcs::compare(&one, &other, options, state.protocol, &mut batch.out).await;
                     }
                     _ => reply::error(&mut batch.out, lcs::NO_STRINGS),
                 }
