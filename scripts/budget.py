@@ -25,6 +25,10 @@ neither the instructions that the kernel executes for the process nor the cost o
 
 Before the counting begins, the node is started and filled, and a few rounds warm it up. Periodic work (comparing replicas, cleaning
 up) is not counted, as a slower machine does more of it per operation. The slow log is off, as every request is slow under valgrind.
+
+A transaction or script that takes more than 5 ms is run again on another thread. Under valgrind that happens whenever the node loses
+its processor, and it only adds instructions. So the figure of an update is the least of its counts, and on an overloaded machine it can
+still be too high.
 """
 
 import argparse
@@ -55,7 +59,7 @@ BATCH_OPERATIONS = CLIENTS * PIPELINE
 # Rounds before and during the counting. In each round every client sends one pipeline.
 WARM_ROUNDS = 10
 ROUNDS = 25
-# How many times the rounds are counted. The result is the median, as the other nodes' replies may be batched differently once.
+# How many times the rounds are counted. For GET and SET the result is the median, as the other nodes' replies may be batched differently once.
 WINDOWS = 3
 # Updates take up to 50 times the instructions of a GET, so they have fewer keys and fewer rounds.
 UPDATE_ROUNDS = 2
@@ -75,10 +79,10 @@ START_TRIES = 5
 BACKGROUND = tuple(
     f"ringkv::{task}"
     for task in (
-        "replica::janitor::run",
-        "replica::anti_entropy::run",
+        "node::janitor::run",
+        "node::repair::anti_entropy::run",
         "replica::hints::delivery::run",
-        "replica::catch_up::run",
+        "node::repair::catch_up::run",
         "server::accept::close_idle",
         "server::rates::sample",
     )
@@ -499,9 +503,18 @@ class Profile:
 
 
 def per_operation(measure: str, profiles: dict[str, list[Profile]]) -> float:
-    """Instructions per operation of one measure: the median of its profiles."""
+    """Instructions per operation of one measure: the median of its profiles, or for an update the least."""
     name, function = SOURCES[measure]
-    return statistics.median((one.of(function) if function else one.total()) / one.operations for one in profiles[name])
+    figures = [(one.of(function) if function else one.total()) / one.operations for one in profiles[name]]
+    return min(figures) if name.partition("-")[2] in UPDATES else statistics.median(figures)
+
+
+def warn_of_missing_functions(binary: Path) -> None:
+    """Names the functions of `BACKGROUND` that the binary does not have. Their work would be counted."""
+    content = binary.read_bytes()
+    for function in BACKGROUND:
+        if "".join(f"{len(part)}{part}" for part in function.split("::")).encode() not in content:
+            print(f"budget.py: {function} was moved or inlined, so periodic work is counted: correct BACKGROUND", file=sys.stderr)
 
 
 # ---- the budget ----
@@ -588,6 +601,7 @@ def main() -> int:
     arguments = parse_arguments()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     budget = Budget(arguments.budget)
+    warn_of_missing_functions(arguments.binary)
     measures = [arguments.profile] if arguments.profile else MEASURES
     if arguments.keep:
         arguments.keep.mkdir(parents=True, exist_ok=True)

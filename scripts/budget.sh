@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Counts the instructions that a node executes per operation, with callgrind, and compares them with the budgets in bench/budget.txt.
-# Fails if a measure is more than 5 % above its budget, and reports it if one is more than 5 % below. Takes about 45 seconds. Other
-# work on the machine hardly changes the figures. The top of scripts/budget.py describes what exactly is counted.
+# Fails if a measure is more than 5 % above its budget, and reports it if one is more than 5 % below. Takes about a minute. Other
+# work on the machine changes only the figures of transactions and scripts.
+# The top of scripts/budget.py describes what exactly is counted.
 #
 # Usage: scripts/budget.sh [--update] [--profile MEASURE] [--rows COUNT] [--keep DIR]
 #
