@@ -10,7 +10,7 @@
 //!
 //! ringkv is a program. The items that the examples in this documentation use keep working from release to release:
 //!
-//! * [`ring`]: [`HashRing`](ring::HashRing), [`Slot`](ring::Slot), [`ScanPosition`](ring::ScanPosition), [`crc16`](ring::crc16) and
+//! * [`ring`]: [`HashRing`](ring::HashRing), [`Slot`](ring::Slot), [`ScanPosition`](ring::ScanPosition), [`crc16`](ring::crc16()) and
 //!   the names and numbers of nodes;
 //! * [`version`]: [`Version`](version::Version) and its parts;
 //! * [`codec`]: [`RequestDecoder`](codec::RequestDecoder) with its limits, requests and errors;
