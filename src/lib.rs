@@ -44,6 +44,7 @@ pub mod record;
 pub mod replica;
 pub mod ring;
 pub mod script;
+mod sentinel;
 pub mod server;
 pub mod session;
 pub mod store;

@@ -2,6 +2,11 @@
 //! tests do what applications do: pools, pipelines, binary data, large values, shared counters, RESP3, and going on when a node
 //! dies. (`scripts/clients.sh` tests the libraries of other languages.)
 
+#[path = "clients/sentinel.rs"]
+mod sentinel;
+#[path = "clients/sentinel_conformance.rs"]
+mod sentinel_conformance;
+
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 /// and the deprecated paths) may import anything.
 const LAYERS: &[&[&str]] = &[
     &["server", "cli"],
-    &["http"],
+    &["http", "sentinel"],
     &["session"],
     &["command"],
     &["script"],

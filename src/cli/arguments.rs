@@ -8,7 +8,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
 use crate::config::{
     AppendFsync, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SaveRules,
-    Secret, Supervised, TlsAuthClients, WORKER_THREADS, check_announced, parse_http_address, parse_memory,
+    Secret, Supervised, TlsAuthClients, WORKER_THREADS, check_announced, check_name, parse_http_address, parse_memory,
 };
 
 use super::join::JoinArguments;
@@ -222,6 +222,22 @@ pub struct ServeArguments {
     /// [default: noeviction]
     #[arg(long, value_name = "POLICY", env = "RINGKV_MAXMEMORY_POLICY", help_heading = "Disk and memory")]
     pub maxmemory_policy: Option<MaxmemoryPolicy>,
+    /// Answer the protocol of Redis Sentinel on this port, such as 26379; 0 is off [default: off]
+    #[arg(long, value_name = "PORT", env = "RINGKV_SENTINEL_PORT", help_heading = "Sentinel")]
+    pub sentinel_port: Option<u16>,
+    /// The name by which clients of that port ask for the master [default: mymaster]
+    #[arg(long, value_name = "NAME", env = "RINGKV_SENTINEL_MASTER_NAME", value_parser = name, help_heading = "Sentinel")]
+    pub sentinel_master_name: Option<String>,
+    /// The password of that port, to which --requirepass does not apply
+    #[arg(
+        long,
+        value_name = "PASSWORD",
+        env = "RINGKV_SENTINEL_REQUIREPASS",
+        hide_env_values = true,
+        value_parser = password,
+        help_heading = "Sentinel"
+    )]
+    pub sentinel_requirepass: Option<Secret>,
     /// The port for TLS; with --port 0, or if it is the node's own port, there is no plain port
     #[arg(long, value_name = "PORT", env = "RINGKV_TLS_PORT", help_heading = "TLS")]
     pub tls_port: Option<u16>,
@@ -265,6 +281,10 @@ fn redis_conf(text: &str) -> Result<PathBuf, String> {
     let command = Cli::command();
     let names: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
     Err(format!("unrecognized subcommand; write one of {}, or the path of a file", names.join(", ")))
+}
+
+fn name(text: &str) -> Result<String, String> {
+    check_name(text).map(|()| text.to_owned())
 }
 
 /// A parser that accepts the values which `setting` may have in the file.

@@ -16,13 +16,14 @@ use clap::{Arg, Command, CommandFactory, FromArgMatches};
 use super::Cli;
 use super::spelling::{distance, is_near};
 
-/// The variable that may contain the address of a service instead of a port.
-const PORT: &str = "RINGKV_PORT";
+/// The variables that may contain the address of a service, `ringkv` or `ringkv-sentinel`, instead of a port.
+const PORTS: [&str; 2] = ["RINGKV_PORT", "RINGKV_SENTINEL_PORT"];
 /// How the names of all variables begin.
 const PREFIX: &str = "RINGKV_";
 /// The variables that decide who is served, without [`PREFIX`]. Without `BIND` a node serves only its own machine.
-const GUARDS: [&str; 9] = [
+const GUARDS: [&str; 10] = [
     "REQUIREPASS",
+    "SENTINEL_REQUIREPASS",
     "SECRET_FILE",
     "PROTECTED_MODE",
     "TLS_PORT",
@@ -88,8 +89,9 @@ fn ignore_foreign_variables(command: Command) -> Command {
     let ignore_foreign = |arg: Arg| {
         let name = arg.get_env().map(ToOwned::to_owned);
         let value = name.as_ref().and_then(env::var_os);
-        let says_nothing =
-            |value: OsString| value.is_empty() || name.is_some_and(|name| name == PORT && is_url(&value));
+        let says_nothing = |value: OsString| {
+            value.is_empty() || name.is_some_and(|name| PORTS.iter().any(|&port| name == port) && is_url(&value))
+        };
         if value.is_some_and(says_nothing) { without_variable(arg) } else { arg }
     };
     command.mut_args(ignore_foreign).mut_subcommands(|subcommand| subcommand.mut_args(ignore_foreign))

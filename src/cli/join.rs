@@ -151,8 +151,10 @@ fn check_can_start(LoadedConfig { cluster, server }: &LoadedConfig) -> Result<So
     };
     let listener = listen(&node.addr)?;
     let tls_address = server.tls_port.filter(|&port| port != node.port()).map(|port| node.bind_address(port));
+    let sentinel_address = server.sentinel_port.map(|port| node.bind_address(port));
     // All are open at once, so that one port for two purposes shows, too.
-    let _others = tls_address.iter().chain(&server.http).map(listen).collect::<Result<Vec<_>, _>>()?;
+    let _others =
+        tls_address.iter().chain(&server.http).chain(&sentinel_address).map(listen).collect::<Result<Vec<_>, _>>()?;
     server.tls().map(Tls::new).transpose().map_err(failure)?;
     server.disk().map(|disk| check_unused(&disk.dir)).transpose()?;
     listener.local_addr().map_err(failure)

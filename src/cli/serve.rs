@@ -96,6 +96,9 @@ impl ServeArguments {
         server.appendfsync = self.appendfsync.unwrap_or(server.appendfsync);
         server.tls_auth_clients = self.tls_auth_clients.unwrap_or(server.tls_auth_clients);
         server.http = self.http.or(server.http.take());
+        server.sentinel_port = self.sentinel_port.or(server.sentinel_port).filter(|&port| port > 0);
+        server.sentinel_master_name = self.sentinel_master_name.unwrap_or_else(|| server.sentinel_master_name.clone());
+        server.sentinel_requirepass = self.sentinel_requirepass.or(server.sentinel_requirepass.take());
         server.dir = self.dir.or(server.dir.take());
         server.save = self.save.or(server.save.take());
         server.tls_cert_file = self.tls_cert_file.or(server.tls_cert_file.take());
@@ -240,6 +243,18 @@ mod tests {
         let server = options(&["--node", "a", "--dir", "own", "--appendonly", "no"], Some(file)).unwrap().server;
         let disk = server.disk().unwrap();
         assert_eq!((disk.save_rules().0.len(), disk.dir, server.tls_port), (3, "own".into(), Some(2)));
+    }
+
+    #[test]
+    fn the_sentinel_port_of_a_node_outranks_that_of_the_file_and_is_no_data_port() {
+        let file = "[server]\nsentinel_port = 5\n[[nodes]]\nid = 'a'\naddr = 'a:1'\n\
+                    [[nodes]]\nid = 'b'\naddr = 'b:1'\nsentinel_port = 6";
+        let port = |arguments: &str| {
+            options(&arguments.split(' ').collect::<Vec<_>>(), Some(file)).map(|options| options.server.sentinel_port)
+        };
+        let lines = ["--node a", "--node b", "--node b --sentinel-port 7", "--node b --sentinel-port 0"];
+        assert_eq!(lines.map(|line| port(line).unwrap()), [Some(5), Some(6), Some(7), None]);
+        assert!(port("--node a --sentinel-port 1").unwrap_err().message.contains("a port of its own"));
     }
 
     #[test]

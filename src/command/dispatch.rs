@@ -285,6 +285,7 @@ impl Context<'_> {
             Id::FlushAll | Id::FlushDb => databases::flush(self),
             Id::Ping => connection::ping(self),
             Id::Ready => Ok(ready::ready(self)),
+            Id::Role => Ok(super::admin::sentinel::role(self)),
             Id::Echo => connection::echo(self),
             Id::Hello => connection::hello(self),
             Id::Auth => connection::auth(self),

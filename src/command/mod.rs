@@ -46,6 +46,7 @@ mod work;
 
 pub use crate::deprecated::command::*;
 pub use acl::{Users, UsersError};
+pub use admin::report_exchange::ReportExchange;
 pub use admin::runtime_config::RuntimeConfig;
 pub use batch::RequestBatch;
 pub use batch::reply_writer::LargeValue;
@@ -61,10 +62,13 @@ pub use server::Server;
 pub use updates::{Commands, parse_update, reply_of, run_in_order};
 
 pub(crate) use acl::{confirm_peer, replicate_users};
+pub(crate) use admin::cluster::{hex_node_id, is_wildcard, split_address};
 pub(crate) use admin::persistence::sync::RdbStream;
 pub(crate) use admin::ready::not_ready_reason;
 pub(crate) use admin::slowlog::log_if_slow;
 pub(crate) use blocking::{BlockingCommand, serve_blocking};
+pub(crate) use client::commands::printable;
+pub(crate) use client::connection::{REDIS_VERSION, parse_protocol, write_pong};
 pub(crate) use client::monitor::stop as stop_monitoring;
 pub(crate) use context::{Flow, WaitRequest};
 pub(crate) use deferred::{DeferredCommand, DeferredContext};

@@ -1,7 +1,7 @@
 //! The parts of a node that commands work with.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use tokio_util::sync::CancellationToken;
 
@@ -14,6 +14,7 @@ use crate::time::UnixMs;
 use crate::tls::Tls;
 
 use super::acl::Users;
+use super::admin::report_exchange::ReportExchange;
 use super::admin::runtime_config::RuntimeConfig;
 use super::client::pause::Pause;
 use super::client::registry::Clients;
@@ -48,6 +49,8 @@ pub struct Server {
     pub shutdown: CancellationToken,
     /// Recently refused handshakes, for the log.
     pub rejected_peers: RejectedPeers,
+    /// Answers the reports of peers for the Sentinel port. Set when the node starts.
+    pub sentinel: OnceLock<Weak<dyn ReportExchange>>,
     /// Counters for INFO.
     pub statistics: Statistics,
     /// The scripts that this node knows.

@@ -124,6 +124,7 @@ impl TestBench {
             pause: Pause::default(),
             shutdown: CancellationToken::new(),
             rejected_peers: RejectedPeers::default(),
+            sentinel: std::sync::OnceLock::new(),
             statistics: Statistics::default(),
             scripts: crate::script::ScriptCache::default(),
             metrics: super::Metrics::default(),

@@ -11,8 +11,8 @@ use toml::{Spanned, Value};
 use super::nodes::NodeTables;
 use super::numeric_setting::{
     ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES,
-    NAME_BYTES_MAX, NumericSetting, REQUEST_TIMEOUT_MS, SECRET_BYTES_MAX, SYNC_TIMEOUT_MS, TCP_KEEPALIVE, TIMEOUT,
-    TLS_PORT, VIRTUAL_NODES, WORKER_THREADS,
+    NAME_BYTES_MAX, NumericSetting, REQUEST_TIMEOUT_MS, SECRET_BYTES_MAX, SENTINEL_PORT, SYNC_TIMEOUT_MS,
+    TCP_KEEPALIVE, TIMEOUT, TLS_PORT, VIRTUAL_NODES, WORKER_THREADS,
 };
 use super::raw::{Document, Entry, RawCluster, RawServer, Table, decode, line_number_at};
 use super::values::{parse_http_address, parse_memory, parse_move_rate, parse_path, parse_switch};
@@ -40,6 +40,7 @@ impl LoadedConfig {
         if let Some(ports) = self.cluster.ports.get(id) {
             server.tls_port = ports.tls_port;
             server.http = ports.http.clone().or(server.http.take());
+            server.sentinel_port = ports.sentinel_port.or(server.sentinel_port);
         }
     }
 
@@ -64,7 +65,8 @@ impl LoadedConfig {
     /// If a setting needs another one that is missing.
     pub fn check(&self, node: NodeNumber) -> Result<(), ConfigError> {
         let node = &self.cluster.nodes[node.as_usize()];
-        self.server.check_disk().and_then(|()| self.check_tls(node)).map_err(ConfigError::without_file)
+        let checked = self.server.check_disk().and_then(|()| self.check_tls(node));
+        checked.and_then(|()| self.server.check_sentinel(node)).map_err(ConfigError::without_file)
     }
 
     /// Makes the clients' password the cluster's secret, if the cluster has none: nodes need no password, so any client
@@ -197,13 +199,19 @@ impl Document<'_> {
             appendonly: self.parsed("appendonly", raw.appendonly, parse_switch)?,
             appendfsync: self.parsed("appendfsync", raw.appendfsync, str::parse)?.unwrap_or_default(),
             save: self.parsed("save", raw.save, str::parse)?,
-            tls_port: self.tls_port(raw.tls_port)?,
+            tls_port: self.port(raw.tls_port, &TLS_PORT)?,
             tls_cert_file: self.path("tls_cert_file", raw.tls_cert_file)?,
             tls_key_file: self.path("tls_key_file", raw.tls_key_file)?,
             tls_ca_cert_file: self.path("tls_ca_cert_file", raw.tls_ca_cert_file)?,
             tls_auth_clients: self.parsed("tls_auth_clients", raw.tls_auth_clients, str::parse)?.unwrap_or_default(),
             tls_replication: self.parsed("tls_replication", raw.tls_replication, parse_switch)?.unwrap_or_default(),
             http: self.parsed("http", raw.http, parse_http_address)?,
+            sentinel_port: self.port(raw.sentinel_port, &SENTINEL_PORT)?,
+            sentinel_master_name: match raw.sentinel_master_name {
+                Some(entry) => self.name("sentinel_master_name", entry, "mymaster")?,
+                None => default.sentinel_master_name,
+            },
+            sentinel_requirepass: self.secret("sentinel_requirepass", raw.sentinel_requirepass)?,
             ..default
         })
     }
@@ -223,8 +231,8 @@ impl Document<'_> {
     }
 
     /// The port in `entry`, unless it is 0.
-    pub(super) fn tls_port(self, entry: Entry) -> Result<Option<u16>, ConfigError> {
-        Ok(Some(self.number(entry, &TLS_PORT, 0)?).filter(|&port| port > 0))
+    pub(super) fn port(self, entry: Entry, setting: &NumericSetting) -> Result<Option<u16>, ConfigError> {
+        Ok(Some(self.number(entry, setting, 0)?).filter(|&port| port > 0))
     }
 
     /// The path in `entry`.

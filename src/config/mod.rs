@@ -15,6 +15,7 @@ mod numeric_setting;
 mod output_limits;
 mod raw;
 mod secret;
+mod sentinel;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -36,7 +37,7 @@ pub use file::LoadedConfig;
 pub use numeric_setting::{
     ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX,
     MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES, NAME_BYTES_MAX, NODES_MAX, NumericSetting, REQUEST_TIMEOUT_MS,
-    SECRET_BYTES_MAX, SYNC_TIMEOUT_MS, TCP_KEEPALIVE, TIMEOUT, VIRTUAL_NODES, WORKER_THREADS,
+    SECRET_BYTES_MAX, SENTINEL_CONNECTIONS_MAX, SYNC_TIMEOUT_MS, TCP_KEEPALIVE, TIMEOUT, VIRTUAL_NODES, WORKER_THREADS,
 };
 pub use output_limits::{OutputLimit, OutputLimits, parse_bytes};
 pub(crate) use raw::decode;
@@ -105,6 +106,8 @@ pub struct NodePorts {
     pub tls_port: Option<u16>,
     /// Its address for HTTP.
     pub http: Option<String>,
+    /// Its port for the Sentinel protocol.
+    pub sentinel_port: Option<u16>,
 }
 
 /// A node of the cluster.
@@ -198,6 +201,12 @@ pub struct ServerConfig {
     pub tls_replication: bool,
     /// The address for HTTP, `host:port`; none by default.
     pub http: Option<String>,
+    /// The port for the Sentinel protocol; none by default.
+    pub sentinel_port: Option<u16>,
+    /// The name by which clients of that port ask for the master; `mymaster` by default.
+    pub sentinel_master_name: String,
+    /// The password of that port, to which [`Self::requirepass`] does not apply; none by default.
+    pub sentinel_requirepass: Option<Secret>,
     /// Whether the node reports to systemd. It belongs to the way of starting, so cluster.toml does not have it.
     pub supervised: Supervised,
     /// The threshold of the slow log in microseconds, if a redis.conf sets it.
@@ -242,6 +251,9 @@ impl Default for ServerConfig {
             tls_auth_clients: TlsAuthClients::default(),
             tls_replication: false,
             http: None,
+            sentinel_port: None,
+            sentinel_master_name: "mymaster".to_owned(),
+            sentinel_requirepass: None,
             supervised: Supervised::No,
             slowlog_log_slower_than: None,
             slowlog_max_len: None,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use toml::{Spanned, Value};
 
-use super::numeric_setting::NODES_MAX;
+use super::numeric_setting::{NODES_MAX, SENTINEL_PORT, TLS_PORT};
 use super::raw::{Document, RawNode, Table};
 use super::{ConfigError, NodeConfig, NodePorts, address, parse_http_address};
 use crate::ring::NodeId;
@@ -90,7 +90,8 @@ impl NodeParser<'_> {
             self.register_address(&id, address)?;
         }
         let ports = NodePorts {
-            tls_port: self.document.tls_port(raw.tls_port)?,
+            tls_port: self.document.port(raw.tls_port, &TLS_PORT)?,
+            sentinel_port: self.document.port(raw.sentinel_port, &SENTINEL_PORT)?,
             http: self.document.parsed("http", raw.http, parse_http_address)?,
         };
         if ports != NodePorts::default() {

@@ -41,6 +41,10 @@ pub const TCP_KEEPALIVE: NumericSetting = NumericSetting::new("tcp_keepalive", 0
 pub const DATABASES: NumericSetting = NumericSetting::new("databases", 1, 16);
 /// `tls_port` of `[server]` and `[[nodes]]`; 0 is none.
 pub(super) const TLS_PORT: NumericSetting = NumericSetting::new("tls_port", 0, 65_535);
+/// `sentinel_port` of `[server]` and `[[nodes]]`; 0 is none.
+pub(super) const SENTINEL_PORT: NumericSetting = NumericSetting::new("sentinel_port", 0, 65_535);
+/// How many connections the Sentinel port takes at a time, as a Redis Sentinel does by default.
+pub const SENTINEL_CONNECTIONS_MAX: usize = 10_000;
 
 /// A number that the operator may set.
 #[derive(Clone, Debug)]

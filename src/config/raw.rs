@@ -86,6 +86,9 @@ pub(super) struct RawServer {
     #[serde(alias = "tls-replication")]
     pub(super) tls_replication: Entry,
     pub(super) http: Entry,
+    pub(super) sentinel_port: Entry,
+    pub(super) sentinel_master_name: Entry,
+    pub(super) sentinel_requirepass: Entry,
 }
 
 /// `[[nodes]]`.
@@ -98,6 +101,7 @@ pub(super) struct RawNode {
     #[serde(alias = "tls-port")]
     pub(super) tls_port: Entry,
     pub(super) http: Entry,
+    pub(super) sentinel_port: Entry,
     pub(super) zone: Entry,
 }
 
@@ -254,6 +258,9 @@ fn advice_on_unknown_key(message: &str, key: &str) -> String {
         | "tls_ca_cert_file"
         | "tls_auth_clients"
         | "tls_replication"
+        | "sentinel_port"
+        | "sentinel_master_name"
+        | "sentinel_requirepass"
         | "http" => "write it below a line `[server]` instead".to_owned(),
         "rules" => "write it below a line `[[users]]` instead".to_owned(),
         "id" | "addr" | "announce" => "write it below a line `[[nodes]]` instead".to_owned(),

@@ -3,6 +3,7 @@
 mod incident;
 mod listeners;
 mod peer_candidates;
+mod sentinel_port;
 
 use std::future::pending;
 use std::io;
@@ -24,6 +25,7 @@ use incident::Incident;
 use peer_candidates::{NewConnection, PeerCandidates};
 
 pub(super) use listeners::Listeners;
+pub(super) use sentinel_port::SentinelPort;
 
 /// How long to wait when the system has no resources for another connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -148,8 +150,7 @@ impl Acceptor {
         }
     }
 
-    /// Sends the refusal to a connection that is not served. Its input is read before it closes: a connection closed
-    /// with unread bytes may lose the refusal.
+    /// Sends the refusal to a connection that is not served.
     fn reject(&self, NewConnection { socket, tls, refusal, .. }: NewConnection) {
         Statistics::add(&self.server.statistics.rejected_connections, 1);
         if let Some(tls) = tls {
@@ -161,14 +162,7 @@ impl Acceptor {
             }
             return;
         }
-        // The buffer of a new socket takes this at once. Whether the client reads it does not matter.
-        let _ = socket.try_write(refusal);
-        let mut piece = [0; DISCARD_CHUNK_BYTES];
-        for _ in 0..DISCARDS_MAX {
-            if !matches!(socket.try_read(&mut piece), Ok(DISCARD_CHUNK_BYTES)) {
-                break;
-            }
-        }
+        refuse(&socket, refusal);
     }
 
     /// Sets the options of a new connection. With keepalive the system probes a silent client, and closes the
@@ -188,6 +182,19 @@ impl Acceptor {
                 tracing::warn!(%error, seconds = silence.as_secs(), "cannot set tcp-keepalive: clients that vanish stay connected");
             }
             Err(_) => {}
+        }
+    }
+}
+
+/// Sends `refusal` on a new plain socket. Its input is read before it closes: a connection closed with unread bytes may
+/// lose the refusal.
+fn refuse(socket: &TcpStream, refusal: &[u8]) {
+    // The buffer of a new socket takes this at once. Whether the client reads it does not matter.
+    let _ = socket.try_write(refusal);
+    let mut piece = [0; DISCARD_CHUNK_BYTES];
+    for _ in 0..DISCARDS_MAX {
+        if !matches!(socket.try_read(&mut piece), Ok(DISCARD_CHUNK_BYTES)) {
+            break;
         }
     }
 }

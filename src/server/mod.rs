@@ -17,7 +17,7 @@ use std::future::Future;
 use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use tokio::net::TcpListener;
@@ -44,7 +44,7 @@ use crate::time::WallClock;
 use crate::tls::{Tls, TlsError};
 use crate::topology::TopologyFile;
 
-use accept::Listeners;
+use accept::{Listeners, SentinelPort};
 use signals::{IgnoredSignals, StopSignals};
 use supervisor::Supervisor;
 use workers::Workers;
@@ -204,12 +204,14 @@ impl RunningNode {
             pause: Pause::default(),
             shutdown: CancellationToken::new(),
             rejected_peers: RejectedPeers::default(),
+            sentinel: OnceLock::new(),
             statistics: Statistics::default(),
             scripts: ScriptCache::default(),
             metrics: Metrics::default(),
         });
         server.runtime_config.reserve_open_files(server.coordinator.replica.topology.members().len() - 1)?;
         configure_slow_log(&server);
+        let sentinel_port = SentinelPort::open(&server).await?;
         log_startup(&server, address);
         let node = Self {
             server,
@@ -223,6 +225,7 @@ impl RunningNode {
         peers.start(&node.tasks, &node.stop_tasks);
         node.start_tasks(listeners);
         node.spawn_background(announcer.run());
+        node.sessions.spawn(sentinel_port.serve(node.stop_sessions.clone()));
         if let Some(listener) = http_listener {
             let server = Arc::clone(&node.server);
             node.sessions.spawn(http::serve(server, listener, node.sessions.clone(), node.stop_sessions.clone()));

@@ -31,6 +31,8 @@ pub(crate) struct Layout {
     pub(crate) server: String,
     /// Whether the nodes connect to each other through proxies, which a test can cut.
     pub(crate) has_proxies: bool,
+    /// How many nodes, from the first on, have a Sentinel port.
+    pub(crate) sentinels: usize,
     /// The limit of open files of each node; `None` for that of the test.
     pub(crate) open_files: Option<usize>,
 }
@@ -48,6 +50,7 @@ impl Layout {
             settings: String::new(),
             server: String::new(),
             has_proxies: false,
+            sentinels: 0,
             open_files: None,
         }
     }
@@ -236,6 +239,8 @@ pub(crate) struct Cluster {
     pub(crate) layout: Layout,
     pub(crate) config: PathBuf,
     pub(crate) ports: Vec<u16>,
+    /// Of the nodes that have one.
+    pub(crate) sentinel_ports: Vec<u16>,
     /// The proxies between the nodes, if the layout has any.
     pub(crate) links: Option<LinkProxies>,
     nodes: Vec<Option<NodeProcess>>,
@@ -257,12 +262,14 @@ impl Cluster {
     pub(crate) fn configure(layout: Layout) -> Self {
         let directory = tempfile::tempdir().expect("a directory for temporary files");
         let config = directory.path().join("cluster.toml");
-        let reserved = Ports::reserve(layout.nodes);
-        let ports = reserved.numbers.clone();
+        let reserved = Ports::reserve(layout.nodes + layout.sentinels);
+        let mut ports = reserved.numbers.clone();
+        let sentinel_ports = ports.split_off(layout.nodes);
         fs::write(&config, layout.text(&ports)).expect("the directory is ours");
         let nodes = ports.iter().map(|_| None).collect();
         let links = layout.has_proxies.then(|| LinkProxies::between(&ports));
-        let cluster = Self { layout, config, ports, links, nodes, _reserved: reserved, _directory: directory };
+        let cluster =
+            Self { layout, config, ports, sentinel_ports, links, nodes, _reserved: reserved, _directory: directory };
         for (index, links) in cluster.links.iter().flat_map(|links| (0..cluster.ports.len()).map(move |i| (i, links))) {
             let text = cluster.layout.text_with_proxies(&cluster.ports, &links.ports_for(index));
             fs::write(cluster.config_of(index), text).expect("the directory is ours");
@@ -281,7 +288,8 @@ impl Cluster {
     /// Starts node `index`, counted from 0, without waiting.
     pub(crate) fn spawn(&mut self, index: usize) {
         let id = format!("node-{}", index + 1);
-        let ringkv = ringkv_command(self.layout.open_files);
+        let mut ringkv = ringkv_command(self.layout.open_files);
+        ringkv.args(self.sentinel_ports.get(index).map(|port| format!("--sentinel-port={port}")));
         self.nodes[index] = Some(NodeProcess::spawn_with(ringkv, &self.config_of(index), &id, self.ports[index]));
     }
 

@@ -88,7 +88,9 @@ fn consequence(name: &str, values: &[String]) -> Option<&'static str> {
             "this node copies nothing from that server, and takes writes; `ringkv import --from` copies and follows a Redis"
         }
         "loadmodule" => "ringkv has no modules, so the commands of this one are missing",
-        "sentinel" => "ringkv is no Sentinel, and its clusters need none",
+        "sentinel" => {
+            "ringkv watches no other servers; with `--sentinel-port` it answers as the Sentinel of its own cluster"
+        }
         "cluster-enabled" if is("yes") => "this is a single node; `ringkv join` adds others",
         "min-replicas-to-write" | "min-slaves-to-write" if !is("0") => {
             "this node takes writes without other copies; a cluster has `write_quorum` for that"

@@ -186,18 +186,19 @@ fn ping_times(link: &LinkStatus, now: UnixMs) -> (u64, u64) {
 }
 
 /// The 40 hexadecimal digits by which cluster-aware clients know a node.
-fn hex_node_id(node: &str) -> String {
+pub(crate) fn hex_node_id(node: &str) -> String {
     let [first, second, third] = [0, 1, 2].map(|part| Token::of_label(&format!("{node} {part}")).0);
     format!("{first:016x}{second:016x}{:08x}", third >> 32)
 }
 
 /// Host, without the brackets of an IPv6 address, and port.
-fn split_address(address: &str) -> (String, u16) {
+pub(crate) fn split_address(address: &str) -> (String, u16) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "0"));
     (host.trim_start_matches('[').trim_end_matches(']').to_owned(), port.parse().unwrap_or_default())
 }
 
-fn is_wildcard(host: &str) -> bool {
+/// Whether `host` stands for all addresses of a machine.
+pub(crate) fn is_wildcard(host: &str) -> bool {
     matches!(host, "0.0.0.0" | "::")
 }
 

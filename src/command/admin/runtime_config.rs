@@ -22,6 +22,8 @@ pub struct RuntimeConfig {
     worker_threads: usize,
     /// Does not change either: whether the HTTP port needs file descriptors.
     has_http: bool,
+    /// The same for the Sentinel port.
+    has_sentinel: bool,
     max_value_bytes: AtomicUsize,
     timeout_seconds: AtomicU64,
     tcp_keepalive_seconds: AtomicU64,
@@ -57,6 +59,7 @@ impl RuntimeConfig {
             max_clients: config.max_clients.into(),
             worker_threads: config.worker_threads,
             has_http: config.http.is_some(),
+            has_sentinel: config.sentinel_port.is_some(),
             max_value_bytes: config.max_value_bytes.into(),
             timeout_seconds: config.timeout.into(),
             tcp_keepalive_seconds: config.tcp_keepalive.into(),

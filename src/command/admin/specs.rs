@@ -18,6 +18,15 @@ pub(crate) const SERVER: &[CommandSpec] = &[
         .documented(Group::Server, "0.2.0", "O(1)")
         .flags(LOADING_STALE.union(Flags::FAST))
         .tips(&["nondeterministic_output"]),
+    CommandSpec::new(
+        CommandId::Role,
+        "role",
+        1,
+        "Answers that this node is a master without replicas, as every node does.",
+    )
+    .documented(Group::Server, "2.8.12", "O(1)")
+    .flags(LOADING_STALE.union(Flags::FAST).union(Flags::NOSCRIPT))
+    .also_in(Categories::ADMIN.union(Categories::DANGEROUS)),
     CommandSpec::new(CommandId::Config, "config", -2, "Groups the commands on settings.")
         .documented(Group::Server, "2.0.0", "That of the subcommand")
         .subcommands(CONFIG),

@@ -47,7 +47,7 @@ const FAMILIES: &[Family] = &[
         reason: "has equal nodes, none of which follows another; CLUSTER NODES lists them, and cluster.toml says who belongs \
                  to the cluster",
         commands: &[
-            "asking", "failover", "psync", "replicaof", "role", "slaveof",
+            "asking", "failover", "psync", "replicaof", "slaveof",
             "cluster|addslots", "cluster|addslotsrange", "cluster|bumpepoch", "cluster|count-failure-reports",
             "cluster|delslots", "cluster|delslotsrange", "cluster|failover", "cluster|flushslots", "cluster|forget",
             "cluster|meet", "cluster|replicate", "cluster|reset", "cluster|saveconfig", "cluster|set-config-epoch",

@@ -120,7 +120,7 @@ pub(crate) fn client_id(client: &Client) -> i64 {
 }
 
 /// `text`, if it is printable ASCII without spaces, as the fields of CLIENT LIST must be.
-fn printable(text: &[u8]) -> Option<&str> {
+pub(crate) fn printable(text: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(text).ok()?;
     text.bytes().all(|byte| byte.is_ascii_graphic()).then_some(text)
 }

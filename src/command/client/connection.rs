@@ -137,7 +137,8 @@ pub(crate) fn reset(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     Ok(Flow::Next)
 }
 
-fn parse_protocol(version: &[u8]) -> Result<Protocol, CommandError> {
+/// Parses the version in HELLO.
+pub(crate) fn parse_protocol(version: &[u8]) -> Result<Protocol, CommandError> {
     match parse_i64(version) {
         Some(2) => Ok(Protocol::Resp2),
         Some(3) => Ok(Protocol::Resp3),

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::command::admin::membership;
+use crate::command::admin::{membership, sentinel};
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
@@ -33,6 +33,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         CommandId::RBlock => return blocking::serve_peer(context),
         CommandId::RMember => return membership::serve_peer(context),
         CommandId::RNotify => return notifications::serve_peer(context),
+        CommandId::RSentinel => return sentinel::serve_peer(context, peer),
         CommandId::RUsers => return acl::serve_peer(context),
         CommandId::RScript => scripting::serve_peer(context),
         _ if context.server.node.membership.is_active() => return Ok(serve_fenced(context, spec, peer)),

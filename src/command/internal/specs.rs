@@ -142,6 +142,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RScript, "rscript", -1, "Adds a script to the node's cache, or empties that.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("script").optional()]),
+    command(
+        CommandId::RSentinel,
+        "rsentinel",
+        2,
+        "Exchanges the reports from which the Sentinel ports choose a master.",
+    )
+    .flags(INTERNAL)
+    .arguments(&[Argument::string("report")]),
     command(CommandId::RCall, "rcall", -4, "Has an update carried out.")
         .flags(INTERNAL.union(Flags::WRITE))
         .arguments(&[UPDATE_ID, Argument::integer("protocol"), Argument::string("word").multiple()]),

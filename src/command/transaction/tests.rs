@@ -52,7 +52,7 @@ async fn a_transaction_replies_with_an_array() {
 async fn a_refused_command_makes_exec_do_nothing() {
     let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
     let mut bench = TestBench::single_node();
-    for refused in ["SET a", "FOO", "CLIENT FOO", "SHUTDOWN", "ROLE", "DISCARD x", "RHOLD a", "CLIENT REPLY OFF"] {
+    for refused in ["SET a", "FOO", "CLIENT FOO", "SHUTDOWN", "FAILOVER", "DISCARD x", "RHOLD a", "CLIENT REPLY OFF"] {
         assert_answers(&mut bench, &[("MULTI", OK), ("SET a 1", QUEUED)]).await;
         assert!(bench.ask(refused).starts_with('-'), "{refused}");
         assert_answers(&mut bench, &[("SET a 2", QUEUED), ("EXEC", aborted), ("EXISTS a", ":0\r\n")]).await;

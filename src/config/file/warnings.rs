@@ -23,9 +23,12 @@ impl ClusterConfig {
         let RawFile { cluster, server, nodes, .. } = document.read()?;
         let ids = nodes.into_iter().flat_map(Spanned::into_inner).map(|node| node.into_inner().0.id);
         document.reject_lookalikes(ids.flatten())?;
+        let (requirepass, sentinel_requirepass) =
+            server.map_or((None, None), |Table(server)| (server.requirepass, server.sentinel_requirepass));
         let secrets = [
             ("secret", cluster.and_then(|Table(cluster)| cluster.secret)),
-            ("requirepass", server.and_then(|Table(server)| server.requirepass)),
+            ("requirepass", requirepass),
+            ("sentinel_requirepass", sentinel_requirepass),
         ];
         let warnings = secrets.into_iter().filter_map(|(key, entry)| document.line_break_warning(key, &entry));
         Ok((config, warnings.collect()))

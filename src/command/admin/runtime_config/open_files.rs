@@ -9,7 +9,7 @@ use std::io;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::RuntimeConfig;
-use crate::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX};
+use crate::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX, SENTINEL_CONNECTIONS_MAX};
 
 /// Files besides served connections: standard streams, what the runtime and the listening sockets need, name look-ups,
 /// what INFO reads below /proc, and connections that are about to be rejected. Redis reserves as many.
@@ -57,6 +57,12 @@ impl RuntimeConfig {
         soft_limit().saturating_sub(OWN_FILES + peers)
     }
 
+    /// How many connections the Sentinel port takes.
+    #[must_use]
+    pub fn sentinel_connections_max() -> usize {
+        files_for_other_port(SENTINEL_CONNECTIONS_MAX)
+    }
+
     /// Raises the soft limit for `clients` clients and `peers` other nodes. Returns how many clients can connect.
     pub(in crate::command) fn raise_file_limit(&self, clients: usize, peers: usize) -> usize {
         let (limit, reserved) = (getrlimit(Resource::Nofile), self.reserved_files(peers));
@@ -71,15 +77,17 @@ impl RuntimeConfig {
 
     /// Files that are not available to clients, with `peers` other nodes.
     fn reserved_files(&self, peers: usize) -> usize {
-        let http = if self.has_http { http_files() } else { 0 };
-        OWN_FILES + http + FILES_PER_PEER * peers + FILES_PER_THREAD * self.worker_threads.saturating_sub(1)
+        // A session of the HTTP port takes two files.
+        let http = if self.has_http { files_for_other_port(HTTP_CONNECTIONS_MAX + 2 * HTTP_SESSIONS_MAX) } else { 0 };
+        let sentinel = if self.has_sentinel { Self::sentinel_connections_max() } else { 0 };
+        OWN_FILES + http + sentinel + FILES_PER_PEER * peers + FILES_PER_THREAD * self.worker_threads.saturating_sub(1)
     }
 }
 
-/// Files for the HTTP port, whose sessions take two each. A low hard limit is left to the Redis port for the most part.
-fn http_files() -> usize {
+/// Files for the HTTP or the Sentinel port. A low hard limit is left to the Redis port for the most part.
+fn files_for_other_port(wanted: usize) -> usize {
     let share = getrlimit(Resource::Nofile).maximum.and_then(|hard| usize::try_from(hard / 4).ok());
-    (HTTP_CONNECTIONS_MAX + 2 * HTTP_SESSIONS_MAX).min(share.unwrap_or(usize::MAX))
+    wanted.min(share.unwrap_or(usize::MAX))
 }
 
 /// How many files this process may have open.

@@ -60,7 +60,7 @@ pub enum CommandId {
     Cluster, ClusterCountKeysInSlot, ClusterHelp, ClusterInfo, ClusterKeySlot, ClusterMyId, ClusterNodes,
     ClusterShards, ClusterSlots,
     // Administration.
-    Acl, AclHelp, AclList, AclUsers, AclWhoAmI, ConfigRewrite, ConfigSet, Shutdown, Quorum, Ready,
+    Acl, AclHelp, AclList, AclUsers, AclWhoAmI, ConfigRewrite, ConfigSet, Shutdown, Quorum, Ready, Role,
     ClientCaching, ClientGetRedir, ClientPause, ClientReply, ClientTracking, ClientTrackingInfo, ClientUnblock,
     ClientUnpause, ClusterGetKeysInSlot, ClusterLinks, ClusterReplicas,
     ClusterCancel, ClusterJoin, ClusterLeave, ClusterProgress, ClusterRecover, ClusterSet,
@@ -80,5 +80,5 @@ pub enum CommandId {
     RPick,
     RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript,
     RPublish, RSubs,
-    RBlock, RUsers, RDisk, REvict, RNotify, RMember, RRemoval,
+    RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RMember, RRemoval,
 }

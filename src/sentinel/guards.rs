@@ -1,0 +1,103 @@
+//! Whom the Sentinel port serves.
+//!
+//! Clients send a Sentinel no password unless they are told to. So the password of the data port does not apply here, but
+//! it ends protected mode here, too: such a node is meant for other machines.
+
+use crate::command::Server;
+
+const PROTECTED_MODE: &str = "DENIED Redis is running in protected mode because protected mode is enabled and no password \
+    is set. In this mode connections are only accepted from the loopback interface. To serve other machines, give this node \
+    of ringkv a `requirepass` or a `sentinel_requirepass`, or set `protected_mode = false`.";
+const TLS_ONLY: &str = "ERR this node serves only clients that use TLS, on its Sentinel port too";
+const FAILOVER_NEEDS_PASSWORD: &str =
+    "DENIED SENTINEL FAILOVER needs `sentinel_requirepass`, or a client on the machine of this node";
+
+/// What a client of another machine needs on the data port.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum DataAccess {
+    /// It is refused: protected mode.
+    Closed,
+    Password,
+    Open,
+}
+
+/// The settings that decide who is served.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Guards {
+    data: DataAccess,
+    has_own_password: bool,
+    /// Whether the node has no plain data port.
+    is_tls_only: bool,
+}
+
+/// How a client has connected.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Origin {
+    /// Whether it runs on this machine.
+    pub(super) is_local: bool,
+    pub(super) uses_tls: bool,
+}
+
+impl Guards {
+    pub(super) fn of(Server { settings, runtime_config, port, .. }: &Server) -> Self {
+        let data = match runtime_config.has_password() {
+            true => DataAccess::Password,
+            false if runtime_config.is_protected() => DataAccess::Closed,
+            false => DataAccess::Open,
+        };
+        Self {
+            data,
+            has_own_password: settings.sentinel_requirepass.is_some(),
+            is_tls_only: settings.tls_port == Some(*port),
+        }
+    }
+
+    /// Why a client is not served at all.
+    pub(super) fn refusal(self, origin: Origin) -> Option<&'static str> {
+        if self.data == DataAccess::Closed && self.is_stranger(origin) {
+            return Some(PROTECTED_MODE);
+        }
+        (self.is_tls_only && !origin.uses_tls).then_some(TLS_ONLY)
+    }
+
+    /// Why a client may not use SENTINEL FAILOVER, which closes connections of the data port.
+    pub(super) fn failover_refusal(self, origin: Origin) -> Option<&'static str> {
+        (self.data != DataAccess::Open && self.is_stranger(origin)).then_some(FAILOVER_NEEDS_PASSWORD)
+    }
+
+    /// Whether the client may be anybody on the network.
+    fn is_stranger(self, origin: Origin) -> bool {
+        !origin.is_local && !self.has_own_password
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DataAccess::{Closed, Open, Password};
+    use super::*;
+
+    #[test]
+    fn a_client_of_another_machine_changes_nothing_that_it_could_not_change_on_the_data_port() {
+        for (data, has_own_password, is_served, may_fail_over) in [
+            (Closed, false, false, false),
+            (Password, false, true, false),
+            (Open, false, true, true),
+            (Closed, true, true, true),
+            (Password, true, true, true),
+        ] {
+            let guards = Guards { data, has_own_password, is_tls_only: false };
+            let allowed = |is_local| {
+                let origin = Origin { is_local, uses_tls: false };
+                (guards.refusal(origin).is_none(), guards.failover_refusal(origin).is_none())
+            };
+            assert_eq!((allowed(false), allowed(true)), ((is_served, may_fail_over), (true, true)), "{guards:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_without_a_plain_port_needs_tls() {
+        let guards = Guards { data: Open, has_own_password: false, is_tls_only: true };
+        assert_eq!(guards.refusal(Origin { is_local: true, uses_tls: false }), Some(TLS_ONLY));
+        assert_eq!(guards.refusal(Origin { is_local: true, uses_tls: true }), None);
+    }
+}

@@ -1,0 +1,383 @@
+//! The commands of the Sentinel port, and the state of one connection to it. Nothing here sees a socket.
+
+use std::net::SocketAddr;
+use std::ops::{ControlFlow, RangeInclusive};
+use std::sync::Arc;
+
+use super::guards::{Guards, Origin};
+use super::monitor::Monitor;
+use super::replies::{self, Fields};
+use super::subscriptions::{Kind, Subscriptions};
+use super::view::{Address, Endpoint, View};
+use crate::codec::{Protocol, reply};
+use crate::command::errors::CommandError;
+use crate::command::{REDIS_VERSION, hex_node_id, parse_protocol, printable, write_pong};
+
+const NO_SUCH_MASTER: &str = "ERR No such master with that name";
+const NO_MASTER: &str = "MASTERDOWN this node knows of no node that is ready; ask another Sentinel";
+
+type Served = Result<(), CommandError>;
+
+/// A command, or a subcommand such as `sentinel|master`.
+struct Command {
+    name: &'static str,
+    /// How many arguments may follow its name.
+    arguments: RangeInclusive<usize>,
+    access: Access,
+    serve: fn(&mut Session<'_>, &[&[u8]]) -> Served,
+}
+
+/// Who may use a command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// Clients that have authenticated, except subscribers in RESP2.
+    Normal,
+    /// Those, too.
+    Subscribers,
+    /// Also clients that have not authenticated, but no subscribers in RESP2.
+    Login,
+}
+
+const ANY: usize = usize::MAX;
+
+#[expect(clippy::redundant_closure_for_method_calls, reason = "a method is bound to one lifetime of the session")]
+const COMMANDS: &[Command] = &[
+    command("auth", 1..=ANY, Access::Login, |session, args| session.auth(args)),
+    command("hello", 0..=ANY, Access::Login, |session, args| session.hello(args)),
+    command("ping", 0..=1, Access::Subscribers, |session, args| session.ping(args)),
+    command("subscribe", 1..=ANY, Access::Subscribers, |session, args| session.subscribe(Kind::Channel, args)),
+    command("psubscribe", 1..=ANY, Access::Subscribers, |session, args| session.subscribe(Kind::Pattern, args)),
+    command("unsubscribe", 0..=ANY, Access::Subscribers, |session, args| session.unsubscribe(Kind::Channel, args)),
+    command("punsubscribe", 0..=ANY, Access::Subscribers, |session, args| session.unsubscribe(Kind::Pattern, args)),
+    command("info", 0..=ANY, Access::Normal, |session, args| session.info(args)),
+    command("role", 0..=0, Access::Normal, |session, _| session.role()),
+    command("client|id", 0..=0, Access::Normal, |session, _| session.client_id()),
+    command("client|getname", 0..=0, Access::Normal, |session, _| session.client_name()),
+    command("client|setname", 1..=1, Access::Normal, |session, args| {
+        session.set_name(args[0]).and_then(|()| session.ok())
+    }),
+    // No list shows the library, but some clients take an error for a failed connection.
+    command("client|setinfo", 2..=2, Access::Normal, |session, _| session.ok()),
+    command("sentinel|ckquorum", 1..=1, Access::Normal, |session, args| session.check_quorum(args[0])),
+    command("sentinel|failover", 1..=1, Access::Normal, |session, args| session.fail_over(args[0])),
+    command("sentinel|get-master-addr-by-name", 1..=1, Access::Normal, |session, args| session.master_address(args[0])),
+    command("sentinel|help", 0..=0, Access::Normal, |session, _| session.help("sentinel")),
+    command("client|help", 0..=0, Access::Normal, |session, _| session.help("client")),
+    command("sentinel|master", 1..=1, Access::Normal, |session, args| session.master(args[0])),
+    command("sentinel|masters", 0..=0, Access::Normal, |session, _| session.masters()),
+    command("sentinel|myid", 0..=0, Access::Normal, |session, _| session.my_id()),
+    command("sentinel|replicas", 1..=1, Access::Normal, |session, args| session.replicas(args[0])),
+    command("sentinel|sentinels", 1..=1, Access::Normal, |session, args| session.sentinels(args[0])),
+    command("sentinel|slaves", 1..=1, Access::Normal, |session, args| session.replicas(args[0])),
+];
+
+const fn command(
+    name: &'static str,
+    arguments: RangeInclusive<usize>,
+    access: Access,
+    serve: fn(&mut Session<'_>, &[&[u8]]) -> Served,
+) -> Command {
+    Command { name, arguments, access, serve }
+}
+
+/// The command that `name` and `args` begin with, and the arguments after it.
+fn resolve<'a>(name: &[u8], args: &'a [&'a [u8]]) -> Result<(&'static Command, &'a [&'a [u8]]), CommandError> {
+    let is = |word: &[u8], known: &str| word.eq_ignore_ascii_case(known.as_bytes());
+    let (command, args) = match ["client", "sentinel"].into_iter().find(|container| is(name, container)) {
+        Some(container) => {
+            let (word, args) = args.split_first().ok_or(CommandError::WrongArity(container))?;
+            let found = subcommands(container).find(|(subcommand, _)| is(word, subcommand));
+            (found.ok_or_else(|| CommandError::unknown_subcommand(container, word))?.1, args)
+        }
+        None => {
+            let found = COMMANDS.iter().find(|command| is(name, command.name) && !command.name.contains('|'));
+            (found.ok_or_else(|| CommandError::unknown_command(name, args.iter().copied()))?, args)
+        }
+    };
+    command.arguments.contains(&args.len()).then_some((command, args)).ok_or(CommandError::WrongArity(command.name))
+}
+
+fn subcommands(container: &str) -> impl Iterator<Item = (&'static str, &'static Command)> {
+    COMMANDS.iter().filter_map(move |command| Some((command.name.strip_prefix(container)?.strip_prefix('|')?, command)))
+}
+
+/// One connection to the Sentinel port.
+pub(super) struct Session<'a> {
+    pub(super) monitor: &'a Monitor,
+    pub(super) origin: Origin,
+    /// Its CLIENT ID.
+    id: u64,
+    endpoint: Endpoint,
+    protocol: Protocol,
+    is_authenticated: bool,
+    name: String,
+    subscriptions: Subscriptions,
+    /// The view that the last events have led to.
+    announced: Arc<View>,
+    /// Replies and messages that have not been sent.
+    pub(super) out: Vec<u8>,
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
+impl<'a> Session<'a> {
+    /// `local` is that of the [`Endpoint`].
+    pub(super) fn new(monitor: &'a Monitor, id: u64, origin: Origin, local: SocketAddr) -> Self {
+        Self {
+            monitor,
+            origin,
+            id,
+            endpoint: Endpoint { local, uses_tls: origin.uses_tls },
+            protocol: Protocol::default(),
+            is_authenticated: monitor.server.settings.sentinel_requirepass.is_none(),
+            name: String::new(),
+            subscriptions: Subscriptions::default(),
+            announced: monitor.view(),
+            out: Vec::new(),
+        }
+    }
+
+    /// Serves a request, and says whether the connection stays open.
+    pub(super) fn serve(&mut self, name: &[u8], args: &[&[u8]]) -> ControlFlow<()> {
+        // A website may be sending commands through a browser, in the body of an HTTP request.
+        if name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:") {
+            return ControlFlow::Break(());
+        }
+        if name.eq_ignore_ascii_case(b"QUIT") {
+            reply::ok(&mut self.out);
+            return ControlFlow::Break(());
+        }
+        if let Err(error) = self.run(name, args) {
+            reply::error(&mut self.out, &error.to_string());
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Appends the messages about what has changed since the last call.
+    pub(super) fn announce(&mut self) {
+        let before = std::mem::replace(&mut self.announced, self.monitor.view());
+        for event in self.announced.events_since(&before, self.master_name(), self.endpoint) {
+            self.subscriptions.deliver(&event, self.protocol, &mut self.out);
+        }
+    }
+
+    fn run(&mut self, name: &[u8], args: &[&[u8]]) -> Served {
+        let (command, args) = resolve(name, args)?;
+        if !self.is_authenticated && command.access != Access::Login {
+            return Err(CommandError::AuthenticationRequired);
+        }
+        if self.is_subscriber_in_resp2() && command.access != Access::Subscribers {
+            return Err(CommandError::SubscriberContext(command.name));
+        }
+        (command.serve)(self, args)
+    }
+
+    fn auth(&mut self, args: &[&[u8]]) -> Served {
+        match args {
+            [_] if self.monitor.server.settings.sentinel_requirepass.is_none() => {
+                Err(CommandError::NoPasswordConfigured)
+            }
+            [password] => self.authenticate(b"default", password),
+            [user, password] => self.authenticate(user, password),
+            _ => Err(CommandError::Syntax),
+        }?;
+        self.ok()
+    }
+
+    fn authenticate(&mut self, user: &[u8], password: &[u8]) -> Served {
+        let required = self.monitor.server.settings.sentinel_requirepass.as_ref();
+        if user != b"default" || required.is_some_and(|required| !required.matches(password)) {
+            return Err(CommandError::WrongPassword);
+        }
+        self.is_authenticated = true;
+        Ok(())
+    }
+
+    fn hello(&mut self, args: &[&[u8]]) -> Served {
+        let protocol = args.first().map_or(Ok(self.protocol), |version| parse_protocol(version))?;
+        let mut options = args.get(1..).unwrap_or_default();
+        while let [option, values @ ..] = options {
+            options = match values {
+                [user, password, rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
+                    self.authenticate(user, password).map(|()| rest)
+                }
+                [name, rest @ ..] if option.eq_ignore_ascii_case(b"setname") => self.set_name(name).map(|()| rest),
+                _ => Err(CommandError::hello_option(option)),
+            }?;
+        }
+        if !self.is_authenticated {
+            return Err(CommandError::HelloAuthenticationRequired);
+        }
+        self.protocol = protocol;
+        reply::map(&mut self.out, protocol, 6);
+        self.bulks(&["server", "redis", "version", REDIS_VERSION, "proto"]);
+        reply::integer(&mut self.out, if protocol == Protocol::Resp2 { 2 } else { 3 });
+        self.bulks(&["id"]);
+        reply::count(&mut self.out, self.id);
+        self.bulks(&["mode", "sentinel", "modules"]);
+        reply::array(&mut self.out, 0);
+        Ok(())
+    }
+
+    fn ping(&mut self, args: &[&[u8]]) -> Served {
+        if !self.is_subscriber_in_resp2() {
+            return write_pong(&[&[b"PING".as_slice()], args].concat(), &mut self.out);
+        }
+        reply::array(&mut self.out, 2);
+        self.bulks(&["pong"]);
+        reply::bulk(&mut self.out, args.first().copied().unwrap_or_default());
+        Ok(())
+    }
+
+    fn subscribe(&mut self, kind: Kind, names: &[&[u8]]) -> Served {
+        self.announce();
+        self.subscriptions.add(kind, names, self.protocol, &mut self.out)
+    }
+
+    fn unsubscribe(&mut self, kind: Kind, names: &[&[u8]]) -> Served {
+        self.subscriptions.remove(kind, names, self.protocol, &mut self.out);
+        Ok(())
+    }
+
+    fn info(&mut self, sections: &[&[u8]]) -> Served {
+        let text = replies::info(&self.monitor.server, &self.monitor.view(), self.endpoint, sections);
+        self.bulks(&[&text]);
+        Ok(())
+    }
+
+    fn role(&mut self) -> Served {
+        reply::array(&mut self.out, 2);
+        self.bulks(&["sentinel"]);
+        reply::array(&mut self.out, 1);
+        self.bulks(&[self.master_name()]);
+        Ok(())
+    }
+
+    fn client_id(&mut self) -> Served {
+        reply::count(&mut self.out, self.id);
+        Ok(())
+    }
+
+    fn client_name(&mut self) -> Served {
+        match self.name.as_bytes() {
+            [] => reply::null(&mut self.out, self.protocol),
+            name => reply::bulk(&mut self.out, name),
+        }
+        Ok(())
+    }
+
+    fn set_name(&mut self, name: &[u8]) -> Served {
+        printable(name).ok_or(CommandError::ClientName)?.clone_into(&mut self.name);
+        Ok(())
+    }
+
+    fn help(&mut self, container: &str) -> Served {
+        reply::array(&mut self.out, 1 + subcommands(container).count());
+        reply::simple(
+            &mut self.out,
+            &format!("{} <subcommand> [<arg> ...]. Subcommands are:", container.to_uppercase()),
+        );
+        for (name, _) in subcommands(container) {
+            reply::simple(&mut self.out, &name.to_uppercase());
+        }
+        Ok(())
+    }
+
+    /// While the master is down there is no address, so that the client asks another Sentinel: this node may be cut off.
+    fn master_address(&mut self, name: &[u8]) -> Served {
+        let view = self.monitor.view_for_discovery();
+        if self.check_name(name).is_err() || !view.is_up {
+            reply::null_array(&mut self.out, self.protocol);
+            return Ok(());
+        }
+        let Address { host, port } = self.endpoint.address_of(&view.master);
+        reply::array(&mut self.out, 2);
+        self.bulks(&[&host, &port.to_string()]);
+        Ok(())
+    }
+
+    /// An error while the master is down, since node-redis asks another Sentinel only after one.
+    fn master(&mut self, name: &[u8]) -> Served {
+        self.check_name(name)?;
+        let view = self.monitor.view_for_discovery();
+        if !view.is_up {
+            return Err(CommandError::text(NO_MASTER));
+        }
+        Fields::of_master(&self.monitor.server, &view, self.endpoint).write(&mut self.out, self.protocol);
+        Ok(())
+    }
+
+    /// Never an error, since redis-py asks no other Sentinel after one. It reads the flags.
+    fn masters(&mut self) -> Served {
+        let fields = Fields::of_master(&self.monitor.server, &self.monitor.view_for_discovery(), self.endpoint);
+        reply::array(&mut self.out, 1);
+        fields.write(&mut self.out, self.protocol);
+        Ok(())
+    }
+
+    /// None: every node says that it is a master, and clients refuse a replica that does.
+    fn replicas(&mut self, name: &[u8]) -> Served {
+        self.check_name(name)?;
+        reply::array(&mut self.out, 0);
+        Ok(())
+    }
+
+    fn sentinels(&mut self, name: &[u8]) -> Served {
+        self.check_name(name)?;
+        let view = self.monitor.view();
+        reply::array(&mut self.out, view.sentinels.len());
+        for sentinel in &view.sentinels {
+            Fields::of_sentinel(&self.monitor.server, sentinel, self.endpoint).write(&mut self.out, self.protocol);
+        }
+        Ok(())
+    }
+
+    fn my_id(&mut self) -> Served {
+        self.bulks(&[&hex_node_id(self.monitor.server.node_config.id.as_str())]);
+        Ok(())
+    }
+
+    fn check_quorum(&mut self, name: &[u8]) -> Served {
+        self.check_name(name)?;
+        let view = self.monitor.view();
+        let usable = format!("{} usable Sentinels", 1 + view.sentinels.iter().filter(|other| other.is_up).count());
+        if !view.is_up {
+            return Err(CommandError::text(format!("NOQUORUM {usable}. This node knows of no node that is ready")));
+        }
+        reply::simple(&mut self.out, &format!("OK {usable}. Quorum and failover authorization can be reached"));
+        Ok(())
+    }
+
+    fn fail_over(&mut self, name: &[u8]) -> Served {
+        self.check_name(name)?;
+        if let Some(refusal) = Guards::of(&self.monitor.server).failover_refusal(self.origin) {
+            return Err(CommandError::text(refusal));
+        }
+        if !self.monitor.fail_over() {
+            return Err(CommandError::text("NOGOODSLAVE No suitable replica to promote"));
+        }
+        self.ok()
+    }
+
+    fn check_name(&self, name: &[u8]) -> Served {
+        if name == self.master_name().as_bytes() { Ok(()) } else { Err(CommandError::text(NO_SUCH_MASTER)) }
+    }
+
+    fn master_name(&self) -> &'a str {
+        &self.monitor.server.settings.sentinel_master_name
+    }
+
+    fn is_subscriber_in_resp2(&self) -> bool {
+        self.protocol == Protocol::Resp2 && self.subscriptions.count() > 0
+    }
+
+    fn ok(&mut self) -> Served {
+        reply::ok(&mut self.out);
+        Ok(())
+    }
+
+    fn bulks(&mut self, texts: &[&str]) {
+        for text in texts {
+            reply::bulk(&mut self.out, text.as_bytes());
+        }
+    }
+}

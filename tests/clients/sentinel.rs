@@ -1,0 +1,180 @@
+//! The Sentinel port: which node it names while nodes die, hang and are cut off, and the crate's Sentinel client.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use redis::TypedCommands;
+use redis::sentinel::{SentinelClient, SentinelServerType};
+
+use super::url;
+use crate::harness::{Cluster, Layout, RawClient, Reply, Signal, TIMEOUT, command, poll, ringkv_command, wait_until};
+
+pub(crate) fn layout() -> Layout {
+    Layout { sentinels: 3, read_quorum: 2, ..Layout::of(3) }
+}
+
+pub(crate) fn ask(client: &mut RawClient, line: &str) -> Reply {
+    client.ask(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn sentinel(cluster: &Cluster, node: usize) -> RawClient {
+    RawClient::connect(cluster.sentinel_ports[node])
+}
+
+/// The node that the Sentinel port of `node` names.
+fn master_at(cluster: &Cluster, node: usize) -> Option<usize> {
+    let Reply::Array(address) = ask(&mut sentinel(cluster, node), "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster") else {
+        return None;
+    };
+    let ports = cluster.links.as_ref().map_or_else(|| cluster.ports.clone(), |links| links.ports_for(node));
+    Some(ports.iter().position(|port| port.to_string() == address[1].text()).expect("the port of a node"))
+}
+
+/// Waits until all `nodes` name the same master, which is not `old`.
+fn agreed_master(cluster: &Cluster, nodes: &[usize], old: Option<usize>) -> usize {
+    poll("the nodes name one master", TIMEOUT, || {
+        let master = master_at(cluster, nodes[0]).filter(|&master| Some(master) != old)?;
+        nodes.iter().all(|&node| master_at(cluster, node) == Some(master)).then_some(master)
+    })
+}
+
+/// Waits until the Sentinel port of `node` has heard from `count` Sentinels, including itself.
+pub(crate) fn wait_for_sentinels(cluster: &Cluster, node: usize, count: usize) {
+    let (mut client, expected) = (sentinel(cluster, node), format!("OK {count} usable"));
+    wait_until(&expected, || ask(&mut client, "SENTINEL CKQUORUM mymaster").text().starts_with(&expected));
+}
+
+/// A cluster of three, its master, and the other two nodes.
+fn start(layout: &Layout) -> (Cluster, usize, [usize; 2]) {
+    let cluster = Cluster::start(layout);
+    (0..3).for_each(|node| wait_for_sentinels(&cluster, node, 3));
+    let master = agreed_master(&cluster, &[0, 1, 2], None);
+    (cluster, master, [(master + 1) % 3, (master + 2) % 3])
+}
+
+#[test]
+fn a_killed_master_is_replaced_and_does_not_return_to_its_place() {
+    let (mut cluster, old, others) = start(&layout());
+    let mut subscriber = sentinel(&cluster, others[0]);
+    ask(&mut subscriber, "SUBSCRIBE +switch-master");
+
+    cluster.kill(old);
+    let new = agreed_master(&cluster, &others, Some(old));
+    let switch = format!("mymaster 127.0.0.1 {} 127.0.0.1 {}", cluster.ports[old], cluster.ports[new]);
+    assert_eq!(subscriber.reply(), Reply::Array(["message", "+switch-master", &switch].map(Reply::bulk).into()));
+
+    cluster.spawn(old);
+    wait_until("the old master is ready again", || {
+        RawClient::try_connect(cluster.ports[old]).is_ok_and(|mut client| ask(&mut client, "READY").text() == "READY")
+    });
+    (0..3).for_each(|node| wait_for_sentinels(&cluster, node, 3));
+    assert_eq!(agreed_master(&cluster, &[0, 1, 2], None), new);
+    assert_eq!(ask(&mut subscriber, "PING"), Reply::Array(["pong", ""].map(Reply::bulk).into()), "no other switch");
+}
+
+#[test]
+fn a_hanging_master_is_replaced_and_follows_when_it_goes_on() {
+    let (cluster, old, others) = start(&layout());
+    cluster.node(old).signal(Signal::Stop);
+    let new = agreed_master(&cluster, &others, Some(old));
+    cluster.node(old).signal(Signal::Continue);
+    assert_eq!(agreed_master(&cluster, &[0, 1, 2], Some(old)), new);
+}
+
+#[test]
+fn a_master_that_is_cut_off_names_none_and_closes_its_clients() {
+    let (cluster, old, others) = start(&Layout { has_proxies: true, ..layout() });
+    let (mut client, links) = (cluster.node(old).client(), cluster.links.as_ref().unwrap());
+
+    links.cut(old, others[0]);
+    wait_for_sentinels(&cluster, others[0], 2);
+    assert_eq!([0, 1, 2].map(|node| master_at(&cluster, node)), [Some(old); 3], "one node still reaches it");
+
+    links.cut(old, others[1]);
+    let new = agreed_master(&cluster, &others, Some(old));
+    assert!(client.is_closed());
+    assert_eq!(master_at(&cluster, old), None);
+    let mut cut_off = sentinel(&cluster, old);
+    assert!(ask(&mut cut_off, "SENTINEL MASTER mymaster").is_error("MASTERDOWN"));
+    assert!(ask(&mut cut_off, "SENTINEL CKQUORUM mymaster").is_error("NOQUORUM 1 usable"));
+    assert!(ask(&mut cut_off, "SENTINEL FAILOVER mymaster").is_error("NOGOODSLAVE"));
+    let Reply::Array(masters) = ask(&mut cut_off, "SENTINEL MASTERS") else { panic!("no array") };
+    assert!(matches!(&masters[0], Reply::Array(fields) if fields.contains(&Reply::bulk("s_down,master,disconnected"))));
+
+    links.heal();
+    assert_eq!(agreed_master(&cluster, &[0, 1, 2], Some(old)), new);
+}
+
+#[test]
+fn a_master_that_leaves_is_replaced() {
+    let (cluster, old, others) = start(&Layout { replication_factor: 2, ..layout() });
+    let address = format!("127.0.0.1:{}", cluster.ports[others[0]]);
+    let leave = ringkv_command(None).args(["leave", &cluster.node(old).id, "--addr", &address]).output();
+    assert!(leave.as_ref().unwrap().status.success(), "{leave:?}");
+    agreed_master(&cluster, &others, Some(old));
+}
+
+#[test]
+fn a_failover_moves_the_clients_also_to_a_node_without_a_sentinel_port() {
+    let cluster = Cluster::start(&Layout { sentinels: 1, ..layout() });
+    // The nodes without the port show their choice only in their logs.
+    let last_choice = |node| Some(cluster.node(node).log().rsplit_once("names a master")?.1.lines().next()?.to_owned());
+    wait_until("all nodes agree", || {
+        last_choice(0).is_some() && (1..3).all(|node| last_choice(node) == last_choice(0))
+    });
+    let old = agreed_master(&cluster, &[0], None);
+    let mut client = cluster.node(old).client();
+    wait_until("another node is known to be ready", || {
+        ask(&mut sentinel(&cluster, 0), "SENTINEL FAILOVER mymaster") == Reply::ok()
+    });
+    assert_ne!(agreed_master(&cluster, &[0], None), old);
+    assert!(client.is_closed());
+    assert_eq!(ask(&mut cluster.node(old).client(), "SET still written"), Reply::ok());
+}
+
+#[test]
+fn the_crate_loses_no_acknowledged_write_when_its_master_is_killed() {
+    const WRITES: usize = 100;
+    let (mut cluster, old, others) = start(&layout());
+    let urls = [old, others[0], others[1]].map(|node| url(cluster.sentinel_ports[node], ""));
+    let mut client =
+        SentinelClient::build(urls.into(), "mymaster".to_owned(), None, SentinelServerType::Master).unwrap();
+    let (acknowledged, wanted) = (AtomicUsize::new(0), AtomicUsize::new(usize::MAX));
+    let count = || acknowledged.load(Ordering::SeqCst);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            wait_until("the writes are done", || {
+                let Ok(mut connection) = client.get_connection() else { return false };
+                while count() < wanted.load(Ordering::SeqCst) && connection.set(count(), "written").is_ok() {
+                    acknowledged.fetch_add(1, Ordering::SeqCst);
+                }
+                count() >= wanted.load(Ordering::SeqCst)
+            });
+        });
+        wait_until("the client writes", || count() >= WRITES);
+        cluster.kill(old);
+        wanted.store(count() + WRITES, Ordering::SeqCst);
+    });
+    let keys: Vec<usize> = (0..count()).collect();
+    let found = redis::cmd("EXISTS").arg(&keys).query(&mut client.get_connection().unwrap());
+    assert_eq!(found, Ok(keys.len()));
+}
+
+#[test]
+fn the_port_reaches_no_key_and_bounds_what_a_client_sends() {
+    let cluster = Cluster::start(&Layout { sentinels: 1, ..Layout::of(1) });
+    let mut client = sentinel(&cluster, 0);
+    for line in ["SET a b", "EVAL return 0", "CONFIG GET *", "SHUTDOWN", "RHELLO a b", "SENTINEL|MYID", "CLIENT LIST"] {
+        assert!(ask(&mut client, line).is_error("ERR unknown"), "{line}");
+    }
+    let channels: Vec<String> = (0..129).map(|number| number.to_string()).collect();
+    for names in [channels.join(" "), "x".repeat(129)] {
+        assert!(ask(&mut client, &format!("SUBSCRIBE {names}")).is_error("ERR the Sentinel port takes 128"));
+    }
+    client.send(command(&["PING", &"x".repeat(10_000)]));
+    assert!(client.reply().is_error("ERR Protocol error") && client.is_closed());
+
+    let mut browser = sentinel(&cluster, 0);
+    browser.send("POST / HTTP/1.1\r\n\r\nPING\r\n");
+    assert!(browser.is_closed());
+}
