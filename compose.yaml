@@ -1,4 +1,5 @@
-# Three nodes on the ports 7001 to 7003 of this machine, with dashboards on 8001 to 8003. See docs/installing.md.
+# Three nodes on the ports 7001 to 7003 of this machine, with dashboards on 8001 to 8003. Other containers may also use
+# Sentinel mode, at node-1:26379 to node-3:26379. See docs/installing.md.
 #
 #     RINGKV_PASSWORD=... docker compose up --build --wait
 name: ringkv
@@ -9,7 +10,7 @@ x-environment: &environment
 
 x-node: &node
   build: .
-  command: ["--http", "0.0.0.0:8001"]
+  command: ["--http", "0.0.0.0:8001", "--sentinel-port", "26379"]
   restart: unless-stopped
   stop_grace_period: 1m
   read_only: true

@@ -31,11 +31,14 @@ READY_SECONDS_MAX=60
 LOG_TAIL_LINES=15
 # A node serves HTTP this far above its own port.
 HTTP_PORT_OFFSET=1000
+# And the Sentinel protocol this far, as Redis has 6379 and 26379.
+SENTINEL_PORT_OFFSET=20000
 
 CONFIG='' NODES='' BASE_PORT='' THREADS='' RESTART='' FRESH='' IN_MEMORY=''
 # The directory in which each node gets one for its data; empty if this script gives them none.
 DATA=''
 DASHBOARD=''
+SENTINELS=()
 DIR=$ROOT/.cluster
 # Parallel arrays with one entry per configured node. PIDS has the node's process id, or 0 if the node does not run.
 IDS=() HOSTS=() PORTS=() PIDS=()
@@ -196,17 +199,17 @@ choose_data() {
 
 # ---- launching ----
 
-# binary_takes FLAG: earlier releases know neither disks nor HTTP.
+# binary_takes FLAG: earlier releases know neither disks nor HTTP nor Sentinel.
 binary_takes() {
     [[ $("$BIN" --help </dev/null 9>&-) == *"$1 "* ]]
 }
 
-# http_port POSITION: prints the node's port for HTTP, or 0 for any free one if that cannot be had.
-http_port() {
-    local port=$((PORTS[$1] + HTTP_PORT_OFFSET)) first_ephemeral
+# further_port POSITION OFFSET HOST: prints the port that is OFFSET above the node's own, or 0 if that cannot be had on HOST.
+further_port() {
+    local port=$((PORTS[$1] + $2)) first_ephemeral
     # From there on, any outgoing connection may hold the port.
     first_ephemeral=$(cut -f 1 /proc/sys/net/ipv4/ip_local_port_range)
-    if ((port >= first_ephemeral)) || [[ " ${PORTS[*]} " == *" $port "* ]] || port_open 127.0.0.1 "$port"; then port=0; fi
+    if ((port >= first_ephemeral)) || [[ " ${PORTS[*]} " == *" $port "* ]] || port_open "$3" "$port"; then port=0; fi
     printf '%d' "$port"
 }
 
@@ -230,9 +233,15 @@ launch() {
     if [[ -n $THREADS ]]; then options+=(--threads "$THREADS"); fi
     if [[ -n $DATA ]] && binary_takes --dir; then options+=(--dir "$DATA/${IDS[$1]//\//_}"); fi
     if ! is_configured http && binary_takes --http; then
-        port=$(http_port "$1")
+        # With port 0 the system chooses a free one.
+        port=$(further_port "$1" "$HTTP_PORT_OFFSET" 127.0.0.1)
         options+=(--http "127.0.0.1:$port")
         if ((port)); then DASHBOARD=${DASHBOARD:-http://127.0.0.1:$port/}; fi
+    fi
+    if ! is_configured sentinel_port && binary_takes --sentinel-port; then
+        port=$(further_port "$1" "$SENTINEL_PORT_OFFSET" "${HOSTS[$1]}")
+        options+=(--sentinel-port "$port")
+        if ((port)); then SENTINELS+=("${HOSTS[$1]}:$port"); fi
     fi
     LAUNCHED+=("$1")
     setsid "$BIN" --config "$CONFIG" --node "${IDS[$1]}" "${options[@]}" </dev/null >>"$log" 2>&1 9>&- &
@@ -411,6 +420,7 @@ report() {
     running_nodes "$DIR" | describe
     if [[ -n $DATA ]]; then say "Data:  $DATA (--fresh begins anew)"; fi
     if [[ -n $DASHBOARD ]]; then say "Dashboard: $DASHBOARD"; fi
+    if ((${#SENTINELS[@]})); then say "Sentinel: ${SENTINELS[*]}"; fi
     say "Try:   $(cli_command $first) SET greeting hello && $(cli_command $last) GET greeting"
     say "Stop:  $(stop_command)"
 }

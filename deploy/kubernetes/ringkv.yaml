@@ -31,7 +31,7 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: { app.kubernetes.io/name: ringkv }
-  ports: [{ name: redis, port: 6379 }, { name: http, port: 8001 }]
+  ports: [{ name: redis, port: 6379 }, { name: http, port: 8001 }, { name: sentinel, port: 26379 }]
 ---
 # For clients: the nodes that are ready.
 apiVersion: v1
@@ -39,7 +39,7 @@ kind: Service
 metadata: { name: ringkv }
 spec:
   selector: { app.kubernetes.io/name: ringkv }
-  ports: [{ name: redis, port: 6379 }, { name: http, port: 8001 }]
+  ports: [{ name: redis, port: 6379 }, { name: http, port: 8001 }, { name: sentinel, port: 26379 }]
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -81,7 +81,11 @@ spec:
             - { name: RINGKV_CONFIG, value: /etc/ringkv/cluster.toml }
             - { name: RINGKV_NODE, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: RINGKV_REQUIREPASS, valueFrom: { secretKeyRef: { name: ringkv, key: password } } }
-          ports: [{ name: redis, containerPort: 6379 }, { name: http, containerPort: 8001 }]
+            - { name: RINGKV_SENTINEL_PORT, value: "26379" }
+          ports:
+            - { name: redis, containerPort: 6379 }
+            - { name: http, containerPort: 8001 }
+            - { name: sentinel, containerPort: 26379 }
           resources:
             requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 1Gi }
