@@ -6,10 +6,11 @@
 #
 # Usage: scripts/clients.sh [--help] [SUITE...]
 #
-# Suites: redis-cli, redis-py, ioredis, node-redis, and tls, in which each of them uses TLS (default: all).
+# Suites: redis-cli, redis-py, ioredis, node-redis; tls, in which each of them uses TLS; sentinel and haproxy, in which they find
+# another node in Sentinel mode and through deploy/haproxy/haproxy.cfg (default: all).
 # Environment: RINGKV_BIN names the binary to test (default: the release build).
 #
-# Missing tools (python3 with venv, node, npm, redis-cli, openssl) are installed or, where that is not possible, named. Libraries are installed
+# Missing tools (python3 with venv, node, npm, redis-cli, openssl, haproxy) are installed or, where that is not possible, named. Libraries are installed
 # into target/. On exit the script stops all servers that it started and removes its other files.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -18,7 +19,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 # Time limit of a suite, in case it hangs; each takes a few seconds.
 SUITE_SECONDS_MAX=600
 VICTIM=node-2
-SUITES=(redis-cli redis-py ioredis node-redis tls)
+SUITES=(redis-cli redis-py ioredis node-redis tls sentinel haproxy)
 
 DIR='' PORTS=()
 FAILED=0
@@ -34,7 +35,7 @@ make_certificates() {
 }
 
 # start_cluster BASE_PORT: starts a cluster with R + W > N, so that every node returns the last write, whichever node accepted it.
-# The TLS ports follow the plain ones.
+# The TLS ports follow the plain ones, and the Sentinel ports follow those.
 start_cluster() {
     local index
     DIR=$TEMP/state
@@ -44,6 +45,7 @@ start_cluster() {
         printf 'tls_%s_file = "%s"\n' cert "$TEMP/node.crt" key "$TEMP/node.key" ca_cert "$TEMP/ca.crt"
         for index in 0 1 2; do
             printf '[[nodes]]\nid = "node-%d"\naddr = "127.0.0.1:%d"\ntls_port = %d\n' $((index + 1)) $(($1 + index)) $(($1 + 3 + index))
+            printf 'sentinel_port = %d\n' $(($1 + 6 + index))
         done
     } >"$TEMP/cluster.toml"
     run_interruptible timeout 120 "$ROOT/scripts/start_cluster.sh" --config "$TEMP/cluster.toml" --dir "$DIR"
@@ -129,8 +131,12 @@ run_redis_cli_suite() {
 run_tls_suite() {
     local port=$((PORTS[0] + 3))
     [[ $(cli "$port" --tls --cacert "$TEMP/ca.crt" --cert "$TEMP/node.crt" --key "$TEMP/node.key" PING) == PONG ]] &&
-        run_interruptible timeout "$SUITE_SECONDS_MAX" "$PYTHON" "$ROOT/scripts/clients/tls.py" "$TEMP" "$port" &&
+        run_interruptible timeout "$SUITE_SECONDS_MAX" "$PYTHON" "$ROOT/scripts/clients/tls.py" "$TEMP" "$port" $((port + 3)) &&
         run_interruptible timeout "$SUITE_SECONDS_MAX" node "$ROOT/target/clients/tls.mjs" "$TEMP" "$port"
+}
+
+run_failover() {
+    run_interruptible timeout "$SUITE_SECONDS_MAX" "$PYTHON" "$ROOT/scripts/clients/failover.py" --dir "$DIR" "$@"
 }
 
 # run_suite SUITE: succeeds if the suite passed.
@@ -139,6 +145,8 @@ run_suite() {
     case $1 in
         redis-cli) run_redis_cli_suite ;;
         tls) run_tls_suite ;;
+        sentinel) run_failover sentinel kill redis-py ioredis node-redis ;;
+        haproxy) run_failover haproxy kill redis-py ;;
         redis-py)
             run_interruptible timeout "$SUITE_SECONDS_MAX" "$PYTHON" "$ROOT/scripts/clients/suite.py" \
                 --ports "${PORTS[@]}" "${victim[@]}" ;;
@@ -187,6 +195,7 @@ main() {
     clean_up_at_exit
     require_redis
     require_tool openssl openssl
+    require_tool haproxy haproxy
     require_redis_py
     require_node_clients
     find_or_build_binary
@@ -194,7 +203,7 @@ main() {
     unset REDISCLI_AUTH
     TEMP=$(mktemp -d)
     make_certificates 2>"$TEMP/openssl.log" || die "openssl has failed: $(cat "$TEMP/openssl.log")"
-    start_on_free_ports 6 start_cluster
+    start_on_free_ports 9 start_cluster
     say "three nodes on ports ${PORTS[*]}"
     if (($# == 0)); then set -- "${SUITES[@]}"; fi
     for suite in "$@"; do run_and_restore "$suite"; done
