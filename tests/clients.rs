@@ -2,6 +2,8 @@
 //! tests do what applications do: pools, pipelines, binary data, large values, shared counters, RESP3, and going on when a node
 //! dies. (`scripts/clients.sh` tests the libraries of other languages.)
 
+#[path = "clients/client_view.rs"]
+mod client_view;
 #[path = "clients/sentinel.rs"]
 mod sentinel;
 #[path = "clients/sentinel_conformance.rs"]

@@ -7,8 +7,9 @@ use clap::builder::RangedU64ValueParser;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
 use crate::config::{
-    AppendFsync, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting, SaveRules,
-    Secret, Supervised, TlsAuthClients, WORKER_THREADS, check_announced, check_name, parse_http_address, parse_memory,
+    AppendFsync, ClientView, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
+    SaveRules, Secret, Supervised, TlsAuthClients, WORKER_THREADS, check_announced, check_name, parse_http_address,
+    parse_memory,
 };
 
 use super::join::JoinArguments;
@@ -191,6 +192,10 @@ pub struct ServeArguments {
     /// Which changes of keys are published, in the letters of Redis, such as KEA [default: none]
     #[arg(long, value_name = "CLASSES", env = "RINGKV_NOTIFY_KEYSPACE_EVENTS")]
     pub notify_keyspace_events: Option<EventClasses>,
+    /// What the cluster looks like to clients: one Redis (single, behind a balancer), a Redis Cluster (cluster), or one
+    /// Redis with a slot map [default: mixed]
+    #[arg(long, value_name = "mixed|single|cluster", env = "RINGKV_CLIENT_VIEW")]
+    pub client_view: Option<ClientView>,
     /// Serve the dashboard, metrics, health checks and the JSON interface at this host:port [default: off]
     #[arg(long, value_name = "ADDR", env = "RINGKV_HTTP", value_parser = parse_http_address)]
     pub http: Option<String>,

@@ -92,6 +92,7 @@ impl ServeArguments {
         server.supervised = self.supervised.unwrap_or(server.supervised);
         server.notify_keyspace_events = self.notify_keyspace_events.unwrap_or(server.notify_keyspace_events);
         server.databases = self.databases.unwrap_or(server.databases);
+        server.client_view = self.client_view.unwrap_or(server.client_view);
         server.maxmemory = self.maxmemory.unwrap_or(server.maxmemory);
         server.appendfsync = self.appendfsync.unwrap_or(server.appendfsync);
         server.tls_auth_clients = self.tls_auth_clients.unwrap_or(server.tls_auth_clients);
@@ -255,6 +256,14 @@ mod tests {
         let lines = ["--node a", "--node b", "--node b --sentinel-port 7", "--node b --sentinel-port 0"];
         assert_eq!(lines.map(|line| port(line).unwrap()), [Some(5), Some(6), Some(7), None]);
         assert!(port("--node a --sentinel-port 1").unwrap_err().message.contains("a port of its own"));
+    }
+
+    #[test]
+    fn the_view_of_a_single_redis_excludes_cluster_enabled() {
+        let file = ONE_NODE.replace("[server]", "[server]\ncluster_enabled = true");
+        assert!(options(&["--client-view", "cluster"], Some(&file)).is_ok());
+        let failure = options(&["--client-view", "single"], Some(&file)).unwrap_err();
+        assert!(failure.message.contains("leave one of them out"), "{failure:?}");
     }
 
     #[test]

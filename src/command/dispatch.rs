@@ -311,6 +311,7 @@ impl Context<'_> {
             Id::ClientList => client::commands::list(self),
             Id::ClientKill => client::commands::kill(self),
             Id::ClientNoEvict => client::commands::no_evict(self),
+            Id::ClientView => super::client::view::view(self),
             Id::ClientNoTouch => client::commands::no_touch(self),
             Id::Time => config_get::time(self),
             Id::ClientCaching => tracking::caching(self),

@@ -1,4 +1,4 @@
-//! Settings whose value is one of a few words, which are those of Redis.
+//! Settings whose value is one of a few words: those of Redis, where it has the setting.
 
 use std::fmt;
 use std::str::FromStr;
@@ -115,5 +115,18 @@ choice! {
         Systemd = "systemd",
         /// It reports to systemd if that has started it.
         Auto = "auto",
+    }
+}
+
+choice! {
+    /// What the cluster looks like to clients, which no server can tell from their requests.
+    ClientView {
+        /// Like one Redis that also has a slot map: each node answers for the whole cluster.
+        #[default]
+        Mixed = "mixed",
+        /// Like one Redis, for clients behind a balancer: no slot map, and one list of clients.
+        Single = "single",
+        /// Like a Redis Cluster, for clients that add up the replies of all masters.
+        Cluster = "cluster",
     }
 }

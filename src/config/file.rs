@@ -66,7 +66,7 @@ impl LoadedConfig {
     pub fn check(&self, node: NodeNumber) -> Result<(), ConfigError> {
         let node = &self.cluster.nodes[node.as_usize()];
         let checked = self.server.check_disk().and_then(|()| self.check_tls(node));
-        checked.and_then(|()| self.server.check_sentinel(node)).map_err(ConfigError::without_file)
+        checked.and_then(|()| self.server.check_clients(node)).map_err(ConfigError::without_file)
     }
 
     /// Makes the clients' password the cluster's secret, if the cluster has none: nodes need no password, so any client
@@ -194,6 +194,7 @@ impl Document<'_> {
                 .parsed("notify_keyspace_events", raw.notify_keyspace_events, str::parse)?
                 .unwrap_or_default(),
             cluster_enabled: self.switch("cluster_enabled", raw.cluster_enabled, default.cluster_enabled)?,
+            client_view: self.parsed("client_view", raw.client_view, str::parse)?.unwrap_or_default(),
             maxmemory: self.parsed("maxmemory", raw.maxmemory, parse_memory)?.unwrap_or_default(),
             dir: self.path("dir", raw.dir)?,
             appendonly: self.parsed("appendonly", raw.appendonly, parse_switch)?,

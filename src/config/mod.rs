@@ -5,6 +5,7 @@
 
 mod address;
 mod choices;
+mod clients;
 mod consistency;
 mod disk;
 mod error;
@@ -15,7 +16,6 @@ mod numeric_setting;
 mod output_limits;
 mod raw;
 mod secret;
-mod sentinel;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
 
-pub use choices::{AppendFsync, MaxmemoryPolicy, Supervised, TlsAuthClients};
+pub use choices::{AppendFsync, ClientView, MaxmemoryPolicy, Supervised, TlsAuthClients};
 pub use consistency::Consistency;
 pub use disk::{DiskConfig, SaveRule, SaveRules};
 pub use error::ConfigError;
@@ -173,6 +173,8 @@ pub struct ServerConfig {
     pub client_output_buffer_limit: OutputLimits,
     /// Whether INFO presents the node as one of a Redis Cluster, for tools that ask before they send CLUSTER commands.
     pub cluster_enabled: bool,
+    /// What the cluster looks like to the clients of this node.
+    pub client_view: ClientView,
     /// How many databases clients may select. 1 to 16, which is the default.
     pub databases: u8,
     /// Which changes of keys are published; none by default.
@@ -239,6 +241,7 @@ impl Default for ServerConfig {
             databases: 16,
             notify_keyspace_events: EventClasses::default(),
             cluster_enabled: false,
+            client_view: ClientView::default(),
             maxmemory: 0,
             dir: None,
             appendonly: None,

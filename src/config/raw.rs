@@ -68,6 +68,7 @@ pub(super) struct RawServer {
     pub(super) databases: Entry,
     pub(super) notify_keyspace_events: Entry,
     pub(super) cluster_enabled: Entry,
+    pub(super) client_view: Entry,
     pub(super) maxmemory: Entry,
     pub(super) dir: Entry,
     pub(super) appendonly: Entry,
@@ -247,6 +248,7 @@ fn advice_on_unknown_key(message: &str, key: &str) -> String {
         | "databases"
         | "notify_keyspace_events"
         | "cluster_enabled"
+        | "client_view"
         | "maxmemory"
         | "dir"
         | "appendonly"

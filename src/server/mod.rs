@@ -184,6 +184,7 @@ impl RunningNode {
         let announcer = Announcer::new(Arc::clone(&local), peers.clone(), link_options, seeds, directory);
         let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&local), writer)).transpose()?;
         let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&local), peers.clone()));
+        let clients = Clients::new(index, settings.client_view);
         let server = Arc::new_cyclic(|server| Server {
             replica: Arc::clone(&replica),
             updates: Arc::new(UpdateEngine::new(
@@ -200,7 +201,7 @@ impl RunningNode {
             settings,
             config_file,
             tls,
-            clients: Clients::default(),
+            clients,
             pause: Pause::default(),
             shutdown: CancellationToken::new(),
             rejected_peers: RejectedPeers::default(),

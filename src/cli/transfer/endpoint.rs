@@ -43,8 +43,17 @@ impl Endpoint {
         if self.role == Role::ShardReplica {
             connection.require(&[b"READONLY"])?;
         }
+        if self.role == Role::Node {
+            show_all_keys(&mut connection)?;
+        }
         Ok(connection)
     }
+}
+
+/// Has a node of ringkv list and count the keys of the whole cluster, whatever its `client_view`. A server that refuses
+/// the command has no such setting.
+pub(super) fn show_all_keys(connection: &mut Connection) -> io::Result<()> {
+    connection.call(&[b"CLIENT", b"VIEW", b"mixed"]).map(drop)
 }
 
 /// Adds the options that help if the certificate of a source is not trusted.

@@ -24,6 +24,7 @@ use crate::codec::reply;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::config::ClientView;
 use crate::database::{Database, name_of};
 use crate::peer::{self, LinkStatus};
 use crate::ring::{NodeNumber, Slot, Token};
@@ -101,26 +102,26 @@ pub(crate) fn my_id(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 
 /// CLUSTER INFO: whether every slot has enough nodes for a write, as this node sees it.
 pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let text = view(context).info(context.server.coordinator.quorum().write);
+    let text = view(context)?.info(context.server.coordinator.quorum().write);
     Ok(verbatim(context, &text))
 }
 
 /// CLUSTER NODES: a line for each node, with the slots for which clients should use it.
 pub(crate) fn nodes(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let text = view(context).nodes();
+    let text = view(context)?.nodes();
     Ok(verbatim(context, &text))
 }
 
 /// CLUSTER SLOTS: the ranges of slots, each with the nodes that serve it.
 pub(crate) fn slots(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let view = view(context);
+    let view = view(context)?;
     view.slots(&mut context.batch.out, context.state.protocol);
     Ok(Flow::Next)
 }
 
 /// CLUSTER SHARDS: the sets of nodes that keep slots together, each with its slots.
 pub(crate) fn shards(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let view = view(context);
+    let view = view(context)?;
     view.shards(&mut context.batch.out, context.state.protocol);
     Ok(Flow::Next)
 }
@@ -130,8 +131,11 @@ fn verbatim(context: &mut Context<'_>, text: &str) -> Flow {
     Flow::Next
 }
 
-/// The ring as this node currently sees it.
-fn view(context: &Context<'_>) -> ClusterView {
+/// The ring as this node currently sees it, unless the client is to take the cluster for one Redis.
+fn view(context: &Context<'_>) -> Result<ClusterView, CommandError> {
+    if context.state.view == ClientView::Single {
+        return Err(CommandError::text("ERR This instance has cluster support disabled"));
+    }
     let (server, replica) = (context.server, &context.server.replica);
     let member = |member: &topology::Member| {
         let (number, node) = (member.number, &member.node);
@@ -159,7 +163,7 @@ fn view(context: &Context<'_>) -> ClusterView {
     };
     let topology = &*replica.topology;
     let members = topology.members().iter().map(member).collect();
-    ClusterView::new(members, replica.number, topology.ring.ranges()).in_epoch(topology.epoch)
+    Ok(ClusterView::new(members, replica.number, topology.ring.ranges()).in_epoch(topology.epoch))
 }
 
 /// How this node sees `node`.

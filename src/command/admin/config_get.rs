@@ -108,6 +108,7 @@ pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("notify-keyspace-events", server.node.subscriptions.events.latest().1.to_string()),
         ("supervised", server_config.supervised.to_string()),
         ("http", server_config.http.clone().unwrap_or_default()),
+        ("client-view", server_config.client_view.to_string()),
         ("sentinel-port", server_config.sentinel_port.unwrap_or_default().to_string()),
         ("sentinel-master-name", server_config.sentinel_master_name.clone()),
         ("replication-factor", replica.topology.quorum.replicas.to_string()),

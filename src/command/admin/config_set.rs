@@ -13,7 +13,7 @@ use crate::command::integer::parse_i64;
 use crate::command::notifications;
 use crate::command::server::Server;
 use crate::config::{
-    AppendFsync, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
+    AppendFsync, ClientView, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
     SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes,
 };
 use crate::value::limits::{self, Limit};
@@ -174,7 +174,9 @@ fn parse_change(
             check_range(bytes, &MAX_VALUE_BYTES).map(|bytes| RuntimeChange::MaxValueBytes(to_usize(bytes)))
         }
         "databases" => parse_in_range(value, &DATABASES).map(to_usize).map(RuntimeChange::Databases),
-        "cluster-enabled" => yes_or_no(text).map(RuntimeChange::ClusterEnabled),
+        "cluster-enabled" if server.settings.client_view == ClientView::Mixed => {
+            yes_or_no(text).map(RuntimeChange::ClusterEnabled)
+        }
         "protected-mode" => yes_or_no(text).map(RuntimeChange::ProtectedMode),
         "client-output-buffer-limit" => {
             Ok(server.runtime_config.output_limits().changed_by(text).map(RuntimeChange::OutputLimits)?)

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use crate::codec::reply;
-use crate::command::client::connection::REDIS_VERSION;
+use crate::command::client::connection::{REDIS_VERSION, redis_mode};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
@@ -127,7 +127,7 @@ impl<'a> Report<'a> {
         let uptime_seconds = self.now.0.saturating_sub(server.started_at.0) / 1000;
         self.field("redis_version", REDIS_VERSION);
         self.field("ringkv_version", env!("CARGO_PKG_VERSION"));
-        self.field("redis_mode", "standalone");
+        self.field("redis_mode", redis_mode(self.server));
         self.field("os", process::operating_system());
         self.field("arch_bits", usize::BITS);
         self.field("process_id", std::process::id());

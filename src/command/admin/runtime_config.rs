@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::command::acl::Users;
-use crate::config::{OutputLimit, OutputLimits, Secret, ServerConfig};
+use crate::config::{ClientView, OutputLimit, OutputLimits, Secret, ServerConfig};
 
 /// The settings that can change at run time.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl RuntimeConfig {
             timeout_seconds: config.timeout.into(),
             tcp_keepalive_seconds: config.tcp_keepalive.into(),
             protected_mode: config.protected_mode.into(),
-            cluster_enabled: config.cluster_enabled.into(),
+            cluster_enabled: (config.cluster_enabled || config.client_view == ClientView::Cluster).into(),
             databases: usize::from(config.databases).into(),
             output_limits: Mutex::new(config.client_output_buffer_limit),
             users: Arc::new(Users::new(config.requirepass.as_ref())),

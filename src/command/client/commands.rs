@@ -13,11 +13,14 @@ use redis_protocol::resp3::types::VerbatimStringFormat;
 use crate::codec::reply;
 use crate::command::acl::Users;
 use crate::command::context::{Context, Flow};
+use crate::command::deferred::{DeferredContext, infallible};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::config::ClientView;
 use crate::time::UnixMs;
 
 use super::registry::{Client, ClientInfo};
+use super::view::Forwarded;
 
 /// CLIENT ID: the connection's number on this node.
 pub(crate) fn id(context: &mut Context<'_>) -> Result<Flow, CommandError> {
@@ -60,41 +63,60 @@ pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 
 /// CLIENT LIST: a line for each connection, oldest first. TYPE and ID select some of them.
 pub(crate) fn list(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let filter: Vec<&[u8]> = context.request.args().skip(2).collect();
-    let mut clients = context.server.clients.all();
-    match filter.as_slice() {
-        [] => {}
-        [word, kind] if word.eq_ignore_ascii_case(b"type") => {
-            let kind = ClientType::parse(kind)?;
-            clients.retain(|client| kind.includes(client));
-        }
-        [word, ids @ ..] if word.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
-            let ids = ids.iter().map(|id| parse_i64(id)).collect::<Option<BTreeSet<i64>>>();
-            let ids = ids.ok_or(CommandError::InvalidClientId)?;
-            clients.retain(|client| ids.contains(&client_id(client)));
-        }
-        _ => return Err(CommandError::Syntax),
+    let clients = select(context, context.state.view, &context.request.args().skip(2).collect::<Vec<_>>())?;
+    if context.state.view != ClientView::Single {
+        return Ok(reply_client_lines(context, &clients));
     }
-    Ok(reply_client_lines(context, &clients))
+    let (own, others) = (client_lines(context, &clients), Forwarded::send(context.server, context.request));
+    Ok(Flow::defer(move |DeferredContext { state, batch, .. }| {
+        infallible(async move {
+            let lines = [own.into_bytes(), others.lines().await].concat();
+            reply::verbatim(&mut batch.out, state.protocol, &VerbatimStringFormat::Text, &lines);
+        })
+    }))
 }
 
 /// CLIENT KILL: closes the client with an address, or all clients that match every filter.
 pub(crate) fn kill(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let args: Vec<&[u8]> = context.request.args().skip(2).collect();
-    if let [address] = args.as_slice() {
-        let filter = KillFilter { address: Some(address), skip_me: false, ..KillFilter::default() };
-        return match kill_all(context, &filter) {
-            KillResult { count: 0, .. } => Err(CommandError::NoSuchClient),
-            killed => {
-                context.ok();
-                Ok(killed.flow())
-            }
-        };
+    let killed = kill_all(context, context.state.view, &KillFilter::parse(&args, context.server.users())?);
+    let has_filters = args.len() != 1;
+    let write_reply = move |count, out: &mut Vec<u8>| match count {
+        _ if has_filters => reply::count(out, count),
+        0 => reply::error(out, &CommandError::NoSuchClient.to_string()),
+        _ => reply::ok(out),
+    };
+    if context.state.view != ClientView::Single {
+        write_reply(killed.count, &mut context.batch.out);
+        return Ok(killed.flow());
     }
-    let filter = KillFilter::parse(&args, context.server.users())?;
-    let killed = kill_all(context, &filter);
-    context.integer(killed.count);
-    Ok(killed.flow())
+    let others = Forwarded::send(context.server, context.request);
+    Ok(Flow::defer(move |DeferredContext { client, batch, .. }| {
+        infallible(async move {
+            write_reply(killed.count + others.count().await, &mut batch.out);
+            if killed.includes_self {
+                client.kill_token.kill();
+            }
+        })
+    }))
+}
+
+/// RCLIENTS: this node's part of a CLIENT LIST or CLIENT KILL that a peer has got.
+#[inline(never)]
+pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let args: Vec<&[u8]> = context.request.args().skip(2).collect();
+    match context.request.arg(1).to_ascii_lowercase().as_slice() {
+        b"list" => {
+            let lines = client_lines(context, &select(context, ClientView::Single, &args)?);
+            reply::bulk(&mut context.batch.out, lines.as_bytes());
+        }
+        b"kill" => {
+            let killed = kill_all(context, ClientView::Single, &KillFilter::parse(&args, context.server.users())?);
+            reply::count(&mut context.batch.out, killed.count);
+        }
+        _ => return Err(CommandError::Syntax),
+    }
+    Ok(Flow::Next)
 }
 
 /// CLIENT NO-EVICT: only stored, because clients are never evicted.
@@ -125,13 +147,42 @@ pub(crate) fn printable(text: &[u8]) -> Option<&str> {
     text.bytes().all(|byte| byte.is_ascii_graphic()).then_some(text)
 }
 
-/// Replies with the clients' lines. The last command of the requesting client is recorded first, because that otherwise
-/// happens only at the end of the batch.
-fn reply_client_lines(context: &mut Context<'_>, clients: &[Arc<Client>]) -> Flow {
+/// The connections of this node that exist in `view`. One Redis has none of peers.
+fn visible(context: &Context<'_>, view: ClientView) -> Vec<Arc<Client>> {
+    let mut clients = context.server.clients.all();
+    clients.retain(|client| view != ClientView::Single || client.info().peer.is_none());
+    clients
+}
+
+/// Those of them that the arguments of CLIENT LIST select.
+fn select(context: &Context<'_>, view: ClientView, filter: &[&[u8]]) -> Result<Vec<Arc<Client>>, CommandError> {
+    let mut clients = visible(context, view);
+    match filter {
+        [] => {}
+        [word, kind] if word.eq_ignore_ascii_case(b"type") => {
+            let kind = ClientType::parse(kind)?;
+            clients.retain(|client| kind.includes(client));
+        }
+        [word, ids @ ..] if word.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
+            let ids = ids.iter().map(|id| parse_i64(id)).collect::<Option<BTreeSet<i64>>>();
+            let ids = ids.ok_or(CommandError::InvalidClientId)?;
+            clients.retain(|client| ids.contains(&client_id(client)));
+        }
+        _ => return Err(CommandError::Syntax),
+    }
+    Ok(clients)
+}
+
+/// The clients' lines. The last command of the requesting client is recorded first, because that otherwise happens only
+/// at the end of the batch.
+fn client_lines(context: &Context<'_>, clients: &[Arc<Client>]) -> String {
     context.client.record_command(context.state.last_command, context.now);
-    let lines: String = clients.iter().map(|client| client.line(context.now) + "\n").collect();
-    let (out, protocol) = (&mut context.batch.out, context.state.protocol);
-    reply::verbatim(out, protocol, &VerbatimStringFormat::Text, lines.as_bytes());
+    clients.iter().map(|client| client.line(context.now) + "\n").collect()
+}
+
+fn reply_client_lines(context: &mut Context<'_>, clients: &[Arc<Client>]) -> Flow {
+    let lines = client_lines(context, clients);
+    reply::verbatim(&mut context.batch.out, context.state.protocol, &VerbatimStringFormat::Text, lines.as_bytes());
     Flow::Next
 }
 
@@ -148,7 +199,7 @@ fn set_flag(context: &mut Context<'_>, set: impl FnOnce(&mut ClientInfo, bool)) 
 /// The result of a CLIENT KILL.
 #[derive(Clone, Copy, Debug)]
 struct KillResult {
-    count: i64,
+    count: u64,
     /// Whether the requesting client is one of them.
     includes_self: bool,
 }
@@ -159,9 +210,9 @@ impl KillResult {
     }
 }
 
-fn kill_all(context: &Context<'_>, filter: &KillFilter<'_>) -> KillResult {
+fn kill_all(context: &Context<'_>, view: ClientView, filter: &KillFilter<'_>) -> KillResult {
     let mut killed = KillResult { count: 0, includes_self: false };
-    for client in context.server.clients.all() {
+    for client in visible(context, view) {
         let is_me = client.id == context.client.id;
         if (is_me && filter.skip_me) || !filter.includes(&client, context.now) {
             continue;
@@ -230,8 +281,11 @@ impl Default for KillFilter<'_> {
 }
 
 impl<'a> KillFilter<'a> {
-    /// Parses pairs of a filter's name and its value.
+    /// Parses an address alone, or pairs of a filter's name and its value.
     fn parse(args: &[&'a [u8]], users: &Users) -> Result<Self, CommandError> {
+        if let [address] = args {
+            return Ok(Self { address: Some(address), skip_me: false, ..Self::default() });
+        }
         let mut filter = Self::default();
         let mut rest = args;
         while let [name, value, others @ ..] = rest {

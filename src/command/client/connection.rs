@@ -17,6 +17,8 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::pubsub;
+use crate::command::server::Server;
+use crate::config::ClientView;
 use crate::database::Database;
 
 use super::state::{ReplyMode, SessionState};
@@ -24,6 +26,11 @@ use super::{commands, monitor};
 
 /// The Redis version that ringkv claims to be. Some clients choose their commands by it.
 pub(crate) const REDIS_VERSION: &str = "7.0.15";
+
+/// The kind of Redis that a node claims to be, in HELLO and INFO.
+pub(crate) fn redis_mode(server: &Server) -> &'static str {
+    if server.settings.client_view == ClientView::Cluster { "cluster" } else { "standalone" }
+}
 
 /// Whether a connection has to authenticate before it is served.
 pub(crate) fn requires_auth(state: &SessionState) -> bool {
@@ -120,6 +127,7 @@ pub(crate) fn reset(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         context.state.reply_mode = ReplyMode::On;
     }
     context.state.quorum = configured;
+    context.state.view = context.server.settings.client_view;
     pubsub::reset(context);
     set_protocol(context, Protocol::default());
     context.state.peer = None;
@@ -166,7 +174,7 @@ fn write_hello_reply(context: &mut Context<'_>) {
     reply::integer(out, protocol_number(protocol));
     reply::bulk(out, b"id");
     reply::integer(out, commands::client_id(context.client));
-    for (name, value) in [("mode", "standalone"), ("role", "master")] {
+    for (name, value) in [("mode", redis_mode(context.server)), ("role", "master")] {
         reply::bulk(out, name.as_bytes());
         reply::bulk(out, value.as_bytes());
     }

@@ -14,6 +14,7 @@ use crate::command::blocking::BlockedClients;
 use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
 use crate::command::pubsub::subscriber::SubscriptionCounts;
+use crate::config::ClientView;
 use crate::database::Database;
 use crate::ring::NodeNumber;
 use crate::time::{LastClockStep, UnixMs};
@@ -56,6 +57,9 @@ impl ClientInfo {
         self.user.as_deref().unwrap_or(DEFAULT_USER)
     }
 }
+
+/// In the client view `single`, the ids of a node's clients begin at a multiple of this.
+const IDS_PER_NODE: u64 = 1_000_000_000_000;
 
 /// Stands for the last [`CommandId`] of a client that has not sent any command yet.
 const NO_COMMAND: u16 = u16::MAX;
@@ -195,6 +199,13 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// The registry of `node`. Where CLIENT LIST shows the clients of all nodes, each node has ids of its own.
+    #[must_use]
+    pub fn new(node: NodeNumber, view: ClientView) -> Self {
+        let first = if view == ClientView::Single { (u64::from(node.0) + 1) * IDS_PER_NODE } else { 0 };
+        Self { next_id: first.into(), ..Self::default() }
+    }
+
     /// Registers a client that has just connected; `None` if there are `max` already. `stop` ends its session too.
     pub fn connect(
         &self,

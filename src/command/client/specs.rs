@@ -122,6 +122,16 @@ const CLIENT: &[CommandSpec] = &[
     command(CommandId::ClientSetName, "client|setname", 3, "2.6.9", "Names the connection.")
         .flags(NOSCRIPT)
         .arguments(&[Argument::string("connection-name")]),
+    // It needs no permission, so that no tool takes a share of the keys for all of them.
+    command(
+        CommandId::ClientView,
+        "client|view",
+        -2,
+        "0.2.0",
+        "Shows or chooses what the cluster looks like to the connection.",
+    )
+    .flags(NOSCRIPT.union(Flags::NO_AUTH))
+    .arguments(&[Argument::string("view").optional()]),
     command(CommandId::ClientTracking, "client|tracking", -3, "6.0.0", "Has the client told when keys change.")
         .flags(NOSCRIPT)
         .arguments(&[

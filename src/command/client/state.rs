@@ -10,6 +10,7 @@ use crate::command::pubsub::subscriber::Subscriber;
 use crate::command::server::Server;
 use crate::command::transaction::Watch;
 use crate::command::transaction::state::Transaction;
+use crate::config::ClientView;
 use crate::database::Database;
 use crate::peer::{ConnectionValues, HandshakeResponder};
 use crate::ring::NodeNumber;
@@ -43,6 +44,8 @@ pub struct SessionState {
     pub(in crate::command) transaction: Option<Box<Transaction>>,
     /// The keys that EXEC compares. Meanwhile, [`Self::quorum`] is larger.
     pub(in crate::command) watch: Option<Box<Watch>>,
+    /// What the cluster looks like to the client.
+    pub(crate) view: ClientView,
     /// Which replies the client gets.
     pub reply_mode: ReplyMode,
     /// The quorum of the client's reads and writes.
@@ -76,6 +79,7 @@ impl SessionState {
             login,
             transaction: None,
             watch: None,
+            view: server.settings.client_view,
             reply_mode: ReplyMode::On,
             quorum,
             configured_quorum: quorum,

@@ -11,7 +11,7 @@ use crate::command::admin::{membership, sentinel};
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::command::{acl, blocking, notifications, scripting};
+use crate::command::{acl, blocking, client, notifications, scripting};
 use crate::node::addresses::Trust;
 use crate::peer::{DialbackQuestion, PeerRequest, SignedAnnouncement, UpdateRequest};
 use crate::record::Record;
@@ -31,6 +31,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
     let peer = context.state.peer.ok_or(CommandError::HandshakeRequired(spec.name))?;
     match spec.id {
         CommandId::RBlock => return blocking::serve_peer(context),
+        CommandId::RClients => return client::commands::serve_peer(context),
         CommandId::RMember => return membership::serve_peer(context),
         CommandId::RNotify => return notifications::serve_peer(context),
         CommandId::RSentinel => return sentinel::serve_peer(context, peer),

@@ -150,6 +150,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     )
     .flags(INTERNAL)
     .arguments(&[Argument::string("report")]),
+    command(CommandId::RClients, "rclients", -2, "Lists or closes the node's clients, for a client of another node.")
+        .flags(INTERNAL)
+        .arguments(&[Argument::string("subcommand"), Argument::string("filter").optional().multiple()]),
     command(CommandId::RCall, "rcall", -4, "Has an update carried out.")
         .flags(INTERNAL.union(Flags::WRITE))
         .arguments(&[UPDATE_ID, Argument::integer("protocol"), Argument::string("word").multiple()]),

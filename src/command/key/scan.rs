@@ -9,12 +9,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::codec::{Protocol, reply};
+use crate::command::client::share;
+use crate::command::client::state::SessionState;
 use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::limits::KEYS_BYTES_MAX;
 use crate::command::pattern;
+use crate::command::server::Server;
 use crate::command::work::Work;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange, ScannedKeys, off_thread};
 use crate::database::{Database, name_of};
@@ -79,7 +82,7 @@ pub(crate) fn scan(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let cursors = CursorFormat::negotiated(&context.server.coordinator);
     let request = parse(&args[1..], cursors)?;
     Ok(Flow::defer(move |DeferredContext { server, state, quorum, batch, .. }| {
-        Box::pin(async move { serve_scan(&server.coordinator, quorum, state.database, request, &mut batch.out).await })
+        Box::pin(async move { serve_scan(server, state, quorum, request, &mut batch.out).await })
     }))
 }
 
@@ -87,7 +90,7 @@ pub(crate) fn scan(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 pub(crate) fn keys(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let pattern = Pattern::new(context.request.arg(1))?;
     Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
-        Box::pin(async move { serve_keys(&server.coordinator, state.database, &pattern, &mut batch.out).await })
+        Box::pin(async move { serve_keys(server, state, &pattern, &mut batch.out).await })
     }))
 }
 
@@ -104,7 +107,7 @@ pub(crate) fn random_key() -> Flow {
 pub(crate) fn count_keys() -> Flow {
     Flow::defer(move |DeferredContext { server, state, batch, .. }| {
         Box::pin(async move {
-            let keys = server.coordinator.count_keys(state.database).await?;
+            let keys = share::count_keys(server, state.view, state.database).await?;
             reply::count(&mut batch.out, keys);
             Ok(())
         })
@@ -186,14 +189,15 @@ fn slot_of(glob: &[u8]) -> Option<Slot> {
 
 /// Serves SCAN.
 async fn serve_scan(
-    coordinator: &ConsistentHashingKvStore,
+    server: &Server,
+    state: &SessionState,
     quorum: Quorum,
-    database: Database,
     request: ScanRequest,
     out: &mut Vec<u8>,
 ) -> Result<(), QuorumError> {
+    let (coordinator, database) = (&server.coordinator, state.database);
     let scanned = match request.range {
-        Some(range) => coordinator.scan(range, request.count).await?,
+        Some(range) => share::scan(server, state.view, range, request.count).await?,
         None => ScannedKeys::default(),
     };
     let mut found = match request.pattern.select(scanned.keys, database).await {
@@ -214,15 +218,15 @@ async fn serve_scan(
 
 /// Serves KEYS. Matching keys are collected in encoded form, up to [`KEYS_BYTES_MAX`].
 async fn serve_keys(
-    coordinator: &ConsistentHashingKvStore,
-    database: Database,
+    server: &Server,
+    state: &SessionState,
     pattern: &Pattern,
     out: &mut Vec<u8>,
 ) -> Result<(), QuorumError> {
     let (mut count, mut found, mut rest) = (0, Vec::new(), Some(pattern.range()));
     while let Some(range) = rest {
-        let ScannedKeys { keys, next } = coordinator.scan(range, PAGE_KEYS).await?;
-        let keys = match pattern.select(keys, database).await {
+        let ScannedKeys { keys, next } = share::scan(server, state.view, range, PAGE_KEYS).await?;
+        let keys = match pattern.select(keys, state.database).await {
             Ok(keys) => keys,
             Err(error) => return refuse(&error, out),
         };
@@ -361,40 +365,16 @@ mod tests {
         let mut out = Vec::new();
         serve_random_key(&bench.server.coordinator, Database::DEFAULT, Protocol::Resp2, &mut out).await.unwrap();
         serve_random_key(&bench.server.coordinator, Database::DEFAULT, Protocol::Resp3, &mut out).await.unwrap();
-        serve_keys(&bench.server.coordinator, Database::DEFAULT, &Pattern::Any, &mut out).await.unwrap();
-        serve_scan(
-            &bench.server.coordinator,
-            bench.state.quorum,
-            Database::DEFAULT,
-            parse_line("0").unwrap(),
-            &mut out,
-        )
-        .await
-        .unwrap();
-        serve_scan(
-            &bench.server.coordinator,
-            bench.state.quorum,
-            Database::DEFAULT,
-            parse_line("-1").unwrap(),
-            &mut out,
-        )
-        .await
-        .unwrap();
+        serve_keys(&bench.server, &bench.state, &Pattern::Any, &mut out).await.unwrap();
+        serve_scan(&bench.server, &bench.state, bench.state.quorum, parse_line("0").unwrap(), &mut out).await.unwrap();
+        serve_scan(&bench.server, &bench.state, bench.state.quorum, parse_line("-1").unwrap(), &mut out).await.unwrap();
         assert_eq!(String::from_utf8_lossy(&out), "$-1\r\n_\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n");
         bench.ask_pipelined(&["MSET a 1 b 2 c 3", "SET d 4 PXAT 1"]);
         out.clear();
-        serve_keys(&bench.server.coordinator, Database::DEFAULT, &Pattern::new(b"[bd]").unwrap(), &mut out)
+        serve_keys(&bench.server, &bench.state, &Pattern::new(b"[bd]").unwrap(), &mut out).await.unwrap();
+        serve_scan(&bench.server, &bench.state, bench.state.quorum, parse_line("0 MATCH c").unwrap(), &mut out)
             .await
             .unwrap();
-        serve_scan(
-            &bench.server.coordinator,
-            bench.state.quorum,
-            Database::DEFAULT,
-            parse_line("0 MATCH c").unwrap(),
-            &mut out,
-        )
-        .await
-        .unwrap();
         assert_eq!(String::from_utf8_lossy(&out), "*1\r\n$1\r\nb\r\n*2\r\n$1\r\n0\r\n*1\r\n$1\r\nc\r\n");
     }
 }

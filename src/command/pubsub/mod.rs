@@ -27,7 +27,7 @@ use super::errors::CommandError;
 use super::pattern;
 use super::server::Server;
 
-use query::{PubSubQuery, ask_all_nodes, channels, subscriber_counts};
+use query::{PubSubQuery, channels, defer_query, subscriber_counts};
 use subscriber::{Subscriber, SubscriptionCounts};
 
 /// How many names a client subscribes to or unsubscribes from before other clients are served.
@@ -64,7 +64,7 @@ pub(super) fn dispatch(context: &mut Context<'_>, spec: &CommandSpec) -> Result<
         CommandId::PubSubShardChannels => channels(context, ShardChannel, "SHARDCHANNELS"),
         CommandId::PubSubNumSub => Ok(subscriber_counts(context, Channel)),
         CommandId::PubSubShardNumSub => Ok(subscriber_counts(context, ShardChannel)),
-        _ => Ok(ask_all_nodes(PubSubQuery::PatternCount)),
+        _ => Ok(defer_query(PubSubQuery::PatternCount)),
     }
 }
 

@@ -1,6 +1,6 @@
-//! PUBSUB: the subscriptions of all nodes.
+//! PUBSUB: the subscriptions of all nodes, or in the client view `cluster` those of this one, as in Redis Cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -9,7 +9,8 @@ use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::pattern::check_for_channels;
-use crate::coordinator::ConsistentHashingKvStore;
+use crate::command::server::Server;
+use crate::config::ClientView;
 use crate::pubsub::{NameFilter, SubscriptionKind, SubscriptionQuery};
 
 /// A query of PUBSUB.
@@ -35,13 +36,13 @@ pub(super) fn channels(
         _ => return Err(CommandError::subcommand_syntax(name.as_bytes(), "PUBSUB")),
     };
     pattern.as_deref().map_or(Ok(()), check_for_channels)?;
-    Ok(ask_all_nodes(PubSubQuery::Names(kind, pattern)))
+    Ok(defer_query(PubSubQuery::Names(kind, pattern)))
 }
 
 /// PUBSUB NUMSUB and SHARDNUMSUB.
 pub(super) fn subscriber_counts(context: &Context<'_>, kind: SubscriptionKind) -> Flow {
     let names = (2..context.request.len()).map(|index| context.request.bytes(index)).collect();
-    ask_all_nodes(PubSubQuery::Counts(kind, names))
+    defer_query(PubSubQuery::Counts(kind, names))
 }
 
 /// Serves PUBSUB.
@@ -49,7 +50,8 @@ pub(super) fn subscriber_counts(context: &Context<'_>, kind: SubscriptionKind) -
 /// # Errors
 /// [`CommandError::TooManyChannels`] if a node has too many names that match.
 pub(crate) async fn serve_query(
-    coordinator: &ConsistentHashingKvStore,
+    server: &Server,
+    view: ClientView,
     query: &PubSubQuery,
     out: &mut Vec<u8>,
 ) -> Result<(), CommandError> {
@@ -63,7 +65,14 @@ pub(crate) async fn serve_query(
         }
         PubSubQuery::PatternCount => (SubscriptionKind::Pattern, NameFilter::Any),
     };
-    let found = coordinator.find_subscriptions(SubscriptionQuery { kind, filter }).await;
+    let wanted = SubscriptionQuery { kind, filter };
+    let found = match view {
+        ClientView::Cluster => {
+            let here = server.node.subscriptions.find(&wanted).map(BTreeMap::from_iter);
+            here.ok_or_else(|| server.replica.topology.name(server.replica.number).to_owned())
+        }
+        ClientView::Mixed | ClientView::Single => server.coordinator.find_subscriptions(wanted).await,
+    };
     let found = found.map_err(CommandError::TooManyChannels)?;
     match query {
         PubSubQuery::Names(..) => {
@@ -84,10 +93,10 @@ pub(crate) async fn serve_query(
     Ok(())
 }
 
-pub(super) fn ask_all_nodes(query: PubSubQuery) -> Flow {
-    Flow::defer(move |DeferredContext { server, batch, .. }| {
+pub(super) fn defer_query(query: PubSubQuery) -> Flow {
+    Flow::defer(move |DeferredContext { server, state, batch, .. }| {
         Box::pin(async move {
-            if let Err(error) = serve_query(&server.coordinator, &query, &mut batch.out).await {
+            if let Err(error) = serve_query(server, state.view, &query, &mut batch.out).await {
                 reply::error(&mut batch.out, &error.to_string());
             }
             Ok(())

@@ -14,7 +14,8 @@ const REDIS: &str = include_str!("redis_7_0_15.txt");
 const LATER: [&str; 4] = ["client|no-touch", "client|setinfo", "hgetdel", "waitaof"];
 
 /// Commands that Redis does not have.
-const OURS: [&str; 8] = [
+const OURS: [&str; 9] = [
+    "client|view",
     "quorum",
     "ready",
     "cluster|cancel",

@@ -53,7 +53,7 @@ pub enum CommandId {
     // The connection.
     Ping, Echo, Hello, Auth, Select, Quit, Reset,
     Multi, Exec, Discard, Watch, Unwatch,
-    Client, ClientGetName, ClientHelp, ClientId, ClientInfo, ClientKill, ClientList, ClientNoEvict, ClientNoTouch,
+    Client, ClientGetName, ClientHelp, ClientId, ClientInfo, ClientKill, ClientList, ClientNoEvict, ClientNoTouch, ClientView,
     ClientSetInfo, ClientSetName,
     // The cluster.
     ReadOnly, ReadWrite,
@@ -80,5 +80,5 @@ pub enum CommandId {
     RPick,
     RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript,
     RPublish, RSubs,
-    RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RMember, RRemoval,
+    RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RMember, RRemoval,
 }

@@ -1,0 +1,63 @@
+//! The client view of a connection, and what the view `single` means for CLIENT LIST and CLIENT KILL.
+//!
+//! Behind a balancer a client does not know its node, so in that view both commands cover all nodes. They are passed on as
+//! `RCLIENTS LIST|KILL argument..`, to which a node replies with its lines or its count. Nodes that do not answer, and those
+//! of earlier releases, are left out.
+
+use crate::codec::{Request, reply};
+use crate::command::context::{Context, Flow};
+use crate::command::errors::CommandError;
+use crate::command::server::Server;
+use crate::config::ClientView;
+use crate::peer::{Exchange, PeerMessage, PeerReply, Release};
+
+/// CLIENT VIEW: shows the connection's view, or chooses between the node's and `mixed`, in which nothing is hidden.
+pub(crate) fn view(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    let configured = context.server.settings.client_view;
+    let name = match context.request.len() {
+        2 => return Ok(context.bulk(context.state.view.name())),
+        3 => context.request.arg(2),
+        _ => return Err(CommandError::WrongArity("client|view")),
+    };
+    let chosen =
+        [ClientView::Mixed, configured].into_iter().find(|view| name.eq_ignore_ascii_case(view.name().as_bytes()));
+    context.state.view = chosen
+        .ok_or_else(|| CommandError::text("ERR a connection can have the view 'mixed', or that of `client_view`"))?;
+    Ok(context.ok())
+}
+
+/// A CLIENT LIST or CLIENT KILL that was sent to the other nodes.
+pub(super) struct Forwarded(Vec<Exchange>);
+
+impl Forwarded {
+    pub(super) fn send(Server { replica, coordinator, .. }: &Server, request: &Request<'_>) -> Self {
+        let mut message = PeerMessage::new();
+        message.push_with(|out| {
+            reply::array(out, request.len());
+            reply::bulk(out, b"RCLIENTS");
+            request.args().skip(1).for_each(|argument| reply::bulk(out, argument));
+        });
+        let nodes = coordinator.publishing_nodes().filter(|&node| replica.peer_has(node, Release::Third));
+        Self(nodes.map(|node| coordinator.peers.exchange(node, message.clone())).collect())
+    }
+
+    /// The other nodes' lines.
+    pub(super) async fn lines(self) -> Vec<u8> {
+        let texts =
+            self.replies().await.filter_map(|reply| if let PeerReply::Text(text) = reply { Some(text) } else { None });
+        texts.collect::<Vec<_>>().concat()
+    }
+
+    /// How many clients the other nodes have closed.
+    pub(super) async fn count(self) -> u64 {
+        self.replies().await.map(|reply| if let PeerReply::Integer(count) = reply { count } else { 0 }).sum()
+    }
+
+    async fn replies(self) -> impl Iterator<Item = PeerReply> {
+        let mut replies = Vec::new();
+        for exchange in self.0 {
+            replies.extend(exchange.await.replies);
+        }
+        replies.into_iter()
+    }
+}

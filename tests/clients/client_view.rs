@@ -1,0 +1,128 @@
+//! `client_view`: a cluster that looks like one Redis, or like a Redis Cluster.
+
+use std::collections::BTreeSet;
+
+use super::sentinel::ask;
+use crate::harness::{Cluster, Layout, RawClient, Reply, ringkv_command, wait_until};
+
+const KEYS: usize = 300;
+
+fn start(nodes: usize, view: &str) -> Cluster {
+    Cluster::start(&Layout { server: format!("client_view = '{view}'"), read_quorum: 2, ..Layout::of(nodes) })
+}
+
+fn integer(reply: &Reply) -> usize {
+    let Reply::Integer(number) = reply else { panic!("no integer: {reply:?}") };
+    usize::try_from(*number).unwrap()
+}
+
+fn texts(reply: &Reply) -> Vec<String> {
+    let Reply::Array(elements) = reply else { panic!("no array: {reply:?}") };
+    elements.iter().map(Reply::text).collect()
+}
+
+fn scan(client: &mut RawClient) -> Vec<String> {
+    let (mut keys, mut cursor) = (Vec::new(), "0".to_owned());
+    loop {
+        let Reply::Array(page) = ask(client, &format!("SCAN {cursor} COUNT 7")) else { panic!("no page") };
+        keys.extend(texts(&page[1]));
+        cursor = page[0].text();
+        if cursor == "0" {
+            return keys;
+        }
+    }
+}
+
+/// What `ringkv ARGUMENTS` prints, which has to succeed.
+fn run_tool(arguments: &str, cluster: &Cluster) -> Vec<u8> {
+    let address = format!("127.0.0.1:{}", cluster.ports[0]);
+    let output = ringkv_command(None).args(arguments.split(' ')).args(["--addr", &address]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    output.stdout
+}
+
+#[test]
+fn a_single_view_has_no_slot_map_but_the_tools_work() {
+    let cluster = start(3, "single");
+    let mut client = cluster.node(0).client();
+    for subcommand in ["SLOTS", "SHARDS", "NODES", "INFO"] {
+        let refusal = Reply::Error("ERR This instance has cluster support disabled".to_owned());
+        assert_eq!(ask(&mut client, &format!("CLUSTER {subcommand}")), refusal);
+    }
+    for tool in ["status --wait ready", "ring"] {
+        assert!(!run_tool(tool, &cluster).is_empty());
+    }
+    assert!(ask(&mut client, "CLIENT VIEW cluster").is_error("ERR a connection can have"));
+    assert_eq!(ask(&mut client, "CLIENT VIEW MIXED"), Reply::ok());
+    assert_eq!(ask(&mut client, "CLUSTER NODES").text().lines().count(), 3);
+    ask(&mut client, "RESET");
+    assert_eq!(ask(&mut client, "CLIENT VIEW"), Reply::bulk("single"));
+}
+
+#[test]
+fn a_single_view_lists_and_closes_the_clients_of_all_nodes() {
+    let cluster = start(3, "single");
+    let mut clients = [0, 1, 2].map(|node| cluster.node(node).client());
+    let ids = [0, 1, 2].map(|node| {
+        ask(&mut clients[node], &format!("CLIENT SETNAME worker-{node}"));
+        integer(&ask(&mut clients[node], "CLIENT ID"))
+    });
+    let [first, second, third] = &mut clients;
+    let list = ask(first, "CLIENT LIST").text();
+    for (node, id) in ids.iter().enumerate() {
+        let line = ask(first, &format!("CLIENT LIST ID {id}")).text();
+        assert!(line.lines().count() == 1 && line.contains(&format!(" name=worker-{node} ")), "{line}");
+        assert!(list.contains(&format!("id={id} ")) && !list.contains("flags=S"), "{list}");
+    }
+    assert_eq!(ask(first, &format!("CLIENT KILL ID {}", ids[1])), Reply::Integer(1));
+    assert_eq!(ask(first, &format!("CLIENT KILL {}", third.stream().local_addr().unwrap())), Reply::ok());
+    assert!(second.is_closed() && third.is_closed());
+    assert!(ask(first, "CLIENT KILL 127.0.0.1:1").is_error("ERR No such client"));
+    assert_eq!(ask(first, "CLIENT KILL TYPE replica"), Reply::Integer(0));
+    assert_eq!(ask(first, &format!("CLIENT KILL ID {} SKIPME no", ids[0])), Reply::Integer(1));
+    assert!(first.is_closed());
+}
+
+#[test]
+fn in_a_cluster_view_the_shares_of_the_nodes_add_up_also_when_one_is_dead() {
+    let mut cluster = start(4, "cluster");
+    let keys: BTreeSet<String> = (0..KEYS).map(|number| format!("key:{number}")).collect();
+    let mut client = cluster.node(0).client();
+    for key in &keys {
+        assert_eq!(client.ask(&["SET", key, "1"]), Reply::ok());
+    }
+    assert_eq!(ask(&mut client, "WAIT 2 0"), Reply::Integer(2));
+    assert_eq!(cluster.node(0).info("cluster_enabled").as_deref(), Some("1"));
+    for nodes in [4, 3] {
+        let mut all = Vec::new();
+        for mut client in (0..nodes).map(|node| cluster.node(node).client()) {
+            let share = scan(&mut client);
+            assert_eq!(texts(&ask(&mut client, "KEYS *")), share);
+            assert!(!share.is_empty() && integer(&ask(&mut client, "DBSIZE")) == share.len());
+            all.extend(share);
+        }
+        all.sort();
+        assert!(all.iter().eq(&keys), "{} keys on {nodes} nodes", all.len());
+        if nodes == 4 {
+            cluster.kill(3);
+            cluster.wait_all_ready();
+        }
+    }
+    let export = run_tool("export", &cluster);
+    assert_eq!(export.windows(4).filter(|bytes| bytes == b"key:").count(), KEYS, "the tools see all keys");
+}
+
+#[test]
+fn in_a_cluster_view_a_node_counts_its_own_subscribers() {
+    let cluster = start(2, "cluster");
+    let mut subscriber = cluster.node(0).client();
+    ask(&mut subscriber, "SUBSCRIBE news");
+    let counted = |count| Reply::Array(vec![Reply::bulk("news"), Reply::Integer(count)]);
+    assert_eq!(
+        [0, 1].map(|node| ask(&mut cluster.node(node).client(), "PUBSUB NUMSUB news")),
+        [counted(1), counted(0)]
+    );
+    let mut other = cluster.node(1).client();
+    ask(&mut other, "CLIENT VIEW mixed");
+    wait_until("all nodes are asked", || ask(&mut other, "PUBSUB NUMSUB news") == counted(1));
+}
