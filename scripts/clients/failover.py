@@ -81,8 +81,10 @@ class Writer:
 
     def read(self) -> None:
         for line in self.process.stdout or []:
-            key, moment = line.split()
-            self.writes.append((key, float(moment)))
+            # The process may be killed in the middle of a line.
+            if line.endswith("\n"):
+                key, moment = line.split()
+                self.writes.append((key, float(moment)))
 
     def has_written_since(self, moment: float) -> bool:
         return len(self.writes) >= WRITES and self.writes[-WRITES][1] > moment
@@ -122,24 +124,25 @@ def check_silent_client(nodes: list[Node], state: Path) -> None:
         require(client.recv(100) == b"*-1\r\n", "HAProxy has cut a blocked client")
 
 
-def seconds_until_switch(sentinels: list[int], old: Node, since: float) -> float:
-    """Waits until each of these Sentinel ports names another master."""
-    for port in sentinels:
-        with redis.Redis(HOST, port, socket_timeout=PATIENCE_SECONDS) as sentinel:
+def master_port(sentinel: redis.Redis) -> int | None:
+    address = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+    return int(address[1]) if address else None
 
-            def has_switched(sentinel: redis.Redis = sentinel) -> bool:
-                address = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
-                return address is not None and int(address[1]) != old.port
 
-            require(wait_for(has_switched), f"the Sentinel on port {port} names no new master")
-    return time.time() - since
+def wait_for_master(sentinel_port: int, other_than: int | None = None) -> int | None:
+    """The port of the master that this Sentinel names, once it names one."""
+    with redis.Redis(HOST, sentinel_port, socket_timeout=PATIENCE_SECONDS) as sentinel:
+        require(wait_for(lambda: master_port(sentinel) not in (None, other_than)), f"port {sentinel_port} names no new master")
+        return master_port(sentinel)
 
 
 def run(options: argparse.Namespace, nodes: list[Node], stack: ExitStack) -> None:
     sentinels = {node.name: node.sentinel_port() for node in nodes}
     ports = [node.port for node in nodes]
     if options.way == "sentinel":
-        ports = list(sentinels.values())
+        # The worst order: the Sentinel that clients ask first goes down with the master.
+        master = wait_for_master(sentinels[nodes[0].name])
+        ports = [sentinels[node.name] for node in sorted(nodes, key=lambda node: node.port != master)]
     elif options.way == "haproxy":
         check_silent_client(nodes, options.dir)
         ports = [stack.enter_context(haproxy(nodes, options.dir))]
@@ -153,8 +156,9 @@ def run(options: argparse.Namespace, nodes: list[Node], stack: ExitStack) -> Non
     began = time.time()
     os.kill(victim.pid, signal.SIGKILL if options.fault == "kill" else signal.SIGSTOP)
     if options.way == "sentinel":
-        seconds = seconds_until_switch([sentinels[node.name] for node in others], victim, began)
-        print(f"sentinel, {options.fault}, new master: {seconds:.2f} s")
+        for node in others:
+            wait_for_master(sentinels[node.name], other_than=victim.port)
+        print(f"sentinel, {options.fault}, new master: {time.time() - began:.2f} s")
 
     wait_for(lambda: all(writer.has_written_since(began) for writer in writers), options.seconds)
     for writer in writers:
