@@ -111,3 +111,18 @@ async fn a_group_meets_no_limit_that_none_of_its_members_would_meet() {
     let members = [&one, &other].map(|key| update_of(&["REXEC", "0 2 2", "INCR", &shared, "EXISTS", key]));
     assert_eq!(cluster.update_at_once(0, members.into()).await, ["*2 :1 :1", "*2 :2 :1"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_key_without_a_quorum_fails_only_the_members_that_use_it() {
+    let cluster = Setup::new(5, (3, 2, 1)).with(|config| config.virtual_nodes = 64).start().await;
+    let [near, other, far] = [[0, 1, 2], [0, 1, 3], [0, 3, 4]].map(|nodes| cluster.key_kept_by(&nodes));
+    for node in [3, 4] {
+        cluster.crash(node);
+        cluster.until_unlinked(node).await;
+    }
+    let members = || vec![count_both(&near, &other), count_both(&near, &far), count_both(&near, &other)];
+    let group = cluster.update_at_once(0, members()).await;
+    assert!(group[1].starts_with("-NOQUORUM") && group[2] == "*2 :2 :2", "{group:?}");
+    let pipeline = cluster.node(0).update(members()).await;
+    assert!(pipeline[1].starts_with(b"-NOQUORUM") && pipeline[2] == "*2\r\n:4\r\n:4\r\n", "{pipeline:?}");
+}

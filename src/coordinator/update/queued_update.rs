@@ -36,7 +36,7 @@ pub(super) enum Company {
     Any,
     /// It is the first of its group, because it has to see the store as the updates before it have left it.
     NoneBefore,
-    /// It is alone, because its values are large.
+    /// It is alone, because a group with it has met a limit or has lacked a quorum.
     Alone,
     /// It is alone, on a thread that serves no clients.
     Slow,

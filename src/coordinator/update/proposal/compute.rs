@@ -134,8 +134,22 @@ impl Proposal {
         }
     }
 
+    /// Has the members of a group proposed again one by one, or a series in smaller ones, since a limit or a failure may be that
+    /// of only some of them. False if it is a single update, with no keys of members that have left.
+    pub(super) fn divide(&mut self, engine: &UpdateEngine) -> bool {
+        if self.first_members == 1 {
+            if !matches!(self.updates[0].command.action, Action::Series(_)) {
+                return false;
+            }
+            engine.end(self.updates.remove(0), too_much_at_once());
+        }
+        self.updates.iter_mut().for_each(|update| update.company = Company::Alone);
+        self.put_back_from(engine, 0);
+        true
+    }
+
     /// Puts the updates from `place` on back into their queues, where they are the next.
-    pub(super) fn put_back_from(&mut self, engine: &UpdateEngine, place: usize) {
+    fn put_back_from(&mut self, engine: &UpdateEngine, place: usize) {
         self.computed = None;
         engine.queues.put_back(self.updates.drain(place..));
     }

@@ -59,6 +59,11 @@ impl Proposal {
         }
         if let Some((error, reason)) = self.failure(engine) {
             tracing::debug!(%error, keys = self.keys.len(), "an update has failed");
+            let has_no_effect = !matches!(error, QuorumError::Indeterminate { .. });
+            // Some of its keys may have the quorum that others lack.
+            if self.is_distributed && has_no_effect && !matches!(reason, Reason::InUseAt(_)) && self.divide(engine) {
+                return AttemptResult::Reply(Vec::new());
+            }
             let needed = engine.coordinator.quorum().write;
             return AttemptResult::Reply(
                 self.updates

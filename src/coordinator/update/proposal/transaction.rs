@@ -10,7 +10,6 @@ use super::{KeyState, Proposal, ProposalKey};
 use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::commit_record::{self, RecordedWrite};
 use crate::coordinator::update::prepare::PreparedKey;
-use crate::coordinator::update::queued_update::Company;
 use crate::coordinator::update::result::refused;
 use crate::coordinator::update::transaction::{DISTRIBUTED_BYTES_MAX, TransactionKeys, TransactionWrites};
 use crate::coordinator::{QuorumError, Traits, TransactionError, UpdateEngine};
@@ -96,14 +95,12 @@ impl Proposal {
         if !self.is_distributed || self.settles || self.keys.iter().map(bytes).sum::<usize>() <= DISTRIBUTED_BYTES_MAX {
             return false;
         }
-        // Otherwise it may have keys of members that have left.
-        if self.first_members == 1 {
+        if !self.divide(engine) {
             let update = self.updates.remove(0);
             let refusal = refused(&TransactionError::TooLarge, &update.command.action);
             engine.end(update, refusal);
+            self.computed = None;
         }
-        self.updates.iter_mut().for_each(|update| update.company = Company::Alone);
-        self.put_back_from(engine, 0);
         self.end_attempt();
         true
     }
