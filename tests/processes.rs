@@ -17,6 +17,8 @@ mod load;
 mod members;
 #[path = "processes/outages.rs"]
 mod outages;
+#[path = "processes/pipelines.rs"]
+mod pipelines;
 #[path = "processes/publish.rs"]
 mod publish;
 #[path = "processes/scripts.rs"]
