@@ -77,6 +77,7 @@ impl Executor for Commands {
 }
 
 /// The traits of a command with these keys.
+#[inline]
 pub(super) fn traits_of(spec: &CommandSpec, keys: &[Bytes]) -> Traits {
     let mut traits = Traits::empty();
     traits.set(Traits::OPEN, spec.uses_unnamed_keys);

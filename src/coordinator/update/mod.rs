@@ -121,19 +121,17 @@ impl UpdateEngine {
         if !self.allows_one_round() {
             return Box::pin(self.forward(&updates)).await;
         }
-        let resolutions = self.try_one_round(updates).await;
-        let (mut results, mut left, mut places) = (Vec::with_capacity(resolutions.len()), Vec::new(), Vec::new());
-        for resolution in resolutions {
-            results.push(match resolution {
-                Resolution::Ended(result) => result,
-                Resolution::Lost => self.unknown_outcome(self.replica.number),
-                Resolution::TwoRounds(update, claims) => {
-                    left.push(*update);
-                    places.push((results.len(), claims));
-                    UpdateResult::unchanged("")
-                }
-            });
-        }
+        let (mut left, mut places) = (Vec::new(), Vec::new());
+        let result = |(place, resolution)| match resolution {
+            Resolution::Ended(result) => result,
+            Resolution::Lost => self.unknown_outcome(self.replica.number),
+            Resolution::TwoRounds(update, claims) => {
+                left.push(*update);
+                places.push((place, claims));
+                UpdateResult::unchanged("")
+            }
+        };
+        let mut results: Vec<_> = self.try_one_round(updates).await.into_iter().enumerate().map(result).collect();
         if !left.is_empty() {
             for (result, (place, _claims)) in Box::pin(self.forward(&left)).await.into_iter().zip(places) {
                 results[place] = result;

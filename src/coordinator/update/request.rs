@@ -224,19 +224,23 @@ impl Update {
 
     /// About how many bytes its arguments have, without the texts of its scripts.
     #[must_use]
+    #[inline]
     pub fn argument_bytes(&self) -> usize {
-        let bytes = |words: &[Bytes]| words.iter().map(|word| 1 + word.len()).sum::<usize>();
+        if let Action::Command(words) = &self.action { bytes_of(words) } else { self.program_bytes() }
+    }
+
+    fn program_bytes(&self) -> usize {
         match &self.action {
-            Action::Script(call) => bytes(&call.words),
+            Action::Script(call) => bytes_of(&call.words),
             Action::Transaction(transaction) => {
                 let words = transaction.steps().map(|step| match step {
                     StepRef::Command(words) => words,
                     StepRef::Script(call) => &call.words,
                 });
-                words.map(bytes).sum()
+                words.map(bytes_of).sum()
             }
             Action::Series(members) => members.iter().map(Self::argument_bytes).sum(),
-            _ => bytes(self.words()),
+            _ => bytes_of(self.words()),
         }
     }
 
@@ -261,16 +265,31 @@ impl Update {
 
     /// Calls `act` with the borrowed form of this update.
     pub fn with_ref<T>(&self, act: impl FnOnce(&UpdateRef<'_>) -> T) -> T {
-        let keys: SmallVec<[&[u8]; 4]> = self.keys.iter().map(|key| &**key).collect();
-        let args: SmallVec<[&[u8]; 8]> = self.words().iter().map(|word| &**word).collect();
-        act(&UpdateRef {
-            slot: self.slot,
-            keys: &keys,
-            args: &args,
-            action: Some(&self.action),
-            protocol: self.protocol,
+        let (slot, action, protocol) = (self.slot, Some(&self.action), self.protocol);
+        with_slices(&self.keys, |keys| {
+            with_slices(self.words(), |args| act(&UpdateRef { slot, keys, args, action, protocol }))
         })
     }
+}
+
+#[inline]
+fn bytes_of(words: &[Bytes]) -> usize {
+    words.iter().map(|word| 1 + word.len()).sum()
+}
+
+/// Calls `act` with these words as slices, of which a few take no allocation.
+#[inline]
+fn with_slices<T>(words: &[Bytes], act: impl FnOnce(&[&[u8]]) -> T) -> T {
+    const FEW: usize = 6;
+    let (mut few, many): ([&[u8]; FEW], Vec<&[u8]>);
+    act(if words.len() <= FEW {
+        few = [&[]; FEW];
+        few.iter_mut().zip(words).for_each(|(slice, word)| *slice = word);
+        &few[..words.len()]
+    } else {
+        many = words.iter().map(|word| &**word).collect();
+        &many
+    })
 }
 
 /// An update that borrows its parts, such as a command from its client's request.

@@ -1,7 +1,5 @@
 //! The value of a key while updates are computed one after the other, before their last result is written.
 
-use smallvec::{SmallVec, smallvec};
-
 use super::executor::RunScope;
 use super::key_write::KeyContent;
 use super::run::RunResult;
@@ -91,6 +89,7 @@ impl WorkingCopy {
 
     /// Runs an update of this key that is no series. Its changes are still to be applied, except to trees that an earlier
     /// update has made: nothing needs their old value, so they may be changed where they are.
+    #[inline]
     pub(super) fn run(
         &mut self,
         engine: &UpdateEngine,
@@ -114,8 +113,10 @@ impl WorkingCopy {
                 engine.executor.run(None, &mut context, None);
                 return context.into();
             }
-            let current: SmallVec<[_; 2]> = smallvec![self.current(now); borrowed.keys.len()];
-            engine.run_on(borrowed, &current, scope, now, out)
+            match (self.current(now), borrowed.keys.len()) {
+                (current, 1) => engine.run_on(borrowed, &[current], scope, now, out),
+                (current, keys) => engine.run_on(borrowed, &vec![current; keys], scope, now, out),
+            }
         })
     }
 }

@@ -69,7 +69,9 @@ impl Computed {
                 }
                 has_changed |=
                     !result.changes.is_empty() || member.traits.contains(Traits::IN_PLACE) && copy.is_changed();
-                result.changes.into_iter().for_each(|(_, change)| copy.apply(change, now));
+                for (_, change) in result.changes {
+                    copy.apply(change, now);
+                }
             }
             replies.ends.push((replies.bytes.len(), has_changed));
         }
