@@ -234,10 +234,14 @@ impl Copier<'_> {
     /// Fetches what is missing here of a batch. Unless all of it is here then, the batch is asked for again. Returns
     /// whether it had records and more are waiting.
     async fn merge(&mut self, source: &mut Source, response: PeerResponse) -> bool {
-        let Ok([PeerReply::Keys { records, next }, PeerReply::Digests { flush_markers, .. }]) =
-            <[_; 2]>::try_from(response.replies)
-        else {
-            return false;
+        let (records, next, flush_markers) = match <[_; 2]>::try_from(response.replies) {
+            Ok([PeerReply::Keys { records, next }, PeerReply::Digests { flush_markers, .. }]) => {
+                (records, next, flush_markers)
+            }
+            replies => {
+                tracing::debug!(source = %source.node.0, ?replies, "a source has given no batch");
+                return false;
+            }
         };
         self.replica.apply_missed_flushes(&flush_markers, self.replica.wall.now());
         let needs_intents = source.final_in.is_some() && next.is_none() && self.local.membership.is_recovering();

@@ -344,7 +344,10 @@ impl Fetcher {
             },
             // Reverted in the meantime, or a tombstone that was dropped.
             PeerReply::Missing => true,
-            _ => false,
+            refusal => {
+                tracing::debug!(?refusal, "another replica does not show a record");
+                false
+            }
         }
     }
 
