@@ -18,7 +18,7 @@ impl Session {
     pub(super) async fn await_batch(&mut self, quorum: Quorum, began: Instant, now: UnixMs) {
         let Self { server, batch, speculative_retry, .. } = self;
         let coordinator = &server.coordinator;
-        let (updates_wait, is_open) = (batch.updates_wait, batch.has_open_update());
+        let (updates_wait, is_open) = (batch.order.waits, batch.order.is_open);
         let (operations, (updates, updated_slots)) = (batch.take_operations(), batch.take_updates());
         let pending = (!operations.is_empty()).then(|| coordinator.start_with(quorum, operations, now));
         speculative_retry.set_start(began);

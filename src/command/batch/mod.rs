@@ -58,6 +58,17 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 /// Capacity for this many pending replies is kept between batches, however few a batch has.
 const REPLIES_KEPT: usize = 64;
 
+/// What orders the updates of a batch with its other commands.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct UpdateOrder {
+    /// Whether they have to wait until the operations have ended.
+    pub(crate) waits: bool,
+    /// Whether the pipeline goes on behind a command that has to wait for one of them.
+    pub(crate) goes_on: bool,
+    /// Whether one of them may use any key.
+    pub(crate) is_open: bool,
+}
+
 /// The requests of one batch: their operations, and the replies as far as they are known.
 #[derive(Debug, Default)]
 pub struct RequestBatch {
@@ -76,14 +87,9 @@ pub struct RequestBatch {
     own_reads: ReadYourWrites,
     /// Updates, in order.
     updates: Vec<Update>,
-    /// Whether they have to wait until the operations have ended.
-    pub(crate) updates_wait: bool,
-    /// Whether the pipeline goes on behind a command that has to wait for one of them.
-    pub(crate) goes_on: bool,
+    pub(crate) order: UpdateOrder,
     /// How many of them may have large replies.
     large_replies: usize,
-    /// Whether one of them may use any key.
-    has_open_update: bool,
     /// The slots of the keys that they name.
     updated_slots: SmallVec<[Slot; 4]>,
     /// The request that the next batch continues, with keys in place of names.
@@ -155,7 +161,7 @@ impl RequestBatch {
             [] | [_] => self.updated_slots.push(update.slot),
             _ => self.updated_slots.extend(update.slots()),
         }
-        self.has_open_update |= update.is_open();
+        self.order.is_open |= update.is_open();
         self.updates.push(update);
     }
 
@@ -252,7 +258,7 @@ impl RequestBatch {
         Earlier {
             reads: meets(&self.read_slots),
             writes: meets(&self.write_slots),
-            updates: self.has_open_update || meets(&self.updated_slots),
+            updates: self.order.is_open || meets(&self.updated_slots),
         }
     }
 
@@ -264,7 +270,7 @@ impl RequestBatch {
     /// Notes that the pipeline goes on behind a command that has to wait. Returns whether that may change its route.
     #[cold]
     pub(crate) fn note_that_it_goes_on(&mut self) -> bool {
-        !self.updates.is_empty() && !std::mem::replace(&mut self.goes_on, true)
+        !self.updates.is_empty() && !std::mem::replace(&mut self.order.goes_on, true)
     }
 
     /// Counts an update whose reply may be large, like a read. Returns whether another one fits.
@@ -276,7 +282,7 @@ impl RequestBatch {
     /// Whether this batch may update `slot`. Commands that depend on the result have to wait for it.
     #[inline]
     pub(crate) fn has_update_of(&self, slot: Slot) -> bool {
-        !self.updated_slots.is_empty() && (self.has_open_update || self.updated_slots.contains(&slot))
+        !self.updated_slots.is_empty() && (self.order.is_open || self.updated_slots.contains(&slot))
     }
 
     /// Whether the batch has no replies and no operations yet.
@@ -347,14 +353,9 @@ impl RequestBatch {
         std::mem::replace(&mut self.operations, empty)
     }
 
-    /// Whether an update may change slots that it does not name.
-    pub(crate) fn has_open_update(&self) -> bool {
-        self.has_open_update
-    }
-
     /// Takes the updates that have to be started, and the slots of their keys.
     pub(crate) fn take_updates(&mut self) -> (Vec<Update>, SmallVec<[Slot; 4]>) {
-        (self.assigned_updates, self.updates_wait, self.has_open_update, self.goes_on) = (0, false, false, false);
+        (self.assigned_updates, self.order) = (0, UpdateOrder::default());
         let empty = Vec::with_capacity(self.updates.len());
         (std::mem::replace(&mut self.updates, empty), std::mem::take(&mut self.updated_slots))
     }

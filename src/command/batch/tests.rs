@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::smallvec;
 
 use super::*;
 use crate::command::key::read_query::ReadQuery;

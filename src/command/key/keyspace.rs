@@ -150,7 +150,7 @@ impl Context<'_> {
             match route(Kind::Update, place, batch.earlier(|| Some([slot]))) {
                 _ if !use_updates && batch.has_read_of(slot) => return Flow::Barrier,
                 Route::NextBatch => return Flow::Barrier,
-                route => batch.updates_wait |= use_updates && route == Route::AfterOperations,
+                route => batch.order.waits |= use_updates && route == Route::AfterOperations,
             }
         }
         let (mut queued, mut counted) = (0, 0);

@@ -141,7 +141,7 @@ async fn hello_changes_the_replies_behind_it() {
 }
 
 #[test]
-fn keys_of_one_slot_are_an_update_of_the_batch_and_others_run_alone() {
+fn a_transaction_is_one_update_of_the_batch_whatever_its_slots() {
     let exec = |commands: &[&str]| {
         let mut bench = TestBench::three_nodes();
         for command in commands {
@@ -155,7 +155,8 @@ fn keys_of_one_slot_are_an_update_of_the_batch_and_others_run_alone() {
     assert_eq!((flow, updates.len()), (Flow::Next, 1));
     assert_eq!(updates[0].keys.as_slice(), ["{a}1", "{a}2"]);
     let (flow, updates) = exec(&["MULTI", "SET a x", "GET b"]);
-    assert!(matches!(flow, Flow::Defer(_)) && updates.is_empty(), "{flow:?}");
+    assert_eq!((flow, updates.len()), (Flow::Next, 1));
+    assert_eq!(updates[0].keys.len(), 2);
 }
 
 #[test]

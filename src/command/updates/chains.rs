@@ -28,7 +28,7 @@ const ONE_KEY_BYTES_MAX: usize = 16 << 10;
 
 /// The updates of a batch, and their results so far.
 pub(super) struct Chains {
-    chains: Vec<Chain>,
+    all: Vec<Chain>,
     /// What is under way, in the order in which it was sent.
     sent: Vec<Piece>,
     results: Vec<Option<UpdateResult>>,
@@ -113,7 +113,7 @@ impl Chains {
             }
             chains[numbers[position]].waiting.push_back((position, update));
         }
-        Self { chains, sent: Vec::new(), results, written: Vec::new() }
+        Self { all: chains, sent: Vec::new(), results, written: Vec::new() }
     }
 
     /// The next piece of each chain that may go on. [`Self::complete`] has to follow. Without any, all updates have ended.
@@ -122,10 +122,10 @@ impl Chains {
         let first_write = |(number, chain): (usize, &Chain)| {
             Some((chain.waiting.iter().find(|(_, update)| !is_push(update))?.0, number))
         };
-        let mut first_writes: Vec<_> = self.chains.iter().enumerate().filter_map(first_write).collect();
+        let mut first_writes: Vec<_> = self.all.iter().enumerate().filter_map(first_write).collect();
         first_writes.sort_unstable();
         let (mut step, sent_before, mut last_push) = (Step::default(), self.written.len(), 0);
-        for (number, chain) in self.chains.iter_mut().enumerate() {
+        for (number, chain) in self.all.iter_mut().enumerate() {
             let other = first_writes.iter().find(|(_, of)| *of != number).map_or(usize::MAX, |(position, _)| *position);
             let ready =
                 chain.waiting.iter().take_while(|(position, update)| *position < other || !is_push(update)).count();
@@ -161,7 +161,7 @@ impl Chains {
                     Piece::Series { chain, positions, members },
                     UpdateResult::NotDone { reason: Reason::TooMuchAtOnce, .. },
                 ) => {
-                    let chain = &mut self.chains[chain];
+                    let chain = &mut self.all[chain];
                     chain.members_max = positions.len() / 2;
                     for member in positions.into_iter().zip(Arc::unwrap_or_clone(members)).rev() {
                         chain.waiting.push_front(member);

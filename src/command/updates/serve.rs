@@ -115,7 +115,7 @@ impl Context<'_> {
         let (Server { replica, coordinator, .. }, request, slot) = (self.server, self.request, self.slot);
         let spec = self.batch.timer.current();
         // An update knows neither a client's own quorum nor its tracking, and a read must not fail for lack of a write quorum.
-        let may_follow = self.batch.goes_on
+        let may_follow = self.batch.order.goes_on
             && request.frame_len() <= FOLLOWER_BYTES_MAX
             && self.state.quorum == coordinator.quorum()
             && self.state.tracking().is_none()
@@ -175,7 +175,7 @@ impl Context<'_> {
     /// Adds an update to the batch. One that was too slow to run at once ends the batch, so that it starts soon.
     #[inline]
     pub(in crate::command) fn join_batch(&mut self, update: Update, route: Route) -> Flow {
-        self.batch.updates_wait |=
+        self.batch.order.waits |=
             route == Route::AfterOperations || update.traits.contains(Traits::PUSH) && self.batch.has_writes();
         self.batch.push_update_with_reply(update);
         if route == Route::Now { Flow::Yield } else { Flow::Next }

@@ -335,7 +335,7 @@ pub(super) mod tests {
         release(&queue, "a b c d");
         assert_eq!(next(&queue, &[]), [[3]]);
         release(&queue, "a e f g h");
-        assert_eq!(next(&queue, &[(5, "a"); MEMBERS_MAX])[0].len(), MEMBERS_MAX);
+        assert_eq!(next(&queue, &vec![(5, "a"); MEMBERS_MAX])[0].len(), MEMBERS_MAX);
     }
 
     #[test]

@@ -171,7 +171,7 @@ impl TestCluster {
     /// Several clients send `node` an update each, at the same time.
     pub(crate) async fn update_at_once(&self, node: usize, updates: Vec<Update>) -> Vec<String> {
         let results = self.node(node).updates.update(updates).await;
-        results.into_iter().map(|result| super::text(&reply_of(result)).trim_end().replace("\r\n", " ")).collect()
+        results.into_iter().map(|result| super::text(reply_of(result)).trim_end().replace("\r\n", " ")).collect()
     }
 
     /// Adds amounts to accounts as a client with WATCH does: it reads them, and writes the sums if they are unchanged.
