@@ -28,7 +28,7 @@ impl FlushReplies {
             PeerReply::Ok => self.reason = Some(format!("{name}: its clock could not be read")),
             PeerReply::Promised(_) => self.reason = Some(format!("{name}: updates were in the way")),
             other => {
-                self.reason = Some(format!("{name}: {}", crate::coordinator::batch::convert::refusal_reason(&other)))
+                self.reason = Some(format!("{name}: {}", crate::coordinator::batch::convert::refusal_reason(&other)));
             }
         }
     }
