@@ -118,6 +118,12 @@ pub trait NodeCommunicator: Send + Sync + 'static {
         let _ = to;
     }
 
+    /// Replaces the connection to `to`. For callers that know a higher incarnation of it than its responses have: a process
+    /// may raise its incarnation after a handshake, and a link learns that only by the next one.
+    fn reconnect(&self, to: NodeNumber) {
+        let _ = to;
+    }
+
     /// From now on keeps links to these members, of which this node is `local`, and to no others. One task calls this.
     fn set_members(&self, local: NodeNumber, members: &[Member]) {
         let _ = (local, members);

@@ -42,6 +42,8 @@ const DROPPED_AT_ONCE: usize = 2000;
 struct Source {
     node: NodeNumber,
     incarnation: u64,
+    /// Whether its link was replaced because it knew a lower incarnation.
+    was_reconnected: bool,
     /// The number of the next batch.
     batch: u64,
     /// The epoch in whose pause that batch is first asked for. Otherwise it may have been made before the last write.
@@ -133,6 +135,7 @@ fn sources(replica: &Replica, state: &ClusterState) -> Vec<Source> {
         Some(Source {
             node,
             incarnation,
+            was_reconnected: false,
             batch: 1,
             final_in: None,
             is_asked: false,
@@ -246,6 +249,9 @@ impl Copier<'_> {
         self.replica.apply_missed_flushes(&flush_markers, self.replica.wall.now());
         let needs_intents = source.final_in.is_some() && next.is_none() && self.local.membership.is_recovering();
         let has_records = !records.is_empty();
+        if response.incarnation.get() < source.incarnation && !std::mem::replace(&mut source.was_reconnected, true) {
+            self.peers.reconnect(source.node);
+        }
         if response.incarnation.get() != source.incarnation
             || !self.fetch((source.node, response.incarnation), records).await
             || needs_intents && !self.fetcher.fetch_intents(source.node).await

@@ -221,6 +221,9 @@ impl MemoryLink {
         if health == Health::Down {
             return self.close(&LinkFault::TimedOut);
         }
+        if let Some(fault) = self.status_cell.take_reconnect() {
+            return self.close(&fault);
+        }
         self.status_cell.set_health(health);
         if idle {
             // An empty message: the watermark goes ahead of each. If it is refused, the link is not idle.

@@ -289,6 +289,9 @@ impl TcpLink {
             if outcome.health == Health::Down {
                 return LinkFault::TimedOut;
             }
+            if let Some(fault) = self.status_cell.take_reconnect() {
+                return fault;
+            }
             self.status_cell.set_health(outcome.health);
             if outcome.wake_writer {
                 self.writer_wakeup.notify_one();

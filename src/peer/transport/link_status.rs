@@ -17,7 +17,7 @@ use tracing::{debug, info, warn};
 use super::clock_probe::{ClockFilter, ClockSample};
 use super::health::Liveness;
 use crate::peer::greeting::dialback::{DialbackKey, new_key};
-use crate::peer::{Health, HelloReply, LinkState, LinkStatus, LocalNode};
+use crate::peer::{Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode};
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
 
@@ -40,6 +40,8 @@ pub struct LinkStatusCell {
     history: Mutex<LinkHistory>,
     /// Notified when the peer is known to run, so that it is dialled without further waiting.
     redial: Notify,
+    /// Whether the connection is to be replaced at the next tick.
+    is_outdated: AtomicBool,
     /// Whether the latest handshake has shown the peer to be a release that has the secret but knows no proof of it.
     needs_secret: AtomicBool,
     /// The key of the latest connection, until that ends.
@@ -71,6 +73,7 @@ impl LinkStatusCell {
             packed_state: AtomicU64::new(0),
             history: Mutex::new(history),
             redial: Notify::new(),
+            is_outdated: AtomicBool::new(false),
             needs_secret: AtomicBool::new(false),
             dialback_key: Mutex::default(),
         }
@@ -130,6 +133,17 @@ impl LinkStatusCell {
         if self.state() == LinkState::Down {
             self.redial.notify_one();
         }
+    }
+
+    /// Has the link replace its connection, so that a new handshake takes place.
+    pub(in crate::peer) fn reconnect(&self) {
+        self.is_outdated.store(true, Ordering::Release);
+    }
+
+    /// The fault with which the connection ends, once after [`Self::reconnect`].
+    pub(in crate::peer) fn take_reconnect(&self) -> Option<LinkFault> {
+        let is_outdated = self.is_outdated.swap(false, Ordering::AcqRel);
+        is_outdated.then(|| LinkFault::Lost("the peer has raised its start number since the handshake".to_owned()))
     }
 
     /// Waits before the peer is dialled again. [`Self::dial_now`] ends the wait.

@@ -151,6 +151,12 @@ impl<L: PeerLink> NodeCommunicator for PeerLinks<L> {
         }
     }
 
+    fn reconnect(&self, to: NodeNumber) {
+        if let Some(link) = self.find(to) {
+            link.status_cell().reconnect();
+        }
+    }
+
     fn set_members(&self, local: NodeNumber, members: &[Member]) {
         let mut tasks = self.tasks.lock();
         for (_, cancel) in
