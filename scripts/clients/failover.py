@@ -77,7 +77,11 @@ class Writer:
         self.library = library
         self.writes: list[tuple[str, float]] = []
         self.process = stack.enter_context(running([*program, way, uuid.uuid4().hex, *map(str, ports)], state / "writers.log"))
-        threading.Thread(target=self.read, daemon=True).start()
+        reader = threading.Thread(target=self.read)
+        reader.start()
+        # In reverse order: the reader has to reach the end of the pipe before that is closed.
+        stack.callback(reader.join)
+        stack.callback(self.process.kill)
 
     def read(self) -> None:
         for line in self.process.stdout or []:
