@@ -9,9 +9,9 @@
 #
 #   --quick  only format, lints and the Rust tests: no documentation, no release build, and none of the stages that need one
 #
-# Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm, openssl, chromium and
-# valgrind. As root on Debian, the script installs missing tools. Elsewhere it names the first missing tool and fails before the first
-# stage. redis-py is installed into target/venv, ioredis and node-redis into target/clients, BullMQ into target/bullmq; earlier releases
+# Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm, openssl, haproxy,
+# chromium and valgrind. As root on Debian, the script installs missing tools. Elsewhere it names the first missing tool and fails before the
+# first stage. redis-py is installed into target/venv, ioredis and node-redis into target/clients, BullMQ into target/bullmq; earlier releases
 # are built once, in target/upgrade. The script can run from any directory, without standard input, and several times at once.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -78,6 +78,7 @@ run_all_stages() {
     require_valgrind
     require_redis_py
     require_node_clients
+    require_tool haproxy haproxy
     check_style
     stage documentation env RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked
     # Most of the release build uses one core, so the tests are built beside it.
