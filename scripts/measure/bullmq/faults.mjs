@@ -6,7 +6,8 @@
 //   * every job has run, and the queue's events say that it was added once and has ended once;
 //   * a job has ended as failed only if the report of its completion was answered with INDETERMINATE, because the node that carried
 //     it out died. BullMQ takes any error of that report for a failure of the job;
-//   * no job has begun again after its worker was told that it is completed;
+//   * no job was handed out again after its worker was told that it is completed, and no two workers got the same attempt at a job.
+//     A worker whose node dies keeps the jobs that it has got, and may begin one after it has stalled and was completed elsewhere;
 //   * a job has run more than once only after BullMQ had declared it stalled. That is BullMQ's own rule for a worker that could
 //     not report within 30 s, on any server.
 import assert from 'node:assert/strict'
@@ -37,7 +38,9 @@ const nodes = () => readFileSync(`${directory}/nodes`, 'utf8').trim().split('\n'
 const connection = ({ host, port }) => ({ host, port, maxRetriesPerRequest: null, retryStrategy: () => RETRY_MS })
 const count = (counts, name) => counts.set(name, (counts.get(name) ?? 0) + 1)
 
-const added = new Set(), completed = new Set(), runs = new Map(), errors = new Map(), runsAfterCompletion = []
+const added = new Set(), runs = new Map(), errors = new Map()
+// BullMQ numbers the attempts at a job on the server. These are the attempt that completed each job, and the attempts that have run.
+const completed = new Map(), attempts = new Map()
 let lastId = 0, isProducing = true
 
 // Errors are expected while nodes die. Their kinds are shown at the end.
@@ -70,10 +73,10 @@ function startWorker(node) {
   const options = { concurrency: WORKER_CONCURRENCY, stalledInterval: STALLED_CHECK_MS, maxStalledCount: 1000 }
   const run = async job => {
     count(runs, job.id)
-    if (completed.has(job.id)) runsAfterCompletion.push(job.id)
+    attempts.set(job.id, [...attempts.get(job.id) ?? [], job.attemptsStarted])
   }
   new Worker(QUEUE, run, { connection: connection(node), runRetryDelay: RETRY_MS, ...options })
-    .on('completed', job => completed.add(job.id))
+    .on('completed', job => completed.set(job.id, job.attemptsStarted))
     .on('error', countError)
 }
 
@@ -113,7 +116,8 @@ async function check() {
   none('were not added exactly once', id => times('added', id) !== 1)
   none('have not ended exactly once', id => times('completed', id) + times('failed', id) !== 1)
   none('have failed for another reason than INDETERMINATE', id => failed.has(id) && !failed.get(id).startsWith('INDETERMINATE '))
-  none('ran again after their completion', id => runsAfterCompletion.includes(id))
+  none('were handed out after their completion', id => completed.has(id) && Math.max(...attempts.get(id)) > completed.get(id))
+  none('ran twice as the same attempt', id => new Set(attempts.get(id)).size < runs.get(id))
   none('ran again without having stalled', id => runs.get(id) > 1 + times('stalled', id))
   assert.equal(ended.size, added.size, 'jobs that nobody has added')
   const stalled = [...added].filter(id => times('stalled', id) > 0)
