@@ -115,11 +115,12 @@ fn replay(seed: u64) {
 #[test]
 fn seeds_that_have_found_bugs_pass() {
     let members = &["members that come and go", "members with"];
-    let seeds: [(&[&str], u64); 12] = [
+    let seeds: [(&[&str], u64); 13] = [
         (&["transactions"], 185),
         (members, 91),
         (members, 266),
         (&[], 99),
+        (&[], 884),
         (&[], 1187),
         (&[], 1354),
         (&[], 2224),

@@ -47,6 +47,29 @@ fn an_updates_write_that_comes_twice_is_not_refused() {
     assert_eq!([(); 2].map(|()| accept(&bench, "c", v(30), v(20), NOW)), [accepted; 2], "it comes below");
 }
 
+/// A read has found the write at its proposer, and copies it here before the write itself arrives.
+#[test]
+fn a_copy_below_another_update_is_no_ack_of_an_updates_write() {
+    for is_promised_last in [false, true] {
+        let bench = Bench::new();
+        bench.set("k", "base", v(5));
+        if !is_promised_last {
+            prepare(&bench, v(10), NOW);
+        }
+        prepare(&bench, v(20), NOW);
+        assert_eq!(accept(&bench, "winner", v(20), v(5), NOW), AcceptResult::Written(applied(v(5), true)));
+        assert_eq!(bench.copy("k", "loser", v(10)), CopyResult::Older(v(20)));
+        if is_promised_last {
+            prepare(&bench, v(10), NOW);
+        }
+        let result = accept(&bench, "loser", v(10), v(5), NOW);
+        assert!(
+            matches!(result, AcceptResult::Refused(_) | AcceptResult::Written(WriteResult::Stale(_))),
+            "{result:?}"
+        );
+    }
+}
+
 /// A large value may still be under way when its write is reverted.
 #[test]
 fn an_updates_write_that_was_reverted_before_it_came_does_not_come_below_a_newer_one() {

@@ -160,7 +160,7 @@ impl LocalKvStore {
     ) -> Acceptance {
         let promise = self.promises.active(key.hash, context.now);
         let promised = promise.map(|promise| promise.ballot);
-        if promised != Some(ballot) && table.has_accepted(key, ballot) {
+        if promised != Some(ballot) && table.has_accepted_update(key, ballot) {
             return Acceptance::Repeated;
         }
         if promised != Some(ballot) && !is_on(Mutation::PromiseIsIgnored) {
@@ -187,7 +187,7 @@ impl LocalKvStore {
             false if newest == ballot => Acceptance::Repeated,
             false => Acceptance::Newest,
             true if has_seen_all && table.newest(key).is_some() => Acceptance::Below,
-            true if table.has_accepted(key, ballot) => Acceptance::Repeated,
+            true if table.has_accepted_update(key, ballot) => Acceptance::Repeated,
             // The update reads the key again, so no newer record has to stay for it.
             true => Acceptance::Refused(AcceptResult::Written(WriteResult::Stale(table.superseding_version(key)))),
         }

@@ -323,6 +323,13 @@ impl SlotTable {
     pub(in crate::store) fn has_accepted(&self, key: HashedKey<'_>, version: Version) -> bool {
         self.version_of(key) == version || self.pending.entry(key.hash, version).is_some()
     }
+
+    /// As [`Self::has_accepted`], for the write of an update. A copy that has come below a newer record does not count: that
+    /// record may be the write of another update, which has not seen this one.
+    pub(in crate::store) fn has_accepted_update(&self, key: HashedKey<'_>, ballot: Version) -> bool {
+        self.version_of(key) == ballot
+            || self.pending.entry(key.hash, ballot).is_some_and(|entry| entry.was_newest || entry.is_update)
+    }
 }
 
 impl LocalKvStore {
