@@ -1,5 +1,5 @@
 //! Compares the script engine with a real redis-server 7.0: both run the same scripts, and the replies are compared byte for byte,
-//! in RESP2 and in RESP3.
+//! in RESP2 and in RESP3, and once more with each script as the body of a function.
 //!
 //! The commands of a script are executed by that redis-server in both cases, so that only the engine can differ. The scripts are in
 //! `scripts/*.txt`, one after the other with an empty line between them. Lines that begin with `--` above a script belong to it. Where
@@ -79,7 +79,49 @@ impl CommandHost for RedisHost {
     }
 }
 
-fn compare(version: u8, protocol: Protocol) {
+/// A way to run the text of a script.
+#[derive(Clone, Copy)]
+enum Form {
+    Script,
+    Function,
+}
+
+impl Form {
+    /// A library with the script as its function `f`, on the lines that it has by itself plus one.
+    fn library(script: &str) -> String {
+        format!("#!lua name=l\nredis.register_function('f', function(KEYS, ARGV) {script}\nend)")
+    }
+
+    fn ask(self, redis: &mut RawConnection, script: &str) -> Vec<u8> {
+        let head: [&[u8]; 3] = match self {
+            Self::Script => [b"EVAL", script.as_bytes(), b"2"],
+            Self::Function => {
+                match redis.ask(&["FUNCTION", "LOAD", "REPLACE", &Self::library(script)]).unwrap().bytes {
+                    error if error.starts_with(b"-") => return error,
+                    _ => [b"FCALL", b"f", b"2"],
+                }
+            }
+        };
+        redis.ask(&head.into_iter().chain(KEYS).chain(ARGUMENTS).collect::<Vec<_>>()).unwrap().bytes
+    }
+
+    fn run(self, script: &str, protocol: Protocol, host: &mut RedisHost, reply: &mut Vec<u8>) -> ScriptOutcome {
+        let limit = TimeLimit(Duration::from_secs(10));
+        let call = Script { source: script.as_bytes(), keys: &KEYS, args: &ARGUMENTS, random_seed: 0 };
+        match self {
+            Self::Script => script::run(&call, protocol, limit, host, reply),
+            Self::Function => match script::load_library(Self::library(script).as_bytes()) {
+                Ok(library) => script::run_function((&library, "f"), &call, protocol, limit, host, reply),
+                Err(error) => {
+                    ringkv::codec::reply::error(reply, &error);
+                    ScriptOutcome::Replied
+                }
+            },
+        }
+    }
+}
+
+fn compare(version: u8, protocol: Protocol, form: Form) {
     let server = ReferenceServer::start();
     let mut redis = RawConnection::connect(server.port, version).unwrap();
     let connections = [2, 3].map(|version| RawConnection::connect(server.port, version).unwrap());
@@ -87,13 +129,10 @@ fn compare(version: u8, protocol: Protocol) {
     let mut failures = Vec::new();
     for Case { place, script, own_reply } in cases() {
         redis.ask(&["FLUSHALL"]).unwrap();
-        let request = [b"EVAL" as &[u8], script.as_bytes(), b"2"].into_iter().chain(KEYS).chain(ARGUMENTS);
-        let expected = redis.ask(&request.collect::<Vec<_>>()).unwrap().bytes;
+        let expected = form.ask(&mut redis, &script);
         redis.ask(&["FLUSHALL"]).unwrap();
-        let limit = TimeLimit(Duration::from_secs(10));
         let mut reply = Vec::new();
-        let request = Script { source: script.as_bytes(), keys: &KEYS, args: &ARGUMENTS, random_seed: 0 };
-        let outcome = script::run(&request, protocol, limit, &mut host, &mut reply);
+        let outcome = form.run(&script, protocol, &mut host, &mut reply);
         let [expected, reply] = [&expected, &reply].map(|bytes| bytes.escape_ascii().to_string());
         let same = outcome == ScriptOutcome::Replied
             && match &own_reply {
@@ -110,10 +149,15 @@ fn compare(version: u8, protocol: Protocol) {
 
 #[test]
 fn scripts_reply_as_in_redis_in_resp2() {
-    compare(2, Protocol::Resp2);
+    compare(2, Protocol::Resp2, Form::Script);
 }
 
 #[test]
 fn scripts_reply_as_in_redis_in_resp3() {
-    compare(3, Protocol::Resp3);
+    compare(3, Protocol::Resp3, Form::Script);
+}
+
+#[test]
+fn scripts_reply_as_in_redis_as_functions() {
+    compare(3, Protocol::Resp3, Form::Function);
 }

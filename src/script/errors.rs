@@ -9,8 +9,9 @@ use std::fmt;
 
 use mlua::{Error, Lua, Value};
 
-/// The name of every script's chunk in its error texts.
-pub(super) const CHUNK_NAME: &str = "@user_script";
+/// The name of every script's chunk in its error texts, and that of every library's.
+pub(super) const SCRIPT_CHUNK_NAME: &str = "@user_script";
+pub(super) const LIBRARY_CHUNK_NAME: &str = "@user_function";
 
 /// The name of the chunk of prelude.lua.
 pub(super) const PRELUDE_NAME: &str = "=prelude";
@@ -82,7 +83,7 @@ fn position(lua: &Lua, level: usize) -> String {
 pub(super) fn script_line(lua: &Lua) -> Option<usize> {
     for level in 1..=LEVELS_MAX {
         let line = lua.inspect_stack(level, |frame| {
-            let own = frame.source().source.as_deref() == Some(CHUNK_NAME);
+            let own = matches!(frame.source().source.as_deref(), Some(SCRIPT_CHUNK_NAME | LIBRARY_CHUNK_NAME));
             own.then(|| frame.current_line()).flatten()
         })?;
         if line.is_some() {

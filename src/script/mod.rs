@@ -1,4 +1,4 @@
-//! The Lua engine behind EVAL: runs a script whose commands somebody else executes.
+//! The Lua engine behind EVAL and FCALL: runs a script whose commands somebody else executes.
 //!
 //! Scripts of applications are written for Redis: for Lua 5.1, for Redis' conversions between replies and Lua values, for its
 //! libraries and its error texts. And they come from clients, so that none may stop the node: not by an endless loop inside
@@ -6,7 +6,8 @@
 //! nothing of keys, nodes or sessions: [`CommandHost`] executes the commands.
 //!
 //! [`run`] is synchronous. Each thread has a VM of its own, made when it is first needed. What a script leaves behind is gone
-//! before the next one begins, so that a run may be dropped by its host and begun again.
+//! before the next one begins, so that a run may be dropped by its host and begun again. Only the local variables of a library
+//! outlast a call of its functions.
 
 mod arguments;
 mod base_library;
@@ -21,6 +22,7 @@ mod from_reply;
 mod json_library;
 mod json_reader;
 mod json_settings;
+mod library;
 mod limits;
 mod msgpack_library;
 pub(crate) mod numbers;
@@ -28,6 +30,7 @@ mod outcome;
 mod pattern;
 mod random;
 mod redis_library;
+mod registration;
 mod run_state;
 mod shebang;
 mod string_library;
@@ -40,6 +43,7 @@ mod vm;
 
 pub use cache::ScriptCache;
 pub use digest::ScriptDigest;
+pub use library::{Library, LibraryFunction};
 pub use shebang::ScriptFlags;
 
 use crate::codec::Protocol;
@@ -87,7 +91,33 @@ pub fn run(
     host: &mut dyn CommandHost,
     out: &mut Vec<u8>,
 ) -> ScriptOutcome {
-    vm::with_vm(|vm| vm.run(script, protocol, limit, host, out))
+    vm::with_vm(|vm| vm.run(script, None, protocol, limit, host, out))
+}
+
+/// As [`run`], for the function of a library with this name. It gets the keys and the arguments of `call`, whose text is not used.
+pub fn run_function(
+    function: (&Library, &str),
+    call: &Script<'_>,
+    protocol: Protocol,
+    limit: TimeLimit,
+    host: &mut dyn CommandHost,
+    out: &mut Vec<u8>,
+) -> ScriptOutcome {
+    vm::with_vm(|vm| vm.run(call, Some(function), protocol, limit, host, out))
+}
+
+/// Runs the text of a library to learn its functions, which can take a second.
+///
+/// # Errors
+///
+/// The text of Redis' error reply, with its code.
+pub fn load_library(source: &[u8]) -> Result<Library, String> {
+    let name = Library::name_in(source)?;
+    let functions = vm::with_vm(|vm| vm.inspect_library(source))?;
+    if functions.is_empty() {
+        return Err("ERR No functions registered".to_owned());
+    }
+    Ok(Library::new(name, source, functions))
 }
 
 /// The flags in the first line of a script.

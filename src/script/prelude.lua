@@ -125,20 +125,48 @@ local function missing(_, name)
   error("Script attempted to access nonexistent global variable '" .. name .. "'", 2)
 end
 
-setmetatable(globals, { __index = missing, __metatable = guarded({ __index = missing }) })
+local strict = { __index = missing, __metatable = guarded({ __index = missing }) }
+setmetatable(globals, strict)
 
-local environment = guarded(globals)
+-- The guard of the globals has a metatable of its own, since the text of a library finds other globals behind it.
+local access = { __index = globals, __newindex = refuse, __metatable = false }
+local environment = setmetatable({}, access)
+contents[environment] = globals
 globals._G = environment
+
+-- Functions have `redis` without what only serves old scripts and their debugger.
+local of_scripts, of_functions = globals.redis, {}
+for name, value in pairs(native.libraries.redis) do
+  of_functions[name] = value
+end
+of_functions.breakpoint, of_functions.debug, of_functions.replicate_commands = nil, nil, nil
+of_functions = guarded(of_functions)
+
+local registration = { register_function = native.register_function }
+for _, name in ipairs({ "log", "LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING", "REDIS_VERSION", "REDIS_VERSION_NUM" }) do
+  registration[name] = native.libraries.redis[name]
+end
+local library_globals = setmetatable({ redis = guarded(setmetatable(registration, strict)) }, strict)
 
 -- Methods of strings come from the library itself, but a script that asks for their metatable gets a guard, too.
 local methods = getmetatable("")
 methods.__index = string
 methods.__metatable = guarded({ __index = globals.string })
 
-local function run(script, keys, arguments)
-  globals.KEYS = keys
-  globals.ARGV = arguments
+-- Each of these sets the globals that its run needs, since the run before may have been ended at any instruction.
+local function run_script(script, keys, arguments)
+  access.__index, globals.redis, globals.KEYS, globals.ARGV = globals, of_scripts, keys, arguments
   return call_script(script)
 end
 
-return run, environment
+local function run_function(callback, keys, arguments)
+  access.__index, globals.redis, globals.KEYS, globals.ARGV = globals, of_functions, nil, nil
+  return call_script(callback, keys, arguments)
+end
+
+local function run_library(library)
+  access.__index = library_globals
+  return call_script(library)
+end
+
+return run_script, run_function, run_library, environment

@@ -10,6 +10,7 @@ use crate::codec::Protocol;
 use super::errors::Raised;
 use super::limits::Limits;
 use super::random::RandomNumbers;
+use super::registration::Registered;
 use super::{TimeLimit, c_api, json_settings};
 
 /// What the functions of a VM know of the run in progress.
@@ -25,6 +26,8 @@ pub(super) struct RunState {
     pub(super) json: Rc<json_settings::Settings>,
     /// The line of the script that failed.
     pub(super) failed_line: Cell<Option<usize>>,
+    /// The functions of the library whose text is running; `None` in any other run.
+    pub(super) registered: RefCell<Option<Registered>>,
     /// The read-only tables by their guards; prelude.lua fills it.
     pub(super) contents: Table,
     pcall: Function,
@@ -40,6 +43,7 @@ impl RunState {
             random: RandomNumbers::default(),
             json: Rc::default(),
             failed_line: Cell::new(None),
+            registered: RefCell::new(None),
             contents: lua.create_table()?,
             pcall: c_api::create_pcall(lua)?,
         })

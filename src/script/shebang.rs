@@ -2,7 +2,8 @@
 //!
 //! The line is no Lua, but it counts as a line: errors name the lines of the whole text.
 
-/// What a script says of itself in its first line. Who executes its commands has to enforce it.
+/// What a script says of itself in its first line, or a function when it is registered.
+/// Who executes its commands has to enforce it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "independent flags, each with its name in Redis")]
 pub struct ScriptFlags {
@@ -16,6 +17,29 @@ pub struct ScriptFlags {
     pub no_cluster: bool,
     /// `allow-cross-slot-keys`: its keys may be in several slots.
     pub allow_cross_slot_keys: bool,
+}
+
+impl ScriptFlags {
+    /// Sets the flag with this name. False if there is none.
+    pub fn set(&mut self, name: &[u8]) -> bool {
+        self.by_name().into_iter().find(|(known, _)| known.as_bytes() == name).map(|(_, flag)| *flag = true).is_some()
+    }
+
+    /// The names of the flags that are set, in Redis' order.
+    #[must_use]
+    pub fn names(mut self) -> Vec<&'static str> {
+        self.by_name().into_iter().filter(|(_, flag)| **flag).map(|(name, _)| name).collect()
+    }
+
+    fn by_name(&mut self) -> [(&'static str, &mut bool); 5] {
+        [
+            ("no-writes", &mut self.no_writes),
+            ("allow-oom", &mut self.allow_oom),
+            ("allow-stale", &mut self.allow_stale),
+            ("no-cluster", &mut self.no_cluster),
+            ("allow-cross-slot-keys", &mut self.allow_cross_slot_keys),
+        ]
+    }
 }
 
 /// The flags of a script, and its text from the end of the first line on if that is not Lua.
@@ -36,21 +60,15 @@ pub(super) fn parse(source: &[u8]) -> Result<(ScriptFlags, &[u8]), String> {
             return Err(format!("ERR Unknown lua shebang option: {word}"));
         };
         for name in names.split(',').filter(|name| !name.is_empty()) {
-            let flag = match name {
-                "no-writes" => &mut flags.no_writes,
-                "allow-oom" => &mut flags.allow_oom,
-                "allow-stale" => &mut flags.allow_stale,
-                "no-cluster" => &mut flags.no_cluster,
-                "allow-cross-slot-keys" => &mut flags.allow_cross_slot_keys,
-                _ => return Err(format!("ERR Unexpected flag in script shebang: {name}")),
-            };
-            *flag = true;
+            if !flags.set(name.as_bytes()) {
+                return Err(format!("ERR Unexpected flag in script shebang: {name}"));
+            }
         }
     }
     Ok((flags, &source[end..]))
 }
 
 /// Redis reads the line as one of redis.conf, where a word may be in quotes.
-fn unquoted(word: &str) -> &str {
+pub(super) fn unquoted(word: &str) -> &str {
     ['"', '\''].iter().find_map(|&quote| word.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(word)
 }

@@ -1,10 +1,11 @@
-//! One Lua VM per thread: how it is set up, and how it runs a script.
+//! One Lua VM per thread: how it is set up, and how it runs a script, a function or the text of a library.
 //!
 //! A script's time and memory are bounded by the VM (`limits.rs`), not by the script's good will. C functions call no hook, so those
 //! that can run long are replaced.
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use scoped_tls_hkt::{ReborrowMut, scoped_thread_local};
@@ -12,8 +13,10 @@ use scoped_tls_hkt::{ReborrowMut, scoped_thread_local};
 use crate::codec::{Protocol, reply};
 
 use super::c_api::{self, Callbacks};
-use super::compiled::{COMPILER_TIME_MIN, CompileError, CompiledScripts};
+use super::compiled::{COMPILER_TIME_MIN, CompileError, CompiledScripts, LoadedLibraries, compile_library};
+use super::library::{Library, LibraryFunction};
 use super::limits::{self, MEMORY_BYTES_MAX};
+use super::registration::{self, Registered};
 use super::run_state::RunState;
 use super::shebang::{self, ScriptFlags};
 use super::to_reply::{self, FieldNames, ReplyWriter};
@@ -24,6 +27,10 @@ use super::{
 
 /// A VM that holds more than this after a run is thrown away.
 const IDLE_MEMORY_BYTES_MAX: usize = 16 << 20;
+
+/// How long FUNCTION LOAD lets the text of a library compile, and then run.
+const LIBRARY_TIME_MAX: Duration = Duration::from_millis(500);
+const REGISTRATION_FAILED: &str = "ERR Error registering functions: ";
 
 /// The host of the run in progress on this thread. Functions of the VM outlive the run and cannot hold a reference to it.
 pub(super) struct CurrentHost<'a>(&'a mut (dyn CommandHost + 'a));
@@ -66,10 +73,13 @@ pub(super) fn with_vm<R>(call: impl FnOnce(&mut Vm) -> R) -> R {
 pub(super) struct Vm {
     lua: Lua,
     state: Rc<RunState>,
-    /// `run` of prelude.lua.
-    run: Function,
+    /// The functions of the same names in prelude.lua.
+    run_script: Function,
+    run_function: Function,
+    run_library: Function,
     field_names: FieldNames,
     compiled: CompiledScripts,
+    libraries: LoadedLibraries,
     /// Out of memory, or something else that no later script should meet.
     worn_out: bool,
 }
@@ -91,13 +101,25 @@ impl Vm {
             Ok(())
         })?;
         let call_script = c_api::create_script_caller(&lua, &note_line, &state.function(&lua, failure)?)?;
-        let (run, environment) = prelude.call((native, call_script, &state.contents))?;
+        let (run_script, run_function, run_library, environment) =
+            prelude.call((native, call_script, &state.contents))?;
         lua.set_globals(environment)?;
         let field_names = FieldNames::new(&lua)?;
         let (watched, triggers) = (Rc::clone(&state), HookTriggers::new().every_nth_instruction(1));
         lua.set_global_hook(triggers, move |lua, _| watched.limits.watch(lua).map(|()| VmState::Continue))?;
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-        Ok(Self { lua, state, run, field_names, compiled: CompiledScripts::default(), worn_out: false })
+        let (compiled, libraries) = Default::default();
+        Ok(Self {
+            lua,
+            state,
+            run_script,
+            run_function,
+            run_library,
+            field_names,
+            compiled,
+            libraries,
+            worn_out: false,
+        })
     }
 
     fn is_worn_out(&self) -> bool {
@@ -111,17 +133,65 @@ impl Vm {
         }
     }
 
+    /// The functions that the text of a library registers.
+    pub(super) fn inspect_library(&mut self, source: &[u8]) -> Result<Vec<LibraryFunction>, String> {
+        match self.register(source, LIBRARY_TIME_MAX) {
+            Ok(registered) => Ok(registered.functions.into_iter().map(|(function, _)| function).collect()),
+            Err(CompileError::TimedOut) => Err(format!("{REGISTRATION_FAILED}ERR FUNCTION LOAD timeout")),
+            Err(CompileError::Invalid(text)) => Err(text),
+        }
+    }
+
+    /// Compiles and runs the text of a library, each within this time.
+    fn register(&mut self, source: &[u8], time: Duration) -> Result<Registered, CompileError> {
+        self.lua.expire_registry_values();
+        let chunk = compile_library(&self.lua, source, time)?;
+        self.state.begin(&self.lua, TimeLimit(time.max(COMPILER_TIME_MIN)), 0);
+        self.state.registered.replace(Some(Registered::default()));
+        let result = self.run_library.call::<(bool, Value)>(chunk);
+        let registered = self.state.registered.take().unwrap_or_default();
+        let text = match result {
+            _ if self.state.limits.outcome().is_some() => return Err(CompileError::TimedOut),
+            Ok((true, _)) => return Ok(registered),
+            Ok((false, error)) => String::from_utf8_lossy(&self.error_text(&error)).into_owned(),
+            Err(error) => {
+                self.worn_out = true;
+                errors::describe(&error)
+            }
+        };
+        Err(CompileError::Invalid(format!("{REGISTRATION_FAILED}{text}")))
+    }
+
+    /// The callback of a function. If its library is new to this VM, its text is run first.
+    fn callback(&mut self, library: &Library, name: &str, time: Duration) -> Result<Function, CompileError> {
+        let registered = match self.libraries.get(library) {
+            Some(callbacks) => callbacks.get(name),
+            None => {
+                let functions = self.register(&library.source, time)?.functions.into_iter();
+                self.libraries.insert(&self.lua, library, functions.map(|(function, key)| (function.name, key)));
+                self.libraries.get(library).and_then(|callbacks| callbacks.get(name))
+            }
+        };
+        let key = registered.ok_or_else(|| CompileError::Invalid("ERR Function not found".to_owned()))?;
+        self.lua.registry_value(key).map_err(|error| CompileError::Invalid(format!("ERR {}", errors::describe(&error))))
+    }
+
+    /// Runs a script, or else this function with the script's keys and arguments.
     pub(super) fn run(
         &mut self,
         script: &Script<'_>,
+        function: Option<(&Library, &str)>,
         protocol: Protocol,
         limit: TimeLimit,
         host: &mut dyn CommandHost,
         out: &mut Vec<u8>,
     ) -> ScriptOutcome {
-        let source = script.source;
-        let function = match self.compiled.get(&self.lua, source, limit.0) {
-            Ok(function) => function,
+        let code = match function {
+            None => self.compiled.get(&self.lua, script.source, limit.0),
+            Some((library, name)) => self.callback(library, name, limit.0),
+        };
+        let code = match code {
+            Ok(code) => code,
             Err(CompileError::TimedOut) => return ScriptOutcome::TimedOut,
             Err(CompileError::Invalid(text)) => {
                 reply::error(out, &text);
@@ -130,7 +200,10 @@ impl Vm {
         };
         self.state.begin(&self.lua, limit, script.random_seed);
         let length = out.len();
-        let result = HOST.set(CurrentHost(host), || self.call(&function, script.keys, script.args));
+        let runner = if function.is_some() { &self.run_function } else { &self.run_script };
+        let result = HOST.set(CurrentHost(host), || {
+            runner.call::<(bool, Value)>((code, self.strings(script.keys)?, self.strings(script.args)?))
+        });
         let error = result.and_then(|(succeeded, value)| match succeeded {
             true => {
                 ReplyWriter::new(&self.lua, &self.state, &self.field_names, protocol, out).write(&value).map(|()| None)
@@ -141,20 +214,20 @@ impl Vm {
             out.truncate(length);
             return outcome;
         }
+        let origin = || match function {
+            None => (ScriptDigest::of(script.source).to_string(), errors::SCRIPT_CHUNK_NAME),
+            Some((_, name)) => (name.to_owned(), errors::LIBRARY_CHUNK_NAME),
+        };
         match error {
             Ok(None) => {}
-            Ok(Some(error)) => self.write_error(out, source, &error),
+            Ok(Some(error)) => self.write_error(out, origin(), &error),
             Err(error) => {
                 out.truncate(length);
                 self.worn_out = true;
-                reply::error(out, &format!("ERR {} script: {}", errors::describe(&error), ScriptDigest::of(source)));
+                reply::error(out, &format!("ERR {} script: {}", errors::describe(&error), origin().0));
             }
         }
         ScriptOutcome::Replied
-    }
-
-    fn call(&self, function: &Function, keys: &[&[u8]], args: &[&[u8]]) -> mlua::Result<(bool, Value)> {
-        self.run.call((function, self.strings(keys)?, self.strings(args)?))
     }
 
     fn strings(&self, texts: &[&[u8]]) -> mlua::Result<Table> {
@@ -169,8 +242,17 @@ impl Vm {
         })
     }
 
-    /// The error of a script, with the script and the line where it happened.
-    fn write_error(&mut self, out: &mut Vec<u8>, source: &[u8], error: &Value) {
+    /// Appends the error of a script or a function, with its name, and the chunk and the line where it happened.
+    fn write_error(&mut self, out: &mut Vec<u8>, (name, chunk): (String, &str), error: &Value) {
+        let mut text = self.error_text(error);
+        text.extend_from_slice(format!(" script: {name}").as_bytes());
+        if let Some(line) = self.state.failed_line.get() {
+            text.extend_from_slice(format!(", on {chunk}:{line}.").as_bytes());
+        }
+        reply::line(out, b'-', &text);
+    }
+
+    fn error_text(&mut self, error: &Value) -> Vec<u8> {
         let mut text = match error {
             Value::String(text) => to_reply::until_nul(&text.as_bytes()).to_vec(),
             other => format!("ERR {}", super::arguments::type_name(other)).into_bytes(),
@@ -179,11 +261,7 @@ impl Vm {
             self.worn_out = true;
             text.splice(0..0, *b"ERR ");
         }
-        text.extend_from_slice(format!(" script: {}", ScriptDigest::of(source)).as_bytes());
-        if let Some(line) = self.state.failed_line.get() {
-            text.extend_from_slice(format!(", on {}:{line}.", errors::CHUNK_NAME).as_bytes());
-        }
-        reply::line(out, b'-', &text);
+        text
     }
 }
 
@@ -206,6 +284,7 @@ fn install_libraries(lua: &Lua, run: &Rc<RunState>) -> mlua::Result<Table> {
     libraries.raw_set("cmsgpack", msgpack_library::table(lua, run)?)?;
     libraries.raw_set("struct", struct_library::table(lua, run)?)?;
     native.raw_set("libraries", libraries)?;
+    native.raw_set("register_function", registration::function(lua, run)?)?;
     Ok(native)
 }
 
@@ -221,7 +300,7 @@ fn failure(lua: &Lua, state: &Rc<RunState>, error: Value) -> mlua::Result<Value>
     {
         return Ok(Value::String(text));
     }
-    let text = match lua.globals().get::<Function>("tostring")?.call::<LuaString>(&error) {
+    let text = match state.readable(&lua.globals())?.raw_get::<Function>("tostring")?.call::<LuaString>(&error) {
         Ok(text) => text,
         Err(_) => lua.create_string(super::arguments::type_name(&error))?,
     };

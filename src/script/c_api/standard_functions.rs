@@ -74,7 +74,7 @@ unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
     }
 }
 
-/// The function that calls a whole script. It returns `true` and the script's first result, or `false` and its error.
+/// The function that calls a whole script, with any further arguments. It returns `true` and the script's first result, or `false` and its error.
 ///
 /// `note_line` is called where an error is raised, and `describe` makes the text of the error afterwards. Unlike with mlua's `xpcall`, no
 /// closure is made for each run.
@@ -101,10 +101,10 @@ unsafe extern "C-unwind" fn note_error(state: *mut lua_State) -> c_int {
 unsafe extern "C-unwind" fn call_script(state: *mut lua_State) -> c_int {
     // SAFETY: see the text of the parent module.
     unsafe {
-        ffi::lua_settop(state, 1);
+        ffi::luaL_checkany(state, 1);
         ffi::lua_pushvalue(state, INNER);
         ffi::lua_insert(state, 1);
-        let status = ffi::lua_pcall(state, 0, 1, 1);
+        let status = ffi::lua_pcall(state, ffi::lua_gettop(state) - 2, 1, 1);
         // Lua has texts of its own for a lack of memory and for a handler that failed.
         if status == ffi::LUA_ERRRUN {
             ffi::lua_pushvalue(state, CALLBACK);
