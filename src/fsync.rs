@@ -1,7 +1,10 @@
-//! The sync of a directory, which makes new names durable, and which some file systems do not offer.
+//! The sync of a directory, which makes new names durable, and which some file systems do not offer, and the
+//! durable replacement of a small file.
 
-use std::fs::File;
-use std::io::{self, ErrorKind};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use std::sync::Once;
 
 /// Makes the names in the open `directory` durable. Where the file system cannot do that, as with CIFS and the shared
@@ -20,6 +23,18 @@ pub(crate) fn sync_directory(directory: &File) -> io::Result<()> {
         }
         result => result,
     }
+}
+
+/// Returns once the file `name` holds `bytes` on the disk. A crash leaves the previous file or the new one. Only the node's own
+/// account may read it.
+pub(crate) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    let temporary = directory.join(format!("{name}.new"));
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(temporary, directory.join(name))?;
+    sync_directory(&File::open(directory)?)
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@
 mod access;
 #[path = "transfer/files.rs"]
 mod files;
+#[path = "transfer/functions.rs"]
+mod functions;
 #[path = "transfer/live.rs"]
 mod live;
 #[path = "transfer/omissions.rs"]

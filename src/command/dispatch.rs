@@ -27,7 +27,7 @@ use super::key::expiry::ExpiryUnit;
 use super::key::read_query::ReadQuery;
 use super::key::{databases, objects, scan, wait};
 use super::metrics::error_code;
-use super::scripting::functions;
+use super::scripting::functions::commands as functions;
 use super::server::Server;
 use super::{acl, pubsub};
 
@@ -159,7 +159,8 @@ fn dispatch_timed(spec: &'static CommandSpec, context: &mut Context<'_>) -> Flow
     {
         return flow;
     }
-    if spec.is_slow() && spec.id != CommandId::ScriptLoad && request.frame_len() > SLOW_REQUEST_BYTES_MAX {
+    let takes_code = matches!(spec.id, CommandId::ScriptLoad | CommandId::FunctionLoad | CommandId::FunctionRestore);
+    if spec.is_slow() && !takes_code && request.frame_len() > SLOW_REQUEST_BYTES_MAX {
         return reject(&CommandError::TooLong(spec.name), Some(spec), server, context.state, request, context.batch);
     }
     let is_watched = server.metrics.monitors.any();
@@ -294,10 +295,10 @@ impl Context<'_> {
             Id::Reset => connection::reset(self),
             Id::Multi => self.multi(),
             Id::Exec => self.exec(),
-            Id::Eval | Id::EvalSha | Id::EvalRo | Id::EvalShaRo => self.eval(spec),
+            Id::Eval | Id::EvalSha | Id::EvalRo | Id::EvalShaRo | Id::FCall | Id::FCallRo => self.eval(spec),
             Id::ScriptExists => Ok(self.script_exists()),
             Id::ScriptFlush => self.script_flush(),
-            Id::ScriptKill => Self::SCRIPT_KILL,
+            Id::ScriptKill | Id::FunctionKill => Self::SCRIPT_KILL,
             Id::ScriptLoad => self.script_load(),
             Id::Discard => self.discard(),
             Id::Watch => self.watch(),
@@ -376,8 +377,13 @@ impl Context<'_> {
             }
             Id::ConfigRewrite => config_set::rewrite(self),
             Id::ConfigSet => config_set::set(self),
+            Id::FunctionDelete => functions::delete(self),
+            Id::FunctionDump => Ok(functions::dump()),
             Id::FunctionFlush => functions::flush(self),
             Id::FunctionList => functions::list(self),
+            Id::FunctionLoad => functions::load(self),
+            Id::FunctionRestore => functions::restore(self),
+            Id::FunctionStats => Ok(functions::stats()),
             Id::Info => info::info(self),
             Id::LastSave => Ok(persistence::last_save(self)),
             Id::LatencyHistogram => latency::histogram(self),

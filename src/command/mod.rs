@@ -58,6 +58,7 @@ pub use client::state::{ReplyMode, SessionState};
 pub use internal::rejected_peers::RejectedPeers;
 pub use metrics::{Metrics, SlowLog, Statistics};
 pub use pubsub::subscriber::SubscriptionCounts;
+pub use scripting::functions::{Libraries, LibrariesError};
 pub use server::Server;
 pub use updates::{Commands, parse_update, reply_of, run_in_order};
 
@@ -77,3 +78,4 @@ pub(crate) use key::wait::wait;
 pub(crate) use metrics::OpsPerSecond;
 pub(crate) use notifications::start_notifications;
 pub(crate) use pubsub::unsubscribe_from_all;
+pub(crate) use scripting::functions::replication::replicate_functions;

@@ -3,6 +3,7 @@
 //! A script runs in an update, which knows neither the server nor a connection. So the server lends itself to the
 //! executor, and each command gets a client of its own. The script's host has checked the permissions.
 
+use std::pin::Pin;
 use std::sync::{Arc, Weak};
 
 use crate::codec::{Protocol, Requests, reply};
@@ -16,6 +17,7 @@ use super::client::state::SessionState;
 use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
 use super::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
+use super::scripting::functions::{Libraries, replication};
 use super::server::Server;
 use super::transaction::context::{NodeCommands, Serving};
 use super::updates::Commands;
@@ -38,6 +40,14 @@ impl NodeCommands for Server {
             }
             batch.out
         })
+    }
+
+    fn libraries(&self) -> &Libraries {
+        &self.libraries
+    }
+
+    fn catch_up_on_libraries(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(replication::catch_up(self))
     }
 }
 

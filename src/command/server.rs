@@ -20,6 +20,7 @@ use super::client::pause::Pause;
 use super::client::registry::Clients;
 use super::internal::rejected_peers::RejectedPeers;
 use super::metrics::{Metrics, Statistics};
+use super::scripting::functions::Libraries;
 
 /// One node, from a command's point of view.
 pub struct Server {
@@ -55,6 +56,8 @@ pub struct Server {
     pub statistics: Statistics,
     /// The scripts that this node knows.
     pub scripts: ScriptCache,
+    /// The libraries of functions.
+    pub libraries: Arc<Libraries>,
     /// Metrics of the commands.
     pub metrics: Metrics,
     /// When the process started.

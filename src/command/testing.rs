@@ -127,6 +127,7 @@ impl TestBench {
             sentinel: std::sync::OnceLock::new(),
             statistics: Statistics::default(),
             scripts: crate::script::ScriptCache::default(),
+            libraries: Arc::default(),
             metrics: super::Metrics::default(),
             started_at: UnixMs(NOW.0 - UPTIME_MS),
             node,

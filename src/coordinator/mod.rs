@@ -45,7 +45,7 @@ pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
 pub use reads::speculative_retry::SpeculativeRetry;
 pub use update::transaction::TransactionError;
 pub use update::{
-    Action, Keys, ScriptCall, ScriptMode, Step, StepRef, Traits, Transaction, Update, UpdateRef, WatchedKey,
+    Action, Keys, ScriptCall, ScriptCode, ScriptMode, Step, StepRef, Traits, Transaction, Update, UpdateRef, WatchedKey,
 };
 pub use update::{
     ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, LocalResult, Reading, RunScope, UpdateEngine,

@@ -33,6 +33,7 @@
 //! | announcements of addresses | it neither tells of a move nor learns of one | `node/addresses/announce.rs` |
 //! | the renewal of many waits in one message | each wait is sent again whole | `command/blocking/entries.rs` |
 //! | commands whose specification `needs` the third release | they are refused | `command/updates/call.rs` |
+//! | functions | they are refused, and it is sent no libraries | `command/scripting/functions` |
 //! | Sentinel mode and ROLE | it is never named as the master | `sentinel/monitor.rs` |
 //! | one list of clients | CLIENT LIST and KILL leave its clients out | `command/client/view.rs` |
 //! | PUBLISH inside a transaction | the messages are sent after its writes | `command/transaction` |

@@ -48,9 +48,6 @@ pub enum Unsupported {
     /// Data that a module has attached to a key.
     #[error("a module's metadata of a key")]
     KeyMetadata,
-    /// A library of FUNCTION LOAD, with its first line.
-    #[error("the function library '{0}'")]
-    Functions(String),
     /// The array type of Redis 8.8.
     #[error("an array")]
     Array,

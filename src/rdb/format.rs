@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u16)]
 pub enum RdbVersion {
-    /// That of Redis 5 and 6. It has no place for the counters of a stream and of its groups.
+    /// That of Redis 5 and 6. It has no place for libraries of functions, nor for the counters of a stream and of its groups.
     Redis5 = 9,
     /// That of Redis 7.0, which holds every value.
     Redis7 = 10,

@@ -1,8 +1,10 @@
-//! Payloads of DUMP and RESTORE: a type, a value, the format's version in two bytes, and a checksum in eight.
+//! Payloads of DUMP and RESTORE: a type, a value, the format's version in two bytes, and a checksum in eight. Those of
+//! FUNCTION DUMP have the records of libraries in place of the type and the value.
 
 use super::decode::{self, Decoded};
+use super::format::{RdbVersion, opcode};
 use super::input::Input;
-use super::{RdbError, crc64, encode};
+use super::{RdbError, crc64, encode, output};
 use crate::value::ValueRef;
 
 /// Room for the type, a length, the version and the checksum.
@@ -15,6 +17,46 @@ pub fn dump(value: ValueRef<'_>) -> Vec<u8> {
     let version = encode::oldest_version(value);
     out.push(0);
     out[0] = encode::value(&mut out, value, version);
+    with_footer(out, version)
+}
+
+/// The payload of FUNCTION DUMP for libraries with these texts.
+#[must_use]
+pub fn dump_libraries<'a>(sources: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for source in sources {
+        out.push(opcode::FUNCTIONS);
+        output::string(&mut out, source);
+    }
+    with_footer(out, RdbVersion::Redis7)
+}
+
+/// The texts of the libraries in a payload of FUNCTION DUMP of any version.
+///
+/// # Errors
+/// [`RdbError::Checksum`] if the checksum is missing or wrong, and [`RdbError::UnknownType`] for a record that is no library.
+pub fn libraries_in(payload: &[u8]) -> Result<Vec<Vec<u8>>, RdbError> {
+    let (mut records, mut sources) = (without_footer(payload)?.0, Vec::new());
+    while let Some(&record_type) = records.split_off_first() {
+        if record_type != opcode::FUNCTIONS {
+            return Err(RdbError::UnknownType(record_type));
+        }
+        sources.push(Input::new(&mut records).string()?);
+    }
+    Ok(sources)
+}
+
+/// What stands before the footer, and the version.
+fn without_footer(payload: &[u8]) -> Result<(&[u8], u16), RdbError> {
+    let (checked, checksum) = payload.split_last_chunk().ok_or(RdbError::Checksum)?;
+    let (content, version) = checked.split_last_chunk().ok_or(RdbError::Checksum)?;
+    if crc64::update(0, checked) != u64::from_le_bytes(*checksum) {
+        return Err(RdbError::Checksum);
+    }
+    Ok((content, u16::from_le_bytes(*version)))
+}
+
+fn with_footer(mut out: Vec<u8>, version: RdbVersion) -> Vec<u8> {
     out.extend_from_slice(&(version as u16).to_le_bytes());
     let checksum = crc64::update(0, &out);
     out.extend_from_slice(&checksum.to_le_bytes());
@@ -35,13 +77,9 @@ impl<'a> Payload<'a> {
     /// # Errors
     /// [`RdbError::Checksum`] if the checksum is missing or wrong, and [`RdbError::Truncated`] if there is no value.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, RdbError> {
-        let (checked, checksum) = bytes.split_last_chunk().ok_or(RdbError::Checksum)?;
-        let (object, version) = checked.split_last_chunk().ok_or(RdbError::Checksum)?;
-        if crc64::update(0, checked) != u64::from_le_bytes(*checksum) {
-            return Err(RdbError::Checksum);
-        }
+        let (object, version) = without_footer(bytes)?;
         let (&value_type, body) = object.split_first().ok_or(RdbError::Truncated)?;
-        Ok(Self { value_type, body, version: u16::from_le_bytes(*version) })
+        Ok(Self { value_type, body, version })
     }
 
     /// The value. As in Redis, bytes behind it are ignored.

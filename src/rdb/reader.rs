@@ -26,6 +26,8 @@ pub struct Entry {
 pub enum Item {
     /// A key.
     Entry(Entry),
+    /// The text of a library of FUNCTION LOAD.
+    Library(Vec<u8>),
     /// A record beside the keys that ringkv cannot keep.
     Unsupported(Unsupported),
 }
@@ -108,7 +110,7 @@ impl<R: Read> Reader<R> {
                     (b"keydb-subexpire-when", _) => break Unsupported::FieldExpiries,
                     _ => {}
                 },
-                opcode::FUNCTIONS => break skip::functions(input)?,
+                opcode::FUNCTIONS => return Ok(Some(Item::Library(input.string()?))),
                 opcode::MODULE_DATA => break Unsupported::ModuleData(skip::module(input)?),
                 opcode::VALKEY_SLOT_IMPORT if self.version >= FIRST_VALKEY_VERSION => {
                     break skip::slot_migration(input)?;

@@ -5,8 +5,6 @@ use super::{RdbError, Unsupported};
 
 /// The characters of the name of a module type, by their codes of six bits.
 const NAME_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-/// How much of a library's first line is shown.
-const FIRST_LINE_BYTES_MAX: usize = 80;
 
 /// Skips what a module has written, and returns the name of its type.
 pub(super) fn module(input: &mut Input<'_>) -> Result<String, RdbError> {
@@ -36,12 +34,6 @@ pub(super) fn key_metadata(input: &mut Input<'_>) -> Result<Unsupported, RdbErro
         module_fields(input)?;
     }
     Ok(Unsupported::KeyMetadata)
-}
-
-pub(super) fn functions(input: &mut Input<'_>) -> Result<Unsupported, RdbError> {
-    let code = input.string()?;
-    let len = code.iter().take(FIRST_LINE_BYTES_MAX).take_while(|&&byte| byte != b'\n').count();
-    Ok(Unsupported::Functions(code[..len].escape_ascii().to_string()))
 }
 
 pub(super) fn array(input: &mut Input<'_>) -> Result<Unsupported, RdbError> {

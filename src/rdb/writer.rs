@@ -45,6 +45,16 @@ impl<W: Write> Writer<W> {
         Ok(writer)
     }
 
+    /// Writes the text of a library of functions, which Redis reads from [`RdbVersion::Redis7`] on.
+    ///
+    /// # Errors
+    /// Those of the sink.
+    pub fn library(&mut self, source: &[u8]) -> io::Result<()> {
+        let mut record = vec![opcode::FUNCTIONS];
+        output::string(&mut record, source);
+        self.write(&record)
+    }
+
     /// Writes a key.
     ///
     /// # Errors

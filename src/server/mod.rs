@@ -26,8 +26,8 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::cli::ServeOptions;
 use crate::command::{
-    Clients, Commands, KillToken, Metrics, Pause, RejectedPeers, RuntimeConfig, Server, Statistics, UsersError,
-    replicate_users, start_notifications, wake_clients,
+    Clients, Commands, KillToken, Libraries, LibrariesError, Metrics, Pause, RejectedPeers, RuntimeConfig, Server,
+    Statistics, UsersError, replicate_functions, replicate_users, start_notifications, wake_clients,
 };
 use crate::config::{DiskConfig, ServerConfig};
 use crate::coordinator::{ConsistentHashingKvStore, UpdateEngine, run_eviction};
@@ -76,6 +76,9 @@ pub enum ServeError {
     /// The users cannot be loaded.
     #[error(transparent)]
     Users(#[from] UsersError),
+    /// The libraries of functions cannot be loaded.
+    #[error(transparent)]
+    Libraries(#[from] LibrariesError),
     /// The node's directory cannot be used.
     #[error("cannot use the directory {}: {source}", dir.display())]
     Directory {
@@ -169,9 +172,11 @@ impl RunningNode {
         let replica = Replica::new(cluster, index, wall.clone()).with_hint_bytes_max(settings.hint_bytes_max);
         let (local, writer) = restore(replica, saved, settings.disk())?;
         let (replica, local) = (Arc::clone(&local.replica), Arc::new(local));
-        // The users are read only from a directory that has been locked and accepted.
+        // Users and libraries are read only from a directory that has been locked and accepted.
         let has_peers = replica.topology.members().len() > 1;
         runtime_config.users.load(&replica.config, settings.disk().map(|disk| disk.dir).as_deref(), has_peers)?;
+        let libraries = Arc::<Libraries>::default();
+        settings.disk().map(|disk| libraries.load(&disk.dir)).transpose()?;
         local.memory.set_limit(settings.maxmemory);
         own_address::start(&local, &mut own, address, &settings, &seeds)?;
         let link_options = LinkOptions {
@@ -208,6 +213,7 @@ impl RunningNode {
             sentinel: OnceLock::new(),
             statistics: Statistics::default(),
             scripts: ScriptCache::default(),
+            libraries,
             metrics: Metrics::default(),
         });
         server.runtime_config.reserve_open_files(server.coordinator.replica.topology.members().len() - 1)?;
@@ -237,6 +243,7 @@ impl RunningNode {
     fn start_tasks(&self, listeners: Listeners) {
         let (workers, incoming) = Workers::new(self.server.settings.worker_threads, self.sessions.clone());
         self.spawn_background(start_notifications(&self.server));
+        self.spawn_background(replicate_functions(Arc::clone(&self.server)));
         self.spawn_background(incoming.serve());
         let server = Arc::clone(&self.server);
         let stop = self.stop_sessions.clone();

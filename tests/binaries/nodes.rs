@@ -17,6 +17,8 @@ mod admission;
 mod clients;
 #[path = "../conformance.rs"]
 mod conformance;
+#[path = "../functions.rs"]
+mod functions;
 #[path = "../http.rs"]
 mod http;
 #[path = "../monitoring.rs"]

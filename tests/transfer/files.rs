@@ -86,8 +86,10 @@ fn nothing_is_imported_from_a_damaged_or_unsupported_file() {
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&file, bytes).unwrap();
     import(&file, "", &cluster).expect(1, "the checksum is wrong");
-    ask(redis.port, "FUNCTION LOAD #!lua\tname=tools\nredis.register_function('f',function()end)");
-    import(&redis.save(), "", &cluster).expect(1, "name=tools");
+    // A library of another engine, behind the header. A checksum of 0 is not checked.
+    let (bytes, library) = (fs::read(redis.save()).unwrap(), b"\xf5\x11#!js name=tools\n.");
+    fs::write(&file, [&bytes[..9], library, &bytes[9..bytes.len() - 8], &[0; 8]].concat()).unwrap();
+    import(&file, "", &cluster).expect(1, "library '#!js name=tools' (ERR Engine 'js' not found)");
     assert_eq!(ask(cluster.ports[0], "DBSIZE"), Reply::Integer(0));
     import(&file, "--skip-unsupported", &cluster).expect(0, "Left out as unsupported:\n  the function library");
     redis.assert_equals(cluster.ports[0]);

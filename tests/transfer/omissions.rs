@@ -8,8 +8,6 @@ use super::live::follow;
 use super::setup::{Redis, Transfer, ask, run};
 use crate::harness::{Cluster, Layout, Reply, wait_until};
 
-const LOAD_FUNCTION: &str = "FUNCTION LOAD #!lua\tname=tools\nredis.register_function('f',function()end)";
-
 /// Rewrites the append-only file, and returns its base.
 fn rewrite(redis: &Redis) -> PathBuf {
     ask(redis.port, "BGREWRITEAOF");
@@ -61,31 +59,16 @@ fn files_with_keys_in_common_get_a_warning() {
 }
 
 #[test]
-fn functions_are_named_without_replication_too() {
-    let (redis, cluster) = (Redis::start(None), Cluster::start(&Layout::of(1)));
-    let port = cluster.ports[0];
-    run(redis.port, &["SET key value", LOAD_FUNCTION, "ACL SETUSER reader on >secret ~* +@all -function"]);
-    follow(&redis, "--scan", port).expect(1, "the function library 'name=tools'");
-    assert_eq!(ask(port, "DBSIZE"), Reply::Integer(0));
-    follow(&redis, "--scan --skip-unsupported", port).expect(0, "Left out as unsupported:\n  the function library");
-    let import = format!("import --scan --from redis://reader:secret@127.0.0.1:{}", redis.port);
-    Transfer::start(&import, port).expect_warning("function libraries are not imported");
-}
-
-#[test]
 fn a_dry_run_names_all_that_cannot_be_kept_and_writes_nothing() {
     let redis = Redis::start(None);
     let server = "max_value_bytes = 1048576\ndatabases = 2".to_owned();
     let cluster = Cluster::start(&Layout { server, ..Layout::of(1) });
-    run(
-        redis.port,
-        &[LOAD_FUNCTION, "SET small x", "SETRANGE a 2000000 x", "SETRANGE b 2000000 x", "SELECT 2", "MSET c x d x"],
-    );
+    run(redis.port, &["SET small x", "SETRANGE a 2000000 x", "SETRANGE b 2000000 x", "SELECT 2", "MSET c x d x"]);
     let (file, from) = (redis.save().display().to_string(), format!("--from redis://127.0.0.1:{}", redis.port));
     for source in [&file, &from, &format!("{from} --scan")] {
         let mut dry_run = Transfer::start(&format!("import {source} --dry-run"), cluster.ports[0]);
         dry_run.expect(1, "An import would take 1 key\n");
-        for text in ["name=tools", "bytes): key 'a'", "bytes): key 'b'", "above 1: key 'c'", "above 1: key 'd'"] {
+        for text in ["bytes): key 'a'", "bytes): key 'b'", "above 1: key 'c'", "above 1: key 'd'"] {
             dry_run.wait_for(text);
         }
     }

@@ -56,7 +56,7 @@ pub struct ImportArguments {
     /// Overwrite keys that the cluster already has
     #[arg(long)]
     replace: bool,
-    /// Leave out and report what ringkv cannot keep (modules' data, functions, expiries of fields) instead of stopping
+    /// Leave out and report what ringkv cannot keep (modules' data, expiries of fields) instead of stopping
     #[arg(long)]
     pub(super) skip_unsupported: bool,
     /// Write nothing, and name all that ringkv cannot keep. Without --addr and --config, the default limits apply

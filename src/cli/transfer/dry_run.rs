@@ -9,6 +9,7 @@ use super::summary::{Omissions, Summary, keys, unsupported_parts};
 use super::{ImportArguments, describe_key};
 use crate::cli::{Failure, print};
 use crate::rdb::Item;
+use crate::script::Library;
 use crate::time::WallClock;
 
 /// Fails as the import would if something cannot be kept, but only at the end.
@@ -60,6 +61,11 @@ impl Findings {
                     Err(what) => parts.push(what),
                 },
             }
+        }
+        if let Item::Library(source) = item
+            && parts.is_empty()
+        {
+            self.summary.libraries.extend(Library::name_in(source));
         }
         for what in parts {
             let place = key.map(|(database, key)| format!(": {}", describe_key(database, key))).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `ringkv export` and `ringkv backup`: all keys of a running cluster as one RDB file.
+//! `ringkv export` and `ringkv backup`: all keys and libraries of a running cluster as one RDB file.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -9,11 +9,12 @@ use super::arguments::ClusterArguments;
 use super::client::Client;
 use super::progress::{self, Progress, Warnings, bar};
 use super::scan::Scan;
-use super::summary::{Summary, keys};
+use super::summary::{Summary, keys, libraries};
 use super::{BackupArguments, ExportArguments, describe_key, failure};
 use crate::cli::{Failure, print};
 use crate::fsync::sync_directory;
 use crate::rdb::{Decoded, Entry, Item, RdbVersion, Writer};
+use crate::script::Library;
 use crate::time::WallClock;
 
 const BACKUP_FILE: &str = "dump.rdb";
@@ -78,12 +79,21 @@ fn write_file(cluster: &mut Client, version: RdbVersion, sink: impl Write) -> Re
     let (mut summary, warnings, mut progress) = (Summary::default(), Warnings::default(), Progress::new());
     let scan = Scan::new(cluster, &warnings)?;
     let (total, mut done, mut reduced, mut first_reduced) = (scan.total(), 0, 0, None);
+    let mut lost_libraries = 0;
     scan.read_cluster(|item| {
         let (database, key, expires_at, value) = match item {
             Item::Entry(Entry { database, key, expires_at, content: Decoded { value: Some(value), unsupported } })
                 if unsupported.is_empty() =>
             {
                 (database, key, expires_at, value)
+            }
+            Item::Library(_) if version == RdbVersion::Redis5 => {
+                lost_libraries += 1;
+                return Ok(());
+            }
+            Item::Library(source) => {
+                summary.libraries.insert(Library::name_in(&source).map_err(failure)?);
+                return writer.library(&source).map_err(unwritable);
             }
             _ => return Err(failure("the cluster holds data that this release cannot write; use that of its nodes")),
         };
@@ -99,6 +109,10 @@ fn write_file(cluster: &mut Client, version: RdbVersion, sink: impl Write) -> Re
     })?;
     writer.finish().map_err(unwritable)?;
     warnings.repeat();
+    if lost_libraries > 0 {
+        let lost = libraries(lost_libraries);
+        Warnings::last(format!("version {} has no place for functions, so the file lacks {lost}", version as u16));
+    }
     if let Some(first) = first_reduced {
         Warnings::last(format!(
             "version {} has no place for the counters of streams, which are lost for {}, first for {first}",

@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 use super::client::Client;
 use super::summary::{Omissions, Summary};
-use super::{describe_key, failure};
+use super::{describe_key, failure, libraries};
 use crate::cli::Failure;
 use crate::cli::connection::{Reply, Request};
 use crate::codec::DecodeLimits;
@@ -114,6 +114,9 @@ impl Loader {
 
     /// Adds an item to the batches, which are sent when they are full.
     pub(super) fn add(&mut self, item: Item) -> Result<(), Failure> {
+        if let Item::Library(source) = &item {
+            return self.add_library(source);
+        }
         self.omissions.inspect(&item, self.limits.databases);
         self.omissions.check(self.skips_unsupported)?;
         let Item::Entry(entry) = item else { return Ok(()) };
@@ -129,6 +132,29 @@ impl Loader {
         }
         self.added += 1;
         Ok(())
+    }
+
+    /// Loads a library of functions at once.
+    fn add_library(&mut self, source: &[u8]) -> Result<(), Failure> {
+        let name = match libraries::check(source) {
+            Ok(name) => name,
+            Err(what) => return self.omit(what, None),
+        };
+        if self.mode == Mode::Keep && libraries::exists(&mut self.cluster, &name)? {
+            self.summary.existing_libraries.insert(name);
+            return Ok(());
+        }
+        if let Some(reason) = self.cluster.call(0, &[b"FUNCTION", b"LOAD", b"REPLACE", source])?.error() {
+            return self.omit(libraries::describe(source, reason), None);
+        }
+        self.summary.libraries.insert(name);
+        Ok(())
+    }
+
+    /// Makes the libraries that were imported equal to those which a followed server has now.
+    pub(super) fn mirror_libraries(&mut self, server: &mut Client) -> Result<(), Failure> {
+        let omitted = libraries::mirror(server, &mut self.cluster, &mut self.summary.libraries)?;
+        omitted.into_iter().try_for_each(|what| self.omit(what, None))
     }
 
     /// Records something that is left out, and fails unless the user has allowed that.

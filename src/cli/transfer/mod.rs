@@ -11,6 +11,7 @@ mod eviction;
 mod export;
 mod files;
 mod import;
+mod libraries;
 mod live;
 mod loader;
 mod progress;

@@ -1,4 +1,4 @@
-//! Reads every key of a running server once: with SCAN and DUMP, or with the SYNC of ringkv.
+//! Reads every key and library of a running server once: with SCAN and DUMP, or with the SYNC of ringkv.
 
 use std::collections::HashSet;
 
@@ -8,10 +8,11 @@ use super::client::Client;
 use super::loader::DATABASES;
 use super::progress::{self, Warnings};
 use super::snapshot::{Snapshot, SnapshotError};
-use super::{describe_key, failure};
+use super::{describe_key, failure, libraries};
 use crate::cli::Failure;
 use crate::cli::connection::{Reply, Request};
 use crate::rdb::{Entry, Item, Payload};
+use crate::script::Library;
 use crate::time::{UnixMs, WallClock};
 
 const PAGE_KEYS: &[u8] = b"256";
@@ -93,6 +94,7 @@ pub(super) struct Scan<'a> {
     databases: Vec<(u64, u64)>,
     /// A digest of each key that was visited, since SCAN may repeat keys.
     seen: HashSet<[u8; 16]>,
+    seen_libraries: HashSet<String>,
     warnings: &'a Warnings,
 }
 
@@ -114,7 +116,7 @@ impl<'a> Scan<'a> {
                 databases.len() - 1
             ));
         }
-        Ok(Self { server, databases, seen: HashSet::new(), warnings })
+        Ok(Self { server, databases, seen: HashSet::new(), seen_libraries: HashSet::new(), warnings })
     }
 
     /// About how many keys there are.
@@ -127,6 +129,7 @@ impl<'a> Scan<'a> {
     pub(super) fn read_cluster(mut self, mut visit: impl FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
         let outcome = match Snapshot::of_ringkv(self.server.endpoint()) {
             Ok(snapshot) => snapshot.read(|item| match &item {
+                Item::Library(source) if !self.is_new_library(source) => Ok(()),
                 Item::Entry(entry) if !self.is_new(entry.database, &entry.key) => Ok(()),
                 _ => visit(item),
             }),
@@ -145,6 +148,11 @@ impl<'a> Scan<'a> {
 
     /// Visits the keys of any server, with SCAN and DUMP.
     pub(super) fn read_server(mut self, mut visit: impl FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
+        for source in libraries::read(self.server, self.warnings)? {
+            if self.is_new_library(&source) {
+                visit(Item::Library(source))?;
+            }
+        }
         let query = ExpiryQuery::of(self.server)?;
         if self.databases.len() as u64 == DATABASES_MAX {
             self.warnings.add(format!("only the first {DATABASES_MAX} databases are read"));
@@ -162,6 +170,11 @@ impl<'a> Scan<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Whether this is the first visit of a library. Redis refuses a file that has one twice.
+    fn is_new_library(&mut self, source: &[u8]) -> bool {
+        Library::name_in(source).map_or(true, |name| self.seen_libraries.insert(name))
     }
 
     /// Whether this is the first visit of a key.

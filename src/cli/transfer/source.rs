@@ -10,8 +10,7 @@ use super::scan::Scan;
 use super::shards::{OwnShard, SLOTS_HAVE_MOVED, Shard, parse_shards};
 use super::{ImportArguments, failure};
 use crate::cli::Failure;
-use crate::cli::connection::Reply;
-use crate::rdb::{Item, Unsupported};
+use crate::rdb::Item;
 
 const CLUSTER_NODES: &[&[u8]] = &[b"CLUSTER", b"NODES"];
 
@@ -164,7 +163,6 @@ impl Source {
             return scan.read_cluster(|item| visit(item, total));
         }
         self.warn_of_modules()?;
-        self.function_libraries()?.into_iter().try_for_each(|library| visit(Item::Unsupported(library), 0))?;
         let changes_before = self.unsaved_changes()?;
         let scan = Scan::new(&mut self.client, &self.warnings)?;
         let total = scan.total();
@@ -213,26 +211,6 @@ impl Source {
             ));
         }
         Ok(())
-    }
-
-    fn function_libraries(&mut self) -> Result<Vec<Unsupported>, Failure> {
-        let reply = self.client.call(0, &[b"FUNCTION", b"LIST"])?;
-        let Reply::Array(libraries) = &reply else {
-            // A server before Redis 7.0 does not know the command, and has no functions.
-            if reply.error_code() != Some("ERR") {
-                self.warnings.add(format!(
-                    "function libraries are not imported, and the source does not tell whether it has any ({})",
-                    reply.problem()
-                ));
-            }
-            return Ok(Vec::new());
-        };
-        let name = |library: &Reply| {
-            let Reply::Array(fields) = library else { return None };
-            fields.chunks_exact(2).find(|pair| pair[0].text() == Some("library_name"))?[1].text().map(str::to_owned)
-        };
-        let describe = |library| format!("name={}", name(library).unwrap_or_default().escape_default());
-        Ok(libraries.iter().map(describe).map(Unsupported::Functions).collect())
     }
 
     fn unsaved_changes(&mut self) -> Result<Option<u64>, Failure> {

@@ -1,6 +1,6 @@
 //! What a transfer has done and what it has left out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::{describe_key, failure};
@@ -11,12 +11,15 @@ use crate::value::Kind;
 /// How many different omissions are listed one by one.
 const OMISSIONS_MAX: usize = 100;
 
-/// Counts of keys.
+/// Counts of keys, and names of libraries.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Summary {
     by_type: BTreeMap<&'static str, u64>,
     pub(super) existing: u64,
     pub(super) expired: u64,
+    /// The libraries of functions that were transferred. Every shard of a Redis Cluster has the same ones.
+    pub(super) libraries: BTreeSet<String>,
+    pub(super) existing_libraries: BTreeSet<String>,
 }
 
 impl Summary {
@@ -31,6 +34,8 @@ impl Summary {
         }
         self.existing += other.existing;
         self.expired += other.expired;
+        self.libraries.extend(other.libraries.iter().cloned());
+        self.existing_libraries.extend(other.existing_libraries.iter().cloned());
     }
 }
 
@@ -39,6 +44,12 @@ impl fmt::Display for Summary {
         writeln!(f, "{}", keys(self.by_type.values().sum()))?;
         for (name, count) in &self.by_type {
             writeln!(f, "  {name:<6} {count:>10}")?;
+        }
+        if !self.libraries.is_empty() {
+            writeln!(f, "and {}", libraries(self.libraries.len()))?;
+        }
+        if let kept @ 1.. = self.existing_libraries.difference(&self.libraries).count() {
+            writeln!(f, "Kept {} that the cluster already had (--replace overwrites)", libraries(kept))?;
         }
         if self.existing > 0 {
             writeln!(f, "Kept {} that the cluster already had (--replace overwrites)", keys(self.existing))?;
@@ -52,6 +63,10 @@ impl fmt::Display for Summary {
 
 pub(super) fn keys(count: u64) -> String {
     format!("{count} key{}", if count == 1 { "" } else { "s" })
+}
+
+pub(super) fn libraries(count: usize) -> String {
+    format!("{count} function librar{}", if count == 1 { "y" } else { "ies" })
 }
 
 /// What the source holds and ringkv cannot keep: how often each thing was met, and at which key first.
@@ -103,6 +118,7 @@ impl Omissions {
 pub(super) fn unsupported_parts(item: &Item, databases: u64) -> Vec<String> {
     match item {
         Item::Unsupported(what) => vec![what.to_string()],
+        Item::Library(source) => super::libraries::check(source).err().into_iter().collect(),
         Item::Entry(entry) => {
             let beyond = (entry.database >= databases)
                 .then(|| format!("a key in a database above {}", databases.saturating_sub(1)));

@@ -162,6 +162,9 @@ impl<'a> Report<'a> {
         let hundredths = (10_000 * memory.resident).checked_div(memory.resident_peak).unwrap_or(0);
         self.field("used_memory_peak_perc", format_args!("{}.{:02}%", hundredths / 100, hundredths % 100));
         self.bytes("total_system_memory", memory.system);
+        let (libraries, functions) = self.server.libraries.counts();
+        self.field("number_of_functions", functions);
+        self.field("number_of_libraries", libraries);
         let node = &self.server.node;
         // The size of the data, which the limit applies to, is counted only while there is a limit.
         if node.memory.limit() > 0 {

@@ -168,7 +168,10 @@ impl CommandSpec {
     #[must_use]
     pub fn has_effect(&self) -> bool {
         self.flags.contains(Flags::WRITE)
-            || matches!(self.id, CommandId::Publish | CommandId::SPublish | CommandId::Eval | CommandId::EvalSha)
+            || matches!(
+                self.id,
+                CommandId::Publish | CommandId::SPublish | CommandId::Eval | CommandId::EvalSha | CommandId::FCall
+            )
     }
 
     /// Whether one call may take as long as hundreds of reads. That is true of commands about the node, its clients or

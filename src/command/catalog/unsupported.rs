@@ -33,13 +33,6 @@ const FAMILIES: &[Family] = &[
         commands: &["pfdebug", "pfselftest"],
     },
     Family {
-        reason: "has no functions; use EVAL and EVALSHA",
-        commands: &[
-            "fcall", "fcall_ro", "function|delete", "function|dump", "function|kill", "function|load", "function|restore",
-            "function|stats",
-        ],
-    },
-    Family {
         reason: "has no debugger for scripts",
         commands: &["script|debug"],
     },
@@ -128,8 +121,8 @@ mod tests {
 
     #[test]
     fn a_reason_is_part_of_the_error_and_unknown_words_have_none() {
-        let text = ": ringkv has no functions; use EVAL and EVALSHA";
-        assert_eq!(Reason::of(b"FCall").to_string(), text);
+        let text = ": ringkv takes no modules";
+        assert_eq!(Reason::of(b"Module").to_string(), text);
         assert_eq!(Reason::of(b"nosuch").to_string(), "");
         assert!(Reason::of(b"cluster|MEET").is_redis_command() && !Reason::of(b"meet").is_redis_command());
     }

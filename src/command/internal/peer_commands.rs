@@ -32,6 +32,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
     match spec.id {
         CommandId::RBlock => return blocking::serve_peer(context),
         CommandId::RClients => return client::commands::serve_peer(context),
+        CommandId::RFunctions => return scripting::functions::replication::serve_peer(context),
         CommandId::RMember => return membership::serve_peer(context),
         CommandId::RNotify => return notifications::serve_peer(context),
         CommandId::RSentinel => return sentinel::serve_peer(context, peer),

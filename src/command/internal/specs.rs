@@ -139,6 +139,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RTxn, "rtxn", -2, "A step of an update that writes several keys, all or none of them.")
         .flags(WRITE)
         .arguments(&[Argument::string("step"), BALLOT, Argument::string("argument").optional().multiple()]),
+    command(CommandId::RFunctions, "rfunctions", 2, "Exchanges the libraries of functions that either node lacks.")
+        .flags(INTERNAL)
+        .arguments(&[Argument::string("offer")]),
     command(CommandId::RScript, "rscript", -1, "Adds a script to the node's cache, or empties that.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("script").optional()]),

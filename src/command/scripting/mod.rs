@@ -1,4 +1,4 @@
-//! Scripts: EVAL and its variants, and SCRIPT.
+//! Scripts: EVAL and its variants, and SCRIPT. FCALL runs a function (`functions/`) in the same way.
 //!
 //! A script is an update: the engine (`crate::script`) runs it where its keys are updated, and its commands work on a
 //! [`TransactionContext`](super::transaction::context::TransactionContext), like those of a transaction. So all of its
@@ -20,11 +20,11 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
-use crate::coordinator::{Action, ScriptCall, ScriptMode, Traits, Update, off_thread};
+use crate::coordinator::{Action, ScriptCall, ScriptCode, ScriptMode, Traits, Update, off_thread};
 use crate::database::Database;
 use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, Release};
 use crate::ring::NodeNumber;
-use crate::script::{self, ScriptDigest};
+use crate::script::{self, Library, ScriptDigest};
 
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::catalog::table;
@@ -36,6 +36,8 @@ use super::integer::parse_i64;
 use super::key::databases::has_flush_mode;
 use super::server::Server;
 use super::updates::{self, reply_of};
+
+use functions::FUNCTION_NOT_FOUND;
 
 pub(super) use run::{apply, execute};
 
@@ -60,19 +62,26 @@ fn defer_change(change: CacheChange) -> Flow {
 }
 
 impl Context<'_> {
-    /// EVAL, EVALSHA, `EVAL_RO` and `EVALSHA_RO`.
+    /// EVAL, EVALSHA and FCALL, and their variants that only read. What this node lacks is asked of the others first.
     pub(super) fn eval(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
         let (server, request, command) = (self.server, self.request, (spec.id, self.state.database));
         let header = [1, 2].map(|argument| request.bytes(argument));
         let words = || (3..request.len()).map(|argument| request.bytes(argument)).collect();
+        let is_function = matches!(spec.id, CommandId::FCall | CommandId::FCallRo);
+        let has_peers = !server.replica.topology.is_single_node();
         match prepare(server, self.state, command, &header, words()) {
-            Err(CommandError::NoScript) if !server.replica.topology.is_single_node() => {}
+            Err(CommandError::NoScript) if has_peers => {}
+            Ok(ScriptCall { code: ScriptCode::Function { library, .. }, .. })
+                if has_peers && (library.is_none() || server.libraries.is_catching_up()) => {}
             prepared => return self.submit(update_of(server, prepared?, self.state.protocol)),
         }
         let words = words();
         Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
             infallible(async move {
-                fetch(server, ScriptDigest::parse(&header[0]).into_iter().collect()).await;
+                match is_function {
+                    true => functions::replication::catch_up(server).await,
+                    false => fetch(server, ScriptDigest::parse(&header[0]).into_iter().collect()).await,
+                }
                 let update = match prepare(server, state, command, &header, words) {
                     Ok(call) => update_of(server, call, state.protocol),
                     Err(error) => return reply::error(&mut batch.out, &error.to_string()),
@@ -133,13 +142,14 @@ impl Context<'_> {
 
 /// The update that runs a script.
 fn update_of(server: &Server, call: ScriptCall, protocol: Protocol) -> Update {
+    let source = if let ScriptCode::Text(source) = &call.code { Some(&**source) } else { None };
     // On a single node nothing is gained by knowing its keys.
     let is_open = server.replica.topology.is_single_node()
         || call.key_count == 0
-        || !declared::uses_only_declared_keys(&call.source);
+        || !source.is_some_and(declared::uses_only_declared_keys);
     let (keys, mut traits) = (call.keys().into(), if is_open { Traits::OPEN } else { Traits::empty() });
     // An older proposer would call such a command unknown. This node tells which nodes to upgrade.
-    if !server.replica.all_have(Release::CURRENT) && mentions_new_command(&call.source) {
+    if !server.replica.all_have(Release::CURRENT) && source.is_some_and(mentions_new_command) {
         traits |= Traits::PROPOSE_LOCALLY;
     }
     Update::new(Action::Script(Arc::new(call)), keys, traits, protocol)
@@ -152,7 +162,8 @@ fn mentions_new_command(source: &[u8]) -> bool {
     names.any(|name| source.windows(name.len()).any(|word| word.eq_ignore_ascii_case(name.as_bytes())))
 }
 
-/// The call that EVAL or a variant asks for with a script or its SHA1, a number of keys, and the `words` after these.
+/// The call that EVAL, FCALL or a variant asks for with a script, its SHA1 or the name of a function, a number of keys,
+/// and the `words` after these.
 fn prepare(
     server: &Server,
     state: &SessionState,
@@ -160,11 +171,31 @@ fn prepare(
     [script, key_count]: &[Bytes; 2],
     words: Vec<Bytes>,
 ) -> Result<ScriptCall, CommandError> {
-    let key_count = parse_i64(key_count).ok_or(CommandError::NotAnInteger)?;
+    use CommandId as Id;
+    let (code, key_count) = if matches!(command, Id::FCall | Id::FCallRo) {
+        find_function(server, script, parse_key_count(key_count, words.len()))?
+    } else {
+        let key_count = parse_key_count(key_count, words.len())?;
+        (find_script(server, command, script)?, key_count)
+    };
+    let is_read_only = matches!(command, Id::EvalRo | Id::EvalShaRo | Id::FCallRo);
+    let mode = match (is_read_only, server.node.memory.is_any_node_full()) {
+        (true, _) => ScriptMode::ReadOnly,
+        (false, true) => ScriptMode::MemoryFull,
+        (false, false) => ScriptMode::ReadWrite,
+    };
+    let permissions = state.login.limits().map(|limits| limits.encode().into());
+    Ok(ScriptCall { code, mode, permissions, seed: fastrand::u32(..), database, key_count, words })
+}
+
+fn parse_key_count(word: &[u8], words: usize) -> Result<usize, CommandError> {
+    let key_count = parse_i64(word).ok_or(CommandError::NotAnInteger)?;
     let key_count = usize::try_from(key_count).map_err(|_| CommandError::NegativeKeyCount)?;
-    if key_count > words.len() {
-        return Err(CommandError::TooFewKeys);
-    }
+    if key_count > words { Err(CommandError::TooFewKeys) } else { Ok(key_count) }
+}
+
+/// The text that EVAL or a variant gives or names.
+fn find_script(server: &Server, command: CommandId, script: &Bytes) -> Result<ScriptCode, CommandError> {
     let source = if matches!(command, CommandId::Eval | CommandId::EvalRo) {
         script::flags(script).map_err(CommandError::Script)?;
         server.scripts.insert_evaluated(script);
@@ -174,15 +205,28 @@ fn prepare(
     };
     let is_read_only = matches!(command, CommandId::EvalRo | CommandId::EvalShaRo);
     if is_read_only && source.starts_with(b"#!") && !script::flags(&source).map_err(CommandError::Script)?.no_writes {
-        return Err(CommandError::text("ERR Can not execute a script with write flag using *_ro command."));
+        return Err(CommandError::text(run::WRITES_IN_READ_ONLY_CALL));
     }
-    let mode = match (is_read_only, server.node.memory.is_any_node_full()) {
-        (true, _) => ScriptMode::ReadOnly,
-        (false, true) => ScriptMode::MemoryFull,
-        (false, false) => ScriptMode::ReadWrite,
-    };
-    let permissions = state.login.limits().map(|limits| limits.encode().into());
-    Ok(ScriptCall { source, mode, permissions, seed: fastrand::u32(..), database, key_count, words })
+    Ok(ScriptCode::Text(source))
+}
+
+/// The function that FCALL names, and its number of keys. One that this node lacks is reported by its run, since a peer or
+/// an earlier command of its transaction may still bring it.
+fn find_function(
+    server: &Server,
+    name: &Bytes,
+    key_count: Result<usize, CommandError>,
+) -> Result<(ScriptCode, usize), CommandError> {
+    functions::commands::require_release(server)?;
+    let library = server.libraries.find(name).map(|found| found.origin);
+    if library.is_none() && (key_count.is_err() || Library::valid_name(name).is_none()) {
+        return Err(CommandError::text(FUNCTION_NOT_FOUND));
+    }
+    let key_count = key_count.map_err(|error| match error {
+        CommandError::NotAnInteger => CommandError::text("ERR Bad number of keys provided"),
+        other => other,
+    })?;
+    Ok((ScriptCode::Function { name: name.clone(), library }, key_count))
 }
 
 /// As [`prepare`], for any command of a transaction. A script that it loads is known to the commands behind it.
@@ -194,7 +238,7 @@ pub(super) fn prepare_queued(
 ) -> Result<Option<ScriptCall>, CommandError> {
     use CommandId as Id;
     match command {
-        Id::Eval | Id::EvalRo | Id::EvalSha | Id::EvalShaRo => {
+        Id::Eval | Id::EvalRo | Id::EvalSha | Id::EvalShaRo | Id::FCall | Id::FCallRo => {
             let header = [words[1].clone(), words[2].clone()];
             return prepare(server, state, (command, database), &header, words[3..].to_vec()).map(Some);
         }

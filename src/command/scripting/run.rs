@@ -1,4 +1,4 @@
-//! The run of a script where its keys are updated, and the commands that it calls.
+//! The run of a script or a function where its keys are updated, and the commands that it calls.
 
 use std::rc::Rc;
 
@@ -13,10 +13,12 @@ use crate::command::errors::CommandError;
 use crate::command::key::qualify;
 use crate::command::transaction::context::{MissingKeys, TransactionContext, is_about_node};
 use crate::command::transaction::is_message;
-use crate::coordinator::{ScriptCall, ScriptMode};
+use crate::coordinator::{ScriptCall, ScriptCode, ScriptMode};
 use crate::database::{Database, name_of};
 use crate::handler::UpdateContext;
 use crate::script::{self, CommandHost, Script, ScriptOutcome, Stop, TimeLimit};
+
+pub(super) const WRITES_IN_READ_ONLY_CALL: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
 /// Runs a script as an update of its own.
 pub(in crate::command) fn apply(
@@ -38,13 +40,25 @@ pub(in crate::command) fn execute(
 ) -> Result<(), CommandError> {
     let names: SmallVec<[&[u8]; 16]> = call.keys().iter().map(|key| name_of(key)).collect();
     let args: SmallVec<[&[u8]; 8]> = call.words[call.key_count..].iter().map(|word| &**word).collect();
-    let script = Script { source: &call.source, keys: &names, args: &args, random_seed: call.seed };
-    let flags = script::flags(script.source).map_err(CommandError::Script)?;
+    let (source, function) = match &call.code {
+        ScriptCode::Text(source) => (&**source, None),
+        ScriptCode::Function { name, library } => match context.find_function(name, library.as_ref()) {
+            Ok(found) => (&[][..], Some(found)),
+            Err(error) => return refuse(context, out, &error.to_string()),
+        },
+    };
+    let script = Script { source, keys: &names, args: &args, random_seed: call.seed };
+    let flags = match &function {
+        Some(found) => found.function().flags,
+        None => script::flags(source).map_err(CommandError::Script)?,
+    };
+    if function.is_some() && call.mode == ScriptMode::ReadOnly && !flags.no_writes {
+        return refuse(context, out, WRITES_IN_READ_ONLY_CALL);
+    }
     let is_full = call.mode == ScriptMode::MemoryFull && !flags.allow_oom && !flags.no_writes;
-    // A script that declares its flags is refused before it begins.
-    if is_full && script.source.starts_with(b"#!") {
-        reply::error(out, OUT_OF_MEMORY);
-        return Ok(());
+    // What declares its flags is refused before it begins.
+    if is_full && (function.is_some() || source.starts_with(b"#!")) {
+        return refuse(context, out, OUT_OF_MEMORY);
     }
     let is_read_only = call.mode == ScriptMode::ReadOnly || flags.no_writes;
     let limits =
@@ -52,12 +66,27 @@ pub(in crate::command) fn execute(
     let (time_left, thread_seed) = (context.time_left(), fastrand::get_seed());
     let mut host = ScriptHost { context, database: call.database, is_read_only, is_full, limits };
     fastrand::seed(script.random_seed.into());
-    if time_left.is_zero()
-        || script::run(&script, protocol, TimeLimit(time_left), &mut host, out) == ScriptOutcome::TimedOut
-    {
+    let limit = TimeLimit(time_left);
+    let outcome = match &function {
+        _ if time_left.is_zero() => ScriptOutcome::TimedOut,
+        None => script::run(&script, protocol, limit, &mut host, out),
+        Some(found) => {
+            script::run_function((&found.library, &found.function().name), &script, protocol, limit, &mut host, out)
+        }
+    };
+    if outcome == ScriptOutcome::TimedOut {
         host.context.time_out();
     }
     fastrand::seed(thread_seed);
+    Ok(())
+}
+
+/// Replies with an error in place of a run. The other commands of a transaction go on.
+#[expect(clippy::unnecessary_wraps, reason = "it is the result of `execute`")]
+fn refuse(context: &TransactionContext<'_>, out: &mut Vec<u8>, error: &str) -> Result<(), CommandError> {
+    if !context.is_stopped() {
+        reply::error(out, error);
+    }
     Ok(())
 }
 

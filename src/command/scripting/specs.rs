@@ -4,11 +4,15 @@ use crate::command::catalog::common::LOADING_STALE;
 use crate::command::catalog::spec::{Argument, Categories, CommandId, CommandSpec, Events, Flags, Group};
 
 const RUNS: Flags = Flags::NOSCRIPT.union(Flags::STALE).union(Flags::SKIP_MONITOR).union(Flags::COUNTED_KEYS);
+const CHANGES: Flags = Flags::NOSCRIPT.union(Flags::WRITE);
+const FUNCTION: Argument = Argument::string("function");
 const SCRIPT: Argument = Argument::string("script");
 const SHA1: Argument = Argument::string("sha1");
 const KEY_COUNT: Argument = Argument::integer("numkeys");
 const KEYS: Argument = Argument::key().optional().multiple();
 const ARGS: Argument = Argument::string("arg").optional().multiple();
+const FLUSH_MODE: Argument =
+    Argument::one_of("flush-type", &[Argument::word("async", "ASYNC"), Argument::word("sync", "SYNC")]).optional();
 const OF_THE_SCRIPT: &str = "That of the script";
 
 pub(crate) const SCRIPTS: &[CommandSpec] = &[
@@ -37,11 +41,7 @@ const SUBCOMMANDS: &[CommandSpec] = &[
     command(CommandId::ScriptFlush, "script|flush", -2, "2.6.0", "Makes all nodes forget their scripts.")
         .documented(Group::Scripting, "2.6.0", "O(N), N being the number of scripts")
         .flags(Flags::NOSCRIPT)
-        .arguments(&[Argument::one_of(
-            "flush-type",
-            &[Argument::word("async", "ASYNC"), Argument::word("sync", "SYNC")],
-        )
-        .optional()]),
+        .arguments(&[FLUSH_MODE]),
     command(CommandId::ScriptHelp, "script|help", 2, "5.0.0", "Lists the subcommands.")
         .documented(Group::Scripting, "5.0.0", "O(1)")
         .flags(LOADING_STALE),
@@ -54,21 +54,51 @@ const SUBCOMMANDS: &[CommandSpec] = &[
         .arguments(&[SCRIPT]),
 ];
 
-pub(crate) const FUNCTIONS: &[CommandSpec] = &[CommandSpec::new(
-    CommandId::Function,
-    "function",
-    -2,
-    "Groups the commands on functions, which cannot be loaded.",
-)
-.documented(Group::Scripting, "7.0.0", "O(1)")
-.subcommands(&[
-    function(CommandId::FunctionFlush, "function|flush", -2, "Deletes all functions; there are none.")
-        .flags(Flags::WRITE.union(Flags::NOSCRIPT))
-        .events(Events::None),
+pub(crate) const FUNCTIONS: &[CommandSpec] = &[
+    command(CommandId::FCall, "fcall", -3, "7.0.0", "Calls a function.")
+        .flags(RUNS)
+        .arguments(&[FUNCTION, KEY_COUNT, KEYS, ARGS]),
+    command(CommandId::FCallRo, "fcall_ro", -3, "7.0.0", "Calls a function that only reads.")
+        .flags(RUNS.union(Flags::READONLY))
+        .arguments(&[FUNCTION, KEY_COUNT, KEYS, ARGS]),
+    CommandSpec::new(CommandId::Function, "function", -2, "Groups the commands on libraries of functions.")
+        .documented(Group::Scripting, "7.0.0", "That of the subcommand")
+        .subcommands(FUNCTION_SUBCOMMANDS),
+];
+
+const FUNCTION_SUBCOMMANDS: &[CommandSpec] = &[
+    change(CommandId::FunctionDelete, "function|delete", 3, "Deletes a library on all nodes.")
+        .arguments(&[Argument::string("library-name")]),
+    function(CommandId::FunctionDump, "function|dump", 2, "Returns all libraries as a payload for FUNCTION RESTORE."),
+    change(CommandId::FunctionFlush, "function|flush", -2, "Deletes all libraries on all nodes.")
+        .arguments(&[FLUSH_MODE]),
     function(CommandId::FunctionHelp, "function|help", 2, "Lists the subcommands.").flags(LOADING_STALE),
-    function(CommandId::FunctionList, "function|list", -2, "Lists the libraries of functions; there are none.")
-        .flags(Flags::NOSCRIPT),
-])];
+    function(CommandId::FunctionKill, "function|kill", 2, "Ends a function, as SCRIPT KILL ends a script.")
+        .flags(Flags::NOSCRIPT.union(Flags::ALLOW_BUSY)),
+    function(CommandId::FunctionList, "function|list", -2, "Lists the libraries with their functions.").arguments(&[
+        Argument::string("library-name-pattern").token("LIBRARYNAME").optional(),
+        Argument::word("withcode", "WITHCODE").optional(),
+    ]),
+    change(CommandId::FunctionLoad, "function|load", -3, "Creates or replaces a library on all nodes.")
+        .flags(CHANGES.union(Flags::DENYOOM))
+        .arguments(&[Argument::word("replace", "REPLACE").optional(), Argument::string("function-code")]),
+    change(CommandId::FunctionRestore, "function|restore", -3, "Loads the libraries of a payload of FUNCTION DUMP.")
+        .flags(CHANGES.union(Flags::DENYOOM))
+        .arguments(&[
+            Argument::string("serialized-value"),
+            Argument::one_of(
+                "policy",
+                &[
+                    Argument::word("flush", "FLUSH"),
+                    Argument::word("append", "APPEND"),
+                    Argument::word("replace", "REPLACE"),
+                ],
+            )
+            .optional(),
+        ]),
+    function(CommandId::FunctionStats, "function|stats", 2, "Counts the libraries and their functions.")
+        .flags(Flags::NOSCRIPT.union(Flags::ALLOW_BUSY)),
+];
 
 const fn command(
     id: CommandId,
@@ -84,6 +114,11 @@ const fn command(
 
 const fn function(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
     CommandSpec::new(id, name, arity, summary)
-        .documented(Group::Scripting, "7.0.0", "O(1)")
+        .documented(Group::Scripting, "7.0.0", "At most O(N), N being the size of all libraries")
+        .flags(Flags::NOSCRIPT)
         .also_in(Categories::SCRIPTING)
+}
+
+const fn change(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
+    function(id, name, arity, summary).flags(CHANGES).events(Events::None)
 }

@@ -169,3 +169,16 @@ async fn a_script_is_told_which_node_lacks_a_new_command() {
         "{reply:?}"
     );
 }
+
+#[test]
+fn functions_are_refused_beside_an_earlier_release() {
+    let mut bench = TestBench::three_nodes();
+    let hello = Hello { capabilities: Capabilities::of(Release::Second), ..bench.server.node.hello() };
+    bench.server.replica.note_hello(NodeNumber(2), &hello);
+    for request in ["FCALL f 0", "FCALL_RO f 1 k", "FUNCTION LOAD x", "FUNCTION DELETE x", "FUNCTION RESTORE x"] {
+        assert_eq!(
+            bench.ask(request),
+            "-ERR functions can be used when all nodes run this release; upgrade node-3\r\n"
+        );
+    }
+}

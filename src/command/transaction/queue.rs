@@ -2,7 +2,7 @@
 //!
 //! Nearly every command is about keys, and all of these are one atomic update. Others need the node itself: INFO, or
 //! CLIENT. They neither see nor change what the update does, so they are served after it. But some see or delete all
-//! keys (KEYS, FLUSHALL), or change how the commands behind them are served (HELLO). Such a command divides the
+//! keys (KEYS, FLUSHALL), or change how the commands behind them are served (HELLO, FUNCTION LOAD). Such a command divides the
 //! transaction into [`Part`]s, one before and one behind it, each of which is atomic.
 
 use std::fmt;
@@ -36,6 +36,7 @@ impl Placement {
             Id::DbSize | Id::Keys | Id::Scan | Id::RandomKey | Id::FlushAll | Id::FlushDb | Id::Hello => {
                 Self::BetweenUpdates
             }
+            Id::FunctionDelete | Id::FunctionFlush | Id::FunctionLoad | Id::FunctionRestore => Self::BetweenUpdates,
             _ if is_executable(spec) || spec.flags.contains(Flags::COUNTED_KEYS) => Self::InUpdate,
             _ => Self::AfterUpdate,
         }

@@ -132,14 +132,22 @@ mod tests {
     use std::sync::Arc;
 
     use super::super::queue::tests::command;
-    use super::super::request::{ScriptCall, ScriptMode, Traits};
+    use super::super::request::{ScriptCall, ScriptCode, ScriptMode, Traits};
     use super::*;
     use crate::codec::Protocol;
     use crate::database::Database;
 
     fn script() -> Update {
         let (source, mode, database) = (Bytes::new(), ScriptMode::ReadWrite, Database::DEFAULT);
-        let call = ScriptCall { source, mode, permissions: None, seed: 0, database, key_count: 0, words: Vec::new() };
+        let call = ScriptCall {
+            code: ScriptCode::Text(source),
+            mode,
+            permissions: None,
+            seed: 0,
+            database,
+            key_count: 0,
+            words: Vec::new(),
+        };
         Update { action: Action::Script(Arc::new(call)), traits: Traits::OPEN, ..command("k") }
     }
 

@@ -37,7 +37,7 @@ pub enum Action {
     Command(Vec<Bytes>),
     /// A command that only reads, and travels to a large value.
     Query(Arc<Query>),
-    /// EVAL or one of its variants.
+    /// EVAL, FCALL or one of their variants.
     Script(Arc<ScriptCall>),
     /// The commands between MULTI and EXEC.
     Transaction(Arc<Transaction>),
@@ -81,8 +81,8 @@ pub struct Query {
 /// A call of a script, with all that another node needs to run it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ScriptCall {
-    /// The script's text.
-    pub source: Bytes,
+    /// What it runs.
+    pub code: ScriptCode,
     /// What it may write.
     pub mode: ScriptMode,
     /// The encoded permissions of the client's user, if they are limited.
@@ -95,6 +95,20 @@ pub struct ScriptCall {
     pub key_count: usize,
     /// Its keys, then its arguments.
     pub words: Vec<Bytes>,
+}
+
+/// What a call runs.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ScriptCode {
+    /// The text of a script.
+    Text(Bytes),
+    /// A function. Every node has the libraries, so only names travel.
+    Function {
+        /// Its name.
+        name: Bytes,
+        /// The name and the version of the library in which the client's node has found it. No older one may be used.
+        library: Option<(Bytes, Version)>,
+    },
 }
 
 /// What a script may write.

@@ -5,6 +5,7 @@
 //! | command | as the client has sent them |
 //! | query | `RREAD version command` |
 //! | script | `REVAL mode[<tab>permissions] seed source "keys database" key... argument...` |
+//! | function | as a script, with `RFCALL` and `"name[ library version]"` in place of `REVAL` and the source |
 //! | transaction | `REXEC "watched length..." (key version)... step...`, with `-` for the version of an absent key |
 //! | an open script or transaction | `ROPEN count key... script or transaction`, with the keys that a trial run has found |
 //! | series | `RMANY "length..." update...` |
@@ -21,13 +22,16 @@ use bytes::Bytes;
 
 use super::executor::Executor;
 use super::older_releases;
-use super::request::{Action, Query, ScriptCall, ScriptMode, Step, StepRef, Traits, Transaction, Update, WatchedKey};
+use super::request::{
+    Action, Query, ScriptCall, ScriptCode, ScriptMode, Step, StepRef, Traits, Transaction, Update, WatchedKey,
+};
 use crate::codec::Protocol;
 use crate::database::Database;
 use crate::version::Version;
 
 const QUERY: &[u8] = b"RREAD";
 const SCRIPT: &[u8] = b"REVAL";
+const FUNCTION: &[u8] = b"RFCALL";
 const TRANSACTION: &[u8] = b"REXEC";
 const OPEN: &[u8] = b"ROPEN";
 const SERIES: &[u8] = b"RMANY";
@@ -104,7 +108,14 @@ fn encode_script(call: &ScriptCall, words: &mut Vec<Bytes>) {
     let mode = MODES.iter().find(|(mode, _)| *mode == call.mode).map(|(_, word)| *word).unwrap_or_default();
     let options = call.permissions.as_ref().map_or(mode.into(), |limits| [mode, limits].join(&b'\t').into());
     let counts = numbers([call.key_count, call.database.number().into()]);
-    words.extend([SCRIPT.into(), options, numbers([call.seed]), call.source.clone(), counts]);
+    let (kind, code) = match &call.code {
+        ScriptCode::Text(source) => (SCRIPT, source.clone()),
+        ScriptCode::Function { name, library: None } => (FUNCTION, name.clone()),
+        ScriptCode::Function { name, library: Some((library, version)) } => {
+            (FUNCTION, [name, library, &version.to_text()[..]].join(&b' ').into())
+        }
+    };
+    words.extend([kind.into(), options, numbers([call.seed]), code, counts]);
     words.extend_from_slice(&call.words);
 }
 
@@ -147,7 +158,7 @@ fn parse_single(mut words: Vec<Bytes>, protocol: Protocol, executor: &dyn Execut
 
 fn parse_action(mut words: Vec<Bytes>) -> Option<Action> {
     Some(match &**words.first()? {
-        SCRIPT => Action::Script(Arc::new(parse_script(words)?)),
+        SCRIPT | FUNCTION => Action::Script(Arc::new(parse_script(words)?)),
         TRANSACTION => Action::Transaction(Arc::new(parse_transaction(words.into_iter())?)),
         QUERY if words.len() > 2 => {
             let version = Version::parse(&words[1])?;
@@ -158,12 +169,12 @@ fn parse_action(mut words: Vec<Bytes>) -> Option<Action> {
 }
 
 fn parse_script(mut words: Vec<Bytes>) -> Option<ScriptCall> {
-    let [_, options, seed, source, counts, rest @ ..] = &words[..] else { return None };
+    let [kind, options, seed, code, counts, rest @ ..] = &words[..] else { return None };
     let mut parts = options.splitn(2, |&byte| byte == b'\t');
     let (mode, permissions) = (parts.next()?, parts.next().map(|text| options.slice_ref(text)));
     let [key_count, database] = parse_numbers(counts)?[..] else { return None };
     Some(ScriptCall {
-        source: source.clone(),
+        code: if kind == SCRIPT { ScriptCode::Text(code.clone()) } else { parse_function(code)? },
         mode: MODES.iter().find(|(_, word)| *word == mode)?.0,
         permissions,
         seed: parse_number(seed)?,
@@ -171,6 +182,16 @@ fn parse_script(mut words: Vec<Bytes>) -> Option<ScriptCall> {
         key_count: (key_count <= rest.len()).then_some(key_count)?,
         words: words.split_off(SCRIPT_HEADER_WORDS),
     })
+}
+
+fn parse_function(word: &Bytes) -> Option<ScriptCode> {
+    let mut parts = word.splitn(3, |&byte| byte == b' ');
+    let name = word.slice_ref(parts.next()?);
+    let library = match parts.next() {
+        Some(library) => Some((word.slice_ref(library), Version::parse(parts.next()?)?)),
+        None => None,
+    };
+    Some(ScriptCode::Function { name, library })
 }
 
 fn parse_transaction(mut words: IntoIter<Bytes>) -> Option<Transaction> {
@@ -187,7 +208,7 @@ fn parse_transaction(mut words: IntoIter<Bytes>) -> Option<Transaction> {
     }
     transaction.words.reserve(words.len());
     for &length in lengths {
-        if words.as_slice()[0] == SCRIPT {
+        if matches!(&*words.as_slice()[0], SCRIPT | FUNCTION) {
             transaction.steps.push(Step::Script(Box::new(parse_script(words.by_ref().take(length).collect())?)));
         } else {
             transaction.steps.push(Step::Command(length));
@@ -252,6 +273,8 @@ mod tests {
             "REVAL|RW|7|return 1|1 0|k|argument",
             "REVAL|FULL\t+get\t~k|4294967295||0 15",
             "ROPEN|0|REVAL|RO|7|return 1|1 3|k",
+            "RFCALL|RW|7|f|1 0|k",
+            "REXEC|0 6|RFCALL|RO|7|f jobs 0000000000000009-0002-000000000007|1 0|k",
             "REXEC|0",
             "REXEC|2 2 6 1|a|-|b|0000000000000009-0002-000000000007|INCR|k|REVAL|RW|7|return 1|1 0|k|PING",
             "RMANY|2 8 4|INCR|k|ROPEN|0|REVAL|RW|7|return 1|1 0|k|REXEC|0 2|GET|k",
@@ -277,6 +300,7 @@ mod tests {
             "REVAL|RW|1|x|1 0",
             "REVAL|RW|1|x|0 16",
             "REVAL|WO|1|x|0 0",
+            "RFCALL|RW|1|f jobs|0 0",
             "ROPEN|x|INCR|a",
             "ROPEN|2|a|b",
             "RMANY|",

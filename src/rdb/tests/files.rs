@@ -17,6 +17,7 @@ fn read(file: &[u8]) -> Result<Vec<Item>, RdbError> {
 fn describe(file: &[u8]) -> Vec<String> {
     let lines = read(file).unwrap().into_iter().flat_map(|item| match item {
         Item::Unsupported(what) => vec![what.to_string()],
+        Item::Library(source) => vec![format!("library {}", source.escape_ascii())],
         Item::Entry(Entry { database, key, content, .. }) => {
             let value =
                 content.value.is_some().then(|| format!("{database}/{}: {}", key.escape_ascii(), text(&content)));
@@ -64,7 +65,7 @@ fn unsupported_records_are_named_and_the_next_key_is_found() {
         (b"REDIS0009\xfa\x14keydb-subexpire-when\x011", "expiries of single fields"),
         (b"REDIS0009\x40\x01k\x01s................\x01\x01k\0", "a cron job of KeyDB"),
         (b"REDIS0014\x1c\x01k\x02\0\x05\x03\x01a\x06\x01\x07\0\0\0\0\0\0\0", "an array"),
-        (b"REDIS9999\xf5\x0e#!lua name=a\n.", "the function library '#!lua name=a'"),
+        (b"REDIS9999\xf5\x0e#!lua name=a\n.", "library #!lua name=a\\n."),
         (b"VALKEY080\xf3\x01j\x01\x02\x03", "an unfinished slot migration"),
     ] {
         let file = [start, b"\xf4\x01\x01\0\xf8\x05\xf9\xff\0\x01k\x01v\xff\0\0\0\0\0\0\0\0"].concat();
@@ -142,7 +143,7 @@ fn samples_without_comparable_json_are_read() {
         ("multiple_dbs", "0/x: 0\n1/y: 1\n2/z: 2"),
         ("stream_v11", "message=Message5 1695893015933-0 field1=value1 field2=value2 field3=value3"),
         ("hash_with_expire_v12", "field1=value1 field3=value3 field2=value2\nexpiries of single fields"),
-        ("function", "the function library '#!lua name=mylib"),
+        ("function", "library #!lua name=mylib"),
         ("quicklist2_v11", "0/mylist: val3 val2 val1"),
         ("string_lzf", &format!("0/{}: {}\n", "y".repeat(50), "B".repeat(116))),
     ] {

@@ -50,7 +50,11 @@ impl<'a> Follower<'a> {
     /// Returns when the cluster has acknowledged the effects of `writes`, which are the stream up to `offset`.
     pub(super) fn apply(&mut self, writes: Vec<Write>, offset: u64, loader: &mut Loader) -> Result<(), Failure> {
         let mut plan = Plan::new(&self.copied_at);
-        let others: Vec<_> = writes.into_iter().filter_map(|write| plan.add(write)).collect();
+        let others = writes.into_iter().filter_map(|write| plan.add(write));
+        let (of_libraries, others): (Vec<_>, Vec<_>) = others.partition(|write| write.words[0] == b"FUNCTION");
+        if !of_libraries.is_empty() {
+            loader.mirror_libraries(self.source)?;
+        }
         let requests: Vec<_> = others.iter().map(keys_request).collect::<Result<_, _>>()?;
         self.source.run(0, &requests, |index, mut replies| {
             let (write, reply) = (&others[index], replies.remove(0));

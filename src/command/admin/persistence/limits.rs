@@ -21,8 +21,9 @@ pub(crate) fn check_write(context: &Context<'_>, spec: &CommandSpec) -> Result<(
     }
     if spec.flags.contains(Flags::DENYOOM) {
         let args: Vec<&[u8]> = context.request.args().collect();
-        if spec.key_positions(&args).into_iter().any(|position| node.memory.is_slot_full(Slot::of_key(args[position])))
-        {
+        let is_full = |position: usize| node.memory.is_slot_full(Slot::of_key(args[position]));
+        // What has no keys, such as a library of functions, is kept by all nodes.
+        if spec.key_positions(&args).into_iter().any(is_full) || spec.keys.is_none() && node.memory.is_any_node_full() {
             return Err(CommandError::text(OUT_OF_MEMORY));
         }
     }

@@ -1,4 +1,4 @@
-//! REPLCONF and SYNC, as far as backups and `redis-cli --rdb` need them: all keys of the cluster as one RDB file.
+//! REPLCONF and SYNC, as far as backups and `redis-cli --rdb` need them: all keys and libraries of the cluster as one RDB file.
 //!
 //! The file is made while it is sent, so its length is not known, and a random mark stands before and behind it. No
 //! stream of writes follows. So a client has to say that it wants none, which keeps servers from becoming replicas.
@@ -10,6 +10,8 @@ use bytes::Bytes;
 use crate::command::client::state::SyncOptions;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
+use crate::command::scripting::functions::replication;
+use crate::command::server::Server;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange};
 use crate::database::{Database, name_of};
 use crate::peer::{ReadRecord, ReadValue};
@@ -72,9 +74,15 @@ pub(crate) struct RdbStream {
 type Found = (Bytes, Option<UnixMs>, Value);
 
 impl RdbStream {
-    pub(crate) fn new(now: UnixMs) -> Self {
+    /// Begins the file with the libraries of functions.
+    pub(crate) async fn new(server: &Server) -> Self {
+        replication::catch_up(server).await;
         let mark: String = std::iter::repeat_with(|| fastrand::digit(16)).take(MARK_BYTES).collect();
-        let writer = rdb::Writer::new(format!("$EOF:{mark}\r\n").into_bytes(), now).expect("a vector takes any bytes");
+        let writer = rdb::Writer::new(format!("$EOF:{mark}\r\n").into_bytes(), server.replica.wall.now());
+        let mut writer = writer.expect("a vector takes any bytes");
+        for library in server.libraries.all() {
+            writer.library(&library.source).expect("a vector takes any bytes");
+        }
         Self {
             writer: Some(writer),
             mark,

@@ -70,7 +70,8 @@ pub enum CommandId {
     // Scripts.
     Eval, EvalSha, EvalRo, EvalShaRo,
     Script, ScriptExists, ScriptFlush, ScriptHelp, ScriptKill, ScriptLoad,
-    Function, FunctionFlush, FunctionHelp, FunctionList,
+    FCall, FCallRo, Function, FunctionDelete, FunctionDump, FunctionFlush, FunctionHelp, FunctionKill, FunctionList,
+    FunctionLoad, FunctionRestore, FunctionStats,
     // Between nodes.
     RHello, RSet, RDel, RCopy, RRevert, RGet, RMark, RKeys, RDigest, RCount, RClock, RBeat, RFlush,
     RPrepare, RAccept, RBase, RCall, RDone, RCas,
@@ -78,7 +79,7 @@ pub enum CommandId {
     RHold, RPlace, RTake, RSettle,
     RSums,
     RPick,
-    RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript,
+    RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript, RFunctions,
     RPublish, RSubs,
     RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RMember, RRemoval,
 }

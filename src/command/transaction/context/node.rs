@@ -4,16 +4,19 @@ use std::pin::Pin;
 use std::sync::Weak;
 use std::task::{Context, Poll, Waker};
 
+use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use crate::codec::Protocol;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
+use crate::command::scripting::functions::{FUNCTION_NOT_FOUND, FoundFunction, Libraries};
 use crate::command::work::Work;
 use crate::coordinator::{GroupKeys, RunScope};
 use crate::database::Database;
 use crate::handler::Interruption;
+use crate::version::Version;
 
 use super::TransactionContext;
 
@@ -24,6 +27,12 @@ const ELEMENTS_PER_ARGUMENT: usize = 20;
 pub(in crate::command) trait NodeCommands: Send + Sync {
     /// The reply to the command with these words.
     fn serve<'a>(&'a self, words: &'a [&'a [u8]], database: Database, protocol: Protocol) -> Serving<'a>;
+
+    /// The node's libraries of functions.
+    fn libraries(&self) -> &Libraries;
+
+    /// Learns from the other nodes which changes of the libraries this one has missed.
+    fn catch_up_on_libraries(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
 }
 
 /// A reply that is being made.
@@ -75,6 +84,21 @@ impl<'a> TransactionContext<'a> {
         };
         out.extend(reply.unwrap_or_default());
         Ok(())
+    }
+
+    /// The function `name`. If this node lacks the version of the `library` that the client's node has, it catches up first,
+    /// which may stop the run.
+    pub(in crate::command) fn find_function(
+        &mut self,
+        name: &[u8],
+        library: Option<&(Bytes, Version)>,
+    ) -> Result<FoundFunction, CommandError> {
+        let node = self.node.and_then(Weak::upgrade).ok_or(CommandError::NotInUpdate("fcall"))?;
+        let is_behind = || library.is_some_and(|(name, version)| !node.libraries().has(name, *version));
+        if is_behind() && (self.wait_for(|| node.catch_up_on_libraries())?.is_none() || is_behind()) {
+            return Err(CommandError::text("TRYAGAIN the function's library has not reached the node of its keys yet"));
+        }
+        node.libraries().find(name).ok_or(CommandError::text(FUNCTION_NOT_FOUND))
     }
 
     /// The scope, for a command that uses the whole store. `None`: the run is stopped, to be repeated without locks

@@ -1,0 +1,23 @@
+//! Libraries of functions, as data of the cluster.
+//!
+//! Every node keeps all libraries, whichever keys it has. So they are no keys, and need no quorum to be read: FCALL finds
+//! its function in the node's own [`Libraries`], and only names travel to the proposer. A call is then run like a script.
+//!
+//! | file | what is in it |
+//! |---|---|
+//! | `table.rs` | the libraries of a node, and the rules by which commands and peers change them |
+//! | `offer.rs` | the bytes in which a table is sent and stored |
+//! | `libraries.rs` | the table that sessions share, and its file |
+//! | `replication.rs` | how nodes make their tables equal |
+//! | `commands.rs` | FUNCTION |
+
+pub(in crate::command) mod commands;
+mod libraries;
+mod offer;
+pub(in crate::command) mod replication;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use libraries::{Libraries, LibrariesError};
+pub(in crate::command) use table::{FUNCTION_NOT_FOUND, FoundFunction};
