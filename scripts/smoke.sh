@@ -152,7 +152,7 @@ check_modes() {
     for i in {1..1000}; do printf 'SET pipe:%d %d\r\n' "$i" "$i"; done >"$TEMP/pipe"
     expect_match "redis-cli --pipe" 'errors: 0, replies: 1000' "$(timeout 30 redis-cli -p "$port" --pipe <"$TEMP/pipe" 2>&1 || true)"
     expect "a piped key" 777 "$(cli "${PORTS[0]}" GET pipe:777)"
-    expect_match "INFO names the version that it is compatible with" 'redis_version:7\.0\.15' "$(cli "$port" INFO server)"
+    expect_match "INFO names the version that it is compatible with" 'redis_version:7\.2\.4' "$(cli "$port" INFO server)"
 }
 
 check_counting() {

@@ -2,12 +2,14 @@
 //! for byte, in RESP2 and in RESP3, for a single node and for a cluster whose nodes take turns.
 //!
 //! The cases are in `conformance/*.txt` (`conformance/case.rs` describes their format), together with each reply in which ringkv
-//! differs on purpose, and the reason.
+//! differs on purpose, and the reason. `conformance/newer.rs` does the same for what later releases have added.
 
 #[path = "conformance/case.rs"]
 mod case;
 #[path = "conformance/frame.rs"]
 pub(crate) mod frame;
+#[path = "conformance/newer.rs"]
+mod newer;
 #[path = "conformance/random.rs"]
 mod random;
 #[path = "conformance/random_collections.rs"]

@@ -362,7 +362,7 @@ impl Context<'_> {
             Id::ClusterKeySlot => cluster::key_slot(self),
             Id::ClusterLeave => membership::leave(self),
             Id::ClusterLinks => cluster::links(self),
-            Id::ClusterMyId => cluster::my_id(self),
+            Id::ClusterMyId | Id::ClusterMyShardId => cluster::my_id(self),
             Id::ClusterNodes => cluster::nodes(self),
             Id::ClusterProgress => membership::progress(self),
             Id::ClusterRecover => membership::recover(self),

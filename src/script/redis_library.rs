@@ -12,9 +12,9 @@ use super::run_state::RunState;
 use super::vm::HOST;
 use super::{ScriptDigest, ScriptOutcome, Stop, errors, from_reply, numbers};
 
-/// The version that scripts are told: the one whose behaviour this module has.
-const REDIS_VERSION: &str = "7.0.15";
-const REDIS_VERSION_NUM: i64 = 0x0007_000f;
+/// The version that scripts are told: the one that INFO shows.
+const REDIS_VERSION: &str = "7.2.4";
+const REDIS_VERSION_NUM: i64 = 0x0007_0204;
 
 /// The buffer for replies is given back when a reply was larger than this.
 const REPLY_BUFFER_BYTES_MAX: usize = 64 << 10;

@@ -46,7 +46,9 @@ pub(super) static SORTED_SET_STRING: Limit = Limit::new(&["zset-max-listpack-val
 pub(crate) static STREAM_BLOCK_ENTRIES: Limit = Limit::new(&["stream-node-max-entries"], 100);
 pub(super) static STREAM_BLOCK_BYTES: Limit = Limit::new(&["stream-node-max-bytes"], 4096);
 pub(crate) static SPARSE_HYPERLOGLOG_BYTES: Limit = Limit::new(&["hll-sparse-max-bytes"], 3000);
-// These two change no reply of Redis 7.0, and nothing here.
+// These change nothing here.
+static SET_ENTRIES: Limit = Limit::new(&["set-max-listpack-entries"], 128);
+static SET_STRING: Limit = Limit::new(&["set-max-listpack-value"], 64);
 static LIST_NODE: Limit =
     Limit { min: i32::MIN as i64, ..Limit::new(&["list-max-listpack-size", "list-max-ziplist-size"], -2) };
 static LIST_COMPRESSION: Limit = Limit::new(&["list-compress-depth"], 0);
@@ -62,6 +64,8 @@ pub fn all() -> impl Iterator<Item = (&'static str, &'static Limit)> {
         &STREAM_BLOCK_ENTRIES,
         &STREAM_BLOCK_BYTES,
         &SPARSE_HYPERLOGLOG_BYTES,
+        &SET_ENTRIES,
+        &SET_STRING,
         &LIST_NODE,
         &LIST_COMPRESSION,
     ];

@@ -153,7 +153,7 @@ fn add_annotation(case: &mut TestCase, annotation: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn reply(text: &str) -> Result<Vec<u8>, String> {
+pub(crate) fn reply(text: &str) -> Result<Vec<u8>, String> {
     if !text.starts_with('"') {
         return Ok(format!("{text}\r\n").into_bytes());
     }

@@ -74,6 +74,14 @@ pub(crate) struct RawReply {
     pub(crate) frame: Frame,
 }
 
+impl RawReply {
+    pub(crate) fn read(reader: &mut impl BufRead) -> io::Result<Self> {
+        let mut bytes = Vec::new();
+        let frame = read_frame(reader, &mut bytes)?;
+        Ok(Self { bytes, frame })
+    }
+}
+
 /// A connection that keeps the bytes of its replies.
 pub(crate) struct RawConnection {
     stream: TcpStream,
@@ -105,9 +113,7 @@ impl RawConnection {
     }
 
     pub(crate) fn read_reply(&mut self) -> io::Result<RawReply> {
-        let mut bytes = Vec::new();
-        let frame = self.frame(&mut bytes)?;
-        Ok(RawReply { bytes, frame })
+        RawReply::read(&mut self.reader)
     }
 
     /// All bytes before `end`, or all until the connection is closed, with a note of that.
@@ -128,45 +134,45 @@ impl RawConnection {
         bytes.truncate(bytes.len() - end.len());
         Ok(bytes)
     }
+}
 
-    fn frame(&mut self, bytes: &mut Vec<u8>) -> io::Result<Frame> {
-        let line = self.line(bytes)?;
-        let (&kind, content) = line.split_first().ok_or_else(|| malformed(&line))?;
-        let mut frame = Frame { kind, content: content.to_vec(), children: Vec::new() };
-        match kind {
-            b'$' | b'=' | b'!' if content != b"-1" => frame.content = self.bulk(&frame, bytes)?,
-            b'+' | b'-' | b':' | b'$' | b'_' | b',' | b'#' | b'(' => {}
-            _ if frame.is_aggregate() => {
-                // RESP2's nil array has none.
-                let count = frame.number().ok_or_else(|| malformed(&line))?.max(0);
-                let count = if kind == b'%' { count * 2 } else { count };
-                frame.children = (0..count).map(|_| self.frame(bytes)).collect::<io::Result<_>>()?;
-            }
-            _ => return Err(malformed(&line)),
+fn read_frame(reader: &mut impl BufRead, bytes: &mut Vec<u8>) -> io::Result<Frame> {
+    let line = read_line(reader, bytes)?;
+    let (&kind, content) = line.split_first().ok_or_else(|| malformed(&line))?;
+    let mut frame = Frame { kind, content: content.to_vec(), children: Vec::new() };
+    match kind {
+        b'$' | b'=' | b'!' if content != b"-1" => frame.content = read_bulk(reader, &frame, bytes)?,
+        b'+' | b'-' | b':' | b'$' | b'_' | b',' | b'#' | b'(' => {}
+        _ if frame.is_aggregate() => {
+            // RESP2's nil array has none.
+            let count = frame.number().ok_or_else(|| malformed(&line))?.max(0);
+            let count = if kind == b'%' { count * 2 } else { count };
+            frame.children = (0..count).map(|_| read_frame(reader, bytes)).collect::<io::Result<_>>()?;
         }
-        Ok(frame)
+        _ => return Err(malformed(&line)),
     }
+    Ok(frame)
+}
 
-    fn bulk(&mut self, head: &Frame, bytes: &mut Vec<u8>) -> io::Result<Vec<u8>> {
-        let length = head.number().and_then(|number| usize::try_from(number).ok());
-        let length = length.ok_or_else(|| malformed(&head.content))?;
-        let mut content = vec![0; length + 2];
-        self.reader.read_exact(&mut content)?;
-        bytes.extend_from_slice(&content);
-        content.truncate(length);
-        Ok(content)
-    }
+fn read_bulk(reader: &mut impl BufRead, head: &Frame, bytes: &mut Vec<u8>) -> io::Result<Vec<u8>> {
+    let length = head.number().and_then(|number| usize::try_from(number).ok());
+    let length = length.ok_or_else(|| malformed(&head.content))?;
+    let mut content = vec![0; length + 2];
+    reader.read_exact(&mut content)?;
+    bytes.extend_from_slice(&content);
+    content.truncate(length);
+    Ok(content)
+}
 
-    fn line(&mut self, bytes: &mut Vec<u8>) -> io::Result<Vec<u8>> {
-        let mut line = Vec::new();
-        self.reader.read_until(b'\n', &mut line)?;
-        bytes.extend_from_slice(&line);
-        if !line.ends_with(b"\r\n") {
-            return Err(io::Error::new(ErrorKind::UnexpectedEof, format!("ended after {line:?}")));
-        }
-        line.truncate(line.len() - 2);
-        Ok(line)
+fn read_line(reader: &mut impl BufRead, bytes: &mut Vec<u8>) -> io::Result<Vec<u8>> {
+    let mut line = Vec::new();
+    reader.read_until(b'\n', &mut line)?;
+    bytes.extend_from_slice(&line);
+    if !line.ends_with(b"\r\n") {
+        return Err(io::Error::new(ErrorKind::UnexpectedEof, format!("ended after {line:?}")));
     }
+    line.truncate(line.len() - 2);
+    Ok(line)
 }
 
 fn malformed(line: &[u8]) -> io::Error {

@@ -21,18 +21,24 @@ pub(crate) struct ReferenceServer {
 impl ReferenceServer {
     /// Starts one on a free port and waits until it answers.
     pub(crate) fn start() -> Self {
-        let mut reference_server = Self::spawn();
-        poll("redis-server answers", TIMEOUT, || reference_server.serves().then_some(()));
+        let reference_server = Self::start_program("redis-server");
         reference_server.assert_is_7();
         reference_server
     }
 
-    fn spawn() -> Self {
+    /// The same for any release of Redis or Valkey.
+    pub(crate) fn start_program(program: &str) -> Self {
+        let mut reference_server = Self::spawn(program);
+        poll("redis-server answers", TIMEOUT, || reference_server.serves().then_some(()));
+        reference_server
+    }
+
+    fn spawn(program: &str) -> Self {
         let directory = tempfile::tempdir().expect("a directory for temporary files");
         let reserved = Ports::reserve(1);
         let port = reserved.numbers[0];
         let log = File::create(directory.path().join("log")).expect("the directory is ours");
-        let child = Command::new("redis-server")
+        let child = Command::new(program)
             .args(["--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])
             .args(["--port", &port.to_string(), "--dir"])
             .arg(directory.path())
@@ -46,7 +52,7 @@ impl ReferenceServer {
             Ok(child) => Self { port, child, directory, _reserved: reserved },
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 panic!(
-                    "redis-server is not on the PATH, and ringkv is held against one: install it (on Debian: apt-get install redis-server)"
+                    "{program} is not on the PATH, and ringkv is held against one: install it (on Debian: apt-get install redis-server)"
                 )
             }
             Err(error) => panic!("cannot start redis-server: {error}"),
@@ -71,7 +77,7 @@ impl ReferenceServer {
             .expect("it answers");
         let info = String::from_utf8_lossy(&info.bytes).into_owned();
         let version = info.lines().find_map(|line| line.strip_prefix("redis_version:")).unwrap_or("unknown").to_owned();
-        assert!(version.starts_with("7.0."), "ringkv answers as Redis 7.0, but this redis-server is {version}");
+        assert!(version.starts_with("7.0."), "the cases are for Redis 7.0, but this redis-server is {version}");
     }
 }
 

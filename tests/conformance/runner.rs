@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use super::case::{CaseStep, ReplyMatch, TestCase};
+use super::case::{CaseStep, Difference, ReplyMatch, TestCase};
 use super::frame::{Frame, RawConnection, RawReply};
 use super::reference_server::ReferenceServer;
 use crate::harness::{Cluster, Layout, RawClient, command, poll, wait_until};
@@ -59,7 +59,7 @@ pub(crate) struct ServerUnderTest {
 }
 
 impl ServerUnderTest {
-    fn connect(ports: &[u16], protocol: u8, is_strict: bool) -> Self {
+    pub(crate) fn connect(ports: &[u16], protocol: u8, is_strict: bool) -> Self {
         let mut server = Self { ports: ports.to_vec(), protocol, connections: Vec::new(), second: None, is_strict };
         server.reconnect();
         server
@@ -166,6 +166,18 @@ impl ServerUnderTest {
             }
         }
     }
+
+    /// Runs a case on an empty database, and returns the reply to each step that has one.
+    pub(crate) fn run_whole(&mut self, number: usize, case: &TestCase) -> io::Result<Vec<Option<RawReply>>> {
+        self.reconnect();
+        self.flush(number);
+        let is_bound = case.steps.iter().any(is_per_node);
+        case.steps
+            .iter()
+            .enumerate()
+            .map(|(at, step)| self.run(if is_bound { number } else { number + at }, step))
+            .collect()
+    }
 }
 
 #[derive(Default, Debug)]
@@ -190,16 +202,14 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    /// Starts both. The cluster has R + W > N: a read at any node returns what was written last at any other.
+    /// Starts both.
     pub(crate) fn start(nodes: usize, protocol: u8) -> Self {
         let reference_server = ReferenceServer::start();
-        let cluster =
-            Cluster::start(&Layout { read_quorum: nodes.div_ceil(2), request_timeout_ms: 5000, ..Layout::of(nodes) });
+        let cluster = start_cluster(nodes);
         let mut redis = ServerUnderTest::connect(&[reference_server.port], protocol, false);
         let mut ringkv = ServerUnderTest::connect(&cluster.ports, protocol, true);
         let missing = &commands(&mut redis) - &commands(&mut ringkv);
-        let circumstances =
-            [if protocol == 3 { "resp3" } else { "resp2" }, if nodes == 1 { "alone" } else { "cluster" }];
+        let circumstances = circumstances(nodes, protocol);
         Self { redis, ringkv, circumstances, missing, _reference: reference_server, _cluster: cluster }
     }
 
@@ -294,10 +304,7 @@ impl Comparison {
         let difference = case.difference(at, &self.circumstances);
         score.differences += usize::from(difference.is_some());
         let check = |got: Option<RawReply>| match (&expected, got) {
-            (Some(expected), Some(got)) => match difference {
-                Some(difference) => check_difference(step, expected, &difference.reply, &got),
-                None => check_reply(step, expected, &got),
-            },
+            (Some(expected), Some(got)) => check_step(step, expected, difference, &got),
             _ => Ok(()),
         };
         let mut ask = || self.ringkv.run(turn, step).map_err(|error| format!("ringkv: {error}")).and_then(check);
@@ -306,6 +313,29 @@ impl Comparison {
             return first;
         }
         crate::harness::poll_for(TIMEOUT, || ask().ok()).map_or(first, Ok)
+    }
+}
+
+/// A cluster with R + W > N: a read at any node returns what was written last at any other.
+pub(crate) fn start_cluster(nodes: usize) -> Cluster {
+    Cluster::start(&Layout { read_quorum: nodes.div_ceil(2), request_timeout_ms: 5000, ..Layout::of(nodes) })
+}
+
+/// The words by which a case limits a difference to such a run.
+pub(crate) fn circumstances(nodes: usize, protocol: u8) -> [&'static str; 2] {
+    [if protocol == 3 { "resp3" } else { "resp2" }, if nodes == 1 { "alone" } else { "cluster" }]
+}
+
+/// Checks ringkv's reply against the `expected` one of the reference, or against the difference that its case declares.
+pub(crate) fn check_step(
+    step: &CaseStep,
+    expected: &RawReply,
+    difference: Option<&Difference>,
+    got: &RawReply,
+) -> Result<(), String> {
+    match difference {
+        Some(difference) => check_difference(step, expected, &difference.reply, got),
+        None => check_reply(step, expected, got),
     }
 }
 

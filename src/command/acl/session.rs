@@ -13,6 +13,7 @@ use crate::command::context::Context;
 use crate::command::errors::CommandError;
 use crate::database::name_of;
 
+use super::log::DenialReason;
 use super::login::{Authentication, BEFORE_LOADING, Login};
 use super::permissions::Denial;
 use super::user::hash;
@@ -69,7 +70,7 @@ pub(in crate::command) fn authenticate(
     let (users, hash) = (context.server.users(), hash(password));
     let Some(account) = users.get(name).filter(|account| account.user.accepts(&hash)) else {
         tracing::debug!(client = context.client.id, address = %context.client.address, "wrong password");
-        log_denial(context, "auth", context.request.arg(0), name);
+        log_denial(context, DenialReason::Auth, context.request.arg(0), name);
         return Err(CommandError::WrongPassword);
     };
     let login = Login::new(account, Authentication::Explicit, context.state.login.generation);
@@ -98,9 +99,9 @@ pub(in crate::command) fn check(context: &mut Context<'_>, spec: &CommandSpec) -
 fn deny(context: &mut Context<'_>, spec: &CommandSpec, denial: Denial) -> CommandError {
     let error = denial.error(spec);
     let (reason, object) = match denial {
-        Denial::Command => ("command", spec.name.as_bytes()),
-        Denial::Key(position) => ("key", name_of(context.request.arg(position))),
-        Denial::Channel(position) => ("channel", context.request.arg(position)),
+        Denial::Command => (DenialReason::Command, spec.name.as_bytes()),
+        Denial::Key(position) => (DenialReason::Key, name_of(context.request.arg(position))),
+        Denial::Channel(position) => (DenialReason::Channel, context.request.arg(position)),
         Denial::SortOption(_) => return error,
     };
     context.client.record_command(Some(spec.id), context.now);
@@ -113,7 +114,7 @@ fn deny(context: &mut Context<'_>, spec: &CommandSpec, denial: Denial) -> Comman
     CommandError::text(format!("EXECABORT Transaction discarded because of: {error}"))
 }
 
-fn log_denial(context: &Context<'_>, reason: &'static str, object: &[u8], username: &[u8]) {
+fn log_denial(context: &Context<'_>, reason: DenialReason, object: &[u8], username: &[u8]) {
     let place = if context.state.transaction.is_some() { "multi" } else { "toplevel" };
     context.server.users().log.add((reason, object), place, (username, &context.client.line(context.now)), context.now);
 }

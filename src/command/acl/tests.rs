@@ -112,9 +112,12 @@ fn the_log_groups_equal_denials_and_is_bounded() {
     }
     let log = bench.ask("ACL LOG 1000");
     assert!(
-        log.starts_with("*128\r\n*14\r\n$5\r\ncount\r\n:2\r\n$6\r\nreason\r\n$4\r\nauth\r\n")
+        log.starts_with("*128\r\n*20\r\n$5\r\ncount\r\n:2\r\n$6\r\nreason\r\n$4\r\nauth\r\n")
             && !log.contains("sesame")
     );
+    let first_id = log.split("entry-id\r\n").nth(1).unwrap();
+    assert!(first_id.starts_with(":198\r\n$17\r\ntimestamp-created\r\n:1700000000123\r\n"), "{first_id}");
+    assert!(bench.ask("INFO stats").contains("acl_access_denied_auth:201\r\nacl_access_denied_cmd:0\r\n"));
     bench.ask("ACL LOG RESET");
     assert_eq!(bench.ask("ACL LOG"), "*0\r\n");
 }

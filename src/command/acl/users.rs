@@ -183,6 +183,11 @@ impl Users {
         self.state.lock().accounts.values().cloned().collect()
     }
 
+    /// The numbers of the requests and logins that this node has denied, by their fields in INFO.
+    pub(in crate::command) fn denials(&self) -> impl Iterator<Item = (&'static str, &AtomicU64)> {
+        self.log.totals()
+    }
+
     /// Whether a new connection has to log in.
     pub(in crate::command) fn requires_login(&self) -> bool {
         !self.default_account().user.is_open()

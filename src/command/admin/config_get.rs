@@ -46,6 +46,7 @@ pub(crate) fn get(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 pub(crate) fn reset_statistics(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     context.server.metrics.reset(&context.server.statistics);
     context.server.node.memory.evicted_keys.store(0, Ordering::Relaxed);
+    context.server.users().denials().for_each(|(_, total)| total.store(0, Ordering::Relaxed));
     Ok(context.ok())
 }
 

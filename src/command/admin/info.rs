@@ -198,6 +198,9 @@ impl<'a> Report<'a> {
         self.field("pubsub_patterns", subscriptions.name_count(SubscriptionKind::Pattern));
         self.field("pubsubshard_channels", subscriptions.name_count(SubscriptionKind::ShardChannel));
         self.field("total_error_replies", self.server.metrics.errors.total());
+        for (name, total) in self.server.users().denials() {
+            self.counter(name, total);
+        }
     }
 
     /// In Redis' sense there is no replication: every node is a master and none follows another.

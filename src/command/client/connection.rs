@@ -25,7 +25,7 @@ use super::state::{ReplyMode, SessionState};
 use super::{commands, monitor};
 
 /// The Redis version that ringkv claims to be. Some clients choose their commands by it.
-pub(crate) const REDIS_VERSION: &str = "7.0.15";
+pub(crate) const REDIS_VERSION: &str = "7.2.4";
 
 /// The kind of Redis that a node claims to be, in HELLO and INFO.
 pub(crate) fn redis_mode(server: &Server) -> &'static str {
@@ -211,7 +211,7 @@ mod tests {
         let mut bench = TestBench::single_node();
         let fields = |proto| {
             format!(
-                "$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$6\r\n7.0.15\r\n$5\r\nproto\r\n:{proto}\r\n$2\r\nid\r\n:1\r\n\
+                "$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$5\r\n7.2.4\r\n$5\r\nproto\r\n:{proto}\r\n$2\r\nid\r\n:1\r\n\
                  $4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*0\r\n"
             )
         };

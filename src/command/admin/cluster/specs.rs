@@ -60,6 +60,13 @@ const CLUSTER: &[CommandSpec] = &[
     .documented(Group::Cluster, "7.0.0", PER_NODE)
     .tips(NONDETERMINISTIC),
     subcommand(CommandId::ClusterMyId, "cluster|myid", 2, "Returns this node's id."),
+    subcommand(
+        CommandId::ClusterMyShardId,
+        "cluster|myshardid",
+        2,
+        "Returns this node's id, since it is a shard's master.",
+    )
+    .documented(Group::Cluster, "7.2.0", "O(1)"),
     subcommand(CommandId::ClusterNodes, "cluster|nodes", 2, "Describes all nodes, one on each line.")
         .documented(Group::Cluster, "3.0.0", PER_NODE)
         .tips(NONDETERMINISTIC),

@@ -11,7 +11,7 @@ use super::*;
 const REDIS: &str = include_str!("redis_7_0_15.txt");
 
 /// Commands of later Redis versions, which 7.0.15 does not know.
-const LATER: [&str; 4] = ["client|no-touch", "client|setinfo", "hgetdel", "waitaof"];
+const LATER: &[&str] = &["client|no-touch", "client|setinfo", "cluster|myshardid", "hgetdel", "waitaof"];
 
 /// Commands that Redis does not have.
 const OURS: [&str; 9] = [
@@ -81,6 +81,8 @@ fn recorded(name: &str) -> Option<Report> {
     let head = head.replace(" +no_async_loading", "");
     // These take WITHSCORE, as in Redis 7.2.
     let head = if matches!(name, "zrank" | "zrevrank") { head.replacen(" 3 ", " -3 ", 1) } else { head };
+    // Since Redis 7.2, scripts may use commands that would block.
+    let head = if head.contains("+blocking") { head.replace(" +noscript", "") } else { head };
     Some(Report { head, keys: keys.to_owned(), tips: words(tips) })
 }
 

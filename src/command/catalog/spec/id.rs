@@ -58,7 +58,7 @@ pub enum CommandId {
     // The cluster.
     ReadOnly, ReadWrite,
     Cluster, ClusterCountKeysInSlot, ClusterHelp, ClusterInfo, ClusterKeySlot, ClusterMyId, ClusterNodes,
-    ClusterShards, ClusterSlots,
+    ClusterMyShardId, ClusterShards, ClusterSlots,
     // Administration.
     Acl, AclHelp, AclList, AclUsers, AclWhoAmI, ConfigRewrite, ConfigSet, Shutdown, Quorum, Ready, Role,
     ClientCaching, ClientGetRedir, ClientPause, ClientReply, ClientTracking, ClientTrackingInfo, ClientUnblock,

@@ -106,7 +106,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .needs(Release::Second),
     command(CommandId::BLPop, "blpop", -3, "Waits until one of several lists has an element, and takes its head.")
         .documented(Group::List, "2.0.0", "O(keys + log N)")
-        .flags(Flags::WRITE.union(Flags::NOSCRIPT))
+        .flags(Flags::WRITE)
         .keys(KeySpec::all_but_last(&["RW", "access", "delete"]))
         .arguments(&[KEY.multiple(), TIMEOUT])
         .handler(|context| ends::blocking_pop(context, End::Left))
@@ -115,7 +115,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .needs(Release::Second),
     command(CommandId::BRPop, "brpop", -3, "Waits until one of several lists has an element, and takes its tail.")
         .documented(Group::List, "2.0.0", "O(keys + log N)")
-        .flags(Flags::WRITE.union(Flags::NOSCRIPT))
+        .flags(Flags::WRITE)
         .keys(KeySpec::all_but_last(&["RW", "access", "delete"]))
         .arguments(&[KEY.multiple(), TIMEOUT])
         .handler(|context| ends::blocking_pop(context, End::Right))
@@ -133,7 +133,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .needs(Release::Second),
     command(CommandId::BLMove, "blmove", 6, "Does what LMOVE does, but waits for an element.")
         .documented(Group::List, "6.2.0", "O(log N)")
-        .flags(WRITE_DENYOOM.union(Flags::NOSCRIPT))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, FROM, TO, TIMEOUT])
         .handler(ends::lmove)
@@ -142,7 +142,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .needs(Release::Second),
     command(CommandId::BRPopLPush, "brpoplpush", 4, "Does what RPOPLPUSH does, but waits for an element.")
         .documented(Group::List, "2.2.0", "O(log N)")
-        .flags(WRITE_DENYOOM.union(Flags::NOSCRIPT))
+        .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, TIMEOUT])
         .handler(ends::rpoplpush)

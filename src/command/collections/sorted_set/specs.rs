@@ -225,7 +225,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .needs(Release::Second),
     command(CommandId::BZPopMin, "bzpopmin", -3, "Pops the member with the lowest score, or waits for one.")
         .documented(Group::SortedSet, "5.0.0", LOOKUP)
-        .flags(Flags::WRITE.union(Flags::NOSCRIPT).union(Flags::FAST))
+        .flags(WRITE_FAST)
         .keys(KeySpec::all_but_last(POPPED))
         .arguments(&[KEY.multiple(), TIMEOUT])
         .handler(|context| pop::bzpop(context, Ascending))
@@ -234,7 +234,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .needs(Release::Second),
     command(CommandId::BZPopMax, "bzpopmax", -3, "Pops the member with the highest score, or waits for one.")
         .documented(Group::SortedSet, "5.0.0", LOOKUP)
-        .flags(Flags::WRITE.union(Flags::NOSCRIPT).union(Flags::FAST))
+        .flags(WRITE_FAST)
         .keys(KeySpec::all_but_last(POPPED))
         .arguments(&[KEY.multiple(), TIMEOUT])
         .handler(|context| pop::bzpop(context, Descending))

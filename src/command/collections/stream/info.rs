@@ -1,4 +1,7 @@
 //! The subcommands of XINFO.
+//!
+//! A consumer has one time: that of its last successful interaction, or else of its creation. A read that finds nothing
+//! writes nothing, so this time stands for both of those that Redis 7.2 shows.
 
 use super::replies::StreamReplies;
 use super::{group_of_subcommand, open, unlimited_if_zero};
@@ -19,10 +22,12 @@ pub(super) fn consumers(context: &mut UpdateContext<'_>) -> Result<(), CommandEr
     let stream = open(context, 0)?.ok_or(CommandError::NoSuchKey)?;
     let (group, now) = (group_of_subcommand(context, &stream)?, context.now);
     context.array_of(stream.consumers(group), |context, (name, consumer, seen_at)| {
-        context.map(3);
+        let idle_ms = now.0.saturating_sub(seen_at.0);
+        context.map(4);
         context.label("name").bulk(name);
         context.label("pending").length(stream.pending_of(consumer, StreamId::ALL).len());
-        context.label("idle").unsigned(now.0.saturating_sub(seen_at.0));
+        context.label("idle").unsigned(idle_ms);
+        context.label("inactive").unsigned(idle_ms);
     })
 }
 
@@ -96,9 +101,10 @@ fn write_consumers(
     context.array(stream.consumers(group).len());
     for (name, consumer, seen_at) in stream.consumers(group) {
         let pending = stream.pending_of(consumer, StreamId::ALL);
-        context.map(4);
+        context.map(5);
         context.label("name").bulk(name);
         context.label("seen-time").unsigned(seen_at.0);
+        context.label("active-time").unsigned(seen_at.0);
         context.label("pel-count").length(pending.len());
         context.label("pending").array_of(pending.take(count), |context, pending| {
             context.array(3);

@@ -50,6 +50,7 @@ pub(in crate::command) fn is_about_node(spec: &CommandSpec) -> bool {
             | Id::ClusterKeySlot
             | Id::ClusterLinks
             | Id::ClusterMyId
+            | Id::ClusterMyShardId
             | Id::ClusterNodes
             | Id::ClusterReplicas
             | Id::ClusterShards
