@@ -53,6 +53,18 @@ def write(port: int, prefix: str) -> None:
             pipe.expire(key + "hash", 100_000).set(key + "timed", "v", ex=50_000).incrbyfloat(key + "float", 1.5).spop(key + "set")
             pipe.rpoplpush(key + "list", "moved").eval("return redis.call('incr', KEYS[1])", 1, "counter").delete(key + "1")
         pipe.execute()
+    if has_functions(port):
+        ask(port, "FUNCTION", "LOAD", f"#!lua name={prefix}\nredis.register_function('{prefix}', function() return 1 end)")
+
+
+def has_functions(port: int) -> bool:
+    """Whether a server has the command FUNCTION."""
+    return int(info(port, "server")["redis_version"].split(".")[0]) >= 7
+
+
+def libraries(port: int) -> list[bytes]:
+    """The texts of a server's libraries of functions."""
+    return sorted(library[-1] for library in connect(port, 0).function_list(withcode=True)) if has_functions(port) else []
 
 
 def value(client: redis.Redis, key: bytes) -> object:
@@ -79,6 +91,8 @@ def compare(source: int, copy: int, way: str) -> None:
             # Before Redis 7 only the time that is left can be asked for.
             if value(one, key) != value(other, key) or abs(one.ttl(key) - other.ttl(key)) > 5:
                 sys.exit(f"  {way}: {key!r} differs in database {database}")
+    if libraries(source) != libraries(copy):
+        sys.exit(f"  {way}: the libraries of functions differ")
     print(f"  {way}: equal", flush=True)
 
 
@@ -94,6 +108,19 @@ def restore(source: int, copy: int, is_before_redis_7: bool) -> None:
             other.restore(key, max(0, one.pttl(key)), one.dump(key))
 
 
+def check_foreign_type(source: int, node: int, command: list[str]) -> None:
+    """Checks that an import names a vector set before it writes anything, if the source has that type."""
+    client = connect(source, DATABASES[1])
+    if "vectorset" not in [module["name"] for module in client.info("modules").get("modules", [])]:
+        return
+    client.execute_command("VADD", "vectors", "VALUES", 2, 1, 1, "a")
+    refused = subprocess.run(command, check=False, capture_output=True, text=True, timeout=SECONDS_MAX)
+    if refused.returncode != 1 or "vectorset: key 'vectors'" not in refused.stderr or connect(node, DATABASES[0]).dbsize() > 0:
+        sys.exit(f"  a vector set is not named before the import begins: {refused.stderr}")
+    client.delete("vectors")
+    print("  a vector set: named", flush=True)
+
+
 def check(program: str, directory: Path) -> None:
     """Tries all ways with one server."""
     print(f"{Path(program).name} {redis_version(program)}", flush=True)
@@ -101,11 +128,13 @@ def check(program: str, directory: Path) -> None:
     with server(*command) as source, server(RINGKV, "--log", "error") as node:
         target, origin = ["--addr", f"{HOST}:{node}"], ["--from", f"redis://{HOST}:{source}"]
         write(source, "before")
+        check_foreign_type(source, node, [RINGKV, "import", *origin, *target])
         ask(source, "SAVE")
         for way, arguments in (("file", [file]), ("SCAN", [*origin, "--scan"])):
             subprocess.run([RINGKV, "import", *arguments, *target], check=True, stdout=subprocess.DEVNULL, timeout=SECONDS_MAX)
             compare(source, node, way)
             ask(node, "FLUSHALL")
+            ask(node, "FUNCTION", "FLUSH")
         log = directory / "log"
         with log.open("wb") as output, child([RINGKV, "import", *origin, *target], stdout=output, stderr=output) as live:
             wait_for(lambda: "Following" in log.read_text() or live.poll() is not None, "the import does not follow its source")

@@ -6,8 +6,9 @@ use ring::digest::{Context, SHA256};
 
 use super::client::Client;
 use super::loader::DATABASES;
-use super::progress::{self, Warnings};
+use super::progress::{self, Progress, Warnings};
 use super::snapshot::{Snapshot, SnapshotError};
+use super::summary::{Omissions, keys};
 use super::{describe_key, failure, libraries};
 use crate::cli::Failure;
 use crate::cli::connection::{Reply, Request};
@@ -184,6 +185,42 @@ impl<'a> Scan<'a> {
         digest.update(key);
         digest.finish().as_ref().first_chunk().is_some_and(|digest| self.seen.insert(*digest))
     }
+}
+
+/// Adds the keys of a server whose types ringkv lacks to `omissions`, without reading any value. The error is that of a server
+/// which does not tell the types.
+pub(super) fn find_foreign_types(
+    server: &mut Client,
+    omissions: &mut Omissions,
+) -> Result<Result<(), String>, Failure> {
+    const KNOWN: [&str; 7] = ["none", "string", "hash", "list", "set", "zset", "stream"];
+    let (mut progress, mut count, mut refusal) = (Progress::new(), 0, None);
+    for (database, _) in databases(server)?.into_iter().filter(|&(_, size)| size > 0) {
+        let mut cursor = b"0".to_vec();
+        loop {
+            let names = next_page(server, database, &mut cursor)?;
+            let requests: Vec<_> = names.iter().map(|key| Request::new(&[b"TYPE", key])).collect();
+            server.run(database, &requests, |index, replies| {
+                match &replies[0] {
+                    Reply::Simple(name) if KNOWN.contains(&name.as_str()) => {}
+                    Reply::Simple(name) => {
+                        omissions.add(format!("a value of the type {name}"), Some((database, &names[index])));
+                    }
+                    other => refusal = Some(other.problem().to_owned()),
+                }
+                Ok(())
+            })?;
+            if let Some(refusal) = refusal {
+                return Ok(Err(refusal));
+            }
+            count += names.len() as u64;
+            progress.show(|| format!("Checking: {}", keys(count)));
+            if cursor == b"0" {
+                break;
+            }
+        }
+    }
+    Ok(Ok(()))
 }
 
 fn next_page(server: &mut Client, database: u64, cursor: &mut Vec<u8>) -> Result<Vec<Vec<u8>>, Failure> {

@@ -24,10 +24,15 @@ use crate::cli::{Failure, print};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) fn import(arguments: &ImportArguments, target: &Target, warnings: &Warnings) -> Result<(), Failure> {
-    let Sources { servers, lacks_shards } = Sources::find(arguments, target.retry_period, warnings)?;
+    let Sources { mut servers, lacks_shards } = Sources::find(arguments, target.retry_period, warnings)?;
     let (mut cluster, mode, count) = (target.connect()?, arguments.mode(), servers.len());
     if !arguments.scan && mode == Mode::Keep && !servers.iter().any(Source::is_ringkv) {
         require_empty(&mut cluster)?;
+    }
+    if !arguments.skip_unsupported {
+        let mut omissions = Omissions::default();
+        servers.iter_mut().try_for_each(|source| source.check_types(&mut omissions))?;
+        omissions.check(false).map_err(|failure| with_advice(failure, "Nothing was imported."))?;
     }
     let evictions = EvictionCounts::of(target)?;
     let job = Job {

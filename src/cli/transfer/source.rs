@@ -6,8 +6,9 @@ use super::client::Client;
 use super::endpoint::{Endpoint, Role};
 use super::live::FullSync;
 use super::progress::{self, Warnings};
-use super::scan::Scan;
+use super::scan::{Scan, find_foreign_types};
 use super::shards::{OwnShard, SLOTS_HAVE_MOVED, Shard, parse_shards};
+use super::summary::Omissions;
 use super::{ImportArguments, failure};
 use crate::cli::Failure;
 use crate::rdb::Item;
@@ -138,6 +139,16 @@ impl Source {
         self.kind == Kind::Ringkv
     }
 
+    /// Adds the keys of types that ringkv lacks to `omissions`. Only a server with modules, as Redis 8 is, can have any.
+    pub(super) fn check_types(&mut self, omissions: &mut Omissions) -> Result<(), Failure> {
+        if self.modules()?.iter().any(|name| name != "lua")
+            && let Err(refusal) = find_foreign_types(&mut self.client, omissions)?
+        {
+            progress::note(format!("the types of the keys cannot be checked before the import begins ({refusal})"));
+        }
+        Ok(())
+    }
+
     /// Asks for a snapshot; `None`, with a warning, if the server gives none.
     pub(super) fn request_snapshot(&self) -> Result<Option<FullSync>, Failure> {
         let outcome = match self.kind {
@@ -199,11 +210,9 @@ impl Source {
 
     /// A snapshot shows whether a module has data that belong to no key, but no command does.
     fn warn_of_modules(&mut self) -> Result<(), Failure> {
-        let info = self.client.call(0, &[b"INFO", b"modules"])?;
-        let lines = info.text().unwrap_or_default().lines();
-        let names = lines.filter_map(|line| line.strip_prefix("module:name=")?.split(',').next());
+        let mut names = self.modules()?;
         // These come with Valkey and Redis, and keep nothing beside keys.
-        let names: Vec<&str> = names.filter(|name| !matches!(*name, "lua" | "vectorset")).collect();
+        names.retain(|name| !matches!(name.as_str(), "lua" | "vectorset"));
         if !names.is_empty() {
             self.warnings.add(format!(
                 "the source has modules ({}). What they keep beside keys, such as search indexes, is not imported.",
@@ -211,6 +220,12 @@ impl Source {
             ));
         }
         Ok(())
+    }
+
+    fn modules(&mut self) -> Result<Vec<String>, Failure> {
+        let info = self.client.call(0, &[b"INFO", b"modules"])?;
+        let lines = info.text().unwrap_or_default().lines();
+        Ok(lines.filter_map(|line| line.strip_prefix("module:name=")?.split(',').next()).map(str::to_owned).collect())
     }
 
     fn unsaved_changes(&mut self) -> Result<Option<u64>, Failure> {

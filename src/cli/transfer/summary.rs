@@ -11,6 +11,9 @@ use crate::value::Kind;
 /// How many different omissions are listed one by one.
 const OMISSIONS_MAX: usize = 100;
 
+/// How many keys are named for each of them.
+const NAMED_KEYS_MAX: usize = 10;
+
 /// Counts of keys, and names of libraries.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Summary {
@@ -69,20 +72,22 @@ pub(super) fn libraries(count: usize) -> String {
     format!("{count} function librar{}", if count == 1 { "y" } else { "ies" })
 }
 
-/// What the source holds and ringkv cannot keep: how often each thing was met, and at which key first.
+/// What the source holds and ringkv cannot keep: how often each thing was met, and at which keys first.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Omissions(BTreeMap<String, (u64, Option<String>)>);
+pub(super) struct Omissions(BTreeMap<String, (u64, Vec<String>)>);
 
 impl Omissions {
     pub(super) fn add(&mut self, what: String, key: Option<(u64, &[u8])>) {
         let is_listed = self.0.len() < OMISSIONS_MAX || self.0.contains_key(&what);
         let what = if is_listed { what } else { "other things".to_owned() };
-        self.0.entry(what).or_insert_with(|| (0, key.map(|(database, key)| describe_key(database, key)))).0 += 1;
+        let (count, keys) = self.0.entry(what).or_default();
+        *count += 1;
+        keys.extend(key.filter(|_| keys.len() < NAMED_KEYS_MAX).map(|(database, key)| describe_key(database, key)));
     }
 
     pub(super) fn merge(&mut self, other: &Self) {
-        for (what, (count, key)) in &other.0 {
-            self.0.entry(what.clone()).or_insert_with(|| (0, key.clone())).0 += count;
+        for (what, (count, keys)) in &other.0 {
+            self.0.entry(what.clone()).or_insert_with(|| (0, keys.clone())).0 += count;
         }
     }
 
@@ -105,7 +110,7 @@ impl Omissions {
             return Ok(());
         }
         Err(failure(format!(
-            "the source holds what ringkv cannot keep:\n{self}Add --skip-unsupported to import all the rest."
+            "the source holds what ringkv cannot keep:\n{self}Add --skip-unsupported to import all the rest, or --dry-run to see every key."
         )))
     }
 
@@ -129,11 +134,11 @@ pub(super) fn unsupported_parts(item: &Item, databases: u64) -> Vec<String> {
 
 impl fmt::Display for Omissions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(what, found)| match found {
-            (1, None) => writeln!(f, "  {what}"),
-            (1, Some(key)) => writeln!(f, "  {what}: {key}"),
-            (count, None) => writeln!(f, "  {what}: {count} times"),
-            (count, Some(key)) => writeln!(f, "  {what}: {count} times, first in {key}"),
+        self.0.iter().try_for_each(|(what, (count, keys))| match (count, &keys[..]) {
+            (1, []) => writeln!(f, "  {what}"),
+            (1, [key, ..]) => writeln!(f, "  {what}: {key}"),
+            (count, []) => writeln!(f, "  {what}: {count} times"),
+            (count, keys) => writeln!(f, "  {what}: {count} times, first in {}", keys.join(", ")),
         })
     }
 }

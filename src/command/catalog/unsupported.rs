@@ -2,7 +2,7 @@
 //!
 //! The error for such a command includes the reason. A command that Redis does not have either gets none, because it is
 //! most likely misspelt. The names are those that redis-server 7.0.15 lists (a test compares them with its list), and
-//! those that later versions have added to the same families.
+//! those that Redis 8.8 with its modules and Valkey 9.1 have added.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use std::fmt;
 struct Family {
     /// What ringkv lacks, and what to do instead: the rest of a sentence that begins with `ringkv`.
     reason: &'static str,
-    /// Names in lower case; a subcommand's is `container|subcommand`.
+    /// Names in lower case; a subcommand's is `container|subcommand`. One that ends in a dot stands for all that begin so.
     commands: &'static [&'static str],
 }
 
@@ -29,6 +29,52 @@ const FAMILIES: &[Family] = &[
         commands: &["xackdel", "xdelex"],
     },
     Family {
+        reason: "has no JSON type; keep a document as a string, or its fields in a hash",
+        commands: &["json."],
+    },
+    Family {
+        reason: "has no search indexes",
+        commands: &["ft.", "_ft."],
+    },
+    Family {
+        reason: "has no vector sets",
+        commands: &[
+            "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks", "vrandmember", "vrange", "vrem",
+            "vsetattr", "vsim",
+        ],
+    },
+    Family {
+        reason: "has no time series; use a stream or a sorted set",
+        commands: &["ts."],
+    },
+    Family {
+        reason: "has no arrays; use a list or a hash",
+        commands: &[
+            "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo", "arinsert", "arlastitems", "arlen",
+            "armget", "armset", "arnext", "arop", "arring", "arscan", "arseek", "arset",
+        ],
+    },
+    Family {
+        reason: "has no probabilistic types but HyperLogLogs",
+        commands: &["bf.", "cf.", "cms.", "tdigest.", "topk."],
+    },
+    Family {
+        reason: "has neither idempotent producers nor XNACK; XCLAIM hands an entry to another consumer",
+        commands: &["xcfgset", "xidmprecord", "xnack"],
+    },
+    Family {
+        reason: "has no INCREX; use INCRBY and EXPIRE in a transaction or a script",
+        commands: &["increx"],
+    },
+    Family {
+        reason: "scans the whole cluster with SCAN, at any node",
+        commands: &["clusterscan"],
+    },
+    Family {
+        reason: "redirects no client, and has no import mode",
+        commands: &["client|capa", "client|import-source"],
+    },
+    Family {
         reason: "has no commands that debug HyperLogLogs; GET returns their bytes",
         commands: &["pfdebug", "pfselftest"],
     },
@@ -44,7 +90,8 @@ const FAMILIES: &[Family] = &[
             "cluster|addslots", "cluster|addslotsrange", "cluster|bumpepoch", "cluster|count-failure-reports",
             "cluster|delslots", "cluster|delslotsrange", "cluster|failover", "cluster|flushslots", "cluster|forget",
             "cluster|meet", "cluster|replicate", "cluster|reset", "cluster|saveconfig", "cluster|set-config-epoch",
-            "cluster|setslot", "cluster|slaves",
+            "cluster|setslot", "cluster|slaves", "cluster|cancelslotmigrations", "cluster|flushslot",
+            "cluster|getslotmigrations", "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "trimslots",
         ],
     },
     Family {
@@ -67,7 +114,7 @@ const FAMILIES: &[Family] = &[
         reason: "tells of itself by INFO, SLOWLOG and LATENCY HISTOGRAM",
         commands: &[
             "debug", "lolwut", "latency|doctor", "latency|graph", "memory|doctor", "memory|malloc-stats", "memory|purge",
-            "memory|stats",
+            "memory|stats", "cluster|slot-stats", "commandlog", "hotkeys",
         ],
     },
     Family {
@@ -84,7 +131,8 @@ impl Reason {
     /// Why there is no command, or `container|subcommand`, of this name in any case.
     #[must_use]
     pub fn of(name: &[u8]) -> Self {
-        let is_meant = |command: &&str| name.eq_ignore_ascii_case(command.as_bytes());
+        let module = memchr::memchr(b'.', name).map_or(name, |dot| &name[..=dot]);
+        let is_meant = |command: &&str| module.eq_ignore_ascii_case(command.as_bytes());
         let family = FAMILIES.iter().find(|family| family.commands.iter().any(is_meant));
         Self(family.map(|family| family.reason))
     }
@@ -123,6 +171,8 @@ mod tests {
     fn a_reason_is_part_of_the_error_and_unknown_words_have_none() {
         let text = ": ringkv takes no modules";
         assert_eq!(Reason::of(b"Module").to_string(), text);
+        assert_eq!(Reason::of(b"FT.Search").to_string(), ": ringkv has no search indexes");
+        assert!(!Reason::of(b"get.x").is_redis_command() && !Reason::of(b"json").is_redis_command());
         assert_eq!(Reason::of(b"nosuch").to_string(), "");
         assert!(Reason::of(b"cluster|MEET").is_redis_command() && !Reason::of(b"meet").is_redis_command());
     }
