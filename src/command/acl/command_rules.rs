@@ -9,6 +9,10 @@ use crate::command::catalog::unsupported::Reason;
 
 use super::rule::{RuleError, RuleSource, is_word};
 
+/// The categories of Redis 8 and of the modules of Valkey, none of whose commands ringkv has.
+const MISSING_CATEGORIES: [&str; 9] =
+    ["array", "bloom", "cms", "cuckoo", "json", "search", "tdigest", "timeseries", "topk"];
+
 /// A set of commands, and the rules that have made it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct CommandRules {
@@ -42,6 +46,10 @@ impl CommandRules {
     /// Allows or forbids what `name`, in lower case, stands for.
     pub(super) fn apply(&mut self, allow: bool, name: &[u8], source: RuleSource) -> Result<(), RuleError> {
         if let Some(category) = name.strip_prefix(b"@") {
+            // Such a rule is not kept, since nodes of earlier releases would refuse it.
+            if MISSING_CATEGORIES.iter().any(|missing| missing.as_bytes() == category) {
+                return Ok(());
+            }
             commands_in(category).ok_or(RuleError::UnknownName)?.for_each(|spec| self.set(spec.id, allow));
         } else if let Some(command) = table::find_visible(name) {
             std::iter::once(command).chain(command.subcommands).for_each(|spec| self.set(spec.id, allow));

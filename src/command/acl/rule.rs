@@ -26,6 +26,10 @@ pub(super) enum RuleError {
     NoSuchPassword,
     #[error("The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters")]
     InvalidHash,
+    #[error(
+        "A user cannot be limited to some databases; write 'alldbs', and allow SELECT with some arguments, as by '+select|1'"
+    )]
+    Databases,
 }
 
 /// The origin of a rule.

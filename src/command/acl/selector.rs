@@ -53,7 +53,9 @@ impl Selector {
 
     pub(super) fn apply(&mut self, rule: &[u8], source: RuleSource) -> Result<(), RuleError> {
         match rule.to_ascii_lowercase().as_slice() {
-            b"" => {}
+            // Of Valkey 9.1. Every user may use all databases.
+            b"" | b"alldbs" => {}
+            b"resetdbs" | [b'd', b'b', b'=', ..] => return Err(RuleError::Databases),
             b"allkeys" | b"~*" => (self.all_keys, self.keys) = (true, Vec::new()),
             b"resetkeys" => (self.all_keys, self.keys) = (false, Vec::new()),
             b"allchannels" | b"&*" => (self.all_channels, self.channels) = (true, Vec::new()),

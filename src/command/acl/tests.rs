@@ -141,3 +141,19 @@ fn a_shortcut_allows_nothing_that_the_full_check_denies() {
     }
     assert!(taken > 1_000, "{taken}");
 }
+
+#[test]
+fn rules_of_later_servers_are_taken_unless_they_would_allow_more() {
+    let mut user = User::default();
+    let mut apply = |rule: &str| user.apply(rule.as_bytes(), RuleSource::Operator).map_err(|error| error.to_string());
+    for rule in
+        ["alldbs", "(~a resetchannels alldbs +get)", "+hexpire", "-JSON.SET", "+commandlog|get", "+@json", "-@array"]
+    {
+        assert_eq!(apply(rule), Ok(()), "{rule}");
+    }
+    for rule in ["db=0,1", "resetdbs", "(db=1 +get)"] {
+        assert!(apply(rule).unwrap_err().contains("cannot be limited to some databases"), "{rule}");
+    }
+    let stored = String::from_utf8(user.stored_rules().join(&b' ')).unwrap();
+    assert!(stored.contains("-@all +hexpire -json.set +commandlog|get (") && !stored.contains("dbs"), "{stored}");
+}
