@@ -1,5 +1,7 @@
-//! The environment of a real process: variables of other programs, a log that is not read, too few open files.
+//! The environment of a real process: redis-server's command line, variables of other programs, a log that is not read, too few open files.
 
+#[path = "process_environment/command_line.rs"]
+mod command_line;
 #[path = "process_environment/log.rs"]
 mod log;
 #[path = "process_environment/open_files.rs"]

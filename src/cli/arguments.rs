@@ -1,5 +1,6 @@
 //! The arguments and their environment variables, declared once for parsing and for `--help`.
 
+use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -9,7 +10,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use crate::config::{
     AppendFsync, ClientView, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
     SaveRules, Secret, Supervised, TlsAuthClients, WORKER_THREADS, check_announced, check_name, parse_http_address,
-    parse_memory,
+    parse_memory, parse_permissions,
 };
 
 use super::join::JoinArguments;
@@ -27,6 +28,7 @@ Examples:
   RINGKV_REQUIREPASS=s3cret ringkv --bind 0.0.0.0 The same, for other machines that know a password
   ringkv --dir data --http 127.0.0.1:8001        One node with its data on disk, and a dashboard
   ringkv redis.conf                              One node with the settings of a Redis
+  ringkv --save 60 1 --timeout 300               The same by flags, as for redis-server
   ringkv --config cluster.toml --node node-1     One of the nodes of a cluster
   ringkv check --config cluster.toml             What is wrong with the file, or what it promises
   ringkv ring --config cluster.toml --key foo    Which nodes keep how much, and who keeps `foo`
@@ -63,7 +65,7 @@ With --wait and --ready: 0 ready, 1 not ready";
 /// A Redis-protocol server made of equal nodes on a consistent-hash ring: no leader, no failover.
 ///
 /// Without a subcommand it serves: as the node --node of the cluster that --config describes, or, without a file, as a
-/// single node that any Redis client can use.
+/// single node that any Redis client can use. Each directive of a redis.conf may be given as a flag.
 #[derive(Parser, Debug)]
 #[command(name = "ringkv", version, after_help = EXAMPLES)]
 pub struct Cli {
@@ -84,8 +86,11 @@ pub struct Cli {
 /// The subcommands.
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Say what is wrong with a configuration, by line, or what it promises (cluster.toml unless --config names another)
-    Check,
+    /// Say what is wrong with a configuration, by line, or what it promises
+    Check {
+        /// A cluster's file if its name ends in .toml, otherwise a redis.conf [default: that of --config, else cluster.toml]
+        file: Option<PathBuf>,
+    },
     /// Show how the ring shares out the slots, and which nodes keep a key: in the cluster at --addr, or in the one that began
     /// as the file says (cluster.toml unless --config names another)
     // Here --key is a key of the cluster, so the private key needs another name.
@@ -154,6 +159,12 @@ pub struct ServeArguments {
     /// The port to bind without a file; 0 takes a free one [default: 6379]
     #[arg(long, short, value_name = "PORT", env = "RINGKV_PORT")]
     pub port: Option<u16>,
+    /// Also serve clients on a Unix socket at this path; with --port 0, on nothing else
+    #[arg(long, value_name = "PATH", env = "RINGKV_UNIXSOCKET")]
+    pub unixsocket: Option<PathBuf>,
+    /// The permissions of that socket, in octal, such as 770 [default: as the umask allows]
+    #[arg(long, value_name = "MODE", env = "RINGKV_UNIXSOCKETPERM", value_parser = parse_permissions)]
+    pub unixsocketperm: Option<u32>,
     /// Where nodes and clients reach this node, instead of the file's `announce` [default: as at its last start, or what
     /// it binds, or its address on the way to the seed, which it then also binds unless --bind says otherwise]
     #[arg(long, value_name = "HOST:PORT", env = "RINGKV_ANNOUNCE", value_parser = |text: &str| check_announced(text).map(|()| text.to_owned()))]
@@ -180,7 +191,7 @@ pub struct ServeArguments {
     pub secret_file: Option<Secret>,
     /// Whether a node without a password refuses clients of other machines, instead of the file's `protected_mode`
     /// [default: yes]
-    #[arg(long, value_name = "yes|no", env = "RINGKV_PROTECTED_MODE", hide_possible_values = true)]
+    #[arg(long, value_name = "yes|no", env = "RINGKV_PROTECTED_MODE", hide_possible_values = true, ignore_case = true)]
     pub protected_mode: Option<Switch>,
     /// What to log: error, warn, info, debug, trace, off, Redis' warning, notice, verbose, nothing, or a filter by module such as
     /// `info,ringkv::peer=debug` [default: what `RUST_LOG` says, else info]
@@ -211,6 +222,7 @@ pub struct ServeArguments {
         value_name = "yes|no",
         env = "RINGKV_APPENDONLY",
         hide_possible_values = true,
+        ignore_case = true,
         help_heading = "Disk and memory"
     )]
     pub appendonly: Option<Switch>,
@@ -264,9 +276,27 @@ pub struct ServeArguments {
         value_name = "yes|no",
         env = "RINGKV_TLS_REPLICATION",
         hide_possible_values = true,
+        ignore_case = true,
         help_heading = "TLS"
     )]
     pub tls_replication: Option<Switch>,
+    /// The flags that are further directives of a redis.conf, each as its name and its values.
+    #[arg(skip)]
+    pub directives: Directives,
+}
+
+/// Directives on the command line, and what reading it has found to differ from Redis.
+#[derive(Clone, Default)]
+pub struct Directives {
+    pub(super) lines: Vec<Vec<String>>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl fmt::Debug for Directives {
+    /// Only their names: a value may be a password.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.lines.iter().filter_map(|words| words.first())).finish()
+    }
 }
 
 /// On or off, in Redis' words.
@@ -327,7 +357,7 @@ mod tests {
     fn file_may_be_named_before_or_after_the_subcommand() {
         for arguments in [["--config", "a.toml", "check"], ["check", "--config", "a.toml"]] {
             let cli = parse(&arguments).unwrap();
-            assert!(matches!(cli.command, Some(Command::Check)));
+            assert!(matches!(cli.command, Some(Command::Check { file: None })));
             assert_eq!(cli.config, Some(PathBuf::from("a.toml")));
         }
     }

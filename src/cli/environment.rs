@@ -14,6 +14,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory, FromArgMatches};
 
 use super::Cli;
+use super::redis_flags::CommandLine;
 use super::spelling::{distance, is_near};
 
 /// The variables that may contain the address of a service, `ringkv` or `ringkv-sentinel`, instead of a port.
@@ -36,6 +37,20 @@ const GUARDS: [&str; 10] = [
 
 /// Parses the arguments `words`, the program's name first, and the environment.
 pub(super) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
+    let CommandLine { words, directives } = CommandLine::of(words);
+    let mut cli = parse_own(&words)?;
+    if let (Some(words), Some(command)) = (directives.lines.first(), &cli.command)
+        && !matches!(command, super::Command::Check { .. })
+    {
+        let message = format!("--{} is for serving; leave it or the subcommand out\n", words[0]);
+        return Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
+    }
+    cli.serve.directives = directives;
+    Ok(cli)
+}
+
+/// The same for words that are all ringkv's own.
+fn parse_own(words: &[OsString]) -> Result<Cli, clap::Error> {
     let mut command = ignore_foreign_variables(Cli::command());
     let mut serve_error = misspelt_guard();
     loop {

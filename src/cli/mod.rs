@@ -15,6 +15,7 @@ mod membership;
 pub(crate) mod network;
 mod output;
 mod redis_conf;
+mod redis_flags;
 mod report;
 mod restart;
 mod ring;
@@ -27,12 +28,13 @@ mod tls_arguments;
 mod transfer;
 
 use std::error::Error;
+use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
 use output::{FAILURE, Failure, USAGE_ERROR, print, write_final};
 
-pub use arguments::{Cli, Command, ServeArguments};
+pub use arguments::{Cli, Command, Directives, ServeArguments};
 pub use join::{JoinArguments, JoinedNode};
 pub use log_filter::{is_foreign_log_filter, log_filter};
 pub use membership::{ChangeArguments, LeaveArguments, RecoverArguments, SetArguments};
@@ -68,10 +70,8 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         (cli.config.as_deref(), |options| serve(options).map_err(|error| Failure::from_error(error.as_ref())));
     match cli.command {
         None => {
-            let options = match &cli.redis_conf {
-                Some(file) => cli.serve.options_with_redis_conf(file)?,
-                None => cli.serve.options(cli.config.as_deref())?,
-            };
+            let (options, warnings) = cli.serve.resolve(cli.redis_conf.as_deref(), config)?;
+            write_final(move || warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {warning}")));
             serve(options)?;
         }
         Some(_) if cli.redis_conf.is_some() => {
@@ -79,7 +79,10 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         }
         Some(Command::Completions { shell }) => print(&manual::completions(shell))?,
         Some(Command::Man) => print(&manual::man_page().map_err(|error| Failure::from_error(&error))?)?,
-        Some(Command::Check) => print(&report::check(file, &cli.serve)?)?,
+        Some(Command::Check { file: Some(file) }) if file.extension() != Some("toml".as_ref()) => {
+            print(&report::check_redis_conf(&file, cli.serve)?)?;
+        }
+        Some(Command::Check { file: named }) => print(&report::check(named.as_deref().unwrap_or(file), &cli.serve)?)?,
         Some(Command::Ring { simulation, .. }) if simulation.simulate => print(&simulate::report(&simulation))?,
         Some(Command::Ring { keys, source, .. }) => source.run(&keys, config, Path::new(DEFAULT_FILE))?,
         Some(Command::Join(arguments)) => serve(arguments.options(None, config)?)?,

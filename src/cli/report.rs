@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Failure, ServeArguments};
+use super::{Failure, ServeArguments, ServeOptions};
 use crate::command::Users;
 use crate::config::{ClusterConfig, LoadedConfig, Secret};
 use crate::tls::Tls;
@@ -11,6 +11,7 @@ use crate::tls::Tls;
 pub(super) fn check(file: &Path, arguments: &ServeArguments) -> Result<String, Failure> {
     let (mut config, config_warnings) = ClusterConfig::load_with_warnings(file)?;
     let mut warnings: Vec<String> = config_warnings.iter().map(ToString::to_string).collect();
+    warnings.extend(arguments.clone().read_directives()?);
     if arguments.requirepass.as_ref().is_some_and(Secret::ends_in_line_break) {
         warnings.push(format!("RINGKV_REQUIREPASS (or --requirepass) {}", Secret::LINE_BREAK_WARNING));
     }
@@ -29,12 +30,26 @@ pub(super) fn check(file: &Path, arguments: &ServeArguments) -> Result<String, F
     config.server.requirepass = arguments.requirepass.clone().or(config.server.requirepass);
     config.cluster.secret = arguments.secret_file.clone().or(config.cluster.secret);
     config.apply_default_secret();
+    finish(&config, file, lines, &warnings)
+}
+
+/// The same for a redis.conf, with what differs from Redis among the warnings.
+pub(super) fn check_redis_conf(file: &Path, arguments: ServeArguments) -> Result<String, Failure> {
+    let (ServeOptions { cluster, server, .. }, mut warnings) = arguments.resolve(Some(file), None)?;
+    warnings.extend(server.tls().and_then(|tls| Tls::new(tls).err()).map(|error| error.to_string()));
+    let config = LoadedConfig { cluster, server };
+    let features = optional_features(&config).map(|features| format!("{}: {features}\n", config.cluster.nodes[0].id));
+    finish(&config, file, features.into_iter().collect(), &warnings)
+}
+
+/// Checks the users, and returns the summary with further `lines` and the `warnings`.
+fn finish(config: &LoadedConfig, file: &Path, lines: Vec<String>, warnings: &[String]) -> Result<String, Failure> {
     Users::check_config(&config.cluster)
         .map_err(|error| Failure::usage_error(format!("{}: {error}", file.display())))?;
-    let mut text = summary(&config, file);
+    let mut text = summary(config, file);
     text.extend(lines);
     for warning in warnings {
-        text.extend(["warning: ", &warning, "\n"]);
+        text.extend(["warning: ", warning, "\n"]);
     }
     Ok(text)
 }
@@ -66,7 +81,7 @@ fn summary(config: &LoadedConfig, file: &Path) -> String {
     lines.join("\n") + "\n"
 }
 
-/// What a node has switched on of disk, memory limit, TLS and HTTP, if anything.
+/// What a node has switched on of disk, memory limit, TLS, HTTP and Unix socket, if anything.
 fn optional_features(LoadedConfig { cluster, server }: &LoadedConfig) -> Option<String> {
     let disk = server.disk().map(|disk| match disk.appendonly {
         true => format!("log in {} (appendfsync {})", disk.dir.display(), disk.appendfsync),
@@ -75,7 +90,8 @@ fn optional_features(LoadedConfig { cluster, server }: &LoadedConfig) -> Option<
     let memory = (server.maxmemory > 0).then(|| format!("{} at {} bytes", cluster.maxmemory_policy, server.maxmemory));
     let tls = server.tls_port.map(|port| format!("TLS on port {port}"));
     let http = server.http.as_ref().map(|address| format!("HTTP on {address}"));
-    [disk, memory, tls, http].into_iter().flatten().reduce(|all, next| format!("{all}, {next}"))
+    let socket = server.unixsocket.as_ref().map(|path| format!("Unix socket {}", path.display()));
+    [disk, memory, tls, http, socket].into_iter().flatten().reduce(|all, next| format!("{all}, {next}"))
 }
 
 /// Which clients are served.

@@ -1,12 +1,11 @@
 //! Arguments and configuration file, combined into what a node needs to serve.
 
-use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{self, Path, PathBuf};
 
 use super::arguments::Switch;
-use super::redis_conf::RedisConf;
-use super::{Failure, ServeArguments, write_final};
+use super::redis_conf::{Arguments, RedisConf, asks_for_disk};
+use super::{Failure, ServeArguments};
 use crate::config::{ClusterConfig, ConfigError, LoadedConfig, NodeConfig, ServerConfig, check_name};
 use crate::ring::NodeNumber;
 
@@ -33,8 +32,46 @@ pub struct ServeOptions {
 }
 
 impl ServeArguments {
+    /// Combines these arguments with a redis.conf or a cluster's file, if there is one. Also returns what differs from Redis.
+    pub(super) fn resolve(
+        mut self,
+        redis_conf: Option<&Path>,
+        config: Option<&Path>,
+    ) -> Result<(ServeOptions, Vec<String>), Failure> {
+        let mut warnings = self.read_directives()?;
+        let options = match redis_conf {
+            Some(file) => self.options_with_redis_conf(file, &mut warnings),
+            None => self.options(config),
+        };
+        Ok((options?, warnings))
+    }
+
+    /// Checks the directives among the flags, and takes the arguments from a file that they include. Returns their warnings.
+    pub(super) fn read_directives(&mut self) -> Result<Vec<String>, Failure> {
+        let blank = LoadedConfig { cluster: ClusterConfig::single_node(), server: ServerConfig::default() };
+        let conf = RedisConf::of_flags(blank, &self.directives.lines).map_err(Failure::usage_error)?;
+        self.fill_in(conf.arguments);
+        Ok([self.directives.warnings.clone(), conf.warnings].concat())
+    }
+
+    /// Takes from a redis.conf what no flag or variable has set.
+    fn fill_in(&mut self, Arguments { bind, port, tls_port, log }: Arguments) {
+        (self.bind, self.port, self.tls_port) = (self.bind.or(bind), self.port.or(port), self.tls_port.or(tls_port));
+        self.log = self.log.take().or(log);
+    }
+
+    /// As in Redis, a single node that is told to keep its data, but not where, uses the working directory.
+    fn default_to_working_directory(&mut self) {
+        if asks_for_disk(self.appendonly.map(|switch| switch == Switch::Yes), self.save.as_ref()) {
+            self.dir.get_or_insert_with(|| ".".into());
+        }
+    }
+
     /// Combines these arguments with the file at `config`, if there is one.
-    pub(super) fn options(self, config: Option<&Path>) -> Result<ServeOptions, Failure> {
+    fn options(mut self, config: Option<&Path>) -> Result<ServeOptions, Failure> {
+        if config.is_none() {
+            self.default_to_working_directory();
+        }
         if let Some(options) = self.options_from_directory(config)? {
             return Ok(options);
         }
@@ -45,24 +82,23 @@ impl ServeArguments {
         self.finish(loaded, node, config)
     }
 
-    /// Combines these arguments with the redis.conf at `file`, and prints what differs from Redis.
-    pub(super) fn options_with_redis_conf(mut self, file: &Path) -> Result<ServeOptions, Failure> {
-        let RedisConf { mut config, arguments, warnings, .. } = RedisConf::load(file).map_err(Failure::usage_error)?;
-        self.tls_port = self.tls_port.or(arguments.tls_port);
-        if let (None, Some(0), None | Some(0)) = (self.port, arguments.port, self.tls_port) {
-            let message =
-                format!("{}: `port 0` leaves nothing to listen on; write a port or a `tls-port`", file.display());
-            return Err(Failure::usage_error(message));
+    /// Combines these arguments with the redis.conf at `file`, and adds what differs from Redis to `warnings`.
+    fn options_with_redis_conf(mut self, file: &Path, warnings: &mut Vec<String>) -> Result<ServeOptions, Failure> {
+        let RedisConf { mut config, arguments, warnings: own, .. } =
+            RedisConf::load(file).map_err(Failure::usage_error)?;
+        let (shown, closes_port) = (file.display(), self.port.is_none() && arguments.port == Some(0));
+        self.fill_in(arguments);
+        let has_socket = self.unixsocket.is_some() || config.server.unixsocket.is_some();
+        if closes_port && matches!(self.tls_port, None | Some(0)) && !has_socket {
+            let advice = "write a port, a `tls-port` or a `unixsocket`";
+            return Err(Failure::usage_error(format!("{shown}: `port 0` leaves nothing to listen on; {advice}")));
         }
-        self.bind = self.bind.or(arguments.bind);
-        self.port = self.port.or(arguments.port);
-        self.log = self.log.or(arguments.log);
+        if config.server.dir.is_none() {
+            self.default_to_working_directory();
+        }
         let (single, node) = self.single_node()?;
         config.cluster.nodes = single.cluster.nodes;
-        let shown = file.display().to_string();
-        write_final(move || {
-            warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {shown}: {warning}"))
-        });
+        warnings.extend(own.iter().map(|warning| format!("{shown}: {warning}")));
         self.finish(config, node, Some(file))
     }
 
@@ -81,6 +117,10 @@ impl ServeArguments {
 
     /// Lets these arguments outrank the settings of `node`, and checks the result.
     pub(super) fn apply(self, loaded: &mut LoadedConfig, node: NodeNumber) -> Result<(), ConfigError> {
+        if !self.directives.lines.is_empty() {
+            let conf = RedisConf::of_flags(loaded.clone(), &self.directives.lines);
+            *loaded = conf.map_err(ConfigError::without_file)?.config;
+        }
         let own = &mut loaded.cluster.nodes[node.as_usize()];
         own.announce = self.announce.or(own.announce.take());
         let server = &mut loaded.server;
@@ -96,6 +136,8 @@ impl ServeArguments {
         server.maxmemory = self.maxmemory.unwrap_or(server.maxmemory);
         server.appendfsync = self.appendfsync.unwrap_or(server.appendfsync);
         server.tls_auth_clients = self.tls_auth_clients.unwrap_or(server.tls_auth_clients);
+        server.unixsocket = self.unixsocket.or(server.unixsocket.take());
+        server.unixsocketperm = self.unixsocketperm.unwrap_or(server.unixsocketperm);
         server.http = self.http.or(server.http.take());
         server.sentinel_port = self.sentinel_port.or(server.sentinel_port).filter(|&port| port > 0);
         server.sentinel_master_name = self.sentinel_master_name.unwrap_or_else(|| server.sentinel_master_name.clone());
@@ -269,7 +311,6 @@ mod tests {
     #[test]
     fn a_setting_that_would_have_no_effect_names_what_it_needs() {
         for (arguments, needed) in [
-            ("--appendonly yes", "--dir"),
             ("--appendfsync always", "--dir"),
             ("--tls-cert-file c", "--tls-port"),
             ("--tls-replication yes", "--tls-port"),
@@ -280,6 +321,15 @@ mod tests {
             assert!(failure.exit_code == 2 && failure.message.contains(needed), "{failure:?}");
         }
         assert!(options(&["--appendonly", "no", "--save", ""], None).is_ok());
+    }
+
+    #[test]
+    fn only_a_single_node_falls_back_on_the_working_directory() {
+        for arguments in [["--appendonly", "yes"], ["--save", "60 1"]] {
+            assert_eq!(options(&arguments, None).unwrap().server.dir, Some(".".into()));
+            assert!(options(&arguments, Some(ONE_NODE)).unwrap_err().message.contains("--dir"));
+        }
+        assert_eq!(options(&["--appendonly", "no", "--save", ""], None).unwrap().server.dir, None);
     }
 
     #[test]

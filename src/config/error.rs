@@ -23,7 +23,7 @@ impl ConfigError {
     }
 
     /// A mistake outside of any file.
-    pub(super) fn without_file(message: String) -> Self {
+    pub(crate) fn without_file(message: String) -> Self {
         Self { file: None, line: None, message }
     }
 

@@ -44,7 +44,7 @@ pub(crate) use raw::decode;
 pub use secret::Secret;
 pub use tls::TlsConfig;
 pub use users::UserConfig;
-pub use values::{check_announced, check_name, parse_http_address, parse_memory, parse_move_rate};
+pub use values::{check_announced, check_name, parse_http_address, parse_memory, parse_move_rate, parse_permissions};
 
 /// The cluster: the tables `[cluster]` and `[[nodes]]`. Every node has the same.
 #[derive(Clone, Debug)]
@@ -211,6 +211,10 @@ pub struct ServerConfig {
     pub sentinel_requirepass: Option<Secret>,
     /// Whether the node reports to systemd. It belongs to the way of starting, so cluster.toml does not have it.
     pub supervised: Supervised,
+    /// The path of a Unix socket for clients. Nodes on one machine need different ones, so cluster.toml does not have it.
+    pub unixsocket: Option<PathBuf>,
+    /// The permissions of that socket; 0, the default, leaves them to the umask.
+    pub unixsocketperm: u32,
     /// The threshold of the slow log in microseconds, if a redis.conf sets it.
     pub slowlog_log_slower_than: Option<i64>,
     /// The length of the slow log, if a redis.conf sets it.
@@ -258,6 +262,8 @@ impl Default for ServerConfig {
             sentinel_master_name: "mymaster".to_owned(),
             sentinel_requirepass: None,
             supervised: Supervised::No,
+            unixsocket: None,
+            unixsocketperm: 0,
             slowlog_log_slower_than: None,
             slowlog_max_len: None,
         }

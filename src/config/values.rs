@@ -74,3 +74,14 @@ pub fn check_announced(text: &str) -> Result<(), String> {
         Err(format!("the address {text} {reason}; write the host and port that others connect to"))
     })
 }
+
+/// Parses the permissions of a file.
+///
+/// # Errors
+/// What to write instead.
+pub fn parse_permissions(text: &str) -> Result<u32, &'static str> {
+    u32::from_str_radix(text, 8)
+        .ok()
+        .filter(|&mode| mode <= 0o777)
+        .ok_or("write an octal number up to 777, such as 770")
+}

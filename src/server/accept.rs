@@ -4,6 +4,7 @@ mod incident;
 mod listeners;
 mod peer_candidates;
 mod sentinel_port;
+mod unix_socket;
 
 use std::future::pending;
 use std::io;
@@ -23,6 +24,7 @@ use crate::session::{self, Admission, MAX_CLIENTS_REPLY, PROTECTED_MODE_REPLY};
 
 use incident::Incident;
 use peer_candidates::{NewConnection, PeerCandidates};
+use unix_socket::UnixSocket;
 
 pub(super) use listeners::Listeners;
 pub(super) use sentinel_port::SentinelPort;
@@ -75,7 +77,7 @@ impl Acceptor {
 
     async fn run(&mut self, mut listeners: Listeners) {
         let mut shortage = Incident::default();
-        let stop = self.stop.clone();
+        let (stop, unix_socket) = (self.stop.clone(), listeners.unix_socket.take());
         loop {
             let over_at = shortage.ends_at();
             let accepted = tokio::select! {
@@ -89,7 +91,8 @@ impl Acceptor {
                     }
                     continue;
                 }
-                accepted = listeners.accept() => accepted,
+                accepted = listeners.accept() => accepted.map(|(socket, remote_addr)| self.admit(socket, remote_addr)),
+                accepted = accept_local(unix_socket.as_ref()) => accepted.map(|socket| self.admit_local(socket)),
                 () = wait_until(over_at) => {
                     if let Some(failures) = shortage.take_if_over(Instant::now()) {
                         tracing::info!(failures, "connections are accepted again");
@@ -98,7 +101,7 @@ impl Acceptor {
                 }
             };
             match accepted {
-                Ok((socket, remote_addr)) => self.admit(socket, remote_addr),
+                Ok(()) => {}
                 Err(error) if is_connection_error(&error) => {
                     tracing::debug!(%error, "a connection was lost before it was accepted");
                 }
@@ -131,6 +134,24 @@ impl Acceptor {
         let refused = if may_be_peer { self.peer_candidates.add(connection) } else { Some(connection) };
         if let Some(refused) = refused {
             self.reject(refused);
+        }
+    }
+
+    /// Serves a new connection of the Unix socket, unless there are too many clients. Its address is the socket's path, as in
+    /// Redis.
+    fn admit_local(&self, socket: TcpStream) {
+        let Server { runtime_config, clients, statistics, settings, replica, .. } = &*self.server;
+        Statistics::add(&statistics.connections, 1);
+        let address = format!("{}:0", settings.unixsocket.clone().unwrap_or_default().display());
+        match clients.connect(address.clone(), address, replica.wall.now(), runtime_config.max_clients(), &self.stop) {
+            Some(client) => {
+                client.update_info(|client_info| client_info.is_on_unix_socket = true);
+                self.sessions.spawn(session::serve(Arc::clone(&self.server), client, socket, Admission::Open));
+            }
+            None => {
+                Statistics::add(&statistics.rejected_connections, 1);
+                refuse(&socket, MAX_CLIENTS_REPLY);
+            }
         }
     }
 
@@ -190,7 +211,8 @@ impl Acceptor {
 /// lose the refusal.
 fn refuse(socket: &TcpStream, refusal: &[u8]) {
     // The buffer of a new socket takes this at once. Whether the client reads it does not matter.
-    let _ = socket.try_write(refusal);
+    // The runtime may not know yet that the socket is ready, so it is written directly.
+    let _ = SockRef::from(socket).send(refusal);
     let mut piece = [0; DISCARD_CHUNK_BYTES];
     for _ in 0..DISCARDS_MAX {
         if !matches!(socket.try_read(&mut piece), Ok(DISCARD_CHUNK_BYTES)) {
@@ -204,6 +226,14 @@ fn keep_alive(socket: &TcpStream, silence: Duration) -> io::Result<()> {
     let interval = (silence / KEEPALIVE_PROBES).max(Duration::from_secs(1));
     let keepalive = TcpKeepalive::new().with_time(silence).with_interval(interval).with_retries(KEEPALIVE_PROBES);
     SockRef::from(socket).set_tcp_keepalive(&keepalive)
+}
+
+/// The next connection of the Unix socket, if there is one.
+async fn accept_local(socket: Option<&UnixSocket>) -> io::Result<TcpStream> {
+    match socket {
+        Some(socket) => socket.accept().await,
+        None => pending().await,
+    }
 }
 
 /// Returns at `time`, or never.

@@ -165,7 +165,7 @@ impl RunningNode {
         };
         let tls = settings.tls().map(Tls::new).transpose()?.map(Arc::new);
         let runtime_config = RuntimeConfig::new(&settings);
-        let listeners = Listeners::of_node(&own, settings.tls_port).await?;
+        let listeners = Listeners::of_node(&own, &settings).await?;
         let address = listeners.local_addr()?;
         let http_listener = bind_http(&mut settings).await?;
         let wall = WallClock::System;
@@ -394,6 +394,7 @@ fn log_startup(server: &Server, address: SocketAddr) {
         node = %replica.topology.name(replica.number),
         %address,
         http = server.settings.http.as_deref().map(tracing::field::display),
+        unixsocket = server.settings.unixsocket.as_ref().map(|path| tracing::field::display(path.display())),
         ring = %replica.topology.ring.fingerprint(),
         threads = server.settings.worker_threads,
         "ringkv started"

@@ -70,6 +70,11 @@ impl RawClient {
     /// Wraps a connection that either side has opened.
     pub(crate) fn from_stream(stream: TcpStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
+        Self::from_socket(stream)
+    }
+
+    /// The same for any stream socket, also one that has no options of TCP.
+    pub(crate) fn from_socket(stream: TcpStream) -> io::Result<Self> {
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
         let reader = BufReader::new(stream.try_clone()?);

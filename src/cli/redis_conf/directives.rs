@@ -38,6 +38,11 @@ pub(super) enum Unread {
     Refused(String),
 }
 
+/// Whether Redis or Valkey has a directive with this name, which is in lower case.
+pub(in crate::cli) fn is_directive(name: &str) -> bool {
+    KNOWN.lines().any(|known| known == name) || MODULE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
 /// Judges the directive `name`, in lower case. No text repeats one of its `values`, which may be passwords.
 pub(super) fn judge(name: &str, values: &[String]) -> Unread {
     if KNOWN.lines().any(|known| known == name) {
@@ -95,7 +100,8 @@ fn consequence(name: &str, values: &[String]) -> Option<&'static str> {
         "min-replicas-to-write" | "min-slaves-to-write" if !is("0") => {
             "this node takes writes without other copies; a cluster has `write_quorum` for that"
         }
-        "unixsocket" if !is("") => "clients have to connect by TCP",
+        "daemonize" if is("yes") => "the node stays in the foreground",
+        "unixsocketgroup" if !is("") => "the socket gets the group of the process, or that of its directory",
         "tls-protocols" => "TLS 1.2 and 1.3 are both accepted, and no other version",
         "tls-ciphers" | "tls-ciphersuites" => {
             "the ciphers cannot be chosen; all have forward secrecy and use AES-GCM or ChaCha20"

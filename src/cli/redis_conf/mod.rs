@@ -1,9 +1,11 @@
-//! Reads a redis.conf as the settings of a single node, and names the directives that have no meaning here.
+//! Reads a redis.conf as the settings of a single node, and names the directives that have no meaning here. Directives on the
+//! command line are read in the same way.
 
 mod directives;
 
+use std::borrow::Borrow;
 use std::collections::BTreeSet;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::fs::File;
 use std::io::Read;
 use std::net::IpAddr;
@@ -17,12 +19,15 @@ use crate::codec::{DecodeLimits, RequestDecoder};
 use crate::config::{
     ClusterConfig, DATABASES, LoadedConfig, MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SaveRules, Secret,
     ServerConfig, TCP_KEEPALIVE, TIMEOUT, UserConfig, WORKER_THREADS, decode, parse_http_address, parse_memory,
+    parse_permissions,
 };
 use crate::value::limits;
 
 use super::log_filter::log_filter;
 use super::secrets::password;
 use directives::Unread;
+
+pub(super) use directives::is_directive;
 
 /// How deeply files may include each other.
 const INCLUDE_DEPTH_MAX: usize = 8;
@@ -63,10 +68,10 @@ impl RedisConf {
     /// As [`Self::load`], for a file with these bytes.
     pub(super) fn parse(bytes: &[u8], file: &Path) -> Result<Self, String> {
         let config = LoadedConfig { cluster: ClusterConfig::single_node(), server: ServerConfig::default() };
-        let mut conf = Self { config, arguments: Arguments::default(), warnings: Vec::new(), ignored: BTreeSet::new() };
+        let mut conf = Self::new(config);
         conf.read(bytes, file, 0)?;
         let server = &mut conf.config.server;
-        if server.appendonly == Some(true) || server.save.as_ref().is_some_and(|rules| !rules.0.is_empty()) {
+        if asks_for_disk(server.appendonly, server.save.as_ref()) {
             server.dir.get_or_insert_with(|| ".".into());
         }
         for name in ["dump.rdb", "appendonlydir"] {
@@ -75,45 +80,63 @@ impl RedisConf {
                     .push(format!("{} is not loaded; `ringkv import` brings in the data of Redis", path.display()));
             }
         }
-        if !conf.ignored.is_empty() {
-            let names: Vec<&str> = conf.ignored.iter().map(String::as_str).collect();
-            conf.warnings.push(format!("these directives have no meaning here and are ignored: {}", names.join(", ")));
+        Ok(conf.with_ignored_listed())
+    }
+
+    /// Applies the directives of a command line, each a name and its values, to `config`. An error names no value.
+    pub(super) fn of_flags(config: LoadedConfig, directives: &[Vec<String>]) -> Result<Self, String> {
+        let mut conf = Self::new(config);
+        directives.iter().try_for_each(|words| conf.read_directive(words, Place::CommandLine, 0))?;
+        Ok(conf.with_ignored_listed())
+    }
+
+    fn new(config: LoadedConfig) -> Self {
+        Self { config, arguments: Arguments::default(), warnings: Vec::new(), ignored: BTreeSet::new() }
+    }
+
+    fn with_ignored_listed(mut self) -> Self {
+        if !self.ignored.is_empty() {
+            let names: Vec<&str> = self.ignored.iter().map(String::as_str).collect();
+            self.warnings.push(format!("these directives have no meaning here and are ignored: {}", names.join(", ")));
         }
-        Ok(conf)
+        self
     }
 
     fn read(&mut self, bytes: &[u8], file: &Path, depth: usize) -> Result<(), String> {
         // A file in another encoding, such as Latin-1, is good as long as only its comments show that.
         let text = decode(bytes);
         for (number, line) in (1..).zip(lines(text.as_deref().map_or(bytes, str::as_bytes))) {
-            let error = |why: &str| format!("{}:{number}: {why}", file.display());
-            let words = split(line).map_err(error)?;
-            let Some((name, values)) = words.split_first() else { continue };
-            match (name.to_ascii_lowercase().as_str(), values) {
-                ("include" | "aclfile", _) if depth == INCLUDE_DEPTH_MAX => {
-                    return Err(error("files include each other too deeply; remove the cycle"));
-                }
-                ("include" | "aclfile", [other]) if !other.is_empty() => {
-                    self.read(&read_file(Path::new(other))?, Path::new(other), depth + 1)?;
-                }
-                ("aclfile", [_]) => {}
-                ("include" | "aclfile", _) => return Err(error("write the path of exactly one file")),
-                (name, _) => {
-                    match self.apply(name, values, number).map_err(|why| error(&format!("`{name}`: {why}")))? {
-                        Directive::Read => {}
-                        Directive::Unread => {
-                            let place = if depth == 0 {
-                                format!("line {number}")
-                            } else {
-                                format!("{}:{number}", file.display())
-                            };
-                            self.pass_over(name, values, &place).map_err(|why| error(&why))?;
-                        }
+            let place = Place::Line(file, number);
+            self.read_directive(&split(line).map_err(|why| format!("{place}: {why}"))?, place, depth)?;
+        }
+        Ok(())
+    }
+
+    fn read_directive(&mut self, words: &[String], place: Place<'_>, depth: usize) -> Result<(), String> {
+        let Some((name, values)) = words.split_first() else { return Ok(()) };
+        let error = |why: &str| format!("{place}: {why}");
+        match (name.to_ascii_lowercase().as_str(), values) {
+            ("include" | "aclfile", _) if depth == INCLUDE_DEPTH_MAX => {
+                Err(error("files include each other too deeply; remove the cycle"))
+            }
+            ("include" | "aclfile", [other]) if !other.is_empty() => {
+                self.read(&read_file(Path::new(other))?, Path::new(other), depth + 1)
+            }
+            ("aclfile", [_]) => Ok(()),
+            ("include" | "aclfile", _) => Err(error("write the path of exactly one file")),
+            (name, _) => {
+                match self.apply(name, values, place.line()).map_err(|why| error(&format!("`{name}`: {why}")))? {
+                    Directive::Read => Ok(()),
+                    Directive::Unread => {
+                        let shown = match place {
+                            Place::Line(_, number) if depth == 0 => format!("line {number}"),
+                            Place::Line(..) | Place::CommandLine => place.to_string(),
+                        };
+                        self.pass_over(name, values, &shown).map_err(|why| error(&why))
                     }
                 }
             }
         }
-        Ok(())
     }
 
     /// Notes a directive at `place` that is not read, or refuses it.
@@ -140,12 +163,12 @@ impl RedisConf {
             "bind" => {
                 let (first, others) = values.split_first().ok_or("write an address")?;
                 arguments.bind = Some(bind_address(first)?);
-                if !others.is_empty() {
-                    self.warnings.push(format!("only the first address of `bind` is used, not {}", others.join(" ")));
-                }
+                self.warnings.extend(unused_addresses(others));
             }
             "port" => arguments.port = Some(number(value?)?),
             "tls-port" => arguments.tls_port = Some(number(value?)?),
+            "unixsocket" => server.unixsocket = optional?.map(PathBuf::from),
+            "unixsocketperm" => server.unixsocketperm = parse_permissions(value?)?,
             "loglevel" => arguments.log = Some(log_filter(value?)?),
             "supervised" => server.supervised = value?.parse()?,
             "http" => server.http = Some(parse_http_address(value?)?),
@@ -209,6 +232,39 @@ impl RedisConf {
     }
 }
 
+/// Where a directive stands.
+#[derive(Clone, Copy)]
+enum Place<'a> {
+    Line(&'a Path, usize),
+    CommandLine,
+}
+
+impl Place<'_> {
+    /// The number of its line; 0 on the command line.
+    fn line(self) -> usize {
+        if let Self::Line(_, number) = self { number } else { 0 }
+    }
+}
+
+impl Display for Place<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Line(file, number) => write!(f, "{}:{number}", file.display()),
+            Self::CommandLine => f.write_str("the command line"),
+        }
+    }
+}
+
+/// Whether these settings make Redis keep its data in its working directory, unless `dir` names another.
+pub(super) fn asks_for_disk(appendonly: Option<bool>, save: Option<&SaveRules>) -> bool {
+    appendonly == Some(true) || save.is_some_and(|rules| !rules.0.is_empty())
+}
+
+/// The warning for the addresses of `bind` behind the first, if there are any.
+pub(super) fn unused_addresses(others: &[impl Borrow<str>]) -> Option<String> {
+    (!others.is_empty()).then(|| format!("only the first address of `bind` is used, not {}", others.join(" ")))
+}
+
 /// Whether ringkv has a use for a directive.
 enum Directive {
     Read,
@@ -235,7 +291,7 @@ fn lines(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// The words of a line, which are quoted like those of an inline command.
-fn split(line: &[u8]) -> Result<Vec<String>, &'static str> {
+pub(super) fn split(line: &[u8]) -> Result<Vec<String>, &'static str> {
     match line.first() {
         None | Some(b'#') => return Ok(Vec::new()),
         Some(first) if first.is_ascii_alphabetic() => {}
@@ -264,11 +320,11 @@ fn switch(text: &str) -> Result<bool, &'static str> {
 }
 
 /// An address of `bind`, where a `-` marks one that the machine may lack.
-fn bind_address(text: &str) -> Result<IpAddr, &'static str> {
+pub(super) fn bind_address(text: &str) -> Result<IpAddr, &'static str> {
     let address = match text.trim_start_matches('-') {
         "*" => "0.0.0.0",
         "::*" => "::",
-        "localhost" => "127.0.0.1",
+        name if name.eq_ignore_ascii_case("localhost") => "127.0.0.1",
         address => address,
     };
     address.parse().map_err(|_| "write an IP address")

@@ -103,7 +103,8 @@ impl Users {
     /// A rule is wrong or could be bypassed, or the file cannot be read.
     pub fn load(&self, cluster: &ClusterConfig, directory: Option<&Path>, has_peers: bool) -> Result<(), UsersError> {
         for config @ UserConfig { name, line, .. } in &cluster.users {
-            let user = parse(config).map_err(|why| UsersError(format!("the user `{name}` on line {line}: {why}")))?;
+            let place = if *line == 0 { "the command line".to_owned() } else { format!("line {line}") };
+            let user = parse(config).map_err(|why| UsersError(format!("the user `{name}` on {place}: {why}")))?;
             self.put(&mut self.state.lock(), name.as_bytes(), Some(user));
         }
         if !cluster.users.is_empty() && self.can_be_bypassed(cluster) {

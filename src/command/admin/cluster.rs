@@ -145,7 +145,8 @@ fn view(context: &Context<'_>) -> Result<ClusterView, CommandError> {
             // A single node may be bound to a wildcard address and to a free port. The address that this client has
             // used works.
             if is_wildcard(&host) {
-                host = split_address(&context.client.local_address).0;
+                let is_local = context.client.info().is_on_unix_socket;
+                host = if is_local { "127.0.0.1".to_owned() } else { split_address(&context.client.local_address).0 };
             }
             port = if port == 0 { server.port } else { port };
         }

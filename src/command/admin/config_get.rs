@@ -97,6 +97,8 @@ pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("protected-mode", yes_or_no(runtime_config.protected_mode())),
         ("bind", host.to_owned()),
         ("port", server.port.to_string()),
+        ("unixsocket", server_config.unixsocket.clone().unwrap_or_default().display().to_string()),
+        ("unixsocketperm", format!("{:o}", server_config.unixsocketperm)),
         ("slowlog-log-slower-than", server.metrics.slow_log.slower_than().to_string()),
         ("slowlog-max-len", server.metrics.slow_log.len_max().to_string()),
         ("latency-tracking", "yes".to_owned()),

@@ -43,6 +43,8 @@ pub struct ClientInfo {
     pub is_monitor: bool,
     /// Whether the client waits in a blocking command.
     pub is_blocked: bool,
+    /// Whether it has connected to the Unix socket.
+    pub is_on_unix_socket: bool,
     /// Set by SELECT.
     pub database: Database,
     /// What the client is subscribed to.
@@ -162,6 +164,7 @@ impl Client {
         flags.push_str(if client_info.peer.is_some() { "S" } else { "" });
         flags.push_str(if client_info.subscriptions.any() { "P" } else { "" });
         flags.push_str(if client_info.is_blocked { "b" } else { "" });
+        flags.push_str(if client_info.is_on_unix_socket { "U" } else { "" });
         flags.push_str(if client_info.no_evict { "e" } else { "" });
         flags.push_str(if client_info.no_touch { "T" } else { "" });
         if flags.is_empty() {

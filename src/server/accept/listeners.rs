@@ -1,18 +1,20 @@
-//! The listening sockets of a node: one for each address of its host name.
+//! The listening sockets of a node: one for each address of its host name, and its Unix socket.
 //!
 //! `localhost` is an IPv4 and an IPv6 address on most machines, and clients try either. As Redis does with several
 //! addresses, a node listens on all that this machine has, and does not start if another process uses one of them.
 
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::task::Poll;
 
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 
-use crate::config::NodeConfig;
+use super::unix_socket::UnixSocket;
+use crate::config::{NodeConfig, ServerConfig};
 use crate::server::ServeError;
 
 /// How many new connections the system queues, as in Redis.
@@ -23,15 +25,23 @@ pub(in crate::server) struct Listeners {
     sockets: Vec<TcpListener>,
     /// Which socket to check first next time, so that none delays the others.
     next: usize,
+    /// Its connections have no addresses, so it is served apart from the others.
+    pub(super) unix_socket: Option<UnixSocket>,
 }
 
 impl Listeners {
-    /// Listens on the port of `node`, and on `tls_port` if that is another one.
-    pub(in crate::server) async fn of_node(node: &NodeConfig, tls_port: Option<u16>) -> Result<Self, ServeError> {
-        let mut listeners = Self::bind(&node.addr).await?;
-        if let Some(port) = tls_port.filter(|&port| port != node.port()) {
+    /// Listens on the port of `node`, on the TLS port if that is another one, and on the Unix socket. As in Redis, a node with
+    /// such a socket and the port 0 has no other.
+    pub(in crate::server) async fn of_node(node: &NodeConfig, settings: &ServerConfig) -> Result<Self, ServeError> {
+        let mut listeners = match (node.port(), &settings.unixsocket) {
+            (0, Some(_)) => Self { sockets: Vec::new(), next: 0, unix_socket: None },
+            _ => Self::bind(&node.addr).await?,
+        };
+        if let Some(port) = settings.tls_port.filter(|&port| port != node.port()) {
             listeners.sockets.extend(Self::bind(&node.bind_address(port)).await?.sockets);
         }
+        let bind = |path| bind_unix_socket(path, settings.unixsocketperm);
+        listeners.unix_socket = settings.unixsocket.as_deref().map(bind).transpose()?;
         Ok(listeners)
     }
 
@@ -61,12 +71,12 @@ impl Listeners {
                 Err(error) => return Err(error),
             }
         }
-        if sockets.is_empty() { Err(missing) } else { Ok(Self { sockets, next: 0 }) }
+        if sockets.is_empty() { Err(missing) } else { Ok(Self { sockets, next: 0, unix_socket: None }) }
     }
 
-    /// The first of the addresses.
+    /// The first of the addresses; one with the port 0 if there is only a Unix socket.
     pub(in crate::server) fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.sockets[0].local_addr()
+        self.sockets.first().map_or(Ok((Ipv4Addr::LOCALHOST, 0).into()), TcpListener::local_addr)
     }
 
     /// The next connection. No connection is lost if the future is dropped.
@@ -83,6 +93,17 @@ impl Listeners {
         })
         .await
     }
+}
+
+fn bind_unix_socket(path: &Path, permissions: u32) -> Result<UnixSocket, ServeError> {
+    UnixSocket::bind(path, permissions, BACKLOG).map_err(|source| ServeError::Bind {
+        address: path.display().to_string(),
+        advice: match source.kind() {
+            io::ErrorKind::AddrInUse => "another process listens there, or the file is no socket: choose another path",
+            _ => "give `unixsocket` a short path in a directory that this user may write to",
+        },
+        source,
+    })
 }
 
 /// Removes duplicates and keeps the order: /etc/hosts may have a name on several lines.

@@ -1,0 +1,122 @@
+//! The command line and the file of a redis-server, and the Unix socket.
+
+use std::fs;
+use std::net::TcpStream;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+use std::process::{Child, Stdio};
+
+use crate::harness::{Ports, Program, RawClient, Reply, TIMEOUT, poll, ringkv_command, wait_until};
+
+/// A node that is killed when dropped.
+struct Node(Child);
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+/// The exit code and the output of a ringkv that ends by itself.
+fn run(directory: &Path, arguments: &str) -> (Option<i32>, String) {
+    let output = ringkv_command(None).args(arguments.split(' ')).current_dir(directory).output().unwrap();
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+fn setting(client: &mut RawClient, name: &str) -> String {
+    let Reply::Array(pair) = client.ask(&["CONFIG", "GET", name]) else { panic!("no {name}") };
+    pair[1].text()
+}
+
+fn connect_to_socket(path: &Path) -> RawClient {
+    let socket = poll("the socket", TIMEOUT, || UnixStream::connect(path).ok());
+    RawClient::from_socket(TcpStream::from(OwnedFd::from(socket))).unwrap()
+}
+
+#[test]
+fn the_flags_of_a_compose_file_are_taken() {
+    let (ports, mut data) = (Ports::reserve(1), None);
+    let port = ports.numbers[0];
+    let _node = Program::start(env!("CARGO_BIN_EXE_ringkv"), port, |command, directory| {
+        let flags = "redis-server --save 60 1 --loglevel warning --MaxClients 50 --timeout 300 --io-threads 2 --daemonize no \
+                     --bind localhost --appendonly YES --user app on >sesame ~* alldbs -@all +ping +hexpire";
+        command.args(flags.split(' ')).args([&format!("--port {port}"), "--hash-max-listpack-entries", "7"]);
+        data = Some(directory.to_owned());
+    });
+    let mut client = RawClient::connect(port);
+    let names = ["save", "maxclients", "timeout", "io-threads", "bind", "appendonly", "hash-max-listpack-entries"];
+    assert_eq!(names.map(|name| setting(&mut client, name)), ["60 1", "50", "300", "2", "127.0.0.1", "yes", "7"]);
+    assert!(data.unwrap().join("ringkv.lock").exists());
+    assert_eq!(client.ask(&["AUTH", "app", "sesame"]), Reply::ok());
+    assert!(client.ask(&["GET", "k"]).is_error("NOPERM"));
+}
+
+#[test]
+fn check_takes_a_file_of_either_kind_and_flags() {
+    let directory = tempfile::tempdir().unwrap();
+    for (name, text) in [
+        (
+            "redis.conf",
+            "port 7000\nappendonly yes\nreplicaof h 1\nunixsocket r.sock\nuser app on alldbs +@all -json.set",
+        ),
+        ("users.conf", "user app on db=1"),
+        ("c.toml", "[[nodes]]\nid = 'a'\naddr = 'a:1'"),
+    ] {
+        fs::write(directory.path().join(name), text).unwrap();
+    }
+    for (arguments, exit_code, part) in [
+        ("check redis.conf", 0, "127.0.0.1:7000\nnode-1: log in . (appendfsync everysec), Unix socket r.sock\n"),
+        ("--maxclients 7 check redis.conf", 0, "clients <= 7,"),
+        ("check redis.conf", 0, "warning: redis.conf: line 3: `replicaof` is ignored"),
+        ("check users.conf", 2, "`app` on line 1: rule 2 is wrong: A user cannot be limited to some databases"),
+        ("--hz 10 check c.toml", 0, "c.toml: good"),
+        ("--daemonize yes check c.toml", 0, "warning: the command line: `daemonize` is ignored: the node stays"),
+        ("--timeout soon check c.toml", 2, "the command line: `timeout`: "),
+        ("--user app sesame check redis.conf", 2, "declares this user too"),
+        ("--requirepas sesame check c.toml", 2, "--requirepass"),
+        ("--timeout 5 man", 2, "--timeout is for serving"),
+    ] {
+        let (code, text) = run(directory.path(), arguments);
+        assert!(code == Some(exit_code) && text.contains(part) && !text.contains("sesame"), "{arguments}: {text}");
+    }
+    assert!(!directory.path().join("r.sock").exists() && !directory.path().join("ringkv.lock").exists());
+}
+
+#[test]
+fn a_unix_socket_is_served_alone_and_removed_at_the_end() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("r.sock");
+    // As a process that was killed leaves it.
+    drop(UnixListener::bind(&path).unwrap());
+    fs::write(directory.path().join("redis.conf"), "port 0\nunixsocket r.sock\nunixsocketperm 660\nmaxclients 2")
+        .unwrap();
+    let mut command = ringkv_command(None);
+    let mut node = Node(command.arg("redis.conf").current_dir(&directory).stderr(Stdio::null()).spawn().unwrap());
+    let mut client = connect_to_socket(&path);
+    let value = "x".repeat(1 << 20);
+    assert_eq!(client.ask(&["SET", "k", &value]), Reply::ok());
+    assert_eq!(client.ask(&["GET", "k"]), Reply::bulk(&value));
+    let line = client.ask(&["CLIENT", "INFO"]).text();
+    assert!(line.contains(" addr=r.sock:0 ") && line.contains(" flags=U "), "{line}");
+    assert_eq!(
+        (setting(&mut client, "port"), fs::metadata(&path).unwrap().permissions().mode() & 0o777),
+        ("0".into(), 0o660)
+    );
+
+    let mut second = connect_to_socket(&path);
+    assert_eq!(second.ask(&["PING"]).text(), "PONG");
+    assert!(connect_to_socket(&path).reply().is_error("ERR max number of clients"));
+    for taken in ["r.sock", "redis.conf"] {
+        let (code, text) = run(directory.path(), &format!("--port 0 --unixsocket {taken}"));
+        assert!(
+            code == Some(1) && text.contains("choose another path") && directory.path().join(taken).exists(),
+            "{text}"
+        );
+    }
+    client.send("SHUTDOWN\r\n");
+    wait_until("the end", || node.0.try_wait().unwrap().is_some());
+    assert!(!path.exists());
+}
