@@ -53,7 +53,7 @@ impl Context<'_> {
         if spec.flags.contains(Flags::NO_MULTI) || spec.id == Id::ClientReply {
             return Err(CommandError::NotInTransaction);
         }
-        require_release_within(&self.server.replica, spec)?;
+        require_release_within(&self.server.replica, spec, self.request.args())?;
         let selected = |word| parse_database(word).and_then(|database| databases::admit(self.server, database)).ok();
         transaction.push(spec, self.request, selected)?;
         // The others are counted and shown when EXEC serves them.

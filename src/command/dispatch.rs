@@ -300,6 +300,7 @@ impl Context<'_> {
             Id::ScriptFlush => self.script_flush(),
             Id::ScriptKill | Id::FunctionKill => Self::SCRIPT_KILL,
             Id::ScriptLoad => self.script_load(),
+            Id::ScriptShow => Ok(self.script_show()),
             Id::Discard => self.discard(),
             Id::Watch => self.watch(),
             Id::Unwatch => Ok(self.unwatch()),

@@ -32,7 +32,7 @@
 //! | questions about removals | tombstones go by digests alone, and no witness confirms an expiry | `node/repair/early_drop.rs`, `coordinator/cluster/publish/removals.rs` |
 //! | announcements of addresses | it neither tells of a move nor learns of one | `node/addresses/announce.rs` |
 //! | the renewal of many waits in one message | each wait is sent again whole | `command/blocking/entries.rs` |
-//! | commands whose specification `needs` the third release | they are refused | `command/updates/call.rs` |
+//! | commands and options whose specification `needs` the third release | they are refused | `command/updates/call.rs` |
 //! | functions | they are refused, and it is sent no libraries | `command/scripting/functions` |
 //! | Sentinel mode and ROLE | it is never named as the master | `sentinel/monitor.rs` |
 //! | one list of clients | CLIENT LIST and KILL leave its clients out | `command/client/view.rs` |

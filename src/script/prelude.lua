@@ -146,7 +146,8 @@ local registration = { register_function = native.register_function }
 for _, name in ipairs({ "log", "LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING", "REDIS_VERSION", "REDIS_VERSION_NUM" }) do
   registration[name] = native.libraries.redis[name]
 end
-local library_globals = setmetatable({ redis = guarded(setmetatable(registration, strict)) }, strict)
+registration = guarded(setmetatable(registration, strict))
+local library_globals = setmetatable({ redis = registration, server = registration }, strict)
 
 -- Methods of strings come from the library itself, but a script that asks for their metatable gets a guard, too.
 local methods = getmetatable("")
@@ -154,13 +155,14 @@ methods.__index = string
 methods.__metatable = guarded({ __index = globals.string })
 
 -- Each of these sets the globals that its run needs, since the run before may have been ended at any instruction.
+-- `server` is Valkey's name for `redis`.
 local function run_script(script, keys, arguments)
-  access.__index, globals.redis, globals.KEYS, globals.ARGV = globals, of_scripts, keys, arguments
+  access.__index, globals.redis, globals.server, globals.KEYS, globals.ARGV = globals, of_scripts, of_scripts, keys, arguments
   return call_script(script)
 end
 
 local function run_function(callback, keys, arguments)
-  access.__index, globals.redis, globals.KEYS, globals.ARGV = globals, of_functions, nil, nil
+  access.__index, globals.redis, globals.server, globals.KEYS, globals.ARGV = globals, of_functions, of_functions, nil, nil
   return call_script(callback, keys, arguments)
 end
 

@@ -47,7 +47,7 @@ impl Context<'_> {
             Some(command) => {
                 // Nodes of the first release keep no wait queues.
                 self.server.replica.require(Release::Second, "collections").map_err(CommandError::text)?;
-                require_release(&self.server.replica, spec)?;
+                require_release(&self.server.replica, spec, self.request.args())?;
                 Ok(Flow::Block(Box::new(command)))
             }
         }

@@ -37,6 +37,7 @@ impl Context<'_> {
             CommandId::CommandDocs => introspect::docs(&args[2..]),
             CommandId::CommandList => introspect::list(&args[2..])?,
             CommandId::CommandGetKeys => introspect::get_keys(&args[2..])?,
+            CommandId::CommandGetKeysAndFlags => introspect::get_keys_and_flags(&args[2..])?,
             _ if args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"help")) => {
                 let container = table::lookup(args[0]).ok_or(CommandError::Syntax)?;
                 help::help(container)

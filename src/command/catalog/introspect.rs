@@ -61,6 +61,24 @@ pub fn list(args: &[&[u8]]) -> Result<BytesFrame, CommandError> {
 /// # Errors
 /// The command is unknown, has no keys, or arguments in which they cannot be found.
 pub fn get_keys(command: &[&[u8]]) -> Result<BytesFrame, CommandError> {
+    let keys = with_keys(command)?.keys_with_access(command);
+    Ok(array(keys.map(|(position, _)| bulk_copy(command[position]))))
+}
+
+/// COMMAND GETKEYSANDFLAGS with a complete command: its keys, and how it uses each.
+///
+/// # Errors
+/// As [`get_keys`].
+pub fn get_keys_and_flags(command: &[&[u8]]) -> Result<BytesFrame, CommandError> {
+    let spec = with_keys(command)?;
+    let variable_flags = spec.key_flags.map(|flags| flags(command));
+    Ok(array(spec.keys_with_access(command).map(|(position, flags)| {
+        array([bulk_copy(command[position]), set(variable_flags.unwrap_or(flags).iter().copied().map(simple))])
+    })))
+}
+
+/// The specification of a complete command whose keys can be found.
+fn with_keys(command: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     let spec = match command {
         [name, inner, ..] if table::find_visible(name).is_some_and(|spec| !spec.subcommands.is_empty()) => {
             table::find_visible(name).and_then(|spec| table::lookup_subcommand(spec, inner))
@@ -69,8 +87,8 @@ pub fn get_keys(command: &[&[u8]]) -> Result<BytesFrame, CommandError> {
         _ => None,
     }
     .ok_or(CommandError::GetKeysUnknownCommand)?;
-    if let Some(keys) = spec.counted_keys(command) {
-        return Ok(array(keys.iter().map(|key| bulk_copy(key))));
+    if spec.counted_keys(command).is_some() {
+        return Ok(spec);
     }
     spec.keys.filter(KeySpec::are_keys).ok_or(CommandError::GetKeysWithoutKeys)?;
     if !spec.accepts(command.len()) {
@@ -80,7 +98,7 @@ pub fn get_keys(command: &[&[u8]]) -> Result<BytesFrame, CommandError> {
     if required.any(|keys| keys.positions_in(command).len() == 0) {
         return Err(CommandError::text("ERR Invalid arguments specified for command"));
     }
-    Ok(array(spec.key_positions(command).into_iter().map(|position| bulk_copy(command[position]))))
+    Ok(spec)
 }
 
 /// The filter of COMMAND LIST.

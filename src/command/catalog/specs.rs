@@ -15,6 +15,8 @@ pub(crate) const COMMANDS: &[CommandSpec] =
         .tips(UNORDERED)
         .subcommands(COMMAND)];
 
+const COMPLETE_COMMAND: &[Argument] = &[Argument::string("command"), Argument::string("arg").multiple()];
+
 const COMMAND: &[CommandSpec] = &[
     subcommand(CommandId::CommandCount, "command|count", 2, "Counts the commands.").documented(
         Group::Server,
@@ -27,7 +29,15 @@ const COMMAND: &[CommandSpec] = &[
         .arguments(COMMAND_NAMES),
     subcommand(CommandId::CommandGetKeys, "command|getkeys", -4, "Returns the keys of a complete command.")
         .documented(Group::Server, "2.8.13", "O(N), N being the number of arguments")
-        .arguments(&[Argument::string("command"), Argument::string("arg").multiple()]),
+        .arguments(COMPLETE_COMMAND),
+    subcommand(
+        CommandId::CommandGetKeysAndFlags,
+        "command|getkeysandflags",
+        -4,
+        "Returns the keys of a complete command, and how it uses each.",
+    )
+    .documented(Group::Server, "7.0.0", "O(N), N being the number of arguments")
+    .arguments(COMPLETE_COMMAND),
     subcommand(CommandId::CommandHelp, "command|help", 2, "Lists the subcommands of COMMAND.").documented(
         Group::Server,
         "5.0.0",

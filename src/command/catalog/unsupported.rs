@@ -25,10 +25,6 @@ const FAMILIES: &[Family] = &[
         ],
     },
     Family {
-        reason: "has the streams of Redis 7.0; use XACK and XDEL between MULTI and EXEC",
-        commands: &["xackdel", "xdelex"],
-    },
-    Family {
         reason: "has no JSON type; keep a document as a string, or its fields in a hash",
         commands: &["json."],
     },
@@ -116,10 +112,6 @@ const FAMILIES: &[Family] = &[
             "debug", "lolwut", "latency|doctor", "latency|graph", "memory|doctor", "memory|malloc-stats", "memory|purge",
             "memory|stats", "cluster|slot-stats", "commandlog", "hotkeys",
         ],
-    },
-    Family {
-        reason: "tells which arguments are keys by COMMAND GETKEYS",
-        commands: &["command|getkeysandflags"],
     },
 ];
 

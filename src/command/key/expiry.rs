@@ -1,9 +1,9 @@
-//! The options of SET and GETEX: when the key expires, and under which condition it is written.
+//! The options of SET, MSETEX and GETEX: when the key expires, and under which condition it is written.
 //!
 //! As in Redis, all options are parsed before the number is checked, so an unknown option is reported rather than an
 //! invalid number. An option may be repeated, and the last one counts; options that contradict each other are a syntax
-//! error. An expiry in the past is legal: the key is written and expires immediately. IFEQ comes from Valkey: the key
-//! is written only if it holds exactly this value. As there, IFEQ cannot be repeated.
+//! error. An expiry in the past is legal: the key is written and expires immediately. As in Valkey, which had it
+//! first, IFEQ cannot be repeated.
 
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
@@ -39,8 +39,21 @@ pub enum SetCondition<'a> {
     Absent,
     /// XX: anything.
     Present,
-    /// IFEQ: this value.
-    Equal(&'a [u8]),
+    /// A string that compares with this operand in this way.
+    Compared(Comparison, &'a [u8]),
+}
+
+/// The options of SET and DELEX that compare a key's string with their operand.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Comparison {
+    /// IFEQ
+    Equal,
+    /// IFNE
+    NotEqual,
+    /// IFDEQ: the operand is a digest.
+    DigestEqual,
+    /// IFDNE: the operand is a digest.
+    DigestNotEqual,
 }
 
 /// The change that GETEX makes to a key's expiry.
@@ -72,14 +85,31 @@ pub fn parse_set_options<'a>(
     args: impl IntoIterator<Item = &'a [u8]>,
     now: UnixMs,
 ) -> Result<SetOptions<'a>, CommandError> {
+    parse_write_options::<true>(args, now, "set")
+}
+
+/// Parses the arguments of MSETEX after its keys and values: those of SET without GET and the comparisons.
+///
+/// # Errors
+/// As [`parse_set_options`].
+pub(crate) fn parse_mset_options<'a>(args: &[&'a [u8]], now: UnixMs) -> Result<SetOptions<'a>, CommandError> {
+    parse_write_options::<false>(args.iter().copied(), now, "msetex")
+}
+
+#[inline]
+fn parse_write_options<'a, const HAS_ONE_KEY: bool>(
+    args: impl IntoIterator<Item = &'a [u8]>,
+    now: UnixMs,
+    command: &'static str,
+) -> Result<SetOptions<'a>, CommandError> {
     let mut args = args.into_iter();
     let (mut condition, mut expiry_option, mut returns_old) = (None, None, false);
     while let Some(option) = args.next() {
-        if option.eq_ignore_ascii_case(b"GET") {
+        if HAS_ONE_KEY && option.eq_ignore_ascii_case(b"GET") {
             returns_old = true;
         } else if let Some(next) = SetCondition::parse(option, &mut args)? {
-            let repeated = condition == Some(next) && !matches!(next, SetCondition::Equal(_));
-            if condition.is_some() && !repeated {
+            let is_allowed = HAS_ONE_KEY || !matches!(next, SetCondition::Compared(..));
+            if !is_allowed || condition.is_some_and(|earlier| !next.may_follow(earlier)) {
                 return Err(CommandError::Syntax);
             }
             condition = Some(next);
@@ -91,7 +121,7 @@ pub fn parse_set_options<'a>(
     let expiry = match expiry_option {
         None | Some(ExpiryOption::Persist) => Expiry::Never,
         Some(ExpiryOption::KeepTtl) => Expiry::Kept,
-        Some(ExpiryOption::At(unit, text)) => Expiry::At(unit.expiry(text, now, "set")?),
+        Some(ExpiryOption::At(unit, text)) => Expiry::At(unit.expiry(text, now, command)?),
     };
     Ok(SetOptions { expiry, condition, returns_old })
 }
@@ -149,11 +179,36 @@ impl<'a> SetCondition<'a> {
             Some(Self::Absent)
         } else if option.eq_ignore_ascii_case(b"XX") {
             Some(Self::Present)
-        } else if option.eq_ignore_ascii_case(b"IFEQ") {
-            Some(Self::Equal(args.next().ok_or(CommandError::Syntax)?))
+        } else if let Some(comparison) = Comparison::parse(option) {
+            Some(Self::Compared(comparison, args.next().ok_or(CommandError::Syntax)?))
         } else {
             None
         })
+    }
+
+    /// Whether this condition may take the place of an earlier one of the same request.
+    fn may_follow(self, earlier: Self) -> bool {
+        match (earlier, self) {
+            (Self::Compared(earlier, _), Self::Compared(next, _)) => earlier == next && next != Comparison::Equal,
+            _ => earlier == self,
+        }
+    }
+}
+
+impl Comparison {
+    /// The option with this name, in any case.
+    pub(crate) fn parse(option: &[u8]) -> Option<Self> {
+        let all = [Self::Equal, Self::NotEqual, Self::DigestEqual, Self::DigestNotEqual];
+        all.into_iter().find(|comparison| option.eq_ignore_ascii_case(comparison.name().as_bytes()))
+    }
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Equal => "IFEQ",
+            Self::NotEqual => "IFNE",
+            Self::DigestEqual => "IFDEQ",
+            Self::DigestNotEqual => "IFDNE",
+        }
     }
 }
 
@@ -267,7 +322,7 @@ mod tests {
 
     #[test]
     fn options_that_contradict_or_do_not_exist_are_syntax_errors() {
-        for options in ["PERSIST", "NX XX", "XX nx", "KEEPTTL EX 5", "EX 5 KEEPTTL", "NX PERSIST", "IFNE a", "KEEP"] {
+        for options in ["PERSIST", "NX XX", "XX nx", "KEEPTTL EX 5", "EX 5 KEEPTTL", "NX PERSIST", "IFGT a", "KEEP"] {
             assert_eq!(parse(options), Err(CommandError::Syntax), "{options}");
         }
     }
@@ -290,7 +345,7 @@ mod tests {
 
     #[test]
     fn ifeq_takes_any_value_and_no_other_condition() {
-        assert_eq!(parse("IFEQ nx get").unwrap().condition, Some(SetCondition::Equal(b"nx")));
+        assert_eq!(parse("IFEQ nx get").unwrap().condition, Some(SetCondition::Compared(Comparison::Equal, b"nx")));
         for options in ["ifeq", "IFEQ a NX", "XX IFEQ a", "IFEQ a IFEQ a", "IFEQ a XX"] {
             assert_eq!(parse(options), Err(CommandError::Syntax), "{options}");
         }

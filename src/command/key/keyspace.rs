@@ -37,7 +37,7 @@ impl Context<'_> {
     /// As [`Self::read`], for any command that reads one key as `parse` says. The key of OBJECT and MEMORY follows the
     /// subcommand.
     pub(crate) fn read_one(&mut self, spec: &CommandSpec, parse: ParseRead) -> Result<Flow, CommandError> {
-        updates::require_release(&self.server.replica, spec)?;
+        updates::require_release(&self.server.replica, spec, self.request.args())?;
         if spec.handler.is_some() && self.may_forward_query(self.slot) {
             return self.update(spec).expect("it has a handler");
         }
@@ -189,7 +189,7 @@ impl Context<'_> {
         Ok(coverage.flow(end))
     }
 
-    /// SET. With NX, XX, GET, KEEPTTL or IFEQ it depends on what the key holds, and is an update.
+    /// SET. With NX, XX, GET, KEEPTTL or a comparison it depends on what the key holds, and is an update.
     #[inline]
     pub(crate) fn write(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
         match self.request.len() {

@@ -8,6 +8,7 @@ use crate::command::catalog::common::{
 use crate::command::catalog::spec::{
     Access, Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
 };
+use crate::command::string::specs::{IFDEQ, IFDNE, IFEQ, IFNE, NEW_EXPIRY, NX, XX};
 use crate::command::string::updates::set;
 
 use super::read_query::{self, ReadQuery, TimeUnit};
@@ -17,21 +18,7 @@ pub(crate) use steps::STEPS;
 
 const KEY: &[Argument] = &[Argument::key()];
 const KEYS: &[Argument] = &[Argument::key().multiple()];
-/// Conditions of SET; IFEQ is Valkey's.
-const CONDITION: Argument = Argument::one_of(
-    "condition",
-    &[Argument::word("nx", "NX"), Argument::word("xx", "XX"), Argument::string("comparison-value").token("IFEQ")],
-);
-const EXPIRATION: Argument = Argument::one_of(
-    "expiration",
-    &[
-        Argument::integer("seconds").token("EX"),
-        Argument::integer("milliseconds").token("PX"),
-        Argument::new("unix-time-seconds", ArgumentKind::UnixTime).token("EXAT"),
-        Argument::new("unix-time-milliseconds", ArgumentKind::UnixTime).token("PXAT"),
-        Argument::word("keepttl", "KEEPTTL"),
-    ],
-);
+const CONDITION: Argument = Argument::one_of("condition", &[NX, XX, IFEQ, IFNE, IFDEQ, IFDNE]);
 
 /// A client that knows the slots may split such a command by key and merge the replies.
 const MULTI_SHARD: &str = "request_policy:multi_shard";
@@ -61,11 +48,13 @@ pub(crate) const READS_AND_WRITES: &[CommandSpec] = &[
         VALUE,
         CONDITION.optional(),
         Argument::word("get", "GET").optional(),
-        EXPIRATION.optional(),
+        NEW_EXPIRY.optional(),
     ])
     .handler(set::set)
     .events(Events::Custom(set::set_events))
-    .key_access(set::key_access),
+    .key_access(set::key_access)
+    .key_flags(set::key_flags)
+    .option_needs(Release::Third, set::later_option),
     CommandSpec::new(CommandId::MGet, "mget", -2, "Returns the values of several keys, nil for each that is missing.")
         .documented(Group::String, "1.0.0", PER_KEY)
         .flags(READ_FAST)

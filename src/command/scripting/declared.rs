@@ -80,7 +80,7 @@ fn keys_are_declared(tokens: &[Token<'_>]) -> bool {
                 names.insert(name);
                 harmless.extend([at + 1, at + 3]);
             }
-            [b"redis", b".", b"call" | b"pcall", b"(", ..] => {
+            [b"redis" | b"server", b".", b"call" | b"pcall", b"(", ..] => {
                 let arguments = split_arguments(tokens, at + 4);
                 let Some(keys) = key_arguments(&arguments) else { return false };
                 for (start, argument) in keys {
@@ -92,8 +92,8 @@ fn keys_are_declared(tokens: &[Token<'_>]) -> bool {
                     harmless.insert(start);
                 }
             }
-            [b"redis", b".", field, ..] if !matches!(field, b"call" | b"pcall") => {}
-            [b"redis" | b"_G" | b"load" | b"loadstring", ..] => return false,
+            [b"redis" | b"server", b".", field, ..] if !matches!(field, b"call" | b"pcall") => {}
+            [b"redis" | b"server" | b"_G" | b"load" | b"loadstring", ..] => return false,
             _ => {}
         }
     }
@@ -143,6 +143,7 @@ mod tests {
         for source in [
             "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call(\"DEL\", KEYS[1]) end return 0",
             "local key = KEYS[1] -- redis\nlocal n = redis.call('INCRBY', key, math.max(1, 2)) redis.call('TIME')",
+            "return server.call('GET', KEYS[1])",
             "for i = 1, #KEYS do redis.pcall('SET', KEYS[i], 'redis \\' KEYS') end return redis.status_reply('OK')",
         ] {
             assert!(uses_only_declared_keys(source.as_bytes()), "{source}");
@@ -153,6 +154,8 @@ mod tests {
     fn whatever_may_lead_to_another_key_is_not() {
         for source in [
             "redis.call('GET', 'a')",
+            "server.call('GET', 'a')",
+            "local s = server s.call('GET', 'a')",
             "redis.call('GET', KEYS[1] .. 'a')",
             "redis.call('DEL', KEYS[1], ARGV[1])",
             "redis.call('RENAME', KEYS[1], 'a')",

@@ -127,6 +127,21 @@ impl Context<'_> {
         Flow::Next
     }
 
+    /// SCRIPT SHOW. A script that this node lacks is asked of the others.
+    pub(super) fn script_show(&self) -> Flow {
+        let unknown = unknown_digests(self.server, self.request.args().skip(2));
+        let digest = ScriptDigest::parse(self.request.arg(2));
+        Flow::defer(move |DeferredContext { server, batch, .. }| {
+            infallible(async move {
+                fetch(server, unknown).await;
+                match digest.and_then(|digest| server.scripts.get(digest)) {
+                    Some(source) => reply::bulk(&mut batch.out, &source),
+                    None => reply::error(&mut batch.out, "NOSCRIPT No matching script."),
+                }
+            })
+        })
+    }
+
     /// SCRIPT FLUSH [ASYNC|SYNC].
     pub(super) fn script_flush(&mut self) -> Result<Flow, CommandError> {
         if !has_flush_mode(self.request, 2) {
@@ -148,17 +163,18 @@ fn update_of(server: &Server, call: ScriptCall, protocol: Protocol) -> Update {
         || call.key_count == 0
         || !source.is_some_and(declared::uses_only_declared_keys);
     let (keys, mut traits) = (call.keys().into(), if is_open { Traits::OPEN } else { Traits::empty() });
-    // An older proposer would call such a command unknown. This node tells which nodes to upgrade.
-    if !server.replica.all_have(Release::CURRENT) && source.is_some_and(mentions_new_command) {
+    // An older proposer would call these unknown. This node has the global, and tells which nodes to upgrade for a command.
+    if !server.replica.all_have(Release::CURRENT) && source.is_some_and(mentions_new_name) {
         traits |= Traits::PROPOSE_LOCALLY;
     }
     Update::new(Action::Script(Arc::new(call)), keys, traits, protocol)
 }
 
-/// Whether the text of a script contains the name of a command that needs this release.
+/// Whether the text of a script contains the global `server`, or the name of a command that needs this release.
 #[cold]
-fn mentions_new_command(source: &[u8]) -> bool {
-    let mut names = table::everything().filter(|spec| spec.needs == Release::CURRENT).map(CommandSpec::short_name);
+fn mentions_new_name(source: &[u8]) -> bool {
+    let commands = table::everything().filter(|spec| spec.needs == Release::CURRENT).map(CommandSpec::short_name);
+    let mut names = commands.chain(["server"]);
     names.any(|name| source.windows(name.len()).any(|word| word.eq_ignore_ascii_case(name.as_bytes())))
 }
 

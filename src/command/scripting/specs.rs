@@ -52,6 +52,10 @@ const SUBCOMMANDS: &[CommandSpec] = &[
         .documented(Group::Scripting, "2.6.0", "O(N), N being the length of the script")
         .flags(Flags::NOSCRIPT.union(Flags::STALE))
         .arguments(&[SCRIPT]),
+    command(CommandId::ScriptShow, "script|show", 3, "8.0.0", "Returns the text of a script, by its SHA1.")
+        .documented(Group::Scripting, "8.0.0", "O(N), N being the length of the script")
+        .flags(Flags::NOSCRIPT.union(Flags::STALE))
+        .arguments(&[SHA1]),
 ];
 
 pub(crate) const FUNCTIONS: &[CommandSpec] = &[

@@ -163,6 +163,7 @@ async fn a_script_is_told_which_node_lacks_a_new_command() {
     let hello = Hello { capabilities: Capabilities::of(Release::Second), ..bench.server.node.hello() };
     bench.server.replica.note_hello(NodeNumber(2), &hello);
     assert!(is_proposed_here(source) && !is_proposed_here("return redis.call('HGET', 'h', 'a')"));
+    assert!(is_proposed_here("return server.call('HGET', 'h', 'a')"));
     let reply = bench.server.updates.update_without_keys(&eval(&bench, source, 0, [])).await.unwrap();
     assert!(
         reply.starts_with(b"-ERR HGETDEL can be used when all nodes run this release; upgrade node-3"),

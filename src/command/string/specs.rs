@@ -1,12 +1,14 @@
 //! The specifications of the commands on counters, strings and bitmaps. GET and SET are among those on keys.
 
-use crate::command::catalog::common::{KEY, OFFSET, PER_KEY, READ_FAST, START, VALUE, WRITE_DENYOOM, WRITE_FAST};
+use crate::command::catalog::common::{
+    KEY, NUMKEYS, OFFSET, PER_KEY, READ_FAST, START, VALUE, WRITE_DENYOOM, WRITE_FAST,
+};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
+    Access, Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
 };
 use crate::command::key::read_query::{self, ReadQuery};
 
-use super::updates::{bitfield, bits, counters, floats, set, strings};
+use super::updates::{bitfield, bits, compare, counters, floats, set, strings};
 use super::{lcs, value_query};
 
 const WRITE_DENYOOM_FAST: Flags = WRITE_DENYOOM.union(Flags::FAST);
@@ -43,17 +45,25 @@ pub(crate) const COUNTERS: &[CommandSpec] = &[
 const SECONDS: Argument = Argument::integer("seconds");
 const MILLISECONDS: Argument = Argument::integer("milliseconds");
 const RANGE_ARGUMENTS: &[Argument] = &[KEY, Argument::integer("start"), Argument::integer("end")];
+const PAIRS: Argument = Argument::block("key_value", &[KEY, VALUE]).multiple();
+
+const EX: Argument = SECONDS.token("EX");
+const PX: Argument = MILLISECONDS.token("PX");
+const EXAT: Argument = Argument::new("unix-time-seconds", ArgumentKind::UnixTime).token("EXAT");
+const PXAT: Argument = Argument::new("unix-time-milliseconds", ArgumentKind::UnixTime).token("PXAT");
 /// GETEX's options.
-const EXPIRATION: Argument = Argument::one_of(
-    "expiration",
-    &[
-        SECONDS.token("EX"),
-        MILLISECONDS.token("PX"),
-        Argument::new("unix-time-seconds", ArgumentKind::UnixTime).token("EXAT"),
-        Argument::new("unix-time-milliseconds", ArgumentKind::UnixTime).token("PXAT"),
-        Argument::word("persist", "PERSIST"),
-    ],
-);
+const EXPIRATION: Argument =
+    Argument::one_of("expiration", &[EX, PX, EXAT, PXAT, Argument::word("persist", "PERSIST")]);
+/// The expiry that SET and MSETEX give to a key.
+pub(crate) const NEW_EXPIRY: Argument =
+    Argument::one_of("expiration", &[EX, PX, EXAT, PXAT, Argument::word("keepttl", "KEEPTTL")]);
+
+pub(crate) const NX: Argument = Argument::word("nx", "NX");
+pub(crate) const XX: Argument = Argument::word("xx", "XX");
+pub(crate) const IFEQ: Argument = Argument::string("comparison-value").token("IFEQ");
+pub(crate) const IFNE: Argument = Argument::string("ifne-value").token("IFNE");
+pub(crate) const IFDEQ: Argument = Argument::string("ifdeq-digest").token("IFDEQ");
+pub(crate) const IFDNE: Argument = Argument::string("ifdne-digest").token("IFDNE");
 
 const PER_BYTE: &str = "O(N), N being the length of the value";
 
@@ -107,9 +117,42 @@ pub(crate) const STRINGS: &[CommandSpec] = &[
         .documented(Group::String, "1.0.1", PER_KEY)
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::every(2, &["OW", "insert"]))
-        .arguments(&[Argument::block("key_value", &[KEY, VALUE]).multiple()])
+        .arguments(&[PAIRS])
         .handler(set::mset_nx)
         .events(Events::Replace('$', "set")),
+    string(CommandId::MSetEx, "msetex", -4, "Writes the values of several keys with one expiry, all or none.")
+        .documented(Group::String, "8.4.0", PER_KEY)
+        .flags(WRITE_DENYOOM)
+        .keys(KeySpec { step: 2, ..KeySpec::counted(1, &["OW", "update"]) })
+        .arguments(&[NUMKEYS, PAIRS, Argument::one_of("condition", &[NX, XX]).optional(), NEW_EXPIRY.optional()])
+        .handler(set::mset_ex)
+        .events(Events::Custom(set::mset_ex_events))
+        .needs(Release::Third),
+    string(CommandId::Digest, "digest", 2, "Returns the XXH3 hash of a key's value, in hexadecimal.")
+        .documented(Group::String, "8.4.0", PER_BYTE)
+        .flags(READ_FAST)
+        .keys(KeySpec::first(&["RO", "access"]))
+        .arguments(&[KEY])
+        .handler(compare::digest)
+        .needs(Release::Third),
+    string(CommandId::DelEx, "delex", -2, "Deletes a key, perhaps on a condition on its value or its digest.")
+        .documented(Group::String, "8.4.0", PER_BYTE)
+        .flags(WRITE_FAST)
+        .keys(KeySpec::first(&["RW", "delete", "variable_flags"]))
+        .arguments(&[KEY, Argument::one_of("condition", &[IFEQ, IFNE, IFDEQ, IFDNE]).optional()])
+        .handler(compare::del_ex)
+        .events(Events::Remove('g', "del"))
+        .key_access(|_| Access { read: false, write: true })
+        .key_flags(compare::key_flags)
+        .needs(Release::Third),
+    string(CommandId::DelIfEq, "delifeq", 3, "Deletes a key if it has this value.")
+        .documented(Group::String, "9.0.0", PER_BYTE)
+        .flags(WRITE_FAST)
+        .keys(KeySpec::first(&["RM", "delete"]))
+        .arguments(&[KEY, VALUE])
+        .handler(compare::del_if_eq)
+        .events(Events::Remove('g', "del"))
+        .needs(Release::Third),
     string(CommandId::Append, "append", 3, "Adds to the end of a key's value and returns its new length.")
         .documented(Group::String, "2.0.0", PER_BYTE)
         .flags(WRITE_DENYOOM_FAST)
@@ -222,7 +265,10 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
         .handler(bitfield::bit_field)
         .in_place()
         .events(Events::Edit('$', "setbit"))
-        .key_access(bitfield::key_access),
+        .key_access(bitfield::key_access)
+        .key_flags(
+            |args| if bitfield::key_access(args).write { &["RW", "access", "update"] } else { &["RO", "access"] },
+        ),
     bitmap(CommandId::BitFieldRo, "bitfield_ro", -2, "Reads integers at any bits of a value.")
         .documented(Group::Bitmap, "6.0.0", PER_FIELD)
         .flags(READ_FAST)

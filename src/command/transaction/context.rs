@@ -197,7 +197,7 @@ impl<'a> TransactionContext<'a> {
             return reply_error(out, &CommandError::NotInUpdate(spec.name));
         }
         if let Some(scope) = &self.scope
-            && let Err(refusal) = updates::require_release_within(scope.replica, spec)
+            && let Err(refusal) = updates::require_release_within(scope.replica, spec, args.iter().copied())
         {
             return reply_error(out, &refusal);
         }

@@ -53,7 +53,7 @@ impl Context<'_> {
 
     fn serve_command(&mut self, spec: &CommandSpec, handler: Handler) -> Result<Flow, CommandError> {
         let (server, request, protocol) = (self.server, self.request, self.state.protocol);
-        require_release(&server.replica, spec)?;
+        require_release(&server.replica, spec, request.args())?;
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
         if spec.writes_one_key() && self.update_single_key(spec, &args) {
             return Ok(Flow::Next);

@@ -74,6 +74,20 @@ impl Stream<'_> {
         self.put(PENDING_BY_CONSUMER, &id_key(&[consumer.number], id), &[]);
     }
 
+    /// Whether some group has yet to read or to acknowledge the entry with this ID.
+    #[must_use]
+    pub fn is_referenced(&self, id: StreamId) -> bool {
+        self.groups().any(|(_, group, progress)| id > progress.last_delivered || self.get_pending(group, id).is_some())
+    }
+
+    /// Forgets the deliveries of an entry in all groups.
+    pub fn remove_references(&mut self, id: StreamId) {
+        let groups: Vec<Group> = self.groups().map(|(_, group, _)| group).collect();
+        for group in groups {
+            self.remove_pending(group, id);
+        }
+    }
+
     /// Forgets the delivery of an entry, and returns whether the entry was pending.
     pub fn remove_pending(&mut self, group: Group, id: StreamId) -> bool {
         let Some(pending) = self.get_pending(group, id) else { return false };

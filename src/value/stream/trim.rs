@@ -35,15 +35,26 @@ pub struct Trim {
 impl Stream<'_> {
     /// Removes old entries, and returns how many.
     pub fn trim(&mut self, trim: Trim) -> usize {
-        let mut count = trim.limit.min(match trim.threshold {
-            Threshold::MaxLen(len) => self.len().saturating_sub(len),
-            Threshold::MinId(id) => self.tree(ENTRIES).lower_bound(&id.to_bytes()),
-        });
+        let mut count = self.excess(trim);
         if trim.is_approximate && (1..self.len()).contains(&count) {
             let (size, removed) = self.first_block();
             count = count.saturating_sub((removed + count) % size);
         }
         self.remove_range(ENTRIES, 0..count)
+    }
+
+    /// The number of entries that exact trimming removes.
+    #[must_use]
+    pub fn excess(&self, trim: Trim) -> usize {
+        trim.limit.min(match trim.threshold {
+            Threshold::MaxLen(len) => self.len().saturating_sub(len),
+            Threshold::MinId(id) => self.tree(ENTRIES).lower_bound(&id.to_bytes()),
+        })
+    }
+
+    /// Removes one entry. Unlike [`Self::remove`] it leaves the metadata alone, as all trimming does.
+    pub fn trim_entry(&mut self, id: StreamId) {
+        self.tree_mut(ENTRIES).remove(&id.to_bytes());
     }
 
     /// The number of blocks, as approximate trimming counts them.

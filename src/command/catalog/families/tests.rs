@@ -73,8 +73,9 @@ fn flags_and_keys_agree_with_the_other_properties() {
     assert_none("keys that are made from patterns need `.uses_unnamed_keys()`", |spec| {
         spec.key_specs().any(|keys| keys.search == KeySearch::SortPatterns) && !spec.uses_unnamed_keys
     });
-    assert_none("`variable_flags` need `.key_access(...)`", |spec| {
-        spec.key_specs().any(|keys| keys.access.contains(&"variable_flags")) && spec.key_access.is_none()
+    assert_none("`variable_flags` need `.key_access(...)` and `.key_flags(...)`", |spec| {
+        let has_functions = spec.key_access.is_some() && spec.key_flags.is_some();
+        spec.key_specs().any(|keys| keys.access.contains(&"variable_flags")) && !has_functions
     });
 }
 

@@ -11,7 +11,20 @@ use super::*;
 const REDIS: &str = include_str!("redis_7_0_15.txt");
 
 /// Commands of later Redis versions, which 7.0.15 does not know.
-const LATER: &[&str] = &["client|no-touch", "client|setinfo", "cluster|myshardid", "hgetdel", "waitaof"];
+const LATER: &[&str] = &[
+    "client|no-touch",
+    "client|setinfo",
+    "cluster|myshardid",
+    "delex",
+    "delifeq",
+    "digest",
+    "hgetdel",
+    "msetex",
+    "script|show",
+    "waitaof",
+    "xackdel",
+    "xdelex",
+];
 
 /// Commands that Redis does not have.
 const OURS: [&str; 9] = [
@@ -151,7 +164,15 @@ fn an_entry_has_ten_elements_and_the_last_holds_the_subcommands() {
     let inner: Vec<String> = elements(&elements(&command)[9]).iter().map(|inner| names(inner)[0].clone()).collect();
     assert_eq!(
         inner,
-        ["command|count", "command|docs", "command|getkeys", "command|help", "command|info", "command|list"]
+        [
+            "command|count",
+            "command|docs",
+            "command|getkeys",
+            "command|getkeysandflags",
+            "command|help",
+            "command|info",
+            "command|list"
+        ]
     );
     for name in ["get", "command|count"] {
         assert_eq!(render(&elements(&entry(name))[9]), "{}");
@@ -207,7 +228,7 @@ fn list_names_subcommands_too_and_hides_commands_between_nodes() {
 #[test]
 fn list_filters_as_redis_does() {
     assert_eq!(listed(&["FilterBy", "Pattern", "CLIENT|S*"]).unwrap(), ["client|setinfo", "client|setname"]);
-    assert_eq!(listed(&["filterby", "pattern", "?setex"]).unwrap(), ["psetex"]);
+    assert_eq!(listed(&["filterby", "pattern", "?setex"]).unwrap(), ["psetex", "msetex"]);
     let strings = listed(&["filterby", "aclcat", "STRING"]).unwrap();
     assert_eq!(strings[..5], ["get", "set", "mget", "mset", "strlen"]);
     let connection = listed(&["filterby", "aclcat", "connection"]).unwrap();

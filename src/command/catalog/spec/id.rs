@@ -10,7 +10,7 @@ pub enum CommandId {
     Incr, Decr, IncrBy, DecrBy,
     Expire, PExpire, ExpireAt, PExpireAt, Persist, Touch, Dump, Restore,
     SetNx, SetEx, PSetEx, GetSet, GetDel, GetEx, MSetNx, Append, GetRange, SubStr, SetRange,
-    Lcs,
+    Lcs, MSetEx, Digest, DelEx, DelIfEq,
     IncrByFloat,
     SetBit, GetBit, BitCount, BitPos, BitOp, BitField, BitFieldRo,
     Rename, RenameNx, Copy,
@@ -38,6 +38,7 @@ pub enum CommandId {
     PfAdd, PfCount, PfMerge,
     // Streams.
     XAck, XAdd, XAutoClaim, XClaim, XDel, XLen, XPending, XRange, XRead, XReadGroup, XRevRange, XSetId, XTrim,
+    XAckDel, XDelEx,
     XGroup, XGroupCreate, XGroupCreateConsumer, XGroupDelConsumer, XGroupDestroy, XGroupHelp, XGroupSetId,
     XInfo, XInfoConsumers, XInfoGroups, XInfoHelp, XInfoStream,
     // The disk.
@@ -49,7 +50,7 @@ pub enum CommandId {
     Config, ConfigGet, ConfigHelp, ConfigResetStat,
     Latency, LatencyHelp, LatencyHistogram, LatencyHistory, LatencyLatest, LatencyReset,
     Monitor, SlowLog, SlowLogGet, SlowLogHelp, SlowLogLen, SlowLogReset,
-    Command, CommandCount, CommandDocs, CommandGetKeys, CommandHelp, CommandInfo, CommandList,
+    Command, CommandCount, CommandDocs, CommandGetKeys, CommandGetKeysAndFlags, CommandHelp, CommandInfo, CommandList,
     // The connection.
     Ping, Echo, Hello, Auth, Select, Quit, Reset,
     Multi, Exec, Discard, Watch, Unwatch,
@@ -69,7 +70,7 @@ pub enum CommandId {
     PubSub, PubSubChannels, PubSubHelp, PubSubNumPat, PubSubNumSub, PubSubShardChannels, PubSubShardNumSub,
     // Scripts.
     Eval, EvalSha, EvalRo, EvalShaRo,
-    Script, ScriptExists, ScriptFlush, ScriptHelp, ScriptKill, ScriptLoad,
+    Script, ScriptExists, ScriptFlush, ScriptHelp, ScriptKill, ScriptLoad, ScriptShow,
     FCall, FCallRo, Function, FunctionDelete, FunctionDump, FunctionFlush, FunctionHelp, FunctionKill, FunctionList,
     FunctionLoad, FunctionRestore, FunctionStats,
     // Between nodes.

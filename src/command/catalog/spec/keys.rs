@@ -137,7 +137,10 @@ impl KeySpec {
     fn movable_range(&self, args: &[impl AsRef<[u8]>]) -> Option<Range<usize>> {
         let first = usize::from(self.first);
         let (start, count) = match self.search {
-            KeySearch::Counted => (first + 1, usize::try_from(parse_i64(args.get(first)?.as_ref())?).ok()?),
+            KeySearch::Counted => {
+                let keys = usize::try_from(parse_i64(args.get(first)?.as_ref())?).ok()?;
+                (first + 1, keys.checked_mul(self.step.into())?)
+            }
             KeySearch::Streams => {
                 let start = values_of("STREAMS", args, 1, STREAM_OPTIONS).next()?;
                 (start, (args.len() - start) / 2)
@@ -208,6 +211,9 @@ mod tests {
             assert_eq!(keys(KeySpec::counted(1, &[]), &format!("lmpop {count} a b left")), "", "{count}");
         }
         assert_eq!(keys(KeySpec::counted(1, &[]), "lmpop"), "");
+        let pairs = KeySpec { step: 2, ..KeySpec::counted(1, &[]) };
+        assert_eq!(keys(pairs, "msetex 2 a 1 b 2 nx"), "a b");
+        assert_eq!(keys(pairs, "msetex 2 a 1 b"), "");
     }
 
     #[test]

@@ -97,7 +97,7 @@ pub(super) fn zrandmember(context: &mut UpdateContext<'_>) -> Result<(), Command
     reply_entries(context, entries.len(), entries.into_iter().rev(), with_scores)
 }
 
-/// `ZSCAN key cursor [MATCH pattern] [COUNT count]`
+/// `ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]`
 pub(super) fn zscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let cursor = scan::cursor(context.args[2])?;
     let set = open(context, 0)?;
@@ -105,10 +105,14 @@ pub(super) fn zscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
         scan::reply_header(context.out, 0, 0);
         return Ok(());
     }
-    let options = ScanOptions::parse(&context.args[3..])?;
+    let (options, has_scores) = scan_options(context.args)?;
     let (next_cursor, entries) = set.scan(cursor, options.count);
     let entries = options.select(context, entries, |(member, _)| member)?;
     Work::Bytes(entries.iter().map(|(member, _)| member.len()).sum()).announce(context)?;
+    if !has_scores {
+        scan::reply_header(context.out, next_cursor, entries.len());
+        return context.bulks(entries.into_iter().map(|(member, _)| member));
+    }
     let is_small = context.current().is_some_and(|current| current.value.encoding() == Some("listpack"));
     scan::reply_header(context.out, next_cursor, 2 * entries.len());
     for (member, score) in entries {
@@ -120,4 +124,16 @@ pub(super) fn zscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
         }
     }
     Ok(())
+}
+
+/// NOSCORES, if a ZSCAN has that option.
+pub(super) fn later_scan_option(args: &[&[u8]]) -> Option<&'static str> {
+    matches!(scan_options(args), Ok((_, false))).then_some("NOSCORES")
+}
+
+/// The options of a ZSCAN, and whether it asks for scores.
+fn scan_options(args: &[&[u8]]) -> Result<(ScanOptions, bool), CommandError> {
+    let mut has_scores = true;
+    let take_flag = |word: &[u8]| is(word, "NOSCORES").then(|| has_scores = false).is_some();
+    Ok((ScanOptions::parse_with_flags(&args[3..], take_flag)?, has_scores))
 }

@@ -126,8 +126,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::ZScan, "zscan", -3, "Returns some members with their scores, and a cursor for the rest.")
         .documented(Group::SortedSet, "2.8.0", RANGE)
         .tips(NONDETERMINISTIC)
-        .arguments(&[KEY, CURSOR, PATTERN, COUNT_OPTION])
-        .handler(members::zscan),
+        .arguments(&[KEY, CURSOR, PATTERN, COUNT_OPTION, Argument::word("noscores", "NOSCORES").optional()])
+        .handler(members::zscan)
+        .option_needs(Release::Third, members::later_scan_option),
     command(CommandId::ZCount, "zcount", 4, "Counts the members between two scores.")
         .documented(Group::SortedSet, "2.0.0", LOOKUP)
         .flags(READ_FAST)

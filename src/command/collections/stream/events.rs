@@ -10,6 +10,11 @@ pub(super) fn of_add(events: &mut EventList<'_, '_>) {
     add_where(events, KeyEvent('t', "xtrim"), |before, after| after.len() <= before.len());
 }
 
+/// The events of XDELEX and XACKDEL, which may have changed only what is pending.
+pub(super) fn of_deletion(events: &mut EventList<'_, '_>) {
+    add_where(events, KeyEvent('t', "xdel"), |before, after| after.len() < before.len());
+}
+
 /// The events of XREADGROUP, XCLAIM and XAUTOCLAIM, which may have created their consumer.
 pub(super) fn of_delivery(events: &mut EventList<'_, '_>) {
     let event = KeyEvent('t', "xgroup-createconsumer");

@@ -23,9 +23,6 @@ use crate::value::stream::{Consumer, Pending, StreamId};
 const UNBALANCED: &str = "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
 const NEW_WITHOUT_GROUP: &str =
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.";
-const LAST_WITH_GROUP: &str = "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history \
-    of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an \
-    empty result set.";
 
 /// How XREAD and XREADGROUP wait. What a consumer has read stays pending, so nothing is put back.
 pub(super) const BLOCKING: Blocking = Blocking { timeout, awaited, put_back: None };
@@ -41,9 +38,15 @@ fn awaited(args: &[&[u8]]) -> Result<Awaited, CommandError> {
     let Options { first_id, reader, .. } = Options::parse(args)?;
     match (reader, &args[first_id..]) {
         (Some(reader), [_]) => Ok(Awaited::EntryForGroup(Bytes::copy_from_slice(reader.group))),
+        (None, [b"+"]) => Ok(Awaited::EntryAbove(StreamId::MIN)),
         (None, [id]) => Ok(Awaited::EntryAbove(ids::exact(id)?)),
         _ => Err(CommandError::Syntax),
     }
+}
+
+/// The ID `+`, if an XREAD has it.
+pub(super) fn later_id(args: &[&[u8]]) -> Option<&'static str> {
+    args[Options::parse(args).ok()?.first_id..].iter().any(|id| id == b"+").then_some("the ID +")
 }
 
 struct Options<'a> {
@@ -154,6 +157,7 @@ fn read_alone(context: &mut UpdateContext<'_>, position: usize, id: &[u8], count
     let stream = open(context, position)?;
     let id = match id {
         b"$" => return Ok(false),
+        b"+" => stream.as_ref().and_then(Stream::last).and_then(|last| last.id.predecessor()).unwrap_or(StreamId::MAX),
         b">" => return Err(CommandError::text(NEW_WITHOUT_GROUP)),
         _ => ids::exact(id)?,
     };
@@ -177,7 +181,8 @@ impl GroupReader<'_> {
     ) -> Result<bool, CommandError> {
         // As in Redis, the highest ID means the same as `>`.
         let pending_from = match id {
-            b"$" => return Err(CommandError::text(LAST_WITH_GROUP)),
+            b"$" => return Err(meaningless_in_group('$')),
+            b"+" => return Err(meaningless_in_group('+')),
             b">" => None,
             _ => ids::exact(id)?.successor(),
         };
@@ -203,6 +208,14 @@ impl GroupReader<'_> {
         }
         Ok(true)
     }
+}
+
+/// The error for an ID that only XREAD takes.
+fn meaningless_in_group(id: char) -> CommandError {
+    CommandError::text(format!(
+        "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
+         specifying a proper ID, or use the > ID to get new messages. The {id} ID would just return an empty result set."
+    ))
 }
 
 /// Replies with the consumer's pending entries from `start` on. One that has been deleted has nil for its fields.

@@ -5,7 +5,7 @@ use crate::command::catalog::spec::{
     Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
 };
 
-use super::{claim, events, groups, info, pending, range, read, write};
+use super::{claim, events, groups, info, pending, range, read, references, write};
 
 const ID: Argument = Argument::string("id");
 const START: Argument = Argument::string("start");
@@ -19,6 +19,12 @@ const ENTRIES_READ: Argument = option("ENTRIESREAD", "entries_read");
 const JUST_ID: Argument = Argument::word("justid", "JUSTID").optional();
 const ID_OR_LAST: Argument = Argument::one_of("id", &[ID, Argument::word("new_id", "$")]);
 const STREAMS: Argument = Argument::block("streams", &[KEY.multiple(), ID.multiple()]).token("STREAMS");
+const POLICY: Argument = Argument::one_of(
+    "condition",
+    &[Argument::word("keepref", "KEEPREF"), Argument::word("delref", "DELREF"), Argument::word("acked", "ACKED")],
+)
+.optional();
+const IDS: Argument = Argument::block("ids", &[Argument::integer("numids"), ID.multiple()]).token("IDS");
 const TRIM: Argument = Argument::block(
     "trim",
     &[
@@ -47,13 +53,15 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[
             KEY,
             Argument::word("nomkstream", "NOMKSTREAM").optional(),
+            POLICY,
             TRIM.optional(),
             Argument::one_of("id_or_auto", &[Argument::word("auto_id", "*"), ID]),
             Argument::block("field_value", &[Argument::string("field"), Argument::string("value")]).multiple(),
         ])
         .handler(write::add)
         .events(Events::Custom(events::of_add))
-        .needs(Release::Second),
+        .needs(Release::Second)
+        .option_needs(Release::Third, write::policy_of_add),
     stream(CommandId::XLen, "xlen", 2, "Counts the entries of a stream.")
         .documented(Group::Stream, "5.0.0", "O(1)")
         .flags(READ_FAST)
@@ -80,15 +88,37 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(write::delete)
         .events(Events::Edit('t', "xdel"))
         .needs(Release::Second),
+    stream(
+        CommandId::XDelEx,
+        "xdelex",
+        -5,
+        "Deletes entries by their IDs, with regard to the groups that refer to them.",
+    )
+    .documented(Group::Stream, "8.2.0", PER_ENTRY)
+    .flags(WRITE_FAST)
+    .keys(KeySpec::first(&["RW", "delete"]))
+    .arguments(&[KEY, POLICY, IDS])
+    .handler(references::delete)
+    .events(Events::Custom(events::of_deletion))
+    .needs(Release::Third),
+    stream(CommandId::XAckDel, "xackdel", -6, "Acknowledges entries in a group, and deletes them as XDELEX does.")
+        .documented(Group::Stream, "8.2.0", PER_ENTRY)
+        .flags(WRITE_FAST)
+        .keys(KeySpec::first(&["RW", "update", "delete"]))
+        .arguments(&[KEY, GROUP, POLICY, IDS])
+        .handler(references::acknowledge_and_delete)
+        .events(Events::Custom(events::of_deletion))
+        .needs(Release::Third),
     stream(CommandId::XTrim, "xtrim", -4, "Removes the oldest entries, down to a length or up to an ID.")
         .documented(Group::Stream, "5.0.0", RANGE)
         .flags(Flags::WRITE)
         .tips(NONDETERMINISTIC)
         .keys(KeySpec::first(&["RW", "delete"]))
-        .arguments(&[KEY, TRIM])
+        .arguments(&[KEY, TRIM, POLICY])
         .handler(write::trim)
         .events(Events::Edit('t', "xtrim"))
-        .needs(Release::Second),
+        .needs(Release::Second)
+        .option_needs(Release::Third, write::policy_of_trim),
     stream(CommandId::XSetId, "xsetid", -3, "Sets the ID above which a stream takes new entries.")
         .documented(Group::Stream, "5.0.0", LOGARITHMIC)
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -108,7 +138,8 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::streams(1, &["RO", "access"]))
         .arguments(&[COUNT, BLOCK, STREAMS])
         .handler(read::read)
-        .blocking(&read::BLOCKING),
+        .blocking(&read::BLOCKING)
+        .option_needs(Release::Third, read::later_id),
     stream(
         CommandId::XReadGroup,
         "xreadgroup",

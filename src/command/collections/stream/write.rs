@@ -1,6 +1,7 @@
 //! XADD, XTRIM, XDEL and XSETID.
 
 use super::ids::{self, NewId};
+use super::references::Policy;
 use super::replies::StreamReplies;
 use super::{open, save, unlimited_if_zero};
 use crate::command::collections::arguments::{integer, is};
@@ -20,15 +21,8 @@ fn default_limit() -> usize {
 
 /// `XADD key [NOMKSTREAM] [trimming options] id field value [field value ...]`.
 pub(super) fn add(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let (mut options, mut creates, mut rest) = (TrimOptions::default(), true, &context.args[2..]);
-    let id = loop {
-        rest = options.parse(rest)?;
-        match rest.split_off_first() {
-            Some(word) if is(word, "NOMKSTREAM") => creates = false,
-            id => break id.copied().map(NewId::parse).transpose()?,
-        }
-    };
-    let trim = options.finish(false)?;
+    let AddOptions { trimming, creates, id, rest } = AddOptions::parse(context.args)?;
+    let trim = trimming.finish(false)?;
     let (Some(id), (fields @ [_, ..], [])) = (id, rest.as_chunks::<2>()) else {
         return Err(CommandError::WrongArity("xadd"));
     };
@@ -50,14 +44,14 @@ pub(super) fn add(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
         ));
     }
     if let Some(trim) = trim {
-        stream.trim(trim);
+        trimming.policy.unwrap_or_default().trim(context, &mut stream, trim)?;
     }
     save(context, 0, stream);
     context.id(id);
     Ok(())
 }
 
-/// `XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count]`.
+/// `XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]`.
 pub(super) fn trim(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let mut options = TrimOptions::default();
     if !options.parse(&context.args[2..])?.is_empty() {
@@ -65,11 +59,22 @@ pub(super) fn trim(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     }
     let mut removed = 0;
     if let (Some(trim), Some(mut stream)) = (options.finish(true)?, open(context, 0)?) {
-        removed = stream.trim(trim);
+        removed = options.policy.unwrap_or_default().trim(context, &mut stream, trim)?;
         save(context, 0, stream);
     }
     context.length(removed);
     Ok(())
+}
+
+/// The name of the policy for references that an XADD has among its options.
+pub(super) fn policy_of_add(args: &[&[u8]]) -> Option<&'static str> {
+    AddOptions::parse(args).ok()?.trimming.policy.map(Policy::name)
+}
+
+/// The name of the policy for references that an XTRIM has among its options.
+pub(super) fn policy_of_trim(args: &[&[u8]]) -> Option<&'static str> {
+    let mut options = TrimOptions::default();
+    options.parse(&args[2..]).ok().and(options.policy).map(Policy::name)
 }
 
 /// `XDEL key id [id ...]`.
@@ -121,9 +126,33 @@ pub(super) fn set_id(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     Ok(())
 }
 
+/// The arguments of XADD up to its ID, and the `rest` behind it.
+struct AddOptions<'a> {
+    trimming: TrimOptions,
+    creates: bool,
+    id: Option<NewId>,
+    rest: &'a [&'a [u8]],
+}
+
+impl<'a> AddOptions<'a> {
+    #[inline]
+    fn parse(args: &'a [&'a [u8]]) -> Result<Self, CommandError> {
+        let (mut trimming, mut creates, mut rest) = (TrimOptions::default(), true, &args[2..]);
+        let id = loop {
+            rest = trimming.parse(rest)?;
+            match rest.split_off_first() {
+                Some(word) if is(word, "NOMKSTREAM") => creates = false,
+                id => break id.copied().map(NewId::parse).transpose()?,
+            }
+        };
+        Ok(Self { trimming, creates, id, rest })
+    }
+}
+
 /// The options that XADD and XTRIM share, as far as they have been read.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct TrimOptions {
+    policy: Option<Policy>,
     threshold: Option<Threshold>,
     is_approximate: bool,
     limit: Option<usize>,
@@ -151,6 +180,10 @@ impl TrimOptions {
                     });
                     rest
                 }
+                [word, rest @ ..] if self.policy.is_none() && Policy::parse(word).is_some() => {
+                    self.policy = Policy::parse(word);
+                    rest
+                }
                 _ => return Ok(args),
             };
         }
@@ -158,7 +191,7 @@ impl TrimOptions {
 
     /// Checks that the options fit together.
     fn finish(self, needs_threshold: bool) -> Result<Option<Trim>, CommandError> {
-        let Self { threshold, is_approximate, limit } = self;
+        let Self { threshold, is_approximate, limit, .. } = self;
         let limit = match (threshold, limit) {
             (None, Some(1..)) => Err("LIMIT cannot be used without specifying a trimming strategy"),
             (None, _) if needs_threshold => Err("XTRIM must be called with a trimming strategy"),

@@ -5,20 +5,23 @@ use bytes::Bytes;
 
 use crate::command::catalog::spec::{Access, EventList, KeyEvent};
 use crate::command::errors::CommandError;
-use crate::command::key::expiry::{ExpiryUnit, SetCondition, parse_get_ex_options, parse_set_options};
+use crate::command::integer::parse_i64;
+use crate::command::key::expiry::{
+    Comparison, ExpiryUnit, SetCondition, parse_get_ex_options, parse_mset_options, parse_set_options,
+};
 use crate::command::updates::UpdateContextExt;
-use crate::handler::{CurrentValue, UpdateContext};
+use crate::handler::UpdateContext;
+use crate::time::UnixMs;
+
+use super::compare;
 
 const SET: KeyEvent = KeyEvent('$', "set");
 
-/// SET key value [NX | XX | IFEQ value] [GET] [EX | PX | EXAT | PXAT | KEEPTTL].
+/// SET key value [NX | XX | IFEQ | IFNE | IFDEQ | IFDNE] [GET] [EX | PX | EXAT | PXAT | KEEPTTL].
 pub(crate) fn set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let options = parse_set_options(context.args[3..].iter().copied(), context.now)?;
     let current = context.current();
-    if matches!(options.condition, Some(SetCondition::Equal(_))) {
-        context.string()?;
-    }
-    let met = is_met(options.condition, current);
+    let met = is_met(options.condition, context)?;
     if options.returns_old {
         reply_value(context)?;
     } else if met {
@@ -33,12 +36,25 @@ pub(crate) fn set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The events of SET. An expiry that is kept has none.
+/// The events of SET.
 pub(crate) fn set_events(events: &mut EventList<'_, '_>) {
-    let UpdateContext { args, changes, .. } = events.context;
-    events.write(0, SET);
-    if EventList::expiry(&changes[0].1).is_some() && !has_option(args, b"KEEPTTL") {
-        events.push(0, EventList::EXPIRE);
+    add_events(events, &events.context.args[3..]);
+}
+
+/// The events of MSETEX.
+pub(crate) fn mset_ex_events(events: &mut EventList<'_, '_>) {
+    let UpdateContext { args, keys, .. } = events.context;
+    add_events(events, &args[2 + 2 * keys.len()..]);
+}
+
+/// Adds the events of keys that were written with these options. An expiry that is kept has none.
+fn add_events(events: &mut EventList<'_, '_>, options: &[&[u8]]) {
+    let keeps_expiry = has_option(options, b"KEEPTTL");
+    for (position, change) in &events.context.changes {
+        events.write(*position, SET);
+        if EventList::expiry(change).is_some() && !keeps_expiry {
+            events.push(*position, EventList::EXPIRE);
+        }
     }
 }
 
@@ -50,11 +66,28 @@ pub(crate) fn expiring_events(events: &mut EventList<'_, '_>) {
 
 /// What a SET needs of its key: it reads only with the option GET.
 pub(crate) fn key_access(args: &[&[u8]]) -> Access {
-    Access { read: has_option(args, b"GET"), write: true }
+    Access { read: has_option(&args[3..], b"GET"), write: true }
 }
 
-fn has_option(args: &[&[u8]], option: &[u8]) -> bool {
-    args[3..].iter().any(|word| word.eq_ignore_ascii_case(option))
+/// The flags of the key of a SET. As in Valkey, IFEQ leaves them as they are.
+pub(crate) fn key_flags(args: &[&[u8]]) -> &'static [&'static str] {
+    match (key_access(args).read, later_option(args)) {
+        (true, _) => &["RW", "access", "update"],
+        (false, Some(_)) => &["RW", "update"],
+        (false, None) => &["OW", "update"],
+    }
+}
+
+/// The name of the comparison in a SET, unless it is IFEQ, which all releases have.
+pub(crate) fn later_option(args: &[&[u8]]) -> Option<&'static str> {
+    match parse_set_options(args[3..].iter().copied(), UnixMs(0)).ok()?.condition? {
+        SetCondition::Compared(comparison, _) if comparison != Comparison::Equal => Some(comparison.name()),
+        _ => None,
+    }
+}
+
+fn has_option(options: &[&[u8]], option: &[u8]) -> bool {
+    options.iter().any(|word| word.eq_ignore_ascii_case(option))
 }
 
 /// SETEX key seconds value.
@@ -100,6 +133,26 @@ pub(crate) fn mset_nx(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     Ok(())
 }
 
+/// MSETEX numkeys key value [key value ...] [NX | XX] [EX | PX | EXAT | PXAT | KEEPTTL]: all or nothing.
+pub(crate) fn mset_ex(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    let count = parse_i64(context.args[1]).filter(|count| (1..=i32::MAX.into()).contains(count));
+    let count = count.and_then(|count| usize::try_from(count).ok());
+    let count = count.ok_or_else(|| CommandError::text("ERR invalid numkeys value"))?;
+    let Some((pairs, options)) = context.args[2..].split_at_checked(2 * count) else {
+        return Err(CommandError::text("ERR wrong number of key-value pairs"));
+    };
+    let options = parse_mset_options(options, context.now)?;
+    let met = is_met(options.condition, context)?;
+    if met {
+        for (position, pair) in pairs.chunks_exact(2).enumerate() {
+            let expires_at = options.expiry.resolve(context.current[position].and_then(|held| held.expires_at));
+            context.put(position, Bytes::copy_from_slice(pair[1]), expires_at);
+        }
+    }
+    context.integer(met.into());
+    Ok(())
+}
+
 /// GETSET key value.
 pub(crate) fn get_set(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     reply_value(context)?;
@@ -132,13 +185,14 @@ pub(crate) fn get_ex(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     Ok(())
 }
 
-fn is_met(condition: Option<SetCondition<'_>>, current: Option<CurrentValue<'_>>) -> bool {
-    match condition {
+/// Whether all keys meet the condition. A comparison comes with only one key.
+fn is_met(condition: Option<SetCondition<'_>>, context: &mut UpdateContext<'_>) -> Result<bool, CommandError> {
+    Ok(match condition {
         None => true,
-        Some(SetCondition::Absent) => current.is_none(),
-        Some(SetCondition::Present) => current.is_some(),
-        Some(SetCondition::Equal(value)) => current.is_some_and(|held| held.value.as_string() == Some(value)),
-    }
+        Some(SetCondition::Absent) => context.current.iter().all(Option::is_none),
+        Some(SetCondition::Present) => context.current.iter().all(Option::is_some),
+        Some(SetCondition::Compared(comparison, operand)) => compare::holds(context, comparison, operand)?,
+    })
 }
 
 /// Replies with the key's string, or nil.

@@ -98,6 +98,7 @@ const COMMANDS: &[&str] = &[
     "OBJECT IDLETIME k", "OBJECT REFCOUNT k", "MEMORY USAGE k", "MEMORY USAGE k SAMPLES x", "GETSET k ohmytext",
     "GETEX k", "GETEX k EX 100", "COPY k {k}d", "COPY k {k}d REPLACE", "COPY k k", "RENAME {k}d {k}e", "RENAMENX k {k}e",
     "RENAME none k", "RENAMENX {k}e {k}f", "GETDEL {k}f", "SETNX k 1", "RESTORE k 0 x", "LCS k {k}b", "LCS k k IDX LEN",
+    "MSETEX 2 {k}d 1 {k}e 2 NX EX 9", "MSETEX 2 {k}d 1", "DIGEST {k}d", "DELEX {k}d IFNE 2", "DELIFEQ {k}e 2",
     "DEL k k none", "UNLINK {k}b k", "PING", "PING x", "PING x y", "ECHO x", "GET k",
 ];
 
