@@ -1,5 +1,6 @@
 //! Real processes that come back with their directories at other addresses.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use ring::signature::Ed25519KeyPair;
@@ -25,8 +26,9 @@ impl Machine {
     }
 
     fn saved(&self, node: usize) -> Option<AddressFile> {
-        let number = NodeNumber(u16::try_from(node).unwrap());
-        AddressFile::load(&self.directory.path().join(format!("d{node}")), number).unwrap()
+        // Nodes that join at the same time get their numbers in either order.
+        let directory = self.directory.path().join(format!("d{node}"));
+        (0..4).find_map(|number| AddressFile::load(&directory, NodeNumber(number)).unwrap())
     }
 
     fn info(&self, node: usize) -> std::io::Result<String> {
@@ -37,10 +39,12 @@ impl Machine {
 
     /// Waits until the first `nodes` are ready, are all linked, and have saved each other's present addresses.
     fn wait_until_all_know(&self, nodes: usize) {
-        let addresses: Vec<String> = (0..nodes).map(|node| format!("127.0.0.1:{}", self.port(node))).collect();
+        let addresses: BTreeSet<String> = (0..nodes).map(|node| format!("127.0.0.1:{}", self.port(node))).collect();
         for node in 0..nodes {
             let is_linked = || self.info(node).is_ok_and(|info| info.contains(&format!("peers_up:{}", nodes - 1)));
-            let has_saved = |file: AddressFile| file.members.iter().map(|(_, known)| &known.address).eq(&addresses);
+            let has_saved = |file: AddressFile| {
+                file.members.iter().map(|(_, known)| known.address.clone()).collect::<BTreeSet<_>>() == addresses
+            };
             let knows = poll_for(TIMEOUT, || (is_linked() && self.saved(node).is_some_and(has_saved)).then_some(()));
             assert!(knows.is_some(), "node {node} has {:?}; its log:\n{}", self.info(node), self.log(node));
             self.wait_for(node, &["READY"], "READY");
