@@ -7,6 +7,9 @@
 //! The frequent replies are functions without an intermediate frame. A header is followed by its elements in further
 //! calls; [`frame`] writes a whole tree.
 
+use std::ops::Range;
+
+use crate::value::StringRef;
 use std::fmt::Display;
 
 use bytes::Bytes;
@@ -70,6 +73,22 @@ pub fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
     }
     out.extend_from_slice(bytes);
     out.extend_from_slice(LINE_END);
+}
+
+/// Appends the bytes of a stored string at `positions`, which it must have, as a bulk string.
+pub fn substring(out: &mut Vec<u8>, string: StringRef<'_>, positions: Range<usize>) {
+    header(out, b'$', positions.len(), positions.len() + LINE_END.len());
+    string.parts(positions).for_each(|part| out.extend_from_slice(part));
+    out.extend_from_slice(LINE_END);
+}
+
+/// Appends a stored string as a bulk string.
+#[inline]
+pub fn string(out: &mut Vec<u8>, string: StringRef<'_>) {
+    match string {
+        StringRef::Block(bytes) => bulk(out, bytes),
+        StringRef::Pages(_) => substring(out, string, 0..string.len()),
+    }
 }
 
 /// `$length` of a bulk string whose bytes are sent separately; [`line_end`] follows them.

@@ -32,7 +32,8 @@ fn a_clients_large_value_is_stored_and_sent_without_a_copy() {
         drop(requests);
         assert_eq!(bench.dispatch_first(&array(&["GET", "k"]), &mut batch), Flow::Next);
         let sent = batch.take_large();
-        assert_eq!((sent.len(), sent[0].value.as_ptr(), sent[0].value.len()), (1, received, large.len()));
+        let part = sent[0].parts().next().unwrap();
+        assert_eq!((sent.len(), part.as_ptr(), part.len()), (1, received, large.len()));
     }
     let requests = array(&["SET", "k", &small]);
     assert_eq!(bench.dispatch_first(&requests, &mut batch), Flow::Next);
@@ -61,7 +62,7 @@ fn a_peers_large_value_is_stored_and_sent_without_a_copy() {
     assert_eq!(bench.dispatch_first(&requests, &mut batch), Flow::Next);
     assert_eq!(bench.dispatch_first(&array(&["RGET", "k"]), &mut batch), Flow::Next);
     let (sent, received) = (batch.take_large(), requests.first().arg(2).as_ptr());
-    assert_eq!((address_of(&bench, "k"), sent[0].value.as_ptr()), (Some(received), received));
+    assert_eq!((address_of(&bench, "k"), sent[0].parts().next().unwrap().as_ptr()), (Some(received), received));
     let (head, tail) = batch.out.split_at(sent[0].at);
     let expected = format!("+OK\r\n*3\r\n$34\r\n{version}\r\n$1\r\n-\r\n${LARGE_BULK_BYTES}\r\n");
     assert_eq!((String::from_utf8_lossy(head).into_owned(), tail), (expected, &b"\r\n"[..]));

@@ -157,12 +157,13 @@ mod tests {
     fn no_long_pass_over_a_string_and_no_long_list_of_arguments_runs_under_a_lock() {
         let mut bench = TestBench::single_node();
         assert!(is_quick(&mut bench, &format!("SETRANGE long {} x", QUICK_PASS_BYTES - 1)));
-        for request in ["BITCOUNT long", "GETRANGE long 5 9", "GETBIT long 5", "SETBIT long 0 0", "SADD set a b"] {
+        for request in ["BITCOUNT long", "GETRANGE long 5 9", "GETBIT long 5", "SETBIT long 0 1", "SADD set a b"] {
             assert!(is_quick(&mut bench, request), "{request}");
         }
-        let (grow, many) = (format!("SETBIT long {} 1", 8 * QUICK_PASS_BYTES), " a".repeat(QUICK_ELEMENTS));
+        let (grow, many) = (format!("SETBIT long {} 1", 16 * QUICK_PASS_BYTES), " a".repeat(QUICK_ELEMENTS));
         let slow =
-            ["APPEND long x", "SETRANGE new 3000000 x", "BITFIELD long SET u8 20000000 1", "BITOP OR new long long"];
+            ["APPEND block x", "SETRANGE new 3000000 x", "BITFIELD long SET u8 40000000 1", "BITOP OR new long long"];
+        bench.ask("BITOP NOT block long");
         for request in slow.into_iter().chain([&*grow, &format!("SADD set{many}")]) {
             assert!(!is_quick(&mut bench, request), "{request:.40}");
         }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::Protocol;
@@ -76,8 +76,6 @@ pub struct UpdateContext<'a> {
     /// The trees of the only key, if they are to be changed where they are. Then an empty string stands for them in
     /// [`Self::current`].
     pub in_place: Option<&'a mut Arc<TreeValue>>,
-    /// As [`Self::in_place`], for a string. A handler that changes it reports that by a [`Change::Expire`].
-    pub string_in_place: Option<&'a mut BytesMut>,
     /// The time at which the command takes effect.
     pub now: UnixMs,
     /// The version of RESP that the reply is made for.
@@ -117,7 +115,6 @@ impl<'a> UpdateContext<'a> {
             keys,
             current,
             in_place: None,
-            string_in_place: None,
             now,
             protocol,
             changes: Changes::new(),

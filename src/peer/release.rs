@@ -34,6 +34,7 @@
 //! | the renewal of many waits in one message | each wait is sent again whole | `command/blocking/entries.rs` |
 //! | commands and options whose specification `needs` the third release | they are refused | `command/updates/call.rs` |
 //! | functions | they are refused, and it is sent no libraries | `command/scripting/functions` |
+//! | deltas of a string in several steps | one edit reaches from the first change to the last | `coordinator/update/key_write.rs` |
 //! | Sentinel mode and ROLE | it is never named as the master | `sentinel/monitor.rs` |
 //! | one list of clients | CLIENT LIST and KILL leave its clients out | `command/client/view.rs` |
 //! | PUBLISH inside a transaction | the messages are sent after its writes | `command/transaction` |

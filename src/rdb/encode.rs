@@ -28,7 +28,7 @@ pub(super) fn value(out: &mut Vec<u8>, value: ValueRef<'_>, version: RdbVersion)
 fn by_kind(out: &mut Vec<u8>, value: ValueRef<'_>, version: RdbVersion) -> Result<u8, WrongType> {
     Ok(match value.kind() {
         Kind::String => {
-            output::string(out, value.as_string().ok_or(WrongType)?);
+            output::string(out, &value.as_string().ok_or(WrongType)?.to_bytes());
             value_type::STRING
         }
         Kind::List => {

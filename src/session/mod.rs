@@ -302,12 +302,11 @@ impl Session {
         large: &[LargeValue],
         killed: &KillToken,
     ) -> std::io::Result<()> {
-        let mut from = taken;
-        let pieces = large.iter().flat_map(|large| {
-            let before = &out[std::mem::replace(&mut from, large.at)..large.at];
-            [before, &large.value]
-        });
-        let mut pieces: SmallVec<[&[u8]; 3]> = pieces.collect();
+        let (mut from, mut pieces) = (taken, SmallVec::<[&[u8]; 3]>::new());
+        for large in large {
+            pieces.push(&out[std::mem::replace(&mut from, large.at)..large.at]);
+            pieces.extend(large.parts());
+        }
         pieces.push(&out[from..]);
         Statistics::add(&self.server.statistics.output_bytes, pieces.iter().map(|piece| piece.len()).sum());
         self.send_within_limits(&pieces, killed).await

@@ -4,20 +4,23 @@
 //! A delta names positions, never nodes, so it applies to any value that equals its base. It states the sizes of base
 //! and result; that the base is the right one is otherwise for the caller to establish, by its version.
 
+use std::ops::Range;
 use std::ptr;
 use std::sync::Arc;
+
+use smallvec::{SmallVec, smallvec};
 
 use super::affix::{common_prefix, common_suffix};
 use super::flat::{self, Flat};
 use super::tree::PREFETCHED_MAX;
 use super::wire::{self, Reader, TREE, ensure};
-use super::{DecodeError, Kind, Tree, TreeValue, Value, ValueRef};
+use super::{DecodeError, Kind, StringEditor, StringRef, Tree, TreeValue, Value, ValueRef};
 
 const OTHER_BASE: &str = "the delta was made for another value";
 const OTHER_RESULT: &str = "the delta does not give the result that it states";
 
-/// The delta from `base` to `new`, if they have the same kind and representation and it is at most half as long as
-/// `new`.
+/// The delta from `base` to `new`, if they are strings or have the same kind and representation, and it is at most half as
+/// long as `new`.
 ///
 /// For a tree that was made from `base` the time is proportional to what changed; an unrelated tree is given up at
 /// once.
@@ -37,6 +40,11 @@ pub fn diff(base: ValueRef<'_>, new: ValueRef<'_>) -> Option<Vec<u8>> {
             out.extend_from_slice(&new[..flat::HEADER]);
             diff_bytes(&base[flat::HEADER..], &new[flat::HEADER..], max_bytes, &mut out)?;
         }
+        _ if let Some((base, new)) = base.as_string().zip(new.as_string()) => {
+            let ranges = new.changed_ranges(base, max_bytes)?;
+            let all = ranges.first().zip(ranges.last()).map_or(0..0, |(first, last)| first.start..last.end);
+            (all.len() <= max_bytes).then(|| put_overwrite(&mut out, base.len(), new, all))?;
+        }
         (ValueRef::Tree(base), ValueRef::Tree(new)) if base.trees.len() == new.trees.len() => {
             for (base, new) in base.trees.iter().zip(&new.trees) {
                 diff_tree(base, new, max_bytes.checked_sub(out.len())?, &mut out)?;
@@ -47,6 +55,37 @@ pub fn diff(base: ValueRef<'_>, new: ValueRef<'_>) -> Option<Vec<u8>> {
     (out.len() <= max_bytes).then_some(out)
 }
 
+/// As [`diff`], in steps: a string in pages gets one delta for each place at which it has changed.
+///
+/// Only the first step changes the length, and the others write the final bytes, so these may be applied to `new` again.
+/// [`apply`] also takes all steps in a row.
+#[must_use]
+pub fn diff_in_steps(base: ValueRef<'_>, new: ValueRef<'_>) -> Option<SmallVec<[Vec<u8>; 1]>> {
+    let (Some(old), Some(string @ StringRef::Pages(_))) = (base.as_string(), new.as_string()) else {
+        return diff(base, new).map(|delta| smallvec![delta]);
+    };
+    let mut ranges = string.changed_ranges(old, string.len() / 2)?;
+    if ranges.is_empty() {
+        ranges.push(0..0);
+    }
+    let step = |(number, range): (usize, Range<usize>)| {
+        let mut out = vec![tag_of(base)];
+        put_overwrite(&mut out, if number == 0 { old.len() } else { string.len() }, string, range);
+        out
+    };
+    Some(ranges.into_iter().rev().enumerate().map(step).collect())
+}
+
+/// About how many bytes of `base` [`apply`] copies, if these may be many.
+#[must_use]
+pub fn copied_bytes(base: ValueRef<'_>, delta: &[u8]) -> usize {
+    let is_overwrite = || Edit::read(&mut Reader(delta.get(1..)?), base.byte_len()).ok().filter(Edit::is_overwrite);
+    match base.as_string() {
+        Some(StringRef::Pages(_)) if is_overwrite().is_some() => 0,
+        string => string.map_or(0, StringRef::len),
+    }
+}
+
 /// The value that `delta` makes of `base`. A tree shares with `base` what did not change.
 ///
 /// # Errors
@@ -55,10 +94,12 @@ pub fn apply(base: ValueRef<'_>, delta: &[u8]) -> Result<Value, DecodeError> {
     let mut reader = Reader(delta);
     ensure(reader.byte()? == tag_of(base), OTHER_BASE)?;
     let value = match base {
-        ValueRef::String(base) => Value::from(apply_bytes(&[], base, &mut reader)?),
+        _ if let Ok(string) = StringEditor::open(Some(base)) => apply_string(string, &mut reader)?,
+        ValueRef::String(_) => unreachable!("it has been opened"),
         ValueRef::Flat(old) => {
             ensure(old.starts_with(reader.take(flat::HEADER)?), OTHER_BASE)?;
-            let bytes = apply_bytes(reader.take(flat::HEADER)?, &old[flat::HEADER..], &mut reader)?;
+            let (header, old) = (reader.take(flat::HEADER)?, &old[flat::HEADER..]);
+            let bytes = Edit::read(&mut reader, old.len())?.apply(header, old);
             ensure(Flat::parse(&bytes)?.kind() == base.kind(), OTHER_RESULT)?;
             Value::Flat(bytes.into())
         }
@@ -75,7 +116,7 @@ pub fn apply(base: ValueRef<'_>, delta: &[u8]) -> Result<Value, DecodeError> {
 }
 
 fn tag_of(value: ValueRef<'_>) -> u8 {
-    wire::tag_of(value.kind()) | if matches!(value, ValueRef::Tree(_)) { TREE } else { 0 }
+    wire::tag_of(value.kind()) | if matches!(value, ValueRef::Tree(_)) && !value.is_paged() { TREE } else { 0 }
 }
 
 fn diff_bytes(base: &[u8], new: &[u8], max_bytes: usize, out: &mut Vec<u8>) -> Option<()> {
@@ -90,11 +131,53 @@ fn diff_bytes(base: &[u8], new: &[u8], max_bytes: usize, out: &mut Vec<u8>) -> O
     })
 }
 
-fn apply_bytes(header: &[u8], base: &[u8], reader: &mut Reader<'_>) -> Result<Vec<u8>, DecodeError> {
-    ensure(reader.number()? == base.len(), OTHER_BASE)?;
-    let (len, prefix, suffix, inserted) = (reader.number()?, reader.number()?, reader.number()?, reader.bytes()?);
-    ensure(prefix.saturating_add(suffix) <= base.len() && prefix + inserted.len() + suffix == len, OTHER_RESULT)?;
-    Ok([header, &base[..prefix], inserted, &base[base.len() - suffix..]].concat())
+/// Appends the edit that writes a `range` of `new` over a base of `base_len` bytes. If it is longer, the range is its end.
+fn put_overwrite(out: &mut Vec<u8>, base_len: usize, new: StringRef<'_>, range: Range<usize>) {
+    for number in [base_len, new.len(), range.start, new.len() - range.end, range.len()] {
+        wire::put_number(out, number);
+    }
+    new.parts(range).for_each(|part| out.extend_from_slice(part));
+}
+
+/// New bytes in place of all that lies between the first and the last bytes of a base.
+struct Edit<'a> {
+    prefix: usize,
+    removed: usize,
+    suffix: usize,
+    inserted: &'a [u8],
+}
+
+impl<'a> Edit<'a> {
+    fn read(reader: &mut Reader<'a>, base_len: usize) -> Result<Self, DecodeError> {
+        ensure(reader.number()? == base_len, OTHER_BASE)?;
+        let (len, prefix, suffix, inserted) = (reader.number()?, reader.number()?, reader.number()?, reader.bytes()?);
+        ensure(prefix.saturating_add(suffix) <= base_len && prefix + inserted.len() + suffix == len, OTHER_RESULT)?;
+        Ok(Self { prefix, removed: base_len - prefix - suffix, suffix, inserted })
+    }
+
+    /// Whether no byte of the base moves or is cut off.
+    fn is_overwrite(&self) -> bool {
+        self.inserted.len() == self.removed || self.suffix == 0 && self.inserted.len() > self.removed
+    }
+
+    fn apply(&self, header: &[u8], base: &[u8]) -> Vec<u8> {
+        [header, &base[..self.prefix], self.inserted, &base[base.len() - self.suffix..]].concat()
+    }
+}
+
+/// Applies one edit of any kind, or a row of steps. The first tag has been read.
+fn apply_string(mut string: StringEditor<'_>, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
+    loop {
+        let edit = Edit::read(reader, string.get().len())?;
+        if !edit.is_overwrite() {
+            return Ok(edit.apply(&[], &string.get().to_bytes()).into());
+        }
+        string.write(edit.prefix, edit.inserted);
+        if reader.0.is_empty() {
+            return Ok(string.into_value());
+        }
+        ensure(reader.byte()? == wire::tag_of(Kind::String), OTHER_BASE)?;
+    }
 }
 
 fn diff_tree(base: &Tree, new: &Tree, max_bytes: usize, out: &mut Vec<u8>) -> Option<()> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::wire::{self, TREE};
-use super::{Tree, TreeValue, Value, ValueRef};
+use super::{Kind, Tree, TreeValue, Value, ValueRef};
 
 impl ValueRef<'_> {
     /// Appends the bytes of the value. Those of a collection tell its kind; that a value is a string must be told
@@ -22,7 +22,10 @@ impl ValueRef<'_> {
 
     /// How many bytes [`Self::encode`] appends, in constant time.
     fn encoded_len(self) -> usize {
-        let Self::Tree(value) = self else { return self.byte_len() };
+        let value = match self {
+            Self::Tree(value) if !self.is_paged() => value,
+            _ => return self.byte_len(),
+        };
         let of_tree = |tree: &Tree| wire::number_len(tree.len()) + tree.encoded_len();
         1 + wire::number_len(value.trees.len()) + value.trees.iter().map(of_tree).sum::<usize>()
     }
@@ -38,16 +41,21 @@ struct Position {
 impl Position {
     /// Appends what follows, up to the first entry with which `out` has `enough` bytes.
     fn encode(&mut self, value: &TreeValue, out: &mut Vec<u8>, enough: usize) {
-        if *self == Self::default() {
+        // Of a string there are only the bytes of its pages.
+        let is_collection = value.kind != Kind::String;
+        if is_collection && *self == Self::default() {
             out.push(TREE | wire::tag_of(value.kind));
             wire::put_number(out, value.trees.len());
         }
         while let Some(tree) = value.trees.get(self.tree) {
-            if self.entry == 0 {
+            if is_collection && self.entry == 0 {
                 wire::put_number(out, tree.len());
             }
             for entry in tree.range(self.entry..tree.len()) {
-                wire::put_entry(out, entry);
+                match is_collection {
+                    true => wire::put_entry(out, entry),
+                    false => out.extend_from_slice(entry.1),
+                }
                 self.entry += 1;
                 if out.len() >= enough {
                     return;

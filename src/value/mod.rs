@@ -1,4 +1,4 @@
-//! What a key holds: a string, a small collection in flat bytes, or a large one in persistent trees.
+//! What a key holds: a string, a small collection in flat bytes, or a large value in persistent trees.
 //!
 //! A shared value never changes. [`Hash`](struct@Hash), [`List`], [`Set`] and [`SortedSet`] borrow one, copy what
 //! they write to, and return a new one. `docs/internals/values.md` describes the representations and their bytes.
@@ -18,20 +18,23 @@ mod set;
 mod sorted_set;
 mod storage;
 pub mod stream;
+mod string;
 pub mod tree;
 pub(crate) mod wire;
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use self::flat::Flat;
 pub use self::kind::{DecodeError, Kind, WrongType};
+pub use self::string::{PAGED_BYTES_MIN, StringEditor, StringRef};
 pub use self::{decoding::TreeDecoder, encoding::Encoder};
 pub use self::{hash::Hash, list::List, set::Set, sorted_set::SortedSet, stream::Stream, tree::Tree};
 
-/// A large collection. Only its kind gives the trees a meaning; encoding, equality and deltas treat all trees alike.
+/// A large collection, or the pages of a string. Only its kind gives the trees a meaning; encoding, equality and deltas treat the
+/// trees of all collections alike.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TreeValue {
     kind: Kind,
@@ -45,14 +48,15 @@ impl TreeValue {
     }
 }
 
-/// An owned value. A clone shares its memory. Values are equal if they have the same representation and content.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// An owned value. A clone shares its memory. Values are equal if they have the same content, and collections only if
+/// they have the same representation, too.
+#[derive(Clone, Debug)]
 pub enum Value {
-    /// A string.
+    /// A string in one block.
     String(Bytes),
     /// A small collection. Bytes from outside the process must come through [`Value::decode_collection`].
     Flat(Bytes),
-    /// A large collection, or a stream.
+    /// A large collection, a stream, or a string in pages.
     Tree(Arc<TreeValue>),
 }
 
@@ -67,18 +71,15 @@ impl Value {
             Self::Tree(value) => ValueRef::Tree(value),
         }
     }
+}
 
-    /// Lets `act` change a string where it is. `None` if this is no string, or if something else shares its bytes.
-    pub fn edit_string<T>(&mut self, act: impl FnOnce(&mut BytesMut) -> T) -> Option<T> {
-        let Self::String(string) = self else { return None };
-        let (result, edited) = match std::mem::take(string).try_into_mut() {
-            Ok(mut bytes) => (Some(act(&mut bytes)), bytes.freeze()),
-            Err(shared) => (None, shared),
-        };
-        *string = edited;
-        result
+impl PartialEq for Value {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_ref() == other.as_ref()
     }
 }
+
+impl Eq for Value {}
 
 impl From<Bytes> for Value {
     fn from(string: Bytes) -> Self {
@@ -99,15 +100,27 @@ impl From<String> for Value {
 }
 
 /// A borrowed [`Value`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub enum ValueRef<'a> {
-    /// A string.
+    /// A string in one block.
     String(&'a [u8]),
     /// A small collection.
     Flat(&'a [u8]),
-    /// A large collection, or a stream.
+    /// A large collection, a stream, or a string in pages.
     Tree(&'a Arc<TreeValue>),
 }
+
+impl PartialEq for ValueRef<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Flat(one), Self::Flat(other)) => one == other,
+            (Self::Tree(one), Self::Tree(other)) => one == other,
+            _ => self.as_string().is_some_and(|string| Some(string) == other.as_string()),
+        }
+    }
+}
+
+impl Eq for ValueRef<'_> {}
 
 impl<'a> ValueRef<'a> {
     /// An owned value: bytes are copied, trees are shared.
@@ -130,14 +143,21 @@ impl<'a> ValueRef<'a> {
         }
     }
 
-    /// The bytes, if the value is a string.
+    /// The value, if it is a string.
     #[must_use]
     #[inline]
-    pub fn as_string(self) -> Option<&'a [u8]> {
+    pub fn as_string(self) -> Option<StringRef<'a>> {
         match self {
-            Self::String(bytes) => Some(bytes),
+            Self::String(bytes) => Some(StringRef::Block(bytes)),
+            Self::Tree(value) if value.kind == Kind::String => Some(StringRef::Pages(&value.trees[0])),
             Self::Flat(_) | Self::Tree(_) => None,
         }
+    }
+
+    /// Whether it is a string that is divided into pages.
+    #[must_use]
+    pub fn is_paged(self) -> bool {
+        matches!(self.as_string(), Some(StringRef::Pages(_)))
     }
 
     /// The reply of `OBJECT ENCODING` for a collection; `None` for a string.
@@ -164,12 +184,13 @@ impl<'a> ValueRef<'a> {
         }
     }
 
-    /// About the size of the encoded value, in constant time. Equal values have equal sizes.
+    /// The length of a string, or about the size of an encoded collection, in constant time. Equal values have equal sizes.
     #[must_use]
     #[inline]
     pub fn byte_len(self) -> usize {
         match self {
             Self::String(bytes) | Self::Flat(bytes) => bytes.len(),
+            Self::Tree(value) if value.kind == Kind::String => StringRef::Pages(&value.trees[0]).len(),
             Self::Tree(value) => value.trees.iter().map(Tree::byte_len).sum(),
         }
     }

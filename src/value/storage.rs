@@ -38,13 +38,12 @@ impl<'a> Storage<'a> {
     pub(super) fn into_value(self) -> Option<Value> {
         (self.len() > 0).then(|| match self {
             Self::Flat(flat) => flat.into_value(),
-            Self::Trees(Trees::Owned(value)) => Value::Tree(value),
-            Self::Trees(trees) => Value::Tree(Arc::clone(trees.value())),
+            Self::Trees(trees) => trees.into_value(),
         })
     }
 }
 
-/// The trees of a collection. In any case a write copies the nodes that others share.
+/// The trees of a value. In any case a write copies the nodes that others share.
 #[derive(Debug)]
 pub(super) enum Trees<'a> {
     /// They become owned with the first write.
@@ -57,6 +56,13 @@ pub(super) enum Trees<'a> {
 impl Trees<'_> {
     pub(super) fn new(kind: Kind, count: usize) -> Self {
         Self::Owned(Arc::new(TreeValue::new(kind, count)))
+    }
+
+    pub(super) fn into_value(self) -> Value {
+        match self {
+            Self::Owned(value) => Value::Tree(value),
+            trees => Value::Tree(Arc::clone(trees.value())),
+        }
     }
 
     fn value(&self) -> &Arc<TreeValue> {

@@ -12,7 +12,7 @@ use ringkv::replica::Replica;
 use ringkv::ring::NodeNumber;
 use ringkv::store::{KeyEditor, NewValue, ascending_slots};
 use ringkv::time::{SimulatedClock, UnixMs, WallClock};
-use ringkv::value::{Hash, Value};
+use ringkv::value::{Hash, StringEditor, Value};
 use ringkv::version::Version;
 use tokio::time::Instant;
 
@@ -248,7 +248,14 @@ fn the_writer_never_takes_a_part_of_a_transaction() {
 #[test]
 fn small_changes_of_large_values_take_little_room() {
     let strings = (0..=20).map(|more| text(&"s".repeat(100_000 + more))).collect();
-    for versions in [versions_of_a_hash(20), strings] {
+    let edit = |base: &Value| {
+        let mut string = StringEditor::open(Some(base.as_ref())).unwrap();
+        let len = string.get().len();
+        [len % 100, len / 2, len].into_iter().for_each(|position| string.write(position, b"e"));
+        Some(string.into_value())
+    };
+    let edited = std::iter::successors(Some(text(&"s".repeat(100_000))), edit).take(21).collect();
+    for versions in [versions_of_a_hash(20), strings, edited] {
         let directory = SimulatedDirectory::default();
         let mut node = TestNode::open(&directory).unwrap();
         node.set(&versions[0]);

@@ -35,6 +35,8 @@ fn changes_and_questions_travel_in_place_of_large_values() {
         assert!(ask(&mut client, "GET hash").is_error("WRONGTYPE"));
         assert_eq!(ask(&mut client, "EXPIRE string 1000"), Reply::Integer(1));
         assert_eq!(ask(&mut client, "APPEND string s"), Reply::Integer((2 << 20) + count));
+        let both_ends = format!("BITFIELD string INCRBY u8 #100 1 INCRBY u8 #{} 1", 2 << 20);
+        assert_eq!(ask(&mut client, &both_ends), Reply::Array(vec![Reply::Integer(115 + count); 2]));
         assert_eq!(ask(&mut client, "STRLEN string"), Reply::Integer((2 << 20) + count));
         assert_eq!(ask(&mut client, "EXISTS string hash"), Reply::Integer(2));
         assert_eq!(["WATCH string", "UNWATCH"].map(|line| ask(&mut client, line)), [Reply::ok(), Reply::ok()]);
@@ -47,6 +49,11 @@ fn changes_and_questions_travel_in_place_of_large_values() {
     }
     let moved = traffic(&cluster) - before;
     assert!(moved < 1 << 20, "{moved} bytes, and each value has twice as many");
+
+    let expected = ["s".repeat(100), "s".repeat((2 << 20) - 101), "s".repeat(NODES - 1)].join("x");
+    for node in 0..NODES {
+        wait_until("it has the last change", || ask(&mut cluster.node(node).client(), "GET string").text() == expected);
+    }
 
     // Keys on different nodes are combined and renamed, too.
     let members: Vec<String> = (0..1000).map(|member| format!("member{member}")).collect();

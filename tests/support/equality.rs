@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ringkv::store::Lookup;
+use ringkv::value::StringRef;
 use ringkv::value::Value;
 use ringkv::version::Version;
 use tokio::time::Instant;
@@ -35,8 +36,11 @@ pub(crate) fn difference(cluster: &TestCluster, keys: &[String]) -> Option<Strin
         (!is_equal).then(|| {
             let line = |(node, record): &(usize, Option<(Version, Value)>)| match record {
                 Some((version, value)) => {
-                    let shown =
-                        value.as_ref().as_string().map_or(value.as_ref().kind().name().into(), String::from_utf8_lossy);
+                    let shown = value
+                        .as_ref()
+                        .as_string()
+                        .and_then(StringRef::as_block)
+                        .map_or(value.as_ref().kind().name().into(), String::from_utf8_lossy);
                     format!("node {node} shows {shown} of {version} for {key}")
                 }
                 None => format!("node {node} shows nothing for {key}"),

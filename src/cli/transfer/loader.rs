@@ -15,7 +15,7 @@ use crate::cli::connection::{Reply, Request};
 use crate::codec::DecodeLimits;
 use crate::rdb::{self, Entry, Item};
 use crate::time::WallClock;
-use crate::value::{Kind, ValueRef};
+use crate::value::{Kind, StringRef, ValueRef};
 
 /// How many databases a cluster has by default.
 pub(super) const DATABASES: u64 = 16;
@@ -57,7 +57,7 @@ impl Limits {
     /// The argument that carries `value`: a string itself, or a payload for RESTORE. The error describes one that is too
     /// long, at which a node would close the connection.
     pub(super) fn encode<'a>(self, key: &[u8], value: ValueRef<'a>) -> Result<Cow<'a, [u8]>, String> {
-        let argument = value.as_string().map_or_else(|| rdb::dump(value).into(), Cow::Borrowed);
+        let argument = value.as_string().map_or_else(|| rdb::dump(value).into(), StringRef::to_bytes);
         match argument.len().max(key.len()) <= self.value_bytes_max {
             true => Ok(argument),
             false => Err(format!("a value of more than {} bytes (max_value_bytes)", self.value_bytes_max)),

@@ -29,6 +29,7 @@ use crate::ring::Slot;
 use crate::store::LARGE_BYTES;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
+use crate::value::Value;
 
 use read_window::ReadWindow;
 use read_your_writes::ReadYourWrites;
@@ -189,10 +190,10 @@ impl RequestBatch {
         !self.publishes.is_empty()
     }
 
-    /// Replies with a value that is too large to be copied.
+    /// Replies with a string that is too large to be copied.
     #[cold]
-    pub(crate) fn push_large_value(&mut self, value: Bytes) {
-        self.large_bytes += value.len();
+    pub(crate) fn push_large_value(&mut self, value: Value) {
+        self.large_bytes += value.as_ref().byte_len();
         push_large(&mut self.out, &mut self.large, value);
     }
 

@@ -6,7 +6,6 @@ use crate::command::key::read_query::{self, ReadQuery};
 use crate::coordinator::{Outcome, QuorumError};
 use crate::peer::{ReadRecord, ReadValue};
 use crate::store::LARGE_BYTES;
-use crate::value::Value;
 
 use super::multi_key::{MultiKeyResult, PartialReply};
 use super::reply_writer::{LargeValue, push_large};
@@ -74,8 +73,9 @@ pub(super) fn render(
     multi_key.count += pending.counted;
     match pending.kind {
         ReplyKind::Read(query) => match outcomes.first() {
-            Some(Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Whole(Value::String(value))), .. })))
-                if query.wants_string() && value.len() >= LARGE_BYTES =>
+            Some(Outcome::Read(Some(ReadRecord { value: Some(ReadValue::Whole(value)), .. })))
+                if query.wants_string()
+                    && value.as_ref().as_string().is_some_and(|string| string.len() >= LARGE_BYTES) =>
             {
                 push_large(out, large, value.clone());
             }

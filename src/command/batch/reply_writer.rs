@@ -8,14 +8,22 @@ use bytes::Bytes;
 
 use crate::codec::reply;
 use crate::store::LARGE_BYTES;
+use crate::value::Value;
 
 /// A large value, which is sent without a copy.
 #[derive(Debug)]
 pub struct LargeValue {
     /// Its position among the other bytes of the replies.
     pub at: usize,
-    /// The value.
-    pub value: Bytes,
+    /// A string.
+    pub value: Value,
+}
+
+impl LargeValue {
+    /// Its bytes, in the pieces in which they are kept.
+    pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        self.value.as_ref().as_string().into_iter().flat_map(|string| string.parts(0..string.len()))
+    }
 }
 
 /// Merges the replies known during dispatch with those made from outcomes.
@@ -71,8 +79,8 @@ impl ReplyWriter {
 }
 
 /// Appends a bulk string whose value is sent without a copy.
-pub(crate) fn push_large(out: &mut Vec<u8>, large: &mut Vec<LargeValue>, value: Bytes) {
-    reply::bulk_header(out, value.len());
+pub(crate) fn push_large(out: &mut Vec<u8>, large: &mut Vec<LargeValue>, value: Value) {
+    reply::bulk_header(out, value.as_ref().byte_len());
     large.push(LargeValue { at: out.len(), value });
     reply::line_end(out);
 }
@@ -85,6 +93,6 @@ pub(super) fn push_encoded(out: &mut Vec<u8>, large: &mut Vec<LargeValue>, reply
         return out.extend_from_slice(reply);
     }
     out.extend_from_slice(&reply[..COPIED]);
-    large.push(LargeValue { at: out.len(), value: reply.slice(COPIED..reply.len() - COPIED) });
+    large.push(LargeValue { at: out.len(), value: reply.slice(COPIED..reply.len() - COPIED).into() });
     out.extend_from_slice(&reply[reply.len() - COPIED..]);
 }

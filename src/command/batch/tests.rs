@@ -18,10 +18,10 @@ fn large(byte: u8) -> Bytes {
 /// The bytes that the client receives.
 fn sent(batch: &mut RequestBatch) -> Vec<u8> {
     let (mut sent, mut from) = (Vec::new(), 0);
-    for LargeValue { at, value } in batch.take_large() {
-        sent.extend_from_slice(&batch.out[from..at]);
-        sent.extend_from_slice(&value);
-        from = at;
+    for large in batch.take_large() {
+        sent.extend_from_slice(&batch.out[from..large.at]);
+        sent.extend(large.parts().flatten());
+        from = large.at;
     }
     sent.extend_from_slice(&batch.out[from..]);
     sent
@@ -165,7 +165,7 @@ fn a_read_after_an_update_of_its_slot_has_a_larger_quorum() {
 fn an_operation_among_other_replies_is_not_answered_directly() {
     let others: [fn(&mut RequestBatch); 4] = [
         |batch| reply::simple(&mut batch.out, "PONG"),
-        |batch| batch.push_large_value(large(b'a')),
+        |batch| batch.push_large_value(large(b'a').into()),
         queue_get,
         |batch| assert!(batch.try_read_own(Slot::FIRST, b"k", UnixMs(1))),
     ];
@@ -181,11 +181,11 @@ fn an_operation_among_other_replies_is_not_answered_directly() {
 fn local_and_remote_large_values_keep_the_order_of_their_requests() {
     let mut batch = RequestBatch::default();
     queue_get(&mut batch);
-    batch.push_large_value(large(b'a'));
+    batch.push_large_value(large(b'a').into());
     reply::simple(&mut batch.out, "OK");
     queue_get(&mut batch);
     queue_get(&mut batch);
-    batch.push_large_value(large(b'b'));
+    batch.push_large_value(large(b'b').into());
 
     batch.finish(smallvec![found(large(b'c')), found(Bytes::from_static(b"small")), found(large(b'd'))], Vec::new());
 
@@ -203,12 +203,12 @@ fn local_and_remote_large_values_keep_the_order_of_their_requests() {
 #[test]
 fn a_failed_command_sends_no_large_values() {
     let mut batch = RequestBatch::default();
-    batch.push_large_value(large(b'a'));
+    batch.push_large_value(large(b'a').into());
     let (at, first) = (batch.out.len(), batch.reply_count());
-    batch.push_large_value(large(b'b'));
+    batch.push_large_value(large(b'b').into());
     queue_get(&mut batch);
     batch.group_replies(at, first, Protocol::Resp2);
-    batch.push_large_value(large(b'c'));
+    batch.push_large_value(large(b'c').into());
     let failure = QuorumError::TooFewForRead { answers: 1, needed: 2, reason: None };
     let mut expected = Vec::new();
     reply::bulk(&mut expected, &large(b'a'));

@@ -24,7 +24,7 @@ fn find<'r>(replica: &Replica, request: &PeerRequest<'r>) -> Vec<(Value, &'r [u8
     let slow = |record: &WireRecord<'r>, base: Version| {
         let delta = record.value.filter(|value| value.format == Format::Delta && !value.bytes.is_empty())?.bytes;
         let base = replica.store.value_at(Slot::of_key(record.key), record.key, base)?;
-        let copied_bytes = base.as_ref().as_string().map_or(0, <[u8]>::len);
+        let copied_bytes = delta::copied_bytes(base.as_ref(), delta);
         (delta.len() > QUICK_DELTA_BYTES || copied_bytes > QUICK_PASS_BYTES).then_some((base, delta))
     };
     match request {

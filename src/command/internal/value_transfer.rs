@@ -15,7 +15,7 @@ use crate::replica::{LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
 use crate::time::UnixMs;
-use crate::value::{Encoder, Value};
+use crate::value::Encoder;
 
 use super::slow_deltas;
 
@@ -100,15 +100,13 @@ fn serve_with_values(
 pub(crate) fn reply_large(context: &mut Context<'_>, peer: NodeNumber, key: &[u8], record: &LargeRecord) {
     let (replica, out) = (&context.server.replica, &mut context.batch.out);
     let &LargeRecord { version, expires_at, ref value } = record;
-    let (format, bytes_min) = match value {
-        Value::String(_) => (Format::String, LARGE_BULK_BYTES),
-        Value::Flat(_) | Value::Tree(_) => (Format::Collection, OFFERED_COLLECTION_BYTES_MIN),
-    };
+    let format = Format::of(value.as_ref());
+    let bytes_min = if format == Format::String { LARGE_BULK_BYTES } else { OFFERED_COLLECTION_BYTES_MIN };
     let unsent = Encoder::new(value.clone());
     let bytes = unsent.remaining();
     if bytes < bytes_min || !replica.peer_has(peer, Release::Second) {
         PeerReply::encode_record_head(version, expires_at, format, out);
-        return context.batch.push_large_value(Payload::of(value).bytes);
+        return context.batch.push_large_value(Payload::of(value).bytes.into());
     }
     let offered = OfferedRecord { key: key.into(), version, expires_at, requested_at: context.now, unsent };
     encode_offer(context.state.value_transfers.offer(offered), bytes, (version, expires_at), format, out);
@@ -123,7 +121,7 @@ fn send_chunk(context: &mut Context<'_>, number: u64, bytes: usize) {
         return reply::error(&mut context.batch.out, "ERR it has changed since it was asked for");
     }
     PeerReply::encode_record_head(offered.version, offered.expires_at, Format::String, &mut context.batch.out);
-    context.batch.push_large_value(chunk);
+    context.batch.push_large_value(chunk.into());
 }
 
 /// Whether a record was requested long ago and is no longer current.

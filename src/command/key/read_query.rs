@@ -9,7 +9,7 @@ use crate::handler::UpdateContext;
 use crate::rdb;
 use crate::store::{Lookup, StoredRecord};
 use crate::time::UnixMs;
-use crate::value::{Kind, ValueRef};
+use crate::value::{Kind, StringRef, ValueRef};
 
 /// Makes the query of a command from its arguments and the time.
 pub(crate) type ParseRead = fn(&[&[u8]], UnixMs) -> Result<ReadQuery, CommandError>;
@@ -70,9 +70,9 @@ impl ReadQuery {
     /// What it takes to reply from this value.
     #[inline]
     pub(crate) fn work(self, value: ValueRef<'_>) -> Work {
-        match (self, value) {
-            (Self::Value | Self::ValueOrNil, ValueRef::String(string)) => Work::Pass(string.len()),
-            (Self::Part(part), ValueRef::String(string)) => Work::Pass(part.byte_count(string)),
+        match (self, value.as_string()) {
+            (Self::Value | Self::ValueOrNil, Some(string)) => Work::Pass(string.len()),
+            (Self::Part(part), Some(string)) => Work::Pass(part.byte_count(string)),
             (Self::Payload, _) => Work::Bytes(value.byte_len()),
             _ => Work::Elements(0),
         }
@@ -120,11 +120,12 @@ pub(crate) fn write_reply(
         };
     };
     match (query, value.as_string()) {
-        (ReadQuery::Value | ReadQuery::ValueOrNil, Some(string)) => reply::bulk(out, string),
+        (ReadQuery::Value | ReadQuery::ValueOrNil, Some(string)) => reply::string(out, string),
         (ReadQuery::Part(part), Some(string)) => part.write_reply(Some(string), out),
         (ReadQuery::Payload, _) => reply::bulk(out, &rdb::dump(value)),
         (ReadQuery::Encoding, string) => {
-            let encoding = value.encoding().unwrap_or_else(|| encoding(string.unwrap_or_default()));
+            let encoding =
+                value.encoding().unwrap_or_else(|| string.and_then(StringRef::as_block).map_or("raw", encoding));
             reply::bulk(out, encoding.as_bytes());
         }
         _ => write_metadata(query, (value.kind(), value.byte_len()), expires_at, protocol, out),

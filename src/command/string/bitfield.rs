@@ -6,6 +6,7 @@
 use crate::codec::reply;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::value::{StringEditor, StringRef};
 
 use super::bits::checked_offset;
 
@@ -78,7 +79,7 @@ pub(crate) fn read_only_fields(operations: &[BitFieldOp]) -> Option<Vec<Field>> 
 }
 
 /// Appends an array of the integers in these `fields` of `value`.
-pub(crate) fn write_reply(fields: &[Field], value: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write_reply(fields: &[Field], value: StringRef<'_>, out: &mut Vec<u8>) {
     reply::array(out, fields.len());
     for field in fields {
         reply::integer(out, field.read(value));
@@ -86,6 +87,11 @@ pub(crate) fn write_reply(fields: &[Field], value: &[u8], out: &mut Vec<u8>) {
 }
 
 impl BitFieldOp {
+    pub(crate) fn field(self) -> Field {
+        let (Self::Get(field) | Self::Set(field, ..) | Self::IncrBy(field, ..)) = self;
+        field
+    }
+
     /// The length in bytes that a value must have for this operation to write.
     pub(crate) fn bytes_needed(self) -> usize {
         match self {
@@ -96,18 +102,18 @@ impl BitFieldOp {
 
     /// Applies the operation to a value that is long enough. Returns the integer to reply with; `None` if
     /// [`Overflow::Fail`] prevented the write.
-    pub(crate) fn apply(self, value: &mut [u8]) -> Option<i64> {
+    pub(crate) fn apply(self, value: &mut StringEditor<'_>) -> Option<i64> {
         match self {
-            Self::Get(field) => Some(field.read(value)),
+            Self::Get(field) => Some(field.read(value.get())),
             Self::Set(field, number, overflow) => {
-                let old = field.read(value);
+                let old = field.read(value.get());
                 // An unsigned field treats a negative number as a huge one.
                 let wanted = if field.is_signed { i128::from(number) } else { i128::from(number.cast_unsigned()) };
                 field.write(value, field.fit(wanted, overflow)?);
                 Some(old)
             }
             Self::IncrBy(field, increment, overflow) => {
-                let sum = field.fit(i128::from(field.read(value)) + i128::from(increment), overflow)?;
+                let sum = field.fit(i128::from(field.read(value.get())) + i128::from(increment), overflow)?;
                 field.write(value, sum);
                 Some(sum)
             }
@@ -148,22 +154,21 @@ impl Field {
     }
 
     /// Reads the integer from `value`. Bits beyond the end of the value are zero.
-    pub(crate) fn read(self, value: &[u8]) -> i64 {
-        let bytes = self.offset / 8..self.end();
-        let word = bytes.fold(0_u128, |word, byte| word << 8 | u128::from(value.get(byte).copied().unwrap_or(0)));
-        self.wrap((word >> self.shift()).cast_signed())
+    pub(crate) fn read(self, value: StringRef<'_>) -> i64 {
+        self.wrap((self.word(value) >> self.shift()).cast_signed())
+    }
+
+    /// The bytes that the field touches, as one number.
+    fn word(self, value: StringRef<'_>) -> u128 {
+        (self.offset / 8..self.end()).fold(0, |word, byte| word << 8 | u128::from(value.byte(byte)))
     }
 
     /// Writes the lowest bits of `number` to `value`, which is long enough.
-    fn write(self, value: &mut [u8], number: i64) {
-        let bytes = &mut value[self.offset / 8..self.end()];
-        let word = bytes.iter().fold(0_u128, |word, byte| word << 8 | u128::from(*byte));
+    fn write(self, value: &mut StringEditor<'_>, number: i64) {
         let mask = ((1_u128 << self.width) - 1) << self.shift();
-        let mut word = word & !mask | (i128::from(number).cast_unsigned() << self.shift()) & mask;
-        for byte in bytes.iter_mut().rev() {
-            *byte = word.to_le_bytes()[0];
-            word >>= 8;
-        }
+        let word = self.word(value.get()) & !mask | (i128::from(number).cast_unsigned() << self.shift()) & mask;
+        let bytes = word.to_be_bytes();
+        value.write(self.offset / 8, &bytes[bytes.len() - (self.end() - self.offset / 8)..]);
     }
 
     /// The number of bits after the field in its last byte.
@@ -197,6 +202,7 @@ mod tests {
 
     use super::super::bits;
     use super::*;
+    use crate::value::ValueRef;
 
     fn field() -> impl Strategy<Value = Field> {
         (0_usize..70, 1_u8..=64, any::<bool>()).prop_map(|(offset, width, is_signed)| Field {
@@ -209,16 +215,16 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_written_is_read_back_and_no_other_bit_changes(
-            mut value in prop::collection::vec(any::<u8>(), 17),
+            bytes in prop::collection::vec(any::<u8>(), 17),
             field in field(),
             number: i64,
         ) {
-            let before = value.clone();
+            let mut value = StringEditor::open(Some(ValueRef::String(&bytes))).unwrap();
             let number = field.wrap(i128::from(number));
             field.write(&mut value, number);
-            prop_assert_eq!(field.read(&value), number);
+            prop_assert_eq!(field.read(value.get()), number);
             for offset in (0..field.offset).chain(field.offset + usize::from(field.width)..17 * 8) {
-                prop_assert_eq!(bits::is_set(&value, offset), bits::is_set(&before, offset));
+                prop_assert_eq!(bits::is_set(value.get(), offset), bits::is_set(StringRef::Block(&bytes), offset));
             }
         }
 

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::value::{StringEditor, StringRef};
 
 /// The end of all bit offsets: a value has at most 512 MiB, as in Redis.
 const OFFSET_END: i64 = 1 << 32;
@@ -39,12 +40,12 @@ impl Span {
     }
 
     /// How many bytes of `value` the range touches.
-    pub(crate) fn byte_count(self, value: &[u8]) -> usize {
+    pub(crate) fn byte_count(self, value: StringRef<'_>) -> usize {
         self.bits(value).map_or(0, |bits| bits.end() / 8 - bits.start() / 8 + 1)
     }
 
     /// The offsets of the bits of `value` that are in the range, if there are any.
-    fn bits(self, value: &[u8]) -> Option<RangeInclusive<usize>> {
+    fn bits(self, value: StringRef<'_>) -> Option<RangeInclusive<usize>> {
         match self.unit {
             SpanUnit::Bit => self.clip(value.len() * 8),
             SpanUnit::Byte => self.clip(value.len()).map(|bytes| bytes.start() * 8..=bytes.end() * 8 + 7),
@@ -63,32 +64,36 @@ pub(crate) fn checked_offset(offset: i64) -> Option<usize> {
 }
 
 /// Whether the bit at `offset` is set. Bits beyond the end of the value are clear.
-pub(crate) fn is_set(value: &[u8], offset: usize) -> bool {
-    value.get(offset / 8).is_some_and(|byte| byte & mask(offset) != 0)
+pub(crate) fn is_set(value: StringRef<'_>, offset: usize) -> bool {
+    value.byte(offset / 8) & mask(offset) != 0
 }
 
-/// Sets or clears the bit at `offset`, which must lie within the value.
-pub(crate) fn set(value: &mut [u8], offset: usize, on: bool) {
-    let byte = &mut value[offset / 8];
-    *byte = if on { *byte | mask(offset) } else { *byte & !mask(offset) };
+/// Sets or clears the bit at `offset`. The value grows to hold it.
+pub(crate) fn set(value: &mut StringEditor<'_>, offset: usize, on: bool) {
+    let byte = value.get().byte(offset / 8);
+    value.write(offset / 8, &[if on { byte | mask(offset) } else { byte & !mask(offset) }]);
 }
 
 /// The number of bits that are set in a range of `value`.
-pub(crate) fn count(value: &[u8], span: Span) -> usize {
+pub(crate) fn count(value: StringRef<'_>, span: Span) -> usize {
     let Some(bits) = span.bits(value) else { return 0 };
     let (start, end) = (*bits.start(), *bits.end());
-    let (words, rest) = value[start / 8..=end / 8].as_chunks::<8>();
-    let in_words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones() as usize).sum::<usize>();
-    let in_rest = rest.iter().map(|byte| byte.count_ones() as usize).sum::<usize>();
+    let in_bytes: usize = value.parts(start / 8..end / 8 + 1).map(count_ones).sum();
     // Set bits in the first and the last byte that are outside the range.
-    let before = value[start / 8] & !(0xFF >> (start % 8));
-    let after = value[end / 8] & low_bits(7 - end % 8);
-    in_words + in_rest - (before.count_ones() + after.count_ones()) as usize
+    let before = value.byte(start / 8) & !(0xFF >> (start % 8));
+    let after = value.byte(end / 8) & low_bits(7 - end % 8);
+    in_bytes - (before.count_ones() + after.count_ones()) as usize
+}
+
+fn count_ones(bytes: &[u8]) -> usize {
+    let (words, rest) = bytes.as_chunks::<8>();
+    let in_words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones() as usize).sum::<usize>();
+    in_words + rest.iter().map(|byte| byte.count_ones() as usize).sum::<usize>()
 }
 
 /// The offset of the first bit in a range of `value` that is set, or clear if not `on`. If the client gave no end of
 /// the range (`open_ended`), the bits after the value count as clear.
-pub(crate) fn position(value: &[u8], on: bool, span: Span, open_ended: bool) -> Option<usize> {
+pub(crate) fn position(value: StringRef<'_>, on: bool, span: Span, open_ended: bool) -> Option<usize> {
     let bits = span.bits(value)?;
     let (start, end) = (*bits.start(), *bits.end());
     let beyond = (open_ended && !on).then_some(end + 1);
@@ -98,13 +103,17 @@ pub(crate) fn position(value: &[u8], on: bool, span: Span, open_ended: bool) -> 
     if head.is_some() {
         return head;
     }
-    let next = start / 8 + 1;
-    let Some(tail) = value.get(next..=end / 8) else { return beyond };
-    let words = tail.as_chunks::<8>().0;
-    let skipped = words.iter().position(|word| *word != [skipped_byte; 8]).unwrap_or(words.len()) * 8;
-    let Some(byte) = tail[skipped..].iter().position(|byte| *byte != skipped_byte) else { return beyond };
-    let first = (next + skipped + byte) * 8;
-    (first..=end.min(first | 7)).find(|&offset| is_set(value, offset) == on).or(beyond)
+    let mut next = start / 8 + 1;
+    for part in value.parts(next..end / 8 + 1) {
+        let words = part.as_chunks::<8>().0;
+        let skipped = words.iter().position(|word| *word != [skipped_byte; 8]).unwrap_or(words.len()) * 8;
+        if let Some(byte) = part[skipped..].iter().position(|byte| *byte != skipped_byte) {
+            let first = (next + skipped + byte) * 8;
+            return (first..=end.min(first | 7)).find(|&offset| is_set(value, offset) == on).or(beyond);
+        }
+        next += part.len();
+    }
+    beyond
 }
 
 fn mask(offset: usize) -> u8 {
@@ -121,6 +130,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::value::ValueRef;
 
     fn span(start: i64, end: i64, unit: SpanUnit) -> Span {
         Span { start, end, unit }
@@ -156,27 +166,29 @@ mod tests {
             in_bits: bool,
             on: bool,
         ) {
+            let value = StringRef::Block(&value);
             let span = span(start, end, if in_bits { SpanUnit::Bit } else { SpanUnit::Byte });
-            let within: Vec<usize> = span.bits(&value).into_iter().flatten().collect();
-            prop_assert_eq!(count(&value, span), within.iter().filter(|&&offset| is_set(&value, offset)).count());
-            let first = within.iter().copied().find(|&offset| is_set(&value, offset) == on);
-            prop_assert_eq!(position(&value, on, span, false), first);
+            let within: Vec<usize> = span.bits(value).into_iter().flatten().collect();
+            prop_assert_eq!(count(value, span), within.iter().filter(|&&offset| is_set(value, offset)).count());
+            let first = within.iter().copied().find(|&offset| is_set(value, offset) == on);
+            prop_assert_eq!(position(value, on, span, false), first);
             let beyond = within.last().map(|last| last + 1).filter(|_| !on);
-            prop_assert_eq!(position(&value, on, span, true), first.or(beyond));
+            prop_assert_eq!(position(value, on, span, true), first.or(beyond));
         }
 
         #[test]
         fn a_bit_that_is_written_is_read_back_and_no_other_changes(
-            mut value in prop::collection::vec(any::<u8>(), 1..5),
+            value in prop::collection::vec(any::<u8>(), 1..5),
             place: prop::sample::Index,
             on: bool,
         ) {
-            let before = value.clone();
+            let before = StringRef::Block(&value);
             let offset = place.index(value.len() * 8);
-            set(&mut value, offset, on);
+            let mut edited = StringEditor::open(Some(ValueRef::String(&value))).unwrap();
+            set(&mut edited, offset, on);
             for other in 0..value.len() * 8 {
-                let expected = if other == offset { on } else { is_set(&before, other) };
-                prop_assert_eq!(is_set(&value, other), expected);
+                let expected = if other == offset { on } else { is_set(before, other) };
+                prop_assert_eq!(is_set(edited.get(), other), expected);
             }
         }
     }

@@ -12,6 +12,7 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::work::Work;
 use crate::handler::UpdateContext;
+use crate::value::StringRef;
 
 use table::{LcsTable, Match};
 
@@ -36,11 +37,12 @@ pub(crate) struct LcsOptions {
 
 /// LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN], in a transaction or a script, which cannot wait.
 pub(crate) fn lcs(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let string = |key: usize| context.current[key].map_or(Some(&[][..]), |current| current.value.as_string());
+    let string = |key: usize| context.current[key].map_or(Some(StringRef::EMPTY), |current| current.value.as_string());
     let (one, other) = string(0).zip(string(1)).ok_or(CommandError::text(NO_STRINGS))?;
     let options = parse_options(context.args[3..].iter().copied())?;
     Work::Steps((one.len() + 1).saturating_mul(other.len() + 1)).announce(context)?;
-    let mut table = LcsTable::new(one, other, !options.length)?;
+    let (one, other) = (one.to_bytes(), other.to_bytes());
+    let mut table = LcsTable::new(&one, &other, !options.length)?;
     while !table.advance(PAIRS_PER_YIELD) {}
     write_reply(&table, options, context.protocol, context.out);
     Ok(())

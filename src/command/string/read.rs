@@ -9,8 +9,10 @@ use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::key::read_query::ReadQuery;
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
+use crate::peer::Payload;
 use crate::store::StoredRecord;
 use crate::topology::Quorum;
+use crate::value::{StringRef, ValueRef};
 
 use super::value_query::ValueQuery;
 use super::{bitfield, lcs};
@@ -37,9 +39,9 @@ impl Context<'_> {
         let out = &mut self.batch.out;
         let local_reply =
             self.server.coordinator.read_local_with(self.state.quorum, slot, request.arg(1), self.now, |lookup| {
-                lookup
-                    .live()
-                    .map_or(Some(&[][..]), StoredRecord::string)
+                let value = lookup.live().and_then(StoredRecord::value);
+                value
+                    .map_or(Some(StringRef::EMPTY), ValueRef::as_string)
                     .map(|value| bitfield::write_reply(&fields, value, out))
             });
         Ok(match local_reply {
@@ -50,7 +52,7 @@ impl Context<'_> {
                 Flow::defer(move |DeferredContext { server, quorum, batch, .. }| {
                     Box::pin(async move {
                         match read_strings(&server.coordinator, quorum, [key]).await? {
-                            [Some(value)] => bitfield::write_reply(&fields, &value, &mut batch.out),
+                            [Some(value)] => bitfield::write_reply(&fields, StringRef::Block(&value), &mut batch.out),
                             [None] => reply::error(&mut batch.out, &CommandError::WrongType.to_string()),
                         }
                         Ok(())
@@ -87,7 +89,7 @@ async fn read_strings<const KEYS: usize>(
 ) -> Result<[Option<Bytes>; KEYS], QuorumError> {
     let records = coordinator.read_all(quorum, &keys).await?;
     Ok(std::array::from_fn(|position| match records[position].as_ref().and_then(|record| record.value.as_ref()) {
-        Some(value) => value.string().cloned(),
+        Some(value) => value.string().and(value.whole()).map(|string| Payload::of(string).bytes),
         None => Some(Bytes::new()),
     }))
 }

@@ -7,6 +7,7 @@
 use crate::codec::reply;
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
+use crate::value::StringRef;
 
 use super::bitfield::{self, Field};
 use super::bits::{self, Span, SpanUnit};
@@ -116,7 +117,7 @@ fn unit(word: &[u8]) -> Result<SpanUnit, ArgumentError> {
 
 impl ValueQuery {
     /// How many bytes of `value` it goes through at most, if these may be many.
-    pub(crate) fn byte_count(self, value: &[u8]) -> usize {
+    pub(crate) fn byte_count(self, value: StringRef<'_>) -> usize {
         match self {
             Self::Range(span) | Self::Count(Ok(span)) | Self::Position { span: Ok(span), .. } => span.byte_count(value),
             _ => 0,
@@ -124,14 +125,18 @@ impl ValueQuery {
     }
 
     /// Replies from the live value, if there is one.
-    pub(crate) fn write_reply(self, value: Option<&[u8]>, out: &mut Vec<u8>) {
+    pub(crate) fn write_reply(self, value: Option<StringRef<'_>>, out: &mut Vec<u8>) {
         match (self, value) {
             (Self::Range(span), value) => {
-                let value = value.unwrap_or_default();
-                reply::bulk(out, span.clip(value.len()).map_or(&[], |bytes| &value[bytes]));
+                let value = value.unwrap_or(StringRef::EMPTY);
+                reply::substring(
+                    out,
+                    value,
+                    span.clip(value.len()).map_or(0..0, |bytes| *bytes.start()..bytes.end() + 1),
+                );
             }
             (Self::Bit(offset), value) => {
-                reply::integer(out, i64::from(bits::is_set(value.unwrap_or_default(), offset)));
+                reply::integer(out, i64::from(bits::is_set(value.unwrap_or(StringRef::EMPTY), offset)));
             }
             (Self::Count(_), None) => reply::integer(out, 0),
             (Self::Count(Ok(span)), Some(value)) => write_position(out, Some(bits::count(value, span))),
@@ -142,7 +147,7 @@ impl ValueQuery {
             (Self::Count(Err(error)) | Self::Position { span: Err(error), .. }, Some(_)) => {
                 reply::error(out, &CommandError::from(error).to_string());
             }
-            (Self::Field(field), value) => bitfield::write_reply(&[field], value.unwrap_or_default(), out),
+            (Self::Field(field), value) => bitfield::write_reply(&[field], value.unwrap_or(StringRef::EMPTY), out),
         }
     }
 }

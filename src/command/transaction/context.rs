@@ -9,7 +9,6 @@
 //! A command may name a key that the update was not given. Then it works on this node's own copy where that is possible,
 //! and otherwise the run stops. In both cases [`TransactionContext::finish`] requests the key.
 
-mod in_place;
 mod listing;
 mod node;
 mod working_copies;
@@ -308,11 +307,6 @@ impl<'a> TransactionContext<'a> {
     ) -> Result<(), CommandError> {
         let handler = spec.handler.ok_or(CommandError::NotInUpdate(spec.name))?;
         if spec.writes_one_key() {
-            if spec.in_place
-                && let Some(result) = self.edit_string((spec, handler), args, keys[0], protocol, out)
-            {
-                return result;
-            }
             return self.update_one_key(spec, handler, (args, protocol, out), keys[0]);
         }
         let (mut keys, reply_at) = (SmallVec::<[usize; 4]>::from(keys), out.len());

@@ -110,7 +110,9 @@ pub(crate) fn deletion(slot: Slot, key: Bytes, protocol: Protocol) -> Update {
 #[inline]
 fn check_changes(update: &UpdateContext<'_>, replica: Option<&Replica>) -> Result<(), CommandError> {
     for (position, change) in &update.changes {
-        if let Change::Put { value: value @ (Value::Flat(_) | Value::Tree(_)), .. } = change {
+        if let Change::Put { value, .. } = change
+            && value.as_ref().as_string().is_none()
+        {
             if matches!(value, Value::Tree(_)) && value.as_ref().byte_len() > COLLECTION_BYTES_MAX {
                 return Err(CommandError::text(
                     "ERR a collection can hold 500 MB at most: spread its elements over several keys",

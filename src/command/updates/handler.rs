@@ -4,7 +4,7 @@ use crate::codec::reply;
 use crate::command::errors::CommandError;
 use crate::handler::{Change, CurrentValue, UpdateContext};
 use crate::time::UnixMs;
-use crate::value::Value;
+use crate::value::{StringRef, Value};
 
 /// The longest value that a command may produce, which is Redis' own limit.
 const VALUE_BYTES_MAX: usize = 512 << 20;
@@ -20,7 +20,7 @@ pub(crate) fn check_length(bytes: usize) -> Result<(), CommandError> {
 /// The current value of a key that holds a string.
 #[derive(Clone, Copy)]
 pub(crate) struct CurrentString<'a> {
-    pub(crate) value: &'a [u8],
+    pub(crate) value: StringRef<'a>,
     pub(crate) expires_at: Option<UnixMs>,
 }
 

@@ -177,7 +177,7 @@ impl KeyWrite {
 }
 
 pub(super) fn fits_in_hint(value: ValueRef<'_>) -> bool {
-    value.byte_len() < LARGE_BULK_BYTES && Summary::of(value).is_none()
+    value.byte_len() < LARGE_BULK_BYTES && Summary::of(value).is_none() && !value.is_paged()
 }
 
 /// Adds an update's write to those that a replica misses, unless its value is too large for a hint.
@@ -204,7 +204,10 @@ pub(super) fn delta_of(replica: &Replica, before: &Value, after: &Value) -> Opti
     let bytes = match (before, after) {
         (Value::String(before), Value::String(after)) if before.as_ptr_range() == after.as_ptr_range() => Bytes::new(),
         _ => {
-            let bytes = delta::diff(before.as_ref(), after.as_ref())?;
+            let bytes = match after.as_ref().is_paged() && replica.all_have(Release::Third) {
+                true => delta::diff_in_steps(before.as_ref(), after.as_ref())?.concat(),
+                false => delta::diff(before.as_ref(), after.as_ref())?,
+            };
             debug_assert!(delta::apply(before.as_ref(), &bytes).is_ok_and(|applied| applied == *after));
             bytes.into()
         }

@@ -12,7 +12,6 @@ use super::UpdateRef;
 use super::executor::{KeyListings, RunScope};
 use super::result::{CONTENDED, failed, refused_with};
 use super::run::RunResult;
-use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::{QuorumError, UpdateEngine};
 use crate::handler::{Change, Changes, CurrentValue, UpdateContext};
 use crate::node::DISK_UNWELL;
@@ -74,10 +73,10 @@ impl UpdateEngine {
                 return false;
             }
             let mut changes = Changes::new();
-            let mut run = |current: Option<CurrentValue<'_>>, in_place: Option<&mut _>, string: Option<&mut _>| {
+            let mut run = |current: Option<CurrentValue<'_>>, in_place: Option<&mut _>| {
                 let current = [current];
                 let mut context = UpdateContext::new(args, keys, &current, now, protocol, out);
-                (context.in_place, context.string_in_place, context.is_interruptible) = (in_place, string, true);
+                (context.in_place, context.is_interruptible) = (in_place, true);
                 self.executor.run(None, &mut context, None);
                 changes = context.changes;
                 context.interruption.is_none()
@@ -88,18 +87,10 @@ impl UpdateEngine {
                 {
                     let placeholder = CurrentValue { value: ValueRef::String(b""), expires_at, version };
                     editor
-                        .edit_trees(keys[0], |trees| run(Some(placeholder), Some(trees), None))
-                        .unwrap_or_else(|| run(editor.look_up(keys[0]).live().and_then(CurrentValue::of), None, None))
+                        .edit_trees(keys[0], |trees| run(Some(placeholder), Some(trees)))
+                        .unwrap_or_else(|| run(editor.look_up(keys[0]).live().and_then(CurrentValue::of), None))
                 }
-                Some(CurrentValue { value: ValueRef::String(string), expires_at, version })
-                    if in_place_bytes > 0 && string.len() >= LARGE_BULK_BYTES =>
-                {
-                    let placeholder = CurrentValue { value: ValueRef::String(b""), expires_at, version };
-                    editor
-                        .edit_string(keys[0], |string| run(Some(placeholder), None, Some(string)))
-                        .unwrap_or_else(|| run(editor.look_up(keys[0]).live().and_then(CurrentValue::of), None, None))
-                }
-                current => run(current, None, None),
+                current => run(current, None),
             };
             for (_, change) in &changes {
                 self.write_change(keys[0], change, editor, now);

@@ -10,7 +10,7 @@ use super::wire::{NO_EXPIRY, ParseError, bulk_expiry, parse_expiry_or_none, pars
 use crate::codec::reply;
 use crate::record::Record;
 use crate::time::UnixMs;
-use crate::value::{Kind, Value, ValueRef};
+use crate::value::{Kind, StringRef, Value, ValueRef};
 
 /// From this size on a tree is sent only to a node that asks for all of it, and a string is left out of a brief read.
 const SUMMARIZED_BYTES_MIN: usize = 4 << 10;
@@ -31,6 +31,12 @@ pub enum Format {
 const LETTERS: [(Format, u8); 3] = [(Format::Collection, b'c'), (Format::Delta, b'd'), (Format::Summary, b's')];
 
 impl Format {
+    /// The format of a whole value.
+    #[must_use]
+    pub fn of(value: ValueRef<'_>) -> Self {
+        if value.as_string().is_some() { Self::String } else { Self::Collection }
+    }
+
     /// The word that states this format and an expiry.
     pub(in crate::peer) fn word(self, expires_at: Option<UnixMs>) -> Vec<u8> {
         let letter = LETTERS.iter().find(|(format, _)| *format == self).map(|(_, letter)| *letter);
@@ -80,7 +86,7 @@ impl Payload {
             Value::Tree(_) => {
                 let mut bytes = Vec::with_capacity(value.as_ref().byte_len());
                 value.as_ref().encode(&mut bytes);
-                Self { format: Format::Collection, bytes: bytes.into() }
+                Self { format: Format::of(value.as_ref()), bytes: bytes.into() }
             }
         }
     }
@@ -146,7 +152,8 @@ impl Summary {
     /// The summary of a value; `None` if the value itself is sent.
     #[must_use]
     pub fn of(value: ValueRef<'_>) -> Option<Self> {
-        let is_large = matches!(value, ValueRef::Tree(_)) && value.byte_len() >= SUMMARIZED_BYTES_MIN;
+        let is_large =
+            matches!(value, ValueRef::Tree(_)) && !value.is_paged() && value.byte_len() >= SUMMARIZED_BYTES_MIN;
         is_large.then(|| Self { kind: value.kind(), bytes: value.byte_len() })
     }
 
@@ -206,8 +213,8 @@ impl ReadValue {
 
     /// The value, if it is a string.
     #[must_use]
-    pub fn string(&self) -> Option<&Bytes> {
-        if let Self::Whole(Value::String(string)) = self { Some(string) } else { None }
+    pub fn string(&self) -> Option<StringRef<'_>> {
+        self.whole()?.as_ref().as_string()
     }
 
     /// The kind of the value.

@@ -28,7 +28,7 @@ fn text(decoded: &Decoded) -> String {
     let one = |bytes: &[u8]| bytes.escape_ascii().to_string();
     let pair = |(field, value): (&[u8], &[u8])| format!("{}={}", one(field), one(value));
     let elements: Vec<String> = match value.kind() {
-        Kind::String => vec![one(value.as_string().unwrap())],
+        Kind::String => vec![one(&value.as_string().unwrap().to_bytes())],
         Kind::List => List::open(Some(value)).unwrap().iter().map(one).collect(),
         Kind::Set => Set::open(Some(value)).unwrap().iter().map(one).collect(),
         Kind::Hash => Hash::open(Some(value)).unwrap().iter().map(pair).collect(),

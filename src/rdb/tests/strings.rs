@@ -36,7 +36,7 @@ fn encode(value: &[u8]) -> Vec<u8> {
 }
 
 fn decode(payload: &[u8]) -> Option<Vec<u8>> {
-    restore(payload).ok()?.value?.as_ref().as_string().map(<[u8]>::to_vec)
+    restore(payload).ok()?.value?.as_ref().as_string().map(|string| string.to_bytes().into_owned())
 }
 
 #[test]

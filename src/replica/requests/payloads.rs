@@ -135,7 +135,7 @@ pub(crate) fn encode_lookup(lookup: Lookup<'_>, trees: Trees, out: &mut Vec<u8>)
     }
     let large = match value {
         ValueRef::Tree(_) if trees == Trees::Whole => Some(value.to_value()),
-        _ => record.large_value().map(Value::String),
+        _ => record.large_value(),
     };
     if large.is_none() {
         Payload::with_brief(value, |value| PeerReply::encode_record(version, expires_at, Some(value), out));

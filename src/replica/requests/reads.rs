@@ -76,6 +76,8 @@ impl Replica {
                         };
                         match Summary::of_string(value).filter(|_| ReadResults::is_brief(position, marks)) {
                             Some(summary) => push(summary.to_payload().as_ref()),
+                            // It would be copied under the lock.
+                            None if value.is_paged() => results.push_omitted(),
                             None => Payload::with_brief(value, push),
                         }
                     }

@@ -174,19 +174,18 @@ impl Changes {
         for LargeChange { at, before, record } in std::mem::take(&mut self.large) {
             out.extend_from_slice(&self.encoded[from..at]);
             from = at;
-            let difference =
-                |before: StoredRecord| Some((before.version(), delta::diff(before.value()?, record.value()?)?));
-            let Some((base, delta)) = before.and_then(difference) else {
+            let difference = |before: StoredRecord| {
+                Some((before.version(), delta::diff_in_steps(before.value()?, record.value()?)?))
+            };
+            let Some((mut base, steps)) = before.and_then(difference) else {
                 record.encode_entry(out);
                 continue;
             };
-            encode_record(
-                record.key(),
-                record.version(),
-                record.expires_at(),
-                Body::Delta { base, delta: &delta },
-                out,
-            );
+            // Each step is an entry that every release can read. They are written in one block, and so all or not at all.
+            for delta in &steps {
+                encode_record(record.key(), record.version(), record.expires_at(), Body::Delta { base, delta }, out);
+                base = record.version();
+            }
             copied_bytes += match record.value() {
                 Some(ValueRef::String(bytes) | ValueRef::Flat(bytes)) => bytes.len(),
                 _ => TREE_CHANGE_BYTES,
@@ -210,7 +209,7 @@ impl StoredRecord {
             Some(ValueRef::Flat(bytes)) => Body::Collection(bytes),
             Some(tree) => {
                 tree.encode(&mut encoded);
-                Body::Collection(&encoded)
+                if tree.is_paged() { Body::String(&encoded) } else { Body::Collection(&encoded) }
             }
         };
         encode_record(self.key(), self.version(), self.expires_at(), body, out);

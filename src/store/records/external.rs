@@ -30,7 +30,7 @@ pub enum NewValue<'a> {
     Shared(&'a Bytes),
     /// A flat collection, which is copied.
     Flat(&'a [u8]),
-    /// A large collection, which is shared.
+    /// A large collection or a string in pages, which is shared.
     Tree(&'a Arc<TreeValue>),
 }
 

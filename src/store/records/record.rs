@@ -29,7 +29,7 @@ use crate::database::has_prefix;
 use crate::prefetch::prefetch;
 use crate::record::Record;
 use crate::time::UnixMs;
-use crate::value::{Value, ValueRef};
+use crate::value::{TreeValue, Value, ValueRef};
 use crate::version::Version;
 
 /// There is no value: the key was deleted.
@@ -118,7 +118,7 @@ impl StoredRecord {
             let header = unshared(block).header_mut();
             let mut record_header = std::mem::take(header.record_header_mut());
             *record_header.flags.get_mut() &= !TOMBSTONE;
-            if !matches!(value, Value::String(_)) {
+            if value.as_ref().as_string().is_none() {
                 *record_header.flags.get_mut() |= COLLECTION;
             }
             *header = BlockHeader::External(Box::new(ExternalValue { header: record_header, value }));
@@ -250,11 +250,14 @@ impl StoredRecord {
         })
     }
 
-    /// Lets `act` change a value that lies outside the block. `None` if there is none, or the record has other owners.
-    pub(in crate::store) fn edit_value<T>(&mut self, act: impl FnOnce(&mut Value) -> Option<T>) -> Option<T> {
+    /// Lets `act` change the trees of the value. `None` if it has none, or the record has other owners.
+    pub(in crate::store) fn edit_trees<T>(
+        &mut self,
+        act: impl FnOnce(&mut std::sync::Arc<TreeValue>) -> T,
+    ) -> Option<T> {
         self.0.with_arc_mut(|block| {
             let BlockHeader::External(external) = Arc::get_mut(block)?.header_mut() else { return None };
-            act(&mut external.value)
+            if let Value::Tree(trees) = &mut external.value { Some(act(trees)) } else { None }
         })
     }
 
@@ -285,17 +288,17 @@ impl StoredRecord {
         }
     }
 
-    /// The value, if it is a string.
+    /// The value, if it is a string in one block.
     #[must_use]
     #[inline]
     pub fn string(&self) -> Option<&[u8]> {
-        self.value()?.as_string()
+        if let ValueRef::String(bytes) = self.value()? { Some(bytes) } else { None }
     }
 
     /// The value for use without the record: a large one is shared, any other copied.
     #[must_use]
     pub fn to_value(&self) -> Option<Value> {
-        self.large_value().map(Value::String).or_else(|| self.value().map(ValueRef::to_value))
+        self.large_value().or_else(|| self.value().map(ValueRef::to_value))
     }
 
     /// The value, if it lies outside the block.
@@ -309,16 +312,16 @@ impl StoredRecord {
     /// The value, without a copy, if it is a string that is large enough to be shared.
     #[must_use]
     #[inline]
-    pub fn large_value(&self) -> Option<Bytes> {
-        if let Some(Value::String(string)) = self.external_value() {
-            return Some(string.clone());
+    pub fn large_value(&self) -> Option<Value> {
+        if let Some(value) = self.external_value() {
+            return (!self.is_collection()).then(|| value.clone());
         }
         // Most blocks are too small, and their length is quicker to check than the value's.
         if self.0.slice.len() < LARGE_BYTES {
             return None;
         }
         self.string().filter(|value| value.len() >= LARGE_BYTES)?;
-        Some(Bytes::from_owner(SharedValue(self.clone())))
+        Some(Bytes::from_owner(SharedValue(self.clone())).into())
     }
 
     /// The stamp of the write.

@@ -81,7 +81,7 @@ fn an_expiry_at_the_epoch_is_long_past_and_not_never() {
 fn a_large_value_is_shared_and_a_small_one_is_not() {
     let value = vec![7; LARGE_BYTES];
     let record = StoredRecord::committed(Record { key: b"k", value: Some(&value), expires_at: None }, version(1));
-    let shared = record.large_value().unwrap();
+    let Some(Value::String(shared)) = record.large_value() else { panic!("it is not shared") };
     assert_eq!(shared.as_ptr(), record.string().unwrap().as_ptr());
     drop(record);
     assert_eq!(shared, value, "it outlives the record's place in the store");
@@ -96,7 +96,7 @@ fn an_external_value_is_never_copied() {
     let (content, value) = (Record { key: b"k", value: None, expires_at: None }, Bytes::from(vec![7; LARGE_BYTES]));
     let record = StoredRecord::unstamped(content, true).with_external_value(value.clone().into()).stamped(version(3));
     assert_eq!(record.string().unwrap().as_ptr(), value.as_ptr());
-    assert_eq!(record.large_value().unwrap().as_ptr(), value.as_ptr());
+    assert!(matches!(record.large_value(), Some(Value::String(shared)) if shared.as_ptr() == value.as_ptr()));
     assert!(record.heap_bytes() > LARGE_BYTES, "it counts as the record's memory");
     let stamped = record.stamped(uninterned(4));
     assert_eq!((stamped.string().unwrap().as_ptr(), stamped.version()), (value.as_ptr(), uninterned(4)));

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
@@ -14,7 +13,7 @@ use crate::store::records::slot_table::{HashedKey, SlotTable};
 use crate::store::writes::commit::SlotContext;
 use crate::store::{LocalKvStore, Lookup};
 use crate::time::UnixMs;
-use crate::value::{TreeValue, Value};
+use crate::value::TreeValue;
 use crate::version::Version;
 
 /// Keys that are locked for reading and writing.
@@ -103,15 +102,6 @@ impl SlotEditor<'_> {
     /// Lets `act` change the trees of a key in place; if it does, the caller has to write the key next. `None` if the
     /// old value is needed: by a reader, for a revert, or for the delta in the log.
     pub fn edit_trees<T>(&mut self, key: &[u8], act: impl FnOnce(&mut Arc<TreeValue>) -> T) -> Option<T> {
-        self.edit_value(key, |value| if let Value::Tree(trees) = value { Some(act(trees)) } else { None })
-    }
-
-    /// As [`Self::edit_trees`], for a string that lies outside its record.
-    pub fn edit_string<T>(&mut self, key: &[u8], act: impl FnOnce(&mut BytesMut) -> T) -> Option<T> {
-        self.edit_value(key, |value| value.edit_string(act))
-    }
-
-    fn edit_value<T>(&mut self, key: &[u8], act: impl FnOnce(&mut Value) -> Option<T>) -> Option<T> {
         if self.context.commit_rules.is_replicated() || self.store.journal().is_some() {
             return None;
         }
@@ -119,7 +109,7 @@ impl SlotEditor<'_> {
         let record = records.find_mut(self.store.hashed(key).hash, |record| record.key() == key)?;
         // Its memory is counted by its size.
         stats.remove(record, record.version(), extras);
-        let result = record.edit_value(act);
+        let result = record.edit_trees(act);
         stats.add(record, record.version(), extras);
         result
     }

@@ -3,6 +3,7 @@
 mod deltas;
 mod formats;
 mod models;
+mod strings;
 
 use super::*;
 

@@ -72,7 +72,7 @@ impl Executor for TestCommands {
 
 /// What an account holds; 0 without a record.
 fn balance(context: &UpdateContext<'_>, account: usize) -> i64 {
-    let value = context.current[account].and_then(|current| current.value.as_string());
+    let value = context.current[account].and_then(|current| current.value.as_string()?.as_block());
     value.map_or(0, |value| std::str::from_utf8(value).expect("digits").parse().expect("a number"))
 }
 
@@ -111,7 +111,7 @@ fn append_slowly(context: &mut UpdateContext<'_>) {
         return;
     }
     for (key, current) in context.current.iter().enumerate() {
-        let before = current.and_then(|current| current.value.as_string()).unwrap_or_default();
+        let before = current.and_then(|current| current.value.as_string()?.as_block()).unwrap_or_default();
         context.changes.push((key, Change::Put { value: (super::text(before) + "s").into(), expires_at: None }));
     }
     reply::ok(context.out);
@@ -126,7 +126,7 @@ fn read_and_write(context: &mut UpdateContext<'_>) {
     if let Some(next) = words.get(context.keys.len()) {
         return context.more_keys.push(key_of(next));
     }
-    let found = context.current.iter().map(|current| current.and_then(|current| current.value.as_string()));
+    let found = context.current.iter().map(|current| current.and_then(|current| current.value.as_string()?.as_block()));
     reply::bulk(context.out, &found.map(|value| value.unwrap_or(b"-")).collect::<Vec<_>>().join(&b' '));
     for (key, _) in words.iter().enumerate().filter(|(_, word)| word.ends_with(b"!")) {
         context.changes.push((key, Change::Put { value: value.clone().into(), expires_at: None }));
@@ -186,8 +186,9 @@ impl TestCluster {
             let mut words = vec![Bytes::from("REXEC"), format!("{}{}", keys.len(), " 3".repeat(keys.len())).into()];
             let mut commands = Vec::new();
             for ((key, record), (_, amount)) in keys.iter().zip(records).zip(amounts) {
-                let found =
-                    record.and_then(|record| Some((record.version.to_string(), record.value?.string()?.clone())));
+                let found = record.and_then(|record| {
+                    Some((record.version.to_string(), Bytes::copy_from_slice(&record.value?.string()?.to_bytes())))
+                });
                 let (version, digits) = found.unwrap_or_else(|| ("-".to_owned(), "0".into()));
                 let balance: i64 = String::from_utf8_lossy(&digits).parse().expect("a number");
                 words.extend([key.clone(), version.into()]);

@@ -112,6 +112,9 @@ fn union(context: &mut UpdateContext<'_>) -> Result<(Registers, bool), CommandEr
 /// The value of the key at `position`; an empty one if there is none.
 fn open<'a>(context: &UpdateContext<'a>, position: usize) -> Result<Sketch<'a>, CommandError> {
     let Some(current) = context.current[position] else { return Ok(Sketch::EMPTY) };
-    Sketch::open(current.value.as_string().ok_or(CommandError::WrongType)?)
+    let string = current.value.as_string().ok_or(CommandError::WrongType)?;
+    string
+        .as_block()
+        .and_then(Sketch::open)
         .ok_or_else(|| CommandError::text("WRONGTYPE Key is not a valid HyperLogLog string value."))
 }

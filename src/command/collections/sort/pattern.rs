@@ -8,7 +8,7 @@ use crate::command::errors::CommandError;
 use crate::command::work::Work;
 use crate::database::Database;
 use crate::handler::UpdateContext;
-use crate::value::{Hash, ValueRef};
+use crate::value::{Hash, StringRef, ValueRef};
 
 /// The maximum memory for the keys and values that patterns name. Elements times patterns has no other bound.
 const LOOKUP_BYTES_MAX: usize = 512 << 20;
@@ -90,6 +90,6 @@ pub(super) fn look_up<'a: 'e, 'e>(
 fn read<'a>(value: ValueRef<'a>, field: Option<&[u8]>) -> Named<'a> {
     match field {
         Some(field) => Hash::open(Some(value)).ok()?.get(field).map(|value| Cow::Owned(value.to_vec())),
-        None => value.as_string().map(Cow::Borrowed),
+        None => value.as_string().map(StringRef::to_bytes),
     }
 }

@@ -4,11 +4,13 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 
+use crate::codec::reply;
 use crate::command::collections::replies::{Replies, check_reply_bytes};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
 use crate::handler::UpdateContext;
+use crate::value::StringRef;
 
 /// DEL and UNLINK key [key ...].
 #[expect(clippy::unnecessary_wraps, reason = "all handlers have one signature")]
@@ -36,13 +38,18 @@ pub(crate) fn set_all(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
 /// MGET key [key ...]. A collection counts as missing.
 pub(crate) fn get_all(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let strings = context.current.iter().map(|current| current.and_then(|current| current.value.as_string()));
-    let bytes = strings.clone().flatten().map(<[u8]>::len).sum();
+    let bytes = strings.clone().flatten().map(StringRef::len).sum();
     if strings.len() > 1 {
         check_reply_bytes(bytes)?;
     }
     Work::Pass(bytes).announce(context)?;
     context.array(strings.len());
-    strings.for_each(|string| context.optional_bulk(string));
+    for string in strings {
+        match string {
+            Some(string) => reply::string(context.out, string),
+            None => context.null(),
+        }
+    }
     Ok(())
 }
 

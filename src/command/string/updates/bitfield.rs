@@ -1,39 +1,35 @@
 //! The handlers of BITFIELD and `BITFIELD_RO`.
 
-use smallvec::SmallVec;
-
 use crate::codec::reply;
 use crate::command::catalog::spec::Access;
 use crate::command::errors::CommandError;
 use crate::command::string::bitfield::{parse_operations, read_only_fields, write_reply};
 use crate::command::updates::UpdateContextExt;
 use crate::handler::UpdateContext;
+use crate::value::StringRef;
 
-use super::edit::EditedString;
-
-/// The most bytes that one field lies in.
-const FIELD_BYTES_MAX: usize = 9;
+use super::edit;
 
 /// BITFIELD key [GET | SET | INCRBY | OVERFLOW ...]. The value grows as far as operations reach, even if all fail.
 pub(crate) fn bit_field(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let operations = parse_operations(context.args[2..].iter().copied())?;
-    let mut string = EditedString::open(context)?;
+    let mut string = edit::open(context)?;
     if let Some(fields) = read_only_fields(&operations) {
-        write_reply(&fields, &string, context.out);
+        write_reply(&fields, string.get(), context.out);
         return Ok(());
     }
     let length = operations.iter().map(|operation| operation.bytes_needed()).max().unwrap_or(0);
-    let mut has_changed = length > string.len();
-    let bytes = string.writable(context, length)?;
+    let mut has_changed = length > string.get().len();
+    edit::announce(context, &string, length)?;
+    string.write(length, &[]);
     reply::array(context.out, operations.len());
     for operation in operations {
-        let field = operation.bytes_needed().saturating_sub(FIELD_BYTES_MAX)..operation.bytes_needed();
-        let before = SmallVec::<[u8; FIELD_BYTES_MAX]>::from_slice(&bytes[field.clone()]);
-        reply_number(context, operation.apply(bytes));
-        has_changed |= bytes[field] != *before;
+        let before = operation.field().read(string.get());
+        reply_number(context, operation.apply(&mut string));
+        has_changed |= operation.field().read(string.get()) != before;
     }
     if has_changed {
-        string.store(context);
+        context.store(0, Some(string.into_value()));
     }
     Ok(())
 }
@@ -42,7 +38,7 @@ pub(crate) fn bit_field(context: &mut UpdateContext<'_>) -> Result<(), CommandEr
 pub(crate) fn bit_field_ro(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let operations = parse_operations(context.args[2..].iter().copied())?;
     let fields = read_only_fields(&operations).ok_or(CommandError::BitfieldReadOnly)?;
-    write_reply(&fields, context.string()?.map_or(&[], |held| held.value), context.out);
+    write_reply(&fields, context.string()?.map_or(StringRef::EMPTY, |held| held.value), context.out);
     Ok(())
 }
 

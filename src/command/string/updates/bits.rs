@@ -6,8 +6,9 @@ use crate::command::string::bits;
 use crate::command::updates::{CurrentString, UpdateContextExt};
 use crate::command::work::Work;
 use crate::handler::UpdateContext;
+use crate::value::StringRef;
 
-use super::edit::EditedString;
+use super::edit;
 
 /// SETBIT key offset value.
 pub(crate) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -17,11 +18,12 @@ pub(crate) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
         Some(1) => true,
         _ => return Err(CommandError::BitValue),
     };
-    let mut string = EditedString::open(context)?;
-    let was_on = bits::is_set(&string, offset);
-    if was_on != on || offset / 8 >= string.len() {
-        bits::set(string.writable(context, offset / 8 + 1)?, offset, on);
-        string.store(context);
+    let mut string = edit::open(context)?;
+    let was_on = bits::is_set(string.get(), offset);
+    if was_on != on || offset / 8 >= string.get().len() {
+        edit::announce(context, &string, offset / 8 + 1)?;
+        bits::set(&mut string, offset, on);
+        context.store(0, Some(string.into_value()));
     }
     context.integer(i64::from(was_on));
     Ok(())
@@ -35,8 +37,8 @@ pub(crate) fn bit_op(context: &mut UpdateContext<'_>) -> Result<(), CommandError
         return Err(CommandError::BitOpNot);
     }
     let sources = sources.iter().copied().map(CurrentString::of).collect::<Result<Vec<_>, _>>()?;
-    let sources = sources.iter().map(|current| current.map_or(&[][..], |held| held.value));
-    let length = sources.clone().map(<[u8]>::len).max().unwrap_or(0);
+    let sources = sources.iter().map(|current| current.map_or(StringRef::EMPTY, |held| held.value));
+    let length = sources.clone().map(StringRef::len).max().unwrap_or(0);
     if length == 0 {
         if destination.is_some() {
             context.delete(0);
@@ -66,8 +68,8 @@ impl BitOp {
     }
 
     /// Combines all sources, padded with zeros to `length` bytes.
-    fn combine<'a>(self, mut sources: impl Iterator<Item = &'a [u8]>, length: usize) -> Vec<u8> {
-        let mut result = sources.next().unwrap_or_default().to_vec();
+    fn combine<'a>(self, mut sources: impl Iterator<Item = StringRef<'a>>, length: usize) -> Vec<u8> {
+        let mut result = sources.next().map(|first| first.to_bytes().into_owned()).unwrap_or_default();
         result.resize(length, 0);
         if self == Self::Not {
             for byte in &mut result {
@@ -76,7 +78,7 @@ impl BitOp {
         }
         for source in sources {
             let (common, beyond) = result.split_at_mut(source.len());
-            for (byte, other) in common.iter_mut().zip(source) {
+            for (byte, other) in common.iter_mut().zip(source.to_bytes().iter()) {
                 *byte = self.apply(*byte, *other);
             }
             if self == Self::And {

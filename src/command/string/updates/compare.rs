@@ -7,7 +7,7 @@ use crate::command::key::expiry::Comparison;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
 use crate::handler::UpdateContext;
-use crate::value::Kind;
+use crate::value::{Kind, StringRef};
 
 /// A digest has 64 bits, written in hexadecimal.
 const DIGEST_DIGITS: usize = 16;
@@ -60,7 +60,7 @@ pub(super) fn holds(
     operand: &[u8],
 ) -> Result<bool, CommandError> {
     let is_equal = match comparison {
-        Comparison::Equal | Comparison::NotEqual => context.string()?.is_some_and(|held| held.value == operand),
+        Comparison::Equal | Comparison::NotEqual => context.string()?.is_some_and(|held| held.value == StringRef::Block(operand)),
         Comparison::DigestEqual | Comparison::DigestNotEqual => match digest_of_key(context)? {
             Some(_) if operand.len() != DIGEST_DIGITS => {
                 return Err(CommandError::text("ERR must be exactly 16 hexadecimal characters"));
@@ -75,7 +75,7 @@ pub(super) fn holds(
 fn digest_of_key(context: &mut UpdateContext<'_>) -> Result<Option<String>, CommandError> {
     let Some(held) = context.string()? else { return Ok(None) };
     Work::Pass(held.value.len()).announce(context)?;
-    Ok(Some(format!("{:0DIGEST_DIGITS$x}", xxh3_64(held.value))))
+    Ok(Some(format!("{:0DIGEST_DIGITS$x}", xxh3_64(&held.value.to_bytes()))))
 }
 
 fn delete_if(context: &mut UpdateContext<'_>, is_met: bool) {

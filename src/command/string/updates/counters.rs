@@ -33,7 +33,7 @@ pub(crate) fn decr_by(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
 /// Adds to the key's value and keeps its expiry. A missing key counts as 0.
 fn add(context: &mut UpdateContext<'_>, increment: i64) -> Result<(), CommandError> {
     let current = context.string()?;
-    let number = current.map_or(Some(0), |held| parse_i64(held.value)).ok_or(CommandError::NotAnInteger)?;
+    let number = current.map_or(Some(0), |held| parse_i64(held.value.as_block()?)).ok_or(CommandError::NotAnInteger)?;
     let sum = number.checked_add(increment).ok_or(CommandError::IncrementWouldOverflow)?;
     let expires_at = current.and_then(|held| held.expires_at);
     context.put(0, Bytes::copy_from_slice(itoa::Buffer::new().format(sum).as_bytes()), expires_at);

@@ -1,100 +1,35 @@
-//! A string that a command changes in parts. It is changed in place where nothing needs its old bytes, and copied otherwise.
-
-use std::ops::Deref;
-
-use bytes::BytesMut;
+//! What the commands that change a part of a string have in common.
 
 use crate::command::errors::CommandError;
 use crate::command::updates::{UpdateContextExt, check_length};
 use crate::command::work::Work;
 use crate::handler::UpdateContext;
+use crate::value::StringEditor;
 
-/// A string that outgrows its memory gets this part of its length as room for later writes.
-const SPARE_DIVISOR: usize = 8;
-
-/// The string of a command's only key, which is empty if the key is missing.
-pub(super) enum EditedString<'a> {
-    Unchanged(&'a [u8]),
-    Copied(Vec<u8>),
-    InPlace(&'a mut BytesMut),
+/// Opens the string of a command's only key, [in place](crate::command::collections::in_place) if it may.
+pub(super) fn open<'a>(context: &mut UpdateContext<'a>) -> Result<StringEditor<'a>, CommandError> {
+    Ok(match context.in_place.take() {
+        Some(pages) => StringEditor::in_place(pages)?,
+        None => StringEditor::open(context.current().map(|current| current.value))?,
+    })
 }
 
-impl<'a> EditedString<'a> {
-    pub(super) fn open(context: &mut UpdateContext<'a>) -> Result<Self, CommandError> {
-        match context.string_in_place.take() {
-            Some(string) => Ok(Self::InPlace(string)),
-            None if context.in_place.is_some() => Err(CommandError::WrongType),
-            None => Ok(Self::Unchanged(context.string()?.map_or(&[], |current| current.value))),
-        }
-    }
-
-    /// The bytes to write to, filled up with zeros to at least `length`. The handler must not fail after this.
-    pub(super) fn writable(
-        &mut self,
-        context: &mut UpdateContext<'_>,
-        length: usize,
-    ) -> Result<&mut [u8], CommandError> {
-        check_length(length)?;
-        let length = length.max(self.len());
-        match self {
-            Self::InPlace(string) if length <= string.capacity() => {
-                Work::Pass(length - string.len()).announce(context)?;
-            }
-            Self::InPlace(string) => {
-                Work::Pass(length).announce(context)?;
-                let mut larger = BytesMut::with_capacity(length + length / SPARE_DIVISOR);
-                larger.extend_from_slice(string);
-                **string = larger;
-            }
-            Self::Unchanged(_) | Self::Copied(_) => {
-                Work::Pass(length).announce(context)?;
-                let grows = !self.is_empty() && length > self.len();
-                let mut copy = Vec::with_capacity(length + if grows { length / SPARE_DIVISOR } else { 0 });
-                copy.extend_from_slice(self);
-                *self = Self::Copied(copy);
-            }
-        }
-        Ok(match self {
-            Self::InPlace(string) => {
-                string.resize(length, 0);
-                string
-            }
-            Self::Copied(copy) => {
-                copy.resize(length, 0);
-                copy
-            }
-            Self::Unchanged(_) => unreachable!("it has just been copied"),
-        })
-    }
-
-    /// Makes what was written the key's value. The key keeps its expiry.
-    pub(super) fn store(self, context: &mut UpdateContext<'_>) {
-        match self {
-            Self::Unchanged(_) => {}
-            Self::Copied(copy) => context.store(0, Some(copy.into())),
-            Self::InPlace(_) => context.expire(0, context.current().and_then(|current| current.expires_at)),
-        }
-    }
-}
-
-impl Deref for EditedString<'_> {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        match self {
-            Self::Unchanged(string) => string,
-            Self::Copied(copy) => copy,
-            Self::InPlace(string) => string,
-        }
-    }
+/// Checks that the string may be written up to `end`, and on this thread. The handler must not fail after this.
+pub(super) fn announce(
+    context: &mut UpdateContext<'_>,
+    string: &StringEditor<'_>,
+    end: usize,
+) -> Result<(), CommandError> {
+    check_length(end)?;
+    Work::Pass(string.bytes_to_copy(end)).announce(context)
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::codec::LARGE_BULK_BYTES;
     use crate::command::testing::{NOW, TestBench};
     use crate::ring::Slot;
     use crate::store::StoredRecord;
+    use crate::value::PAGED_BYTES_MIN;
 
     const EDITS: [&str; 5] =
         ["SETBIT k 9 1", "SETRANGE k 3 abc", "BITFIELD k INCRBY u8 64 7", "APPEND k xy", "SETBIT k 9 1"];
@@ -104,22 +39,54 @@ mod tests {
     }
 
     #[test]
-    fn a_long_string_changes_in_place_unless_a_reader_has_it() {
+    fn an_edit_of_a_long_string_leaves_what_a_reader_has_and_shares_the_other_pages() {
         let mut bench = TestBench::single_node();
-        bench.ask_pipelined(&[&format!("SETRANGE k {LARGE_BULK_BYTES} e"), "APPEND k f", "EXPIRE k 100"]);
-        let address = record(&bench).string().unwrap().as_ptr();
+        bench.ask_pipelined(&[&format!("SETRANGE k {PAGED_BYTES_MIN} e"), "APPEND k f", "EXPIRE k 100"]);
         for edit in &EDITS[..4] {
             let before = record(&bench).version();
-            assert!(!bench.ask(edit).starts_with('-'), "{edit}");
-            assert!(
-                record(&bench).string().unwrap().as_ptr() == address && record(&bench).version() > before,
-                "{edit}"
-            );
+            assert!(!bench.ask(edit).starts_with('-') && record(&bench).version() > before, "{edit}");
         }
         let held = record(&bench);
-        assert_eq!(bench.ask_pipelined(&["SETRANGE k 3 Z", "GETRANGE k 3 5", "TTL k"])[10..], *"$3\r\nZbc\r\n:100\r\n");
-        let string = held.string().unwrap();
-        assert_eq!((&string[..9], &string[LARGE_BULK_BYTES..]), (&b"\0\x40\0abc\0\0\x07"[..], &b"efxy"[..]));
+        assert_eq!(bench.ask_pipelined(&["SETRANGE k 3 Z", "GETRANGE k 3 5", "TTL k"])[8..], *"$3\r\nZbc\r\n:100\r\n");
+        let (now, end) = (record(&bench), PAGED_BYTES_MIN..usize::MAX);
+        let [old, new] = [&held, &now].map(|record| record.value().unwrap().as_string().unwrap());
+        assert_eq!((&*old.slice(0..9), &*old.slice(end.clone())), (&b"\0\x40\0abc\0\0\x07"[..], &b"efxy"[..]));
+        assert_eq!(old.slice(end.clone()).as_ptr(), new.slice(end).as_ptr());
+    }
+
+    #[test]
+    fn a_string_in_pages_gives_the_replies_of_one_in_a_block() {
+        let text = "abcdefg".repeat(PAGED_BYTES_MIN / 7 + 1);
+        let requests = [
+            "STRLEN k",
+            "TYPE k",
+            "OBJECT ENCODING k",
+            "GETRANGE k 4070 8160",
+            "GETBIT k 32609",
+            "BITCOUNT k 32601 99999 BIT",
+            "BITPOS k 1 4075",
+            "BITFIELD k GET u63 32600 GET i9 9",
+            "INCR k",
+            "INCRBYFLOAT k 1",
+            "PFCOUNT k",
+            "LPUSH k a",
+            "BITOP NOT n k",
+            "BITCOUNT n",
+            "LCS k short LEN",
+            "MULTI",
+            "MGET k",
+            "DUMP k",
+            "EXEC",
+            "GETEX k EX 100",
+            &format!("SET k x IFEQ {text} GET"),
+        ];
+        let [block, pages] = ["SET", "APPEND"].map(|write| {
+            let mut bench = TestBench::single_node();
+            bench.ask_pipelined(&[&format!("{write} k {text}"), "SET short g"]);
+            assert_eq!(record(&bench).value().unwrap().is_paged(), write == "APPEND");
+            requests.map(|request| bench.ask(request))
+        });
+        assert!(block == pages && block[0] == format!(":{}\r\n", text.len()));
     }
 
     #[test]

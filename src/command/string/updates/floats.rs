@@ -9,7 +9,7 @@ use crate::handler::UpdateContext;
 pub(crate) fn incr_by_float(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let parse = |text: &[u8]| LongDouble::parse(text).ok_or(CommandError::NotAFloat);
     let current = context.string()?;
-    let number = parse(current.map_or(b"0", |held| held.value))?;
+    let number = parse(current.map_or(Some(&b"0"[..]), |held| held.value.as_block()).ok_or(CommandError::NotAFloat)?)?;
     let sum = number.checked_add(parse(context.args[2])?).ok_or(CommandError::InfiniteSum)?.text();
     context.bulk(sum.as_bytes());
     context.put(0, sum, current.and_then(|held| held.expires_at));

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use crate::codec::reply;
 use crate::command::catalog::spec::{Access, EventList, KeyEvent};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
@@ -178,7 +179,7 @@ pub(crate) fn get_ex(context: &mut UpdateContext<'_>) -> Result<(), CommandError
         return Ok(());
     };
     let expires_at = options.expiry(context.now)?.resolve(current.expires_at);
-    context.bulk(current.value);
+    reply::string(context.out, current.value);
     if expires_at != current.expires_at {
         context.expire(0, expires_at);
     }
@@ -198,7 +199,7 @@ fn is_met(condition: Option<SetCondition<'_>>, context: &mut UpdateContext<'_>) 
 /// Replies with the key's string, or nil.
 fn reply_value(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     match context.string()? {
-        Some(current) => context.bulk(current.value),
+        Some(current) => reply::string(context.out, current.value),
         None => context.null(),
     }
     Ok(())

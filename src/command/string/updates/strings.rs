@@ -4,17 +4,18 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::updates::UpdateContextExt;
 use crate::handler::UpdateContext;
+use crate::value::StringEditor;
 
-use super::edit::EditedString;
+use super::edit;
 
 /// APPEND key value.
 pub(crate) fn append(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let (string, added) = (EditedString::open(context)?, context.args[2]);
+    let (string, added) = (edit::open(context)?, context.args[2]);
     if added.is_empty() && context.current().is_some() {
-        context.length(string.len());
+        context.length(string.get().len());
         return Ok(());
     }
-    let end = string.len();
+    let end = string.get().len();
     write_at(context, string, end, added)
 }
 
@@ -22,9 +23,9 @@ pub(crate) fn append(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 pub(crate) fn set_range(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let offset = parse_i64(context.args[2]).ok_or(CommandError::NotAnInteger)?;
     let offset = usize::try_from(offset).map_err(|_| CommandError::OffsetOutOfRange)?;
-    let (string, part) = (EditedString::open(context)?, context.args[3]);
+    let (string, part) = (edit::open(context)?, context.args[3]);
     if part.is_empty() {
-        context.length(string.len());
+        context.length(string.get().len());
         return Ok(());
     }
     write_at(context, string, offset, part)
@@ -33,14 +34,14 @@ pub(crate) fn set_range(context: &mut UpdateContext<'_>) -> Result<(), CommandEr
 /// Writes a part of a string, and replies with the new length.
 fn write_at(
     context: &mut UpdateContext<'_>,
-    mut string: EditedString<'_>,
+    mut string: StringEditor<'_>,
     offset: usize,
     part: &[u8],
 ) -> Result<(), CommandError> {
-    let end = offset.saturating_add(part.len());
-    string.writable(context, end)?[offset..end].copy_from_slice(part);
-    context.length(string.len());
-    string.store(context);
+    edit::announce(context, &string, offset.saturating_add(part.len()))?;
+    string.write(offset, part);
+    context.length(string.get().len());
+    context.store(0, Some(string.into_value()));
     Ok(())
 }
 

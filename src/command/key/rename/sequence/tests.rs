@@ -56,7 +56,7 @@ fn apply(keyspace: &mut Keyspace, update: &Update) -> Bytes {
         let key = update.keys[position].clone();
         match change {
             Change::Put { value, expires_at } => {
-                let value = Bytes::copy_from_slice(value.as_ref().as_string().unwrap());
+                let value = Bytes::copy_from_slice(&value.as_ref().as_string().unwrap().to_bytes());
                 keyspace.insert(key, MovedValue { value, is_collection: false, expires_at });
             }
             Change::Expire(expires_at) => keyspace.get_mut(&key).unwrap().expires_at = expires_at,
