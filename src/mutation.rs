@@ -89,6 +89,14 @@ pub enum Mutation {
     CommitRecordIsIgnored,
     /// It is settled by a commit record, or the lack of one, that a later quorum may not show.
     DecisionIsNotWritten,
+    /// A commit record has a delta of a base that too few replicas have.
+    RecordedBaseHasNoQuorum,
+    /// It has a delta of a base that may expire before the transaction is settled.
+    RecordedBaseMayExpire,
+    /// Such a delta is applied to the newest value, whatever its version.
+    RecordedDeltaOnAnyBase,
+    /// A proposer takes a value from its value cache, whatever its version.
+    CacheIgnoresVersion,
     /// A replica gives away one key of a transaction that is not decided.
     UndecidedIsCopied,
     /// A replica accepts those writes of a transaction that it may accept, without the others.
@@ -206,6 +214,10 @@ impl Mutation {
         Self::ExpiredBaseCounts,
         Self::CommitRecordIsIgnored,
         Self::DecisionIsNotWritten,
+        Self::RecordedBaseHasNoQuorum,
+        Self::RecordedBaseMayExpire,
+        Self::RecordedDeltaOnAnyBase,
+        Self::CacheIgnoresVersion,
         Self::UndecidedIsCopied,
         Self::PartOfTransactionIsAccepted,
         Self::AckIsNotDeferred,

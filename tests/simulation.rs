@@ -32,6 +32,8 @@ mod member_scenarios;
 mod mutations;
 #[path = "harness/ports.rs"]
 mod ports;
+#[path = "simulation/recorded_delta_scenarios.rs"]
+mod recorded_delta_scenarios;
 #[path = "simulation/runner.rs"]
 mod runner;
 #[path = "simulation/scenario.rs"]

@@ -35,6 +35,8 @@
 //! | commands and options whose specification `needs` the third release | they are refused | `command/updates/call.rs` |
 //! | functions | they are refused, and it is sent no libraries | `command/scripting/functions` |
 //! | deltas of a string in several steps | one edit reaches from the first change to the last | `coordinator/update/key_write.rs` |
+//! | deltas in commit records | a distributed transaction sends its values whole, up to 8 MiB | `coordinator/update/proposal/recording.rs` |
+//! | announcements of proposed keys | it sends their single updates to a replica | `coordinator/update/proposal/cached.rs` |
 //! | Sentinel mode and ROLE | it is never named as the master | `sentinel/monitor.rs` |
 //! | one list of clients | CLIENT LIST and KILL leave its clients out | `command/client/view.rs` |
 //! | PUBLISH inside a transaction | the messages are sent after its writes | `command/transaction` |

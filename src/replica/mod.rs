@@ -23,7 +23,7 @@ use crate::disk::{Directory, Disk, Identity, OpenError, Writer};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Capabilities, Release, Watermark};
 use crate::ring::{NodeNumber, NodeTable, Slot};
-use crate::store::{LocalKvStore, StoreOptions};
+use crate::store::{LocalKvStore, StoreOptions, ValueCache};
 use crate::time::{UnixMs, WallClock};
 use crate::topology::{CurrentTopology, Topology, Versioned};
 use crate::version::{Hlc, Incarnation, Version};
@@ -44,6 +44,7 @@ pub use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
 use peers::clocks::Clocks;
 use peers::contact::PeerInfo;
 use repair::shared::SharedSlots;
+use update::key_proposers::KeyProposers;
 use update::lagging_keys::LaggingKeys;
 use update::promise_pauses::PromisePauses;
 
@@ -81,6 +82,10 @@ pub struct Replica {
     pub forwarded: ForwardedUpdates,
     /// The writes that this node's updates have adopted.
     pub(crate) adoptions: Adoptions,
+    /// Values of keys that this node proposes and does not keep.
+    pub value_cache: ValueCache,
+    /// The keys that nodes have announced as such.
+    pub(crate) key_proposers: KeyProposers,
     lagging_keys: LaggingKeys,
     /// FLUSHALLs whose flush markers are about to arrive.
     promise_pauses: PromisePauses,
@@ -135,6 +140,8 @@ impl Replica {
             hints: Hints::new(numbers),
             forwarded: ForwardedUpdates::new(incarnation),
             adoptions: Adoptions::new(Instant::now()),
+            value_cache: ValueCache::default(),
+            key_proposers: KeyProposers::default(),
             lagging_keys: LaggingKeys::default(),
             promise_pauses: PromisePauses::new(&config, clocks.last_step().clone()),
             cluster_changed: Notify::new(),

@@ -161,3 +161,28 @@ fn nodes_with_different_limits_of_encodings_hold_equal_values() {
     }
     assert_eq!(Vec::from_iter(encodings), [["listpack"; 3], ["skiplist"; 3]]);
 }
+
+#[test]
+fn a_move_between_long_lists_on_different_nodes_sends_only_its_element() {
+    let cluster = Cluster::start(&Layout::of(NODES));
+    let mut clients: Vec<_> = (0..NODES).map(|node| cluster.node(node).client()).collect();
+    let elements = format!(" {}", "e".repeat(1000)).repeat(3000);
+    let lists = ["a", "b", "c", "d"];
+    for list in lists {
+        assert_eq!(ask(&mut clients[0], &format!("RPUSH {list}{elements}")), Reply::Integer(3000));
+    }
+    let mut move_around = |turns: usize| {
+        for turn in 0..turns {
+            let (client, from, to) = (&mut clients[turn % NODES], lists[turn % 4], lists[(turn + 1) % 4]);
+            assert_eq!(ask(client, &format!("LPUSH {from} job")), Reply::Integer(3001));
+            assert_eq!(ask(client, &format!("LMOVE {from} {to} LEFT LEFT")), Reply::bulk("job"));
+            assert_eq!(ask(client, &format!("LREM {to} 1 job")), Reply::Integer(1));
+        }
+    };
+    // The proposers fetch what they do not keep, and agree on one of them.
+    move_around(20);
+    let before = traffic(&cluster);
+    move_around(40);
+    let moved = traffic(&cluster) - before;
+    assert!(moved < 1 << 20, "{moved} bytes, and each list has three times as many");
+}

@@ -8,7 +8,7 @@ const TRANSFER: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KE
 const TOTAL: &str = "local sum = 0 for n = 0, 7 do sum = sum + (redis.call('GET', 'account' .. n) or 0) end return sum";
 
 #[test]
-fn commands_take_keys_of_any_nodes_up_to_a_size() {
+fn commands_take_keys_of_any_nodes_and_any_size() {
     let cluster = Cluster::start(&Layout::of(NODES));
     let mut client = cluster.node(0).client();
     assert_eq!(ask(&mut client, "MSETNX a 1 b 2 c 3 d 4 e 5 f 6"), Reply::Integer(1));
@@ -23,10 +23,12 @@ fn commands_take_keys_of_any_nodes_up_to_a_size() {
         assert_eq!(ask(&mut client, &format!("LLEN list{list}")), Reply::Integer(3000));
     }
     assert_eq!(client.ask(&["SET", "a", &"x".repeat(9 << 20)]), Reply::ok());
-    let refusal = ask(&mut client, "BITOP OR g a b c d e f");
-    assert!(refusal.is_error("CROSSSLOT") && refusal.text().contains("8 MiB"), "{refusal:?}");
+    assert_eq!(ask(&mut client, "BITOP OR g a b c d e f"), Reply::Integer(9 << 20));
+    let write_to_all = "for _, key in ipairs(KEYS) do redis.call('SETRANGE', key, 12e6, 'x') end";
+    let refusal = client.ask(&["EVAL", write_to_all, "6", "h", "i", "j", "k", "l", "m"]);
+    assert!(refusal.is_error("CROSSSLOT") && refusal.text().contains("64 MiB"), "{refusal:?}");
     assert_eq!(ask(&mut client, "INCR b"), Reply::Integer(3));
-    assert_eq!(ask(&mut client, "DBSIZE"), Reply::Integer(15));
+    assert_eq!(ask(&mut client, "DBSIZE"), Reply::Integer(16));
 }
 
 #[test]

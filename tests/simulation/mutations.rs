@@ -56,7 +56,12 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         Mutation::HintsOutliveTombstones | Mutation::EarlyDropIgnoresHints => &["hints of what was deleted"],
         Mutation::FlushIgnoresPromises => &["updates and flushes that race"],
         Mutation::PromiseIsIgnored => &["updates and writes that race"],
-        Mutation::CommitRecordIsIgnored | Mutation::DecisionIsNotWritten => &["transactions across replicas"],
+        Mutation::CommitRecordIsIgnored
+        | Mutation::DecisionIsNotWritten
+        | Mutation::RecordedBaseHasNoQuorum
+        | Mutation::RecordedBaseMayExpire
+        | Mutation::RecordedDeltaOnAnyBase
+        | Mutation::CacheIgnoresVersion => &["transactions across replicas"],
         Mutation::KeyIsNotReserved
         | Mutation::AnyBaseIsAccepted
         | Mutation::OneRoundIgnoresPromises

@@ -249,7 +249,7 @@ impl<'a> TransactionContext<'a> {
         key: &[u8],
     ) -> Result<Option<StoredRecord>, MissingKeys> {
         let slot = Slot::of_key(key);
-        // A key that only others keep is taken for absent, unless no quorum is going to confirm that.
+        // A key that only others keep is taken from the value cache or for absent, unless no quorum is going to confirm that.
         if replica.topology.quorum.replicas == 1 && !replica.topology.replicas(slot).contains(replica.number) {
             return Err(MissingKeys);
         }
@@ -257,7 +257,7 @@ impl<'a> TransactionContext<'a> {
             // Once one lock has been refused, the run is over, and no other one is worth waiting for.
             Some(_) if !self.missing.is_empty() => Err(MissingKeys),
             Some(locks) => locks.lock_and_read(slot, key).map_err(|_| MissingKeys),
-            None => Ok(replica.store.peek(slot, key, self.now)),
+            None => Ok(replica.likely_record(slot, key, self.now)),
         }
     }
 

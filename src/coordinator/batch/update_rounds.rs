@@ -40,7 +40,7 @@ impl Batch<'_> {
             },
         };
         progress.stamp(ballot);
-        let PrepareOptions { force, needs_value, needs_tree } = progress.options();
+        let PrepareOptions { force, needs_value, needs_tree, is_cached, .. } = progress.options();
         let replicas = plan.replicas(*slot);
         if let Some(here) = replicas.iter().position(|&node| node == replica.number) {
             progress.sent(here);
@@ -56,7 +56,7 @@ impl Batch<'_> {
                 _ if !replica.peer_has(node, Release::Second) => OmittedValues::Trees,
                 _ if needs_tree => OmittedValues::Nothing,
                 Some(known) => OmittedValues::Known(known),
-                None if needs_value => OmittedValues::Trees,
+                None if needs_value && !is_cached => OmittedValues::Trees,
                 None => OmittedValues::Long,
             };
             let request = UpdateRequest::Prepare { key, ballot, force, omitted };

@@ -1,23 +1,50 @@
 //! The commit record of a distributed transaction: an internal key whose value is all writes of the transaction.
 //!
-//! The value is a row of log entries (`store/changes/entry.rs`), so that every release which opens a directory can read it.
+//! The value is a row of log entries (`store/changes/entry.rs`), so that every release which opens a directory can read it. A
+//! long value is there as a delta, unless a node of an older release might have to apply it.
 
 use bytes::Bytes;
 
 use crate::coordinator::update::key_write::KeyContent;
 use crate::database::Database;
-use crate::peer::{Format, Payload};
 use crate::ring::Slot;
 use crate::store::{Body, Entry};
-use crate::value::Value;
+use crate::time::UnixMs;
+use crate::value::{DecodeError, Value, delta};
 use crate::version::Version;
 
 /// One write in a commit record.
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct RecordedWrite<'a> {
     pub(super) key: &'a [u8],
     pub(super) ballot: Version,
-    pub(super) content: KeyContent,
+    pub(super) expires_at: Option<UnixMs>,
+    /// An empty delta leaves the value as it is.
+    pub(super) body: Body<'a>,
+}
+
+impl RecordedWrite<'_> {
+    /// The version of the value that it needs, if it is a delta.
+    pub(super) fn base(&self) -> Option<Version> {
+        if let Body::Delta { base, .. } = self.body { Some(base) } else { None }
+    }
+
+    /// What the key has to hold, given the value of [`Self::base`]. If that has expired, nothing is left.
+    pub(super) fn content(&self, base: Option<&Value>) -> Result<KeyContent, DecodeError> {
+        let value = match (self.body, base) {
+            (Body::Tombstone, _) | (Body::Delta { .. }, None) => return Ok((None, None)),
+            (Body::String(string), _) => Value::String(Bytes::copy_from_slice(string)),
+            (Body::Collection(encoded), _) => Value::decode_collection(Bytes::copy_from_slice(encoded))?,
+            (Body::Delta { delta: [], .. }, Some(base)) => base.clone(),
+            (Body::Delta { delta, .. }, Some(base)) => delta::apply(base.as_ref(), delta)?,
+        };
+        Ok((Some(value), self.expires_at))
+    }
+
+    /// Appends it to a commit record.
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        Entry::Record { key: self.key, version: self.ballot, expires_at: self.expires_at, body: self.body }.encode(out);
+    }
 }
 
 /// The key of a commit record in `slot`. No other has the same `id`.
@@ -26,32 +53,12 @@ pub(super) fn key(id: Version, slot: Slot) -> Bytes {
     Database::INTERNAL.qualify(&[&id[..], &slot.suffix_for(&id)].concat())
 }
 
-pub(super) fn encode<'a>(writes: impl Iterator<Item = RecordedWrite<'a>>) -> Bytes {
-    let mut out = Vec::new();
-    for RecordedWrite { key, ballot, content: (value, expires_at) } in writes {
-        let payload = value.as_ref().map(Payload::of);
-        let body = match &payload {
-            None => Body::Tombstone,
-            Some(Payload { format: Format::String, bytes }) => Body::String(bytes),
-            Some(Payload { bytes, .. }) => Body::Collection(bytes),
-        };
-        Entry::Record { key, version: ballot, expires_at, body }.encode(&mut out);
-    }
-    out.into()
-}
-
-/// Reads what [`encode`] has written; `None` for anything else.
+/// The writes in a commit record; `None` if it is none.
 pub(super) fn decode(mut bytes: &[u8]) -> Option<Vec<RecordedWrite<'_>>> {
     let mut writes = Vec::new();
     while !bytes.is_empty() {
         let Entry::Record { key, version, expires_at, body } = Entry::decode(&mut bytes)? else { return None };
-        let value = match body {
-            Body::Tombstone => None,
-            Body::String(string) => Some(Value::String(Bytes::copy_from_slice(string))),
-            Body::Collection(encoded) => Some(Value::decode_collection(Bytes::copy_from_slice(encoded)).ok()?),
-            Body::Delta { .. } => return None,
-        };
-        writes.push(RecordedWrite { key, ballot: version, content: (value, expires_at) });
+        writes.push(RecordedWrite { key, ballot: version, expires_at, body });
     }
     Some(writes)
 }
@@ -61,7 +68,6 @@ mod tests {
     use super::*;
     use crate::ring::NodeNumber;
     use crate::store::is_commit_record;
-    use crate::time::UnixMs;
     use crate::version::{Hlc, Incarnation};
 
     fn version(hlc: u64) -> Version {
@@ -79,10 +85,13 @@ mod tests {
 
     #[test]
     fn writes_are_read_back() {
-        let write = |key, content| RecordedWrite { key, ballot: version(9), content };
-        let writes = || vec![write(b"a", (Some(Value::String("1".into())), Some(UnixMs(5)))), write(b"", (None, None))];
-        let bytes = encode(writes().into_iter());
-        assert_eq!(decode(&bytes), Some(writes()));
+        let write = |key, body| RecordedWrite { key, ballot: version(9), expires_at: Some(UnixMs(5)), body };
+        let writes = vec![write(b"a", Body::String(b"1")), write(b"", Body::Delta { base: version(3), delta: b"" })];
+        let mut bytes = Vec::new();
+        for write in &writes {
+            write.encode(&mut bytes);
+        }
+        assert_eq!(decode(&bytes), Some(writes));
         assert_eq!(decode(&bytes[..bytes.len() - 1]), None);
     }
 }

@@ -3,7 +3,7 @@
 //! Such a transaction has one more key, its *commit record*, which is prepared with the others and is in their intent.
 //! Each of these steps begins when the one before is on its quorums:
 //!
-//! 1. The commit record is written, with all writes as its value. This decides the transaction.
+//! 1. The commit record is written, with all writes as its value (`proposal/recording.rs`). This decides the transaction.
 //! 2. The keys are written.
 //! 3. The commit record is deleted. Only then is the intent resolved, so the record is never applied to keys that later
 //!    updates have deleted.

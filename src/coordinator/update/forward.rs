@@ -1,5 +1,6 @@
 //! Sends updates to the proposers that `forwarding.rs` chooses, and waits for their results.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -89,6 +90,8 @@ struct View<'a> {
     engine: &'a UpdateEngine,
     /// The slots that were in transactions lately. Looked up once, so that all updates of a slot get the same proposer.
     in_transactions: SmallVec<[Slot; 4]>,
+    /// The same for the keys that a proposer has announced.
+    announced: BTreeMap<&'a Bytes, NodeNumber>,
 }
 
 impl Proposers for View<'_> {
@@ -99,7 +102,10 @@ impl Proposers for View<'_> {
     fn preferred(&self, update: &Update, refused_by: &[NodeNumber]) -> Option<NodeNumber> {
         let slots = update.slots();
         let is_shared = slots.len() > 1 || self.in_transactions.binary_search(&update.slot).is_ok();
-        slots.iter().filter_map(|&slot| self.engine.preferred_proposer(slot, is_shared, refused_by)).min()
+        let replica =
+            slots.iter().filter_map(|&slot| self.engine.preferred_proposer(slot, is_shared, refused_by)).min()?;
+        let announced = update.keys.iter().filter_map(|key| self.announced.get(key)).copied();
+        Some(announced.filter(|node| !refused_by.contains(node)).fold(replica, Ord::min))
     }
 
     fn is_linked(&self, node: NodeNumber) -> bool {
@@ -128,7 +134,10 @@ impl UpdateEngine {
         while !forwarding.has_ended() {
             let (store, now) = (&self.replica.store, self.replica.wall.now());
             let slots = updates.iter().map(|update| update.slot).filter(|&slot| store.was_in_transaction(slot, now));
-            let targets = forwarding.next_attempt(&View { engine: self, in_transactions: ascending_slots(slots) });
+            let keys = updates.iter().flat_map(|update| &update.keys);
+            let announced = keys.filter_map(|key| Some((key, self.announced_proposer(key)?))).collect();
+            let targets =
+                forwarding.next_attempt(&View { engine: self, in_transactions: ascending_slots(slots), announced });
             self.attempt(updates, targets, &mut forwarding).await;
             forwarding.end_attempt(Instant::now() >= deadline);
         }
@@ -218,10 +227,16 @@ impl UpdateEngine {
         if is_shared { eligible.min() } else { eligible.next() }
     }
 
-    /// Whether other nodes forward the updates of a slot to this one.
-    pub(super) fn is_preferred_proposer(&self, slot: Slot, now: UnixMs) -> bool {
-        self.preferred_proposer(slot, self.replica.store.was_in_transaction(slot, now), &[])
-            == Some(self.replica.number)
+    /// The node that has announced that it proposes the transactions of a key, if it can be reached.
+    fn announced_proposer(&self, key: &[u8]) -> Option<NodeNumber> {
+        self.replica.key_proposers.get(key).filter(|&node| self.is_linked(node))
+    }
+
+    /// Whether other nodes forward the updates of a key to this replica.
+    pub(super) fn is_preferred_proposer(&self, slot: Slot, key: &[u8], now: UnixMs) -> bool {
+        let own = self.replica.number;
+        self.preferred_proposer(slot, self.replica.store.was_in_transaction(slot, now), &[]) == Some(own)
+            && self.announced_proposer(key).is_none_or(|node| node >= own)
     }
 
     /// Whether `node` is this one, or a member with a link.

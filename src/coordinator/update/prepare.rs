@@ -17,6 +17,7 @@ pub(super) const LONG_BYTES: usize = 1 << 10;
 
 /// The options of a prepare.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct PrepareOptions {
     /// Whether replicas also return a record that may still be reverted.
     pub(crate) force: bool,
@@ -24,6 +25,24 @@ pub(crate) struct PrepareOptions {
     pub(crate) needs_value: bool,
     /// Whether replicas send large collections whole, because the proposer lacks the newest one.
     pub(crate) needs_tree: bool,
+    /// Whether replicas leave out any long value, because the proposer has one in its value cache.
+    pub(crate) is_cached: bool,
+    /// Whether further replies are awaited while too few show the newest long value.
+    pub(crate) awaits_holders: bool,
+    /// A version whose record is needed although it is not the newest. All replies are awaited until one has it.
+    pub(crate) wanted: Option<Version>,
+}
+
+impl PrepareOptions {
+    /// Those of a first attempt.
+    pub(crate) const TENTATIVE: Self = Self {
+        force: false,
+        needs_value: true,
+        needs_tree: false,
+        is_cached: false,
+        awaits_holders: false,
+        wanted: None,
+    };
 }
 
 /// A replica's reply to a prepare.
@@ -71,6 +90,8 @@ pub(crate) struct PreparedKey {
     pub(crate) promised: SmallVec<[bool; 5]>,
     /// Which replicas, by the same positions, have promised and do not have the value of that record.
     pub(crate) lacking: SmallVec<[bool; 5]>,
+    /// The record of [`PrepareOptions::wanted`], if a replica has shown it.
+    pub(crate) wanted: Option<Box<ReadRecord>>,
 }
 
 impl PreparedKey {
@@ -104,6 +125,7 @@ pub(crate) struct PrepareProgress {
     ballot: Version,
     replicas: SmallVec<[ReplicaState; 5]>,
     newest: Option<ReadRecord>,
+    wanted: Option<Box<ReadRecord>>,
     /// The version of the record that the prepare names.
     known: Option<Version>,
     conflicting_ballot: Version,
@@ -123,6 +145,7 @@ impl PrepareProgress {
             ballot: Version::default(),
             replicas: SmallVec::from_elem(ReplicaState::Unsent, usize::from(quorum.replicas)),
             newest: None,
+            wanted: None,
             known: None,
             conflicting_ballot: Version::default(),
             without_value: SmallVec::new(),
@@ -142,7 +165,19 @@ impl PrepareProgress {
     }
 
     fn has_long_value(&self) -> bool {
-        self.newest.as_ref().and_then(|found| found.value.as_ref()).is_some_and(|value| value.byte_len() >= LONG_BYTES)
+        let value = self.newest.as_ref().and_then(|found| found.value.as_ref());
+        value.is_some_and(|value| value.byte_len() >= LONG_BYTES || self.options.is_cached)
+    }
+
+    /// Whether a reply is missing that is worth waiting for, although enough have come.
+    fn awaits_more(&self) -> bool {
+        let is_awaited = |&replica: &usize| self.replicas[replica] == ReplicaState::Awaited;
+        let newest = self.newest.as_ref().map(|found| ReplicaState::Granted(found.version));
+        let holders = || self.replicas.iter().filter(|state| Some(*state) == newest.as_ref()).count();
+        let needs_any = self.options.awaits_holders && self.has_long_value() && holders() < usize::from(self.needed)
+            || self.options.wanted.is_some() && self.wanted.is_none();
+        needs_any && self.replicas.contains(&ReplicaState::Awaited)
+            || self.has_long_value() && self.required_replies.iter().any(is_awaited)
     }
 
     /// Sets the ballot: the version that the update is going to write.
@@ -170,6 +205,11 @@ impl PrepareProgress {
                 if found.as_ref().is_none_or(|found| found.value.is_none()) {
                     self.without_value.push(replica);
                 }
+                if Some(version) == self.options.wanted
+                    && self.wanted.as_ref().is_none_or(|known| known.value.is_none())
+                {
+                    self.wanted = found.clone().map(Box::new);
+                }
                 if found.as_ref().map(ReadRecord::rank) > self.newest.as_ref().map(ReadRecord::rank) {
                     self.newest = found;
                 }
@@ -191,8 +231,7 @@ impl PrepareProgress {
             |wanted: fn(&ReplicaState) -> bool| self.replicas.iter().map(|state| u16::from(wanted(state))).sum::<u16>();
         let replies = count(|state| matches!(state, ReplicaState::Granted(_)));
         if replies >= self.needed {
-            let is_awaited = |&replica: &usize| self.replicas[replica] == ReplicaState::Awaited;
-            if self.has_long_value() && self.required_replies.iter().any(is_awaited) {
+            if self.awaits_more() {
                 return None;
             }
             let newest = self.newest.take();
@@ -205,7 +244,8 @@ impl PrepareProgress {
                 _ => false,
             };
             let (ballot, lacking) = (self.ballot, self.replicas.iter().enumerate().map(lacks).collect());
-            return Some(PrepareOutcome::Promised(PreparedKey { ballot, newest, holders, promised, lacking }));
+            let wanted = self.wanted.take();
+            return Some(PrepareOutcome::Promised(PreparedKey { ballot, newest, holders, promised, lacking, wanted }));
         }
         let withheld = if self.options.force { 0 } else { count(|state| matches!(state, ReplicaState::Unstable(_))) };
         // The withheld record is on a write quorum: force does it no harm, and the others may be slow.
@@ -239,7 +279,7 @@ impl PrepareProgress {
 mod tests {
     use super::*;
 
-    const TENTATIVE: PrepareOptions = PrepareOptions { force: false, needs_value: true, needs_tree: false };
+    const TENTATIVE: PrepareOptions = PrepareOptions::TENTATIVE;
     use crate::ring::NodeNumber;
     use crate::version::{Hlc, Incarnation};
 

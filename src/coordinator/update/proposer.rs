@@ -48,6 +48,13 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         let (at_once, later) = retries.take().into_iter().partition(|proposal| proposal.pause().is_zero());
         for proposals in [started, at_once, later] {
             let mut proposals: Vec<Proposal> = proposals;
+            for mut proposal in proposals.extract_if(.., |proposal| proposal.has_values_to_fetch()) {
+                let (engine, retries) = (Arc::clone(&engine), retries.clone());
+                tasks.spawn(async move {
+                    proposal.fetch_values(&engine).await;
+                    retries.push(&engine, proposal);
+                });
+            }
             for proposal in proposals.extract_if(.., |proposal| proposal.is_slow) {
                 tasks.spawn(slow::propose(Arc::clone(&engine), proposal, retries.clone()));
             }

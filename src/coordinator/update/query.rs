@@ -83,7 +83,7 @@ impl UpdateEngine {
                 let Some(ReadRecord { version, value: Some(value @ ReadValue::Summary(_)), .. }) = record else {
                     continue;
                 };
-                match self.replica.store.value_at(Slot::of_key(key), key, *version) {
+                match self.replica.known_value(Slot::of_key(key), key, *version) {
                     Some(own) => *value = ReadValue::Whole(own),
                     None if may_forward && self.coordinator.supports_transaction(&query.slots()) => return Ok(None),
                     None => *record = Some(self.coordinator.fetch_whole(key, *version).await?),
@@ -121,7 +121,7 @@ impl UpdateEngine {
     /// The reply to a query that was forwarded, if this node's own copy has its version and it is quick.
     pub(super) fn answer_from_own_copy(&self, update: &Update) -> Option<Vec<u8>> {
         let (Action::Query(query), [key]) = (&update.action, &update.keys[..]) else { return None };
-        let value = self.replica.store.value_at(update.slot, key, query.version)?;
+        let value = self.replica.known_value(update.slot, key, query.version)?;
         // No query of a value's content depends on its expiry.
         let current = [Some(CurrentValue { value: value.as_ref(), expires_at: None, version: query.version })];
         let (reply, more_keys) = evaluate(&*self.executor, update, &current, self.replica.wall.now(), true)?;

@@ -16,9 +16,10 @@ use crate::peer::{PeerMessage, PeerRequest, Release, TransactionRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::version::Version;
 
-/// How large the values of a distributed transaction may be in all. They travel whole, and it has to end before others
-/// take it for abandoned.
-pub(super) const DISTRIBUTED_BYTES_MAX: usize = 8 << 20;
+/// How much a distributed transaction may send in its commit record: the deltas of long values, and other values whole.
+pub(super) const RECORDED_BYTES_MAX: usize = 64 << 20;
+/// How large its values may be in all beside a node of an older release, which needs them whole.
+pub(super) const OLDER_RELEASE_BYTES_MAX: usize = 8 << 20;
 
 /// How many keys a replicated transaction may have for each millisecond of `request_timeout`. Each of its rounds has to
 /// end within that time, and one that never does could not be settled either.
@@ -48,15 +49,23 @@ pub enum TransactionError {
     /// The keys are on different nodes, and each has one replica or write quorums do not meet.
     #[error(
         "CROSSSLOT Keys in request don't hash to the same slot, and not all of them are kept by the same nodes: give them a common \
-         {{hash tag}}"
+         {{hash tag}}, or make replication_factor at least 2 and write_quorum more than half of it"
     )]
     DifferentReplicas,
-    /// The keys are on different nodes, and their values are too large for that.
+    /// The keys are on different nodes, and their changes are too large for that.
     #[error(
-        "CROSSSLOT Keys in request are kept by different nodes, and their values exceed {} MiB: give them a common {{hash tag}}",
-        DISTRIBUTED_BYTES_MAX >> 20
+        "CROSSSLOT Keys in request are kept by different nodes, and more than {} MiB of them would change at once: divide the \
+         request, or give the keys a common {{hash tag}}",
+        RECORDED_BYTES_MAX >> 20
     )]
     TooLarge,
+    /// The keys are on different nodes, and their values are too large as long as these nodes have an older release.
+    #[error(
+        "CROSSSLOT Keys in request are kept by different nodes, and their values exceed {mib} MiB: give them a common {{hash tag}}, or \
+         upgrade {0}",
+        mib = OLDER_RELEASE_BYTES_MAX >> 20
+    )]
+    TooLargeForOlderRelease(String),
     /// There are more keys than this.
     #[error(
         "ERR not done: more than {0} keys in one transaction or script; divide it, or use a pipeline without MULTI"
@@ -87,8 +96,12 @@ impl ConsistentHashingKvStore {
         if self.replica.all_have(Release::Second) {
             return Ok(());
         }
-        let names = self.replica.nodes_before(Release::Second).map(|node| self.name(node));
-        Err(TransactionError::EarlierRelease(names.collect::<Vec<_>>().join(", ")))
+        Err(TransactionError::EarlierRelease(self.names_before(Release::Second)))
+    }
+
+    /// The names of the nodes that have an older release than this one.
+    pub(super) fn names_before(&self, release: Release) -> String {
+        self.replica.nodes_before(release).map(|node| self.name(node)).collect::<Vec<_>>().join(", ")
     }
 
     /// Whether keys in these slots can be updated at once, all or none of them, whatever the size of their values.
@@ -154,6 +167,15 @@ impl ConsistentHashingKvStore {
     pub(super) fn release_settled_keys(&self, participants: &[NodeNumber], ballot: Version, keys: Vec<&[u8]>) {
         self.replica.store.release_keys(ballot, keys.iter().copied());
         self.tell_participants(participants, TransactionRequest::Release { ballot, keys });
+    }
+
+    /// Asks all nodes to send the updates of these keys here, where a transaction under `ballot` has used them.
+    pub(super) fn announce_keys(&self, ballot: Version, keys: Vec<&[u8]>) {
+        let replica = &self.replica;
+        replica.key_proposers.note(&keys, replica.number, replica.wall.now());
+        let is_told = |&node: &NodeNumber| node != replica.number && replica.peer_has(node, Release::Third);
+        let nodes: Vec<_> = replica.topology.numbers().filter(is_told).collect();
+        self.tell_participants(&nodes, TransactionRequest::Announce { ballot, keys });
     }
 
     fn tell_participants(&self, participants: &[NodeNumber], request: TransactionRequest<'_>) {

@@ -1,6 +1,6 @@
 //! The keys of a group while its updates are computed one after the other, each on what those before it have left.
 //!
-//! An update that uses a further key gets this node's own copy of it, so that one computation finds the keys of the whole
+//! An update that uses a further key gets this node's own copy of it or what the value cache has, so that one computation finds the keys of the whole
 //! group. Nothing rests on such a copy until a quorum has shown the same version.
 
 use std::time::Duration;
@@ -199,7 +199,7 @@ impl Workspace {
     fn find_or_add(&mut self, engine: &UpdateEngine, name: &Bytes) -> usize {
         self.find(name).unwrap_or_else(|| {
             let slot = Slot::of_key(name);
-            let copy = WorkingCopy::of_record(engine.replica.store.peek(slot, name, self.now));
+            let copy = WorkingCopy::of_record(engine.replica.likely_record(slot, name, self.now));
             self.further.insert(name.clone(), self.keys.len());
             self.keys.push(WorkspaceKey::new(name.clone(), slot, copy, self.now));
             self.keys.len() - 1

@@ -526,6 +526,7 @@ fn contention_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("adopted", ask(Question::Adopted)),
         ("abandon", ask(Question::Abandon)),
         ("release", PeerRequest::Transaction(TransactionRequest::Release { ballot: version(9), keys: vec![b"k"] })),
+        ("announce", PeerRequest::Transaction(TransactionRequest::Announce { ballot: version(9), keys: vec![b"k"] })),
         ("done", done(UpdateResult::Done { reply: b":1\r\n", changed_slots }, vec![(b"k", version(9))])),
         ("done-unknown", done(UpdateResult::Unknown { message: b"ERR" }, Vec::new())),
         ("done-unavailable", not_done(Reason::Unavailable)),

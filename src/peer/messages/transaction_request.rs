@@ -67,6 +67,14 @@ pub enum TransactionRequest<'a> {
         /// The keys that the transactions which it has settled hold no longer.
         keys: Vec<&'a [u8]>,
     },
+    /// The sender proposes transactions of these keys, which it does not keep, and asks for their other updates, too:
+    /// `RTXN ANNOUNCE ballot key [key ..]`. Only for peers from the third release on.
+    Announce {
+        /// The ballot of its latest transaction.
+        ballot: Version,
+        /// The keys.
+        keys: Vec<&'a [u8]>,
+    },
     /// A coordinator asks about a write of its own that has met a transaction or another update:
     /// `RTXN ASK version question key`. Only for peers from the third release on.
     Ask {
@@ -136,6 +144,7 @@ const REVERT: &[u8] = b"REVERT";
 const RESOLVE: &[u8] = b"RESOLVE";
 const LIST: &[u8] = b"LIST";
 const RELEASE: &[u8] = b"RELEASE";
+const ANNOUNCE: &[u8] = b"ANNOUNCE";
 const ASK: &[u8] = b"ASK";
 /// The first element of the reply to `RTXN LIST`.
 pub(super) const INTENTS: &[u8] = b"INTENTS";
@@ -186,8 +195,13 @@ impl<'a> TransactionRequest<'a> {
                 reply::bulk(out, question.word());
                 reply::bulk(out, key);
             }
-            Self::Revert { ballot, keys } | Self::Release { ballot, keys } => {
-                begin(if matches!(self, Self::Revert { .. }) { REVERT } else { RELEASE }, *ballot, keys.len(), out);
+            Self::Revert { ballot, keys } | Self::Release { ballot, keys } | Self::Announce { ballot, keys } => {
+                let word = match self {
+                    Self::Revert { .. } => REVERT,
+                    Self::Release { .. } => RELEASE,
+                    _ => ANNOUNCE,
+                };
+                begin(word, *ballot, keys.len(), out);
                 for key in keys {
                     reply::bulk(out, key);
                 }
@@ -251,6 +265,7 @@ impl<'a> TransactionRequest<'a> {
             }
             (REVERT, [_, ..]) => Ok(Self::Revert { ballot, keys: rest.into() }),
             (RELEASE, [_, ..]) => Ok(Self::Release { ballot, keys: rest.into() }),
+            (ANNOUNCE, [_, ..]) => Ok(Self::Announce { ballot, keys: rest.into() }),
             (ASK, &[word, key]) => {
                 let question = Question::ALL.into_iter().find(|question| question.word() == word);
                 Ok(Self::Ask {

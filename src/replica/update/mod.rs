@@ -3,6 +3,7 @@
 pub(super) mod adoptions;
 mod conditional;
 pub(super) mod forwarded;
+pub(super) mod key_proposers;
 pub(super) mod lagging_keys;
 pub(super) mod promise_pauses;
 mod transactions;

@@ -59,6 +59,10 @@ impl Replica {
                 self.store.release_keys(ballot, keys.into_iter());
                 PeerReply::Ok
             }
+            TransactionRequest::Announce { ballot, keys } => {
+                self.key_proposers.note(&keys, ballot.node(), now);
+                PeerReply::Ok
+            }
             TransactionRequest::Ask { question, version, key } => self.answer(question, key, version, now),
         }
     }

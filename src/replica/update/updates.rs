@@ -8,8 +8,11 @@ use crate::record::Record;
 use crate::replica::requests::payloads::{LargeRecord, ReceivedValue, Trees, UnknownValue, encode_lookup, share};
 use crate::replica::{ForwardResult, Replica};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{AcceptResult, CopyResult, Lookup, NewRecord, PrepareResult, UpdateWrite, WriteResult};
+use crate::store::{
+    AcceptResult, CopyResult, Lookup, NewRecord, PrepareResult, StoredRecord, UpdateWrite, WriteResult,
+};
 use crate::time::UnixMs;
+use crate::value::Value;
 use crate::version::{Incarnation, Version};
 
 /// Up to this length, sending a value costs no more than leaving it out.
@@ -77,6 +80,20 @@ impl Replica {
                 PeerReply::Ok.encode(out);
             }
         }
+    }
+
+    /// The live record that a key most likely has: this node's copy, or else what its value cache has. No reply or write may
+    /// rest on it until a quorum has shown its version.
+    pub(crate) fn likely_record(&self, slot: Slot, key: &[u8], now: UnixMs) -> Option<StoredRecord> {
+        match self.topology.is_fully_replicated() || self.topology.replicas(slot).contains(self.number) {
+            true => self.store.peek(slot, key, now),
+            false => self.value_cache.get(key).filter(|record| record.is_live(now)),
+        }
+    }
+
+    /// The value of a key in this version, if this node has it as a replica or in its value cache.
+    pub(crate) fn known_value(&self, slot: Slot, key: &[u8], version: Version) -> Option<Value> {
+        self.store.value_at(slot, key, version).or_else(|| self.value_cache.value_at(key, version))
     }
 
     /// Notes that a client of this node is about to be told of an update that has left `key` with this version.

@@ -9,3 +9,4 @@ mod peek;
 pub(super) mod promise;
 mod reservations;
 pub(super) mod transaction_slots;
+pub(super) mod value_cache;

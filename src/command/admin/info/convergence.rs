@@ -49,6 +49,12 @@ impl Report<'_> {
         self.counter("reverted_writes", &convergence.reverted_writes);
         self.counter("one_round_updates", &convergence.one_round_updates);
         self.counter("one_round_fallbacks", &convergence.one_round_fallbacks);
+        let cache = &self.server.replica.value_cache;
+        let (keys, bytes) = cache.size();
+        self.field("value_cache_keys", keys);
+        self.field("value_cache_bytes", bytes);
+        self.counter("value_cache_hits", &cache.hits);
+        self.counter("value_cache_misses", &cache.misses);
     }
 
     fn add_catch_up(&mut self) {
@@ -125,6 +131,10 @@ mod tests {
             "reverted_writes:0",
             "one_round_updates:0",
             "one_round_fallbacks:0",
+            "value_cache_keys:0",
+            "value_cache_bytes:0",
+            "value_cache_hits:0",
+            "value_cache_misses:0",
             "tombstones:0",
             "voided_versions:0",
             "open_records:0",

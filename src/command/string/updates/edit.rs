@@ -50,8 +50,8 @@ mod tests {
         assert_eq!(bench.ask_pipelined(&["SETRANGE k 3 Z", "GETRANGE k 3 5", "TTL k"])[8..], *"$3\r\nZbc\r\n:100\r\n");
         let (now, end) = (record(&bench), PAGED_BYTES_MIN..usize::MAX);
         let [old, new] = [&held, &now].map(|record| record.value().unwrap().as_string().unwrap());
-        assert_eq!((&*old.slice(0..9), &*old.slice(end.clone())), (&b"\0\x40\0abc\0\0\x07"[..], &b"efxy"[..]));
-        assert_eq!(old.slice(end.clone()).as_ptr(), new.slice(end).as_ptr());
+        assert_eq!((&*old.slice(0..9), &*old.slice(end)), (&b"\0\x40\0abc\0\0\x07"[..], &b"efxy"[..]));
+        assert_eq!(old.slice(20_000..20_001).as_ptr(), new.slice(20_000..20_001).as_ptr());
     }
 
     #[test]
@@ -75,7 +75,7 @@ mod tests {
             "LCS k short LEN",
             "MULTI",
             "MGET k",
-            "DUMP k",
+            "GET k",
             "EXEC",
             "GETEX k EX 100",
             &format!("SET k x IFEQ {text} GET"),

@@ -78,7 +78,7 @@ impl Computed {
         let content = copy.into_change();
         // Where two proposers meet, a replica misses a write, and would need all of a large value.
         let is_large = matches!(&content, Some((Some(value), _)) if !fits_in_hint(value.as_ref()));
-        if is_large && !engine.is_preferred_proposer(first.slot, now) {
+        if is_large && !engine.is_preferred_proposer(first.slot, &first.keys[0], now) {
             return None;
         }
         // A replica that refuses any other write asks for no repair, so it could answer its client without having it.

@@ -36,7 +36,10 @@ impl Proposal {
     /// Before the first attempt of a group with open updates: computes it on this node's own copies, and takes the keys that
     /// it needs according to these. False: no attempt follows here, because it is slow or no update is left.
     pub(in crate::coordinator::update) fn predict(&mut self, engine: &UpdateEngine) -> bool {
-        let has_copies = || self.keys.iter().all(|key| engine.coordinator.is_replica(key.slot));
+        let has_copy = |key: &ProposalKey| {
+            engine.coordinator.is_replica(key.slot) || engine.replica.value_cache.get(&key.name).is_some()
+        };
+        let has_copies = || self.keys.iter().all(has_copy);
         if self.attempts > 0 || !self.has_open_update() || self.is_slow && !has_copies() {
             return true;
         }
@@ -98,7 +101,7 @@ impl Proposal {
                 KeyState::Seen { prepared, content } if values == Values::Prepared => {
                     WorkingCopy::of_content(content.clone(), prepared.base())
                 }
-                _ => WorkingCopy::of_record(engine.replica.store.peek(key.slot, &key.name, now)),
+                _ => WorkingCopy::of_record(engine.replica.likely_record(key.slot, &key.name, now)),
             };
             let mut workspace =
                 Workspace::new(self.keys.iter().map(|key| (key.name.clone(), key.slot, copy(key))), now);
@@ -176,7 +179,7 @@ impl Proposal {
                     .is_ok()
                 && coordinator.check_key_count(self.keys.len() + taken.len()).is_ok()
                 && engine.queues.try_acquire(&names, update.arrived_at);
-            let options = PrepareOptions { force: false, needs_value: true, needs_tree: false };
+            let options = PrepareOptions::TENTATIVE;
             added.extend(
                 names
                     .into_iter()

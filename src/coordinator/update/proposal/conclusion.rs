@@ -46,6 +46,12 @@ impl Proposal {
     pub(in crate::coordinator::update) fn finish_attempt(&mut self, engine: &UpdateEngine) -> AttemptResult {
         self.end_adoptions(engine);
         if self.is_done() {
+            self.cache_writes(engine);
+        }
+        if std::mem::take(&mut self.is_preliminary) && self.is_done() {
+            self.end_attempt();
+        }
+        if self.is_done() {
             let Some(Workspace { outputs, messages, .. }) = self.computed.take() else {
                 return AttemptResult::Reply(Vec::new());
             };

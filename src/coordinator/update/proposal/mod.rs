@@ -1,7 +1,9 @@
 //! A group of updates in the rounds of their proposer: a plain state machine.
 
+mod cached;
 mod compute;
 mod conclusion;
+mod recording;
 mod transaction;
 
 use std::sync::Arc;
@@ -31,6 +33,7 @@ pub(super) use conclusion::AttemptResult;
 use conclusion::PAUSE_DIVISOR_FIRST;
 
 /// Updates that are proposed together, and their progress.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct Proposal {
     keys: SmallVec<[ProposalKey; 1]>,
     updates: SmallVec<[QueuedUpdate; 1]>,
@@ -51,6 +54,8 @@ pub(super) struct Proposal {
     settles: bool,
     /// Whether the keys have different replicas.
     is_distributed: bool,
+    /// Whether the current attempt only writes a base again, and the updates follow in the next one.
+    is_preliminary: bool,
     /// The keys that it does not settle, as they have no quorum, in order; and what stays of commit records for them.
     left_out: Vec<Bytes>,
     remainders: Vec<(Bytes, Bytes)>,
@@ -86,8 +91,13 @@ struct ProposalKey {
     rewrite: Rewrite,
     /// The version with which the current attempt leaves it.
     version: Version,
-    /// How many attempts have found a large collection that this node does not have.
-    tree_misses: u8,
+    /// How many attempts have found a long value that this node does not have.
+    misses: u8,
+    /// Whether this node does not keep the key, and has its value in the value cache.
+    uses_cache: bool,
+    /// The version that is fetched before the next attempt, and what the cache gets if the current one succeeds.
+    to_fetch: Option<Version>,
+    to_cache: Option<KeyContent>,
 }
 
 /// When a key is written although it has not changed and enough replicas have it.
@@ -141,7 +151,7 @@ impl Proposal {
         let settles = keys.len() > 1 && updates[0].command.action == Action::Refresh;
         let (is_slow, first_members) = (updates[0].company == Company::Slow, updates.len());
         // Others wait for a transaction to be settled, so that does not give way to them.
-        let options = PrepareOptions { force: settles, needs_value, needs_tree: false };
+        let options = PrepareOptions { force: settles, needs_value, ..PrepareOptions::TENTATIVE };
         let is_repaired = updates.iter().any(|update| update.command.action == Action::Repair);
         let (rewrite, began) = (if is_repaired { Rewrite::IfLacking } else { Rewrite::Never }, Instant::now());
         let first = (updates[0].command.keys.first().cloned(), updates[0].command.slot);
@@ -162,6 +172,7 @@ impl Proposal {
             times: TimeReadings::default(),
             transaction: None,
             is_distributed: false,
+            is_preliminary: false,
             left_out: Vec::new(),
             remainders: Vec::new(),
             adopted: SmallVec::new(),
@@ -234,11 +245,14 @@ impl Proposal {
         self.awaited = self.keys.len();
         let (transaction, requesters) = (&self.transaction, self.requesters());
         let has_left_write = self.updates.iter().any(|update| update.has_left_write);
+        let awaits_holders = self.is_distributed && !self.settles;
         self.keys.iter_mut().map(move |key| {
             (key.state, key.is_changed, key.version) = (KeyState::Unknown, false, Version::default());
             if has_left_write {
                 key.rewrite = Rewrite::Always;
             }
+            key.options.awaits_holders = awaits_holders;
+            key.plan_cache(engine, transaction.is_some());
             OperationState::prepare(
                 &engine.coordinator,
                 key.slot,
@@ -286,23 +300,21 @@ impl Proposal {
     }
 
     fn compute_separate_writes(&mut self, engine: &UpdateEngine) -> Vec<SeparateWrite> {
-        if self.refuse_large_values(engine) {
+        if self.refuse_for_older_release(engine) {
             return Vec::new();
         }
-        self.keys.iter_mut().for_each(|key| key.find_tree(engine));
+        self.keys.iter_mut().for_each(|key| key.find_value(engine, self.settles));
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
             return Vec::new();
         }
-        if !self.apply_updates(engine) {
-            return Vec::new();
-        }
         let needed = usize::from(engine.coordinator.quorum().update_quorum());
-        if self.refuse_large_values(engine) {
+        self.is_preliminary = self.rewrite_base_first(engine, needed);
+        let goes_on = self.is_preliminary
+            || self.apply_updates(engine)
+                && !self.refuse_for_older_release(engine)
+                && if self.settles { self.apply_commit_records() } else { self.fill_commit_record(engine, needed) };
+        if !goes_on {
             return Vec::new();
-        }
-        match self.settles {
-            true => self.apply_commit_records(),
-            false => self.fill_commit_record(engine, needed),
         }
         // A transaction takes its place in the order of versions, so it must not read what comes after it either.
         let is_transaction = self.transaction.is_some() && !is_on(Mutation::ReadKeyMayBeNewer);
@@ -336,7 +348,7 @@ impl Proposal {
             };
             key.version = prepared.base();
             if key.must_be_written(&prepared, needed) {
-                key.version = prepared.ballot;
+                (key.version, key.to_cache) = (prepared.ballot, key.uses_cache.then(|| content.clone()));
                 adopted.extend((prepared.holder_count() < needed).then(|| prepared.base()));
                 let Some(write) =
                     KeyWrite::new(&engine.coordinator, (key.slot, key.name.clone()), content, &prepared, self.is_slow)
@@ -376,30 +388,18 @@ impl Proposal {
 impl ProposalKey {
     fn new(slot: Slot, name: Bytes, options: PrepareOptions) -> Self {
         let (state, rewrite, version) = (KeyState::Unknown, Rewrite::Never, Version::default());
-        Self { name, slot, state, options, is_changed: false, rewrite, version, tree_misses: 0 }
-    }
-
-    /// Takes a large collection of which replicas have sent a summary from this node's own store. If it is not there,
-    /// the attempt ends. To a replica it is most likely on its way, so that asks for all of it only later.
-    fn find_tree(&mut self, engine: &UpdateEngine) {
-        let KeyState::Seen { prepared: PreparedKey { newest: Some(newest), .. }, content } = &mut self.state else {
-            return;
-        };
-        if !matches!(newest.value, Some(ReadValue::Summary(_))) {
-            return;
-        }
-        content.0 = engine.replica.store.value_at(self.slot, &self.name, newest.version);
-        match &content.0 {
-            Some(value) => newest.value = Some(ReadValue::Whole(value.clone())),
-            None if !engine.coordinator.is_replica(self.slot) => {
-                self.options.needs_tree = true;
-                self.state = KeyState::Unstable { contested: None };
-            }
-            None => {
-                self.tree_misses = self.tree_misses.saturating_add(1);
-                self.options.needs_tree = self.tree_misses > 1;
-                self.state = KeyState::Conflict(newest.version);
-            }
+        Self {
+            name,
+            slot,
+            state,
+            options,
+            is_changed: false,
+            rewrite,
+            version,
+            misses: 0,
+            uses_cache: false,
+            to_fetch: None,
+            to_cache: None,
         }
     }
 

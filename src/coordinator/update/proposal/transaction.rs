@@ -1,4 +1,4 @@
-//! What a proposal of several keys does beyond one of a single key: its intent, and its commit record if it is
+//! What a proposal of several keys does beyond one of a single key: its intent, and the key of its commit record if it is
 //! distributed (`../distributed.rs`).
 
 use std::sync::{Arc, OnceLock};
@@ -8,16 +8,14 @@ use smallvec::SmallVec;
 
 use super::{KeyState, Proposal, ProposalKey};
 use crate::coordinator::batch::operation_state::Completion;
-use crate::coordinator::update::commit_record::{self, RecordedWrite};
-use crate::coordinator::update::prepare::PreparedKey;
-use crate::coordinator::update::result::refused;
-use crate::coordinator::update::transaction::{DISTRIBUTED_BYTES_MAX, TransactionKeys, TransactionWrites};
-use crate::coordinator::{QuorumError, Traits, TransactionError, UpdateEngine};
+use crate::coordinator::update::commit_record;
+use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
+use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
+use crate::coordinator::{QuorumError, Traits, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ReadValue, Release};
+use crate::peer::Release;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::is_commit_record;
-use crate::value::Value;
 use crate::version::Version;
 
 /// Updates go to the proposer that is in their way once their pause has grown to this fraction of `request_timeout`.
@@ -77,94 +75,10 @@ impl Proposal {
 
     fn add_key(&mut self, name: Bytes) {
         if let Err(place) = self.keys.binary_search_by(|key| key.name.cmp(&name)) {
-            let (slot, options) = (Slot::of_key(&name), self.keys[0].options);
+            let PrepareOptions { force, needs_value, .. } = self.keys[0].options;
+            let (slot, options) =
+                (Slot::of_key(&name), PrepareOptions { force, needs_value, ..PrepareOptions::TENTATIVE });
             self.keys.insert(place, ProposalKey::new(slot, name, options));
-        }
-    }
-
-    /// Ends a distributed transaction if its values are too large: a single update with an error, while the members of a group
-    /// are proposed again one by one. Returns whether it has.
-    pub(super) fn refuse_large_values(&mut self, engine: &UpdateEngine) -> bool {
-        let bytes = |key: &ProposalKey| match &key.state {
-            KeyState::Seen { content: (Some(value), _), .. } => value.as_ref().byte_len(),
-            KeyState::Seen { prepared, .. } => {
-                prepared.newest.as_ref().and_then(|newest| newest.value.as_ref()).map_or(0, ReadValue::byte_len)
-            }
-            _ => 0,
-        };
-        if !self.is_distributed || self.settles || self.keys.iter().map(bytes).sum::<usize>() <= DISTRIBUTED_BYTES_MAX {
-            return false;
-        }
-        if !self.divide(engine) {
-            let update = self.updates.remove(0);
-            let refusal = refused(&TransactionError::TooLarge, &update.command.action);
-            engine.end(update, refusal);
-            self.computed = None;
-        }
-        self.end_attempt();
-        true
-    }
-
-    /// Puts the writes into the commit record, unless the same replicas can accept them all.
-    pub(super) fn fill_commit_record(&mut self, engine: &UpdateEngine, needed: usize) {
-        // A commit record alone is refreshed like any other key.
-        let place = self.keys.iter().position(ProposalKey::is_commit_record).filter(|_| self.transaction.is_some());
-        let Some(place) = place else { return };
-        let is_written = |key: &&ProposalKey| matches!(&key.state, KeyState::Seen { prepared, .. } if key.must_be_written(prepared, needed));
-        let written = self.keys.iter().filter(|key| !key.is_commit_record()).filter(is_written);
-        if engine.coordinator.have_same_replicas(written.clone().map(|key| key.slot)) {
-            self.keys[place].state = KeyState::Done;
-            return;
-        }
-        let value = commit_record::encode(written.filter_map(|key| match &key.state {
-            KeyState::Seen { prepared, content } => {
-                Some(RecordedWrite { key: &key.name, ballot: prepared.ballot, content: content.clone() })
-            }
-            _ => None,
-        }));
-        if let ProposalKey { state: KeyState::Seen { content, .. }, is_changed, .. } = &mut self.keys[place] {
-            (*content, *is_changed) = ((Some(Value::String(value)), None), true);
-        }
-    }
-
-    /// Gives the keys that are being settled what committed transactions have not written yet.
-    pub(super) fn apply_commit_records(&mut self) {
-        let records = self.keys.iter().filter(|key| key.is_commit_record() && !is_on(Mutation::CommitRecordIsIgnored));
-        let records: Vec<_> = records
-            .filter_map(|key| match &key.state {
-                KeyState::Seen { content: (Some(Value::String(value)), _), .. } => {
-                    Some((key.name.clone(), value.clone()))
-                }
-                _ => None,
-            })
-            .collect();
-        let mut writes = Vec::new();
-        self.remainders.clear();
-        for (name, record) in &records {
-            let Some(recorded) = commit_record::decode(record) else {
-                tracing::error!("a commit record is damaged, so its transaction may take effect in part");
-                continue;
-            };
-            let is_left_out =
-                |write: &RecordedWrite<'_>| self.left_out.binary_search_by(|key| key[..].cmp(write.key)).is_ok();
-            let (left, settled): (Vec<_>, Vec<_>) = recorded.into_iter().partition(is_left_out);
-            if !left.is_empty() {
-                let remainder = match is_on(Mutation::ReleasedWritesStayRecorded) {
-                    true => record.clone(),
-                    false => commit_record::encode(left.into_iter()),
-                };
-                self.remainders.push((name.clone(), remainder));
-            }
-            writes.extend(settled);
-        }
-        writes.sort_by_key(|write| write.ballot);
-        for write in writes {
-            if let Ok(place) = self.keys.binary_search_by(|key| key.name[..].cmp(write.key))
-                && let KeyState::Seen { prepared, content } = &mut self.keys[place].state
-                && prepared.base() < write.ballot
-            {
-                *content = write.content;
-            }
         }
     }
 

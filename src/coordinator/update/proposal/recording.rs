@@ -1,0 +1,235 @@
+//! What a distributed transaction puts into its commit record, and what a settling one takes from there.
+//!
+//! A long value is recorded as a delta, so whoever settles the transaction needs its base. Three rules see to that:
+//!
+//! * The base is on a write quorum that has promised the ballot. If too few replicas show it, an attempt of its own writes it
+//!   again first. These replicas accept nothing older than the ballot, so each later quorum shows the base or something newer
+//!   than the transaction.
+//! * Another replica may show a write that lies between the two. It was never acknowledged, and cannot be any more. The delta is
+//!   not applied to it, and it is not copied over the base.
+//! * The base does not expire before the new value, unless it is large and has a while left.
+
+use bytes::Bytes;
+
+use super::{KeyState, Proposal, ProposalKey};
+use crate::codec::LARGE_BULK_BYTES;
+use crate::coordinator::update::commit_record::{self, RecordedWrite};
+use crate::coordinator::update::key_write::{KeyContent, delta_of};
+use crate::coordinator::update::prepare::{LONG_BYTES, PreparedKey};
+use crate::coordinator::update::result::refused;
+use crate::coordinator::update::transaction::{OLDER_RELEASE_BYTES_MAX, RECORDED_BYTES_MAX};
+use crate::coordinator::{TransactionError, UpdateEngine};
+use crate::mutation::{Mutation, is_on};
+use crate::peer::{Format, Payload, ReadRecord, ReadValue, Release};
+use crate::replica::Replica;
+use crate::store::Body;
+use crate::time::UnixMs;
+use crate::value::Value;
+
+/// A value whose expiry is put off is recorded whole, unless it is larger than this and has at least this long to live anyway.
+const PROLONGED_BYTES_MAX: usize = 64 << 10;
+const PROLONGED_LIFE_MS_MIN: u64 = 60_000;
+
+impl Proposal {
+    /// Ends a distributed transaction whose values are too large for a node of an older release. Returns whether it has.
+    pub(super) fn refuse_for_older_release(&mut self, engine: &UpdateEngine) -> bool {
+        let bytes = |key: &ProposalKey| match &key.state {
+            KeyState::Seen { content: (Some(value), _), .. } => value.as_ref().byte_len(),
+            KeyState::Seen { prepared, .. } => base_bytes(prepared),
+            _ => 0,
+        };
+        let is_refused = self.is_distributed
+            && !self.settles
+            && !engine.replica.all_have(Release::Third)
+            && self.keys.iter().map(bytes).sum::<usize>() > OLDER_RELEASE_BYTES_MAX;
+        if is_refused {
+            let nodes = engine.coordinator.names_before(Release::Third);
+            self.refuse(engine, &TransactionError::TooLargeForOlderRelease(nodes));
+        }
+        is_refused
+    }
+
+    /// Ends a single update with an error, and has the members of a group proposed again one by one.
+    fn refuse(&mut self, engine: &UpdateEngine, error: &TransactionError) {
+        if !self.divide(engine) {
+            let update = self.updates.remove(0);
+            let refusal = refused(error, &update.command.action);
+            engine.end(update, refusal);
+            self.computed = None;
+        }
+        self.end_attempt();
+    }
+
+    /// Before a distributed transaction is computed: if too few replicas show one of its long values, the attempt only writes
+    /// that one again. Returns whether it does.
+    pub(super) fn rewrite_base_first(&mut self, engine: &UpdateEngine, needed: usize) -> bool {
+        let is_unsafe = |key: &ProposalKey| matches!(&key.state, KeyState::Seen { prepared, .. } if prepared.holder_count() < needed && base_bytes(prepared) >= LONG_BYTES);
+        let has_deltas = self.is_distributed && !self.settles && engine.replica.all_have(Release::Third);
+        let Some(first) =
+            self.keys.iter().position(is_unsafe).filter(|_| has_deltas && !is_on(Mutation::RecordedBaseHasNoQuorum))
+        else {
+            return false;
+        };
+        for (_, key) in self.keys.iter_mut().enumerate().filter(|(position, _)| *position != first) {
+            key.state = KeyState::Done;
+        }
+        true
+    }
+
+    /// Puts the writes into the commit record, unless the same replicas can accept them all. False: the attempt has ended,
+    /// because that is too much, or too much for this thread.
+    pub(super) fn fill_commit_record(&mut self, engine: &UpdateEngine, needed: usize) -> bool {
+        // A commit record alone is refreshed like any other key.
+        let place = self.keys.iter().position(ProposalKey::is_commit_record).filter(|_| self.transaction.is_some());
+        let Some(place) = place else { return true };
+        let written = self.keys.iter().filter_map(|key| match &key.state {
+            KeyState::Seen { prepared, content }
+                if !key.is_commit_record() && key.must_be_written(prepared, needed) =>
+            {
+                Some((key, prepared, content))
+            }
+            _ => None,
+        });
+        if engine.coordinator.have_same_replicas(written.clone().map(|(key, ..)| key.slot)) {
+            self.keys[place].state = KeyState::Done;
+            return true;
+        }
+        let (now, has_deltas) = (engine.replica.wall.now(), engine.replica.all_have(Release::Third));
+        let delta = |prepared, content| has_deltas.then(|| recorded_delta(&engine.replica, prepared, content, now))?;
+        let writes: Vec<_> =
+            written.map(|(key, prepared, content)| (key, prepared, content, delta(prepared, content))).collect();
+        let sizes = writes.iter().map(|(key, _, (value, _), delta)| match delta {
+            Some(delta) => key.name.len() + delta.bytes.len(),
+            None => key.name.len() + value.as_ref().map_or(0, |value| value.as_ref().byte_len()),
+        });
+        let bytes: usize = sizes.sum();
+        if bytes > RECORDED_BYTES_MAX {
+            self.refuse(engine, &TransactionError::TooLarge);
+            return false;
+        } else if bytes >= LARGE_BULK_BYTES && !self.is_slow {
+            self.repeat_slowly();
+            return false;
+        }
+        let mut record = Vec::with_capacity(bytes);
+        for (key, prepared, (value, expires_at), delta) in writes {
+            let payload = delta.or_else(|| value.as_ref().map(Payload::of));
+            let body = match &payload {
+                None => Body::Tombstone,
+                Some(Payload { format: Format::Delta, bytes }) => Body::Delta { base: prepared.base(), delta: bytes },
+                Some(Payload { format: Format::String, bytes }) => Body::String(bytes),
+                Some(Payload { bytes, .. }) => Body::Collection(bytes),
+            };
+            RecordedWrite { key: &key.name, ballot: prepared.ballot, expires_at: *expires_at, body }
+                .encode(&mut record);
+        }
+        if let ProposalKey { state: KeyState::Seen { content, .. }, is_changed, .. } = &mut self.keys[place] {
+            (*content, *is_changed) = ((Some(record.into()), None), true);
+        }
+        true
+    }
+
+    /// Gives the keys that are being settled what committed transactions have not written yet. False: the attempt has ended,
+    /// and the next one asks for the bases of deltas.
+    pub(super) fn apply_commit_records(&mut self) -> bool {
+        let records = self.keys.iter().filter(|key| key.is_commit_record() && !is_on(Mutation::CommitRecordIsIgnored));
+        let records: Vec<(Bytes, Bytes)> = records
+            .filter_map(|key| match &key.state {
+                KeyState::Seen { content: (Some(value), _), .. } => Some((key.name.clone(), Payload::of(value).bytes)),
+                _ => None,
+            })
+            .collect();
+        let mut writes = Vec::new();
+        self.remainders.clear();
+        for (name, record) in &records {
+            let Some(recorded) = commit_record::decode(record) else {
+                tracing::error!("a commit record is damaged, so its transaction may take effect in part");
+                continue;
+            };
+            let is_left_out =
+                |write: &RecordedWrite<'_>| self.left_out.binary_search_by(|key| key[..].cmp(write.key)).is_ok();
+            let (left, settled): (Vec<_>, Vec<_>) = recorded.into_iter().partition(is_left_out);
+            if !left.is_empty() {
+                let mut remainder = Vec::new();
+                match is_on(Mutation::ReleasedWritesStayRecorded) {
+                    true => remainder.extend_from_slice(record),
+                    false => left.iter().for_each(|write| write.encode(&mut remainder)),
+                }
+                self.remainders.push((name.clone(), remainder.into()));
+            }
+            writes.extend(settled);
+        }
+        writes.sort_by_key(|write| write.ballot);
+        let mut has_all = true;
+        for write in writes {
+            if let Ok(place) = self.keys.binary_search_by(|key| key.name[..].cmp(write.key)) {
+                has_all &= self.keys[place].apply_recorded(&write);
+            }
+        }
+        has_all || self.end_attempt()
+    }
+}
+
+impl ProposalKey {
+    /// Gives the key a recorded write, unless it has something newer. False if the replicas have to be asked for the base.
+    fn apply_recorded(&mut self, write: &RecordedWrite<'_>) -> bool {
+        let KeyState::Seen { prepared, content } = &mut self.state else { return true };
+        let shown = prepared.base();
+        let base = match write.base() {
+            _ if shown >= write.ballot => return true,
+            Some(base) if shown > base && !is_on(Mutation::RecordedDeltaOnAnyBase) => {
+                if self.options.wanted != Some(base) {
+                    (self.options.wanted, self.options.needs_tree) = (Some(base), true);
+                    return false;
+                }
+                let Some(found) = prepared.wanted.take() else {
+                    tracing::error!(
+                        "no replica has the value that a transaction has changed, so it takes effect in part"
+                    );
+                    return true;
+                };
+                // Nothing rests on the newer write, so no replica gets it, or a delta of it.
+                prepared.holders.fill(true);
+                prepared.newest = Some(ReadRecord { version: shown, expires_at: None, value: None });
+                found.value.as_ref().and_then(ReadValue::whole).cloned()
+            }
+            Some(base) if shown < base => {
+                // Without a value, the key was flushed or evicted.
+                if content.0.is_some() {
+                    tracing::error!(
+                        "no replica has the value that a transaction has changed, so it takes effect in part"
+                    );
+                }
+                return true;
+            }
+            _ => content.0.clone(),
+        };
+        match write.content(base.as_ref()) {
+            Ok(recorded) => *content = recorded,
+            Err(error) => {
+                tracing::error!(%error, "a commit record is damaged, so its transaction may take effect in part");
+            }
+        }
+        true
+    }
+}
+
+fn base_bytes(prepared: &PreparedKey) -> usize {
+    prepared.newest.as_ref().and_then(|newest| newest.value.as_ref()).map_or(0, ReadValue::byte_len)
+}
+
+/// The delta that stands for a write in the commit record, if one may.
+fn recorded_delta(
+    replica: &Replica,
+    prepared: &PreparedKey,
+    (value, expires_at): &KeyContent,
+    now: UnixMs,
+) -> Option<Payload> {
+    let newest = prepared.newest.as_ref()?;
+    let (base, value): (&Value, _) = (newest.value.as_ref()?.whole()?, value.as_ref()?);
+    let lasts = |base_expires_at: UnixMs| {
+        expires_at.is_some_and(|at| at <= base_expires_at)
+            || base_bytes(prepared) > PROLONGED_BYTES_MAX && base_expires_at.0 >= now.0 + PROLONGED_LIFE_MS_MIN
+    };
+    (newest.expires_at.is_none_or(lasts) || is_on(Mutation::RecordedBaseMayExpire))
+        .then(|| delta_of(replica, base, value))?
+}
