@@ -335,9 +335,6 @@ pub enum CommandError {
     /// CLIENT UNBLOCK with a reason that does not exist.
     #[error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")]
     UnblockReason,
-    /// CLIENT TRACKING ON.
-    #[error("ERR CLIENT TRACKING needs a node that keeps all keys: set replication_factor to the number of nodes")]
-    NoTracking,
     /// CLIENT CACHING.
     #[error(
         "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled"

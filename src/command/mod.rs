@@ -71,6 +71,7 @@ pub(crate) use blocking::{BlockingCommand, serve_blocking};
 pub(crate) use client::commands::printable;
 pub(crate) use client::connection::{REDIS_VERSION, parse_protocol, write_pong};
 pub(crate) use client::monitor::stop as stop_monitoring;
+pub(crate) use client::remote_tracking::track_remote_keys;
 pub(crate) use context::{Flow, WaitRequest};
 pub(crate) use deferred::{DeferredCommand, DeferredContext};
 pub(crate) use dispatch::{Invocation, dispatch};

@@ -37,6 +37,7 @@
 //! | deltas of a string in several steps | one edit reaches from the first change to the last | `coordinator/update/key_write.rs` |
 //! | deltas in commit records | a distributed transaction sends its values whole, up to 8 MiB | `coordinator/update/proposal/recording.rs` |
 //! | announcements of proposed keys | it sends their single updates to a replica | `coordinator/update/proposal/cached.rs` |
+//! | reports of changed keys | CLIENT TRACKING is refused unless all nodes keep all keys | `command/client/remote_tracking.rs` |
 //! | Sentinel mode and ROLE | it is never named as the master | `sentinel/monitor.rs` |
 //! | one list of clients | CLIENT LIST and KILL leave its clients out | `command/client/view.rs` |
 //! | PUBLISH inside a transaction | the messages are sent after its writes | `command/transaction` |

@@ -17,6 +17,7 @@ mod feed;
 mod message;
 mod query;
 mod tracking;
+mod watchers;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,6 +35,7 @@ pub use feed::{MessageFeed, OutputLimitExceeded};
 pub use message::{Message, OwnedMessage};
 pub use query::{NAMES_BYTES_MAX, NameFilter, SubscriberCount, SubscriptionQuery};
 pub use tracking::{INVALIDATION_CHANNEL, Tracker, Tracking};
+pub use watchers::{Changed, Watchers};
 
 use message::EncodedMessage;
 

@@ -53,22 +53,3 @@ pub(super) async fn until_left(server: &Server) {
         sleep(POLL_INTERVAL).await;
     }
 }
-
-/// Closes the connections that track keys when this node no longer keeps all keys. They would miss invalidations, and
-/// clients empty their caches when such a connection breaks. Runs until it is dropped.
-pub(super) async fn close_trackers(server: Arc<Server>) {
-    let (node, replica) = (&server.coordinator.node, &server.coordinator.replica);
-    loop {
-        let epoch = node.membership.state().epoch;
-        if !replica.topology.is_fully_replicated() {
-            let trackers = replica.store.observers().tracking.clients();
-            server
-                .clients
-                .all()
-                .iter()
-                .filter(|client| trackers.contains(&client.id))
-                .for_each(|client| client.kill_token.kill());
-        }
-        node.membership.until(|state| state.epoch > epoch).await;
-    }
-}

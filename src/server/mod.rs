@@ -27,7 +27,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use crate::cli::ServeOptions;
 use crate::command::{
     Clients, Commands, KillToken, Libraries, LibrariesError, Metrics, Pause, RejectedPeers, RuntimeConfig, Server,
-    Statistics, UsersError, replicate_functions, replicate_users, start_notifications, wake_clients,
+    Statistics, UsersError, replicate_functions, replicate_users, start_notifications, track_remote_keys, wake_clients,
 };
 use crate::config::{DiskConfig, ServerConfig};
 use crate::coordinator::{ConsistentHashingKvStore, UpdateEngine, run_eviction};
@@ -270,7 +270,7 @@ impl RunningNode {
             self.spawn_background(Arc::clone(tls).watch_files());
         }
         self.spawn_background(replicate_users(Arc::clone(&self.server)));
-        self.spawn_background(membership::close_trackers(Arc::clone(&self.server)));
+        self.spawn_background(track_remote_keys(Arc::clone(&self.server)));
         self.spawn_background(accept::close_idle(Arc::clone(&self.server)));
     }
 

@@ -56,9 +56,49 @@ fn a_client_that_is_told_of_a_change_reads_the_new_value() {
     wait_until("the client is forgotten", || cluster.node(2).info("tracking_clients").as_deref() == Some("0"));
 }
 
+/// A client of node 0 that tracks keys in this way, and the connection that gets its invalidations.
+pub(super) fn tracking_client(cluster: &Cluster, options: &str) -> (RawClient, RawClient) {
+    let [mut reader, mut receiver] = [0, 0].map(|index| cluster.node(index).client());
+    let Reply::Integer(id) = ask(&mut receiver, "CLIENT ID") else { panic!("no id") };
+    ask(&mut receiver, "SUBSCRIBE __redis__:invalidate");
+    assert_eq!(ask(&mut reader, format!("CLIENT TRACKING ON REDIRECT {id} {options}").trim_end()), Reply::ok());
+    (reader, receiver)
+}
+
+/// The key of the next invalidation; `None` for all keys.
+pub(super) fn next_invalidation(receiver: &mut RawClient) -> Option<String> {
+    let Reply::Array(message) = receiver.reply() else { panic!("no message") };
+    if let Reply::Array(keys) = &message[2] { Some(keys[0].text()) } else { None }
+}
+
 #[test]
-fn a_node_that_keeps_some_keys_refuses_tracking() {
-    let cluster = Cluster::start(&Layout { replication_factor: 1, write_quorum: 1, ..Layout::of(2) });
-    let mut client = cluster.node(0).client();
-    assert!(ask(&mut client, "CLIENT TRACKING ON").is_error("ERR CLIENT TRACKING needs a node that keeps all keys"));
+fn a_cache_follows_keys_that_its_node_does_not_keep() {
+    let one_copy = Layout { replication_factor: 1, write_quorum: 1, ..Layout::of(2) };
+    for (layout, options) in [(Layout::of(5), ""), (Layout::of(5), "BCAST PREFIX key"), (one_copy, "")] {
+        let cluster = Cluster::start(&layout);
+        let ((mut reader, mut receiver), mut writer) = (tracking_client(&cluster, options), cluster.node(1).client());
+        let keys: Vec<String> = (0..20).map(|number| format!("key{number}")).collect();
+        let mut read = |key: &String| (key.clone(), reader.ask(&["GET", key]));
+        let mut cache: std::collections::BTreeMap<_, _> = keys.iter().map(&mut read).collect();
+        for (write, value) in [("SET {} 1", Reply::bulk("1")), ("INCR {}", Reply::bulk("2")), ("DEL {}", Reply::Null)] {
+            for key in &keys {
+                assert!(!ask(&mut writer, &write.replace("{}", key)).is_error(""));
+            }
+            while cache.values().any(|cached| *cached != value) {
+                cache.extend(
+                    next_invalidation(&mut receiver).map_or(keys.clone(), |key| vec![key]).iter().map(&mut read),
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn all_keys_are_invalidated_when_a_node_stops_answering_and_when_it_is_back() {
+    let mut cluster = Cluster::start(&Layout::of(5));
+    let (_reader, mut receiver) = tracking_client(&cluster, "");
+    cluster.kill(4);
+    assert_eq!(next_invalidation(&mut receiver), None);
+    cluster.spawn(4);
+    assert_eq!(next_invalidation(&mut receiver), None);
 }

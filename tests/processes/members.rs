@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use super::key_changes::{next_invalidation, tracking_client};
 use super::*;
 use crate::harness::Ports;
 use crate::harness::members::{run, spawn, wait_until_stable};
@@ -48,12 +49,11 @@ fn a_cluster_changes_under_load_and_remembers_it() {
     assert!(run(port, "leave node-2").unwrap_err().contains("the 2 nodes that stay"));
     assert!(ask(&mut client, "CLUSTER JOIN node-4 127.0.0.1:1").is_error("ERR this cluster has a secret"));
 
-    let mut tracker = cluster.node(0).client();
-    assert_eq!(ask(&mut tracker, "CLIENT TRACKING ON"), Reply::ok());
+    let (_tracker, mut receiver) = tracking_client(&cluster, "");
     let fourth = under_load(port, || {
         let fourth = spawn(&cluster, "join", "node-4", ports.numbers[0]);
         wait_until_stable(&fourth, "nodes = 4");
-        assert!(tracker.is_closed());
+        assert_eq!(next_invalidation(&mut receiver), None, "slots have moved");
         assert!(run(cluster.ports[1], "leave node-2").unwrap().contains("nodes = 3"));
         assert!(cluster.detach(1).wait_for_exit(TIMEOUT).success());
         fourth

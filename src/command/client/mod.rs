@@ -7,6 +7,7 @@ pub(super) mod kill_token;
 pub(super) mod monitor;
 pub(super) mod pause;
 pub(super) mod registry;
+pub(super) mod remote_tracking;
 pub(super) mod share;
 pub(super) mod specs;
 pub(super) mod state;

@@ -18,6 +18,7 @@ use crate::command::pubsub;
 use crate::command::server::Server;
 use crate::pubsub::{Tracker, Tracking};
 
+use super::remote_tracking;
 use super::state::SessionState;
 use super::tracking_options::{TrackingMode, TrackingOptions};
 
@@ -84,14 +85,15 @@ pub(crate) fn tracking(context: &mut Context<'_>) -> Result<Flow, CommandError> 
     let (mut options, modes) = parse_options(server, request.args().skip(3))?;
     let observers = server.replica.store.observers();
     match request.arg(2).to_ascii_lowercase().as_slice() {
-        b"on" if !server.replica.topology.is_fully_replicated() => return Err(CommandError::NoTracking),
         b"on" => {
+            remote_tracking::check_release(server)?;
             options.combine(&modes, context.state.tracking().as_deref())?;
             let mut subscriber = pubsub::take_subscriber(context);
             let (feed, redirect, prefixes) = (Arc::clone(&subscriber.feed), options.redirect, options.prefixes.clone());
             observers.add_tracker(client.id, Tracker { feed, redirect, prefixes });
             subscriber.tracking = Some(options);
             context.state.subscriber = Some(Box::new(subscriber));
+            return Ok(remote_tracking::confirm(context));
         }
         b"off" => {
             observers.remove_tracker(client.id);

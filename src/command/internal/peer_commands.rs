@@ -36,6 +36,7 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         CommandId::RMember => return membership::serve_peer(context),
         CommandId::RNotify => return notifications::serve_peer(context),
         CommandId::RSentinel => return sentinel::serve_peer(context, peer),
+        CommandId::RTrack => return client::remote_tracking::serve_peer(context, peer),
         CommandId::RUsers => return acl::serve_peer(context),
         CommandId::RScript => scripting::serve_peer(context),
         _ if context.server.node.membership.is_active() => return Ok(serve_fenced(context, spec, peer)),

@@ -156,6 +156,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RClients, "rclients", -2, "Lists or closes the node's clients, for a client of another node.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("subcommand"), Argument::string("filter").optional().multiple()]),
+    command(CommandId::RTrack, "rtrack", -2, "Watches the node for tracking clients, or reports changed keys.")
+        .flags(INTERNAL)
+        .arguments(&[Argument::string("subcommand"), Argument::string("name").optional().multiple()]),
     command(CommandId::RCall, "rcall", -4, "Has an update carried out.")
         .flags(INTERNAL.union(Flags::WRITE))
         .arguments(&[UPDATE_ID, Argument::integer("protocol"), Argument::string("word").multiple()]),

@@ -69,6 +69,12 @@ pub(super) const NODE: &[Mapping] = &[
     ("forwarded_requests", "ringkv_forwarded_requests_total", "Requests forwarded to other nodes."),
     ("one_round_updates", "ringkv_one_round_updates_total", "Updates that took one round."),
     ("one_round_fallbacks", "ringkv_one_round_fallbacks_total", "Updates that were tried in one round and needed two."),
+    (
+        "value_cache_bytes",
+        "ringkv_value_cache_bytes",
+        "Memory of values that this node proposes updates for and does not keep.",
+    ),
+    ("value_cache_misses", "ringkv_value_cache_misses_total", "Long values that a proposer had to fetch."),
     ("reverted_writes", "ringkv_reverted_writes_total", "Writes that missed their quorum."),
     ("stale_reads", "ringkv_stale_reads_total", "Reads that were found to be stale."),
     ("repairs_by_hint", "ringkv_repairs_by_hint_total", "Records repaired by hints."),

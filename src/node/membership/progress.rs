@@ -108,7 +108,7 @@ pub(super) fn aims(state: &ClusterState, topology: &Topology) -> Vec<String> {
         |role, settings: &Settings| state.with_role(role).count() == usize::from(settings.replication_factor);
     let is_split = keep_all(Role::keeps_slots, &state.settings) && !keep_all(Role::stays, state.next_settings());
     let note = is_split
-        .then(|| "afterwards no node keeps all keys, as CLIENT TRACKING and scripts that list keys need".to_owned());
+        .then(|| "afterwards no node keeps all keys, so transactions of several keys take more rounds".to_owned());
     state.members.iter().filter_map(of_member).chain(losses(state, topology)).chain(settings).chain(note).collect()
 }
 

@@ -1,4 +1,4 @@
-//! The observers of changes of keys: the journal, feeds, clients that track keys, and subscribers to expiries and evictions.
+//! The observers of changes of keys: the journal, feeds, clients of any node that track keys, and subscribers to expiries and evictions.
 //!
 //! One word says whether there is any of them, so a write without observers costs one branch.
 
@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::feed::ChangedKeys;
-use crate::pubsub::{KeyEvent, Tracker, Tracking};
-use crate::ring::Slot;
+use crate::pubsub::{KeyEvent, Tracker, Tracking, Watchers};
+use crate::ring::{NodeNumber, Slot};
 use crate::store::writes::commit::CommitRules;
 use crate::store::{DroppedRecords, LocalKvStore, StoredRecord};
 
@@ -22,7 +23,8 @@ use removals::Removals;
 const JOURNAL: usize = 1;
 const REMOVALS: usize = 2;
 const FEEDS: usize = 4;
-const TRACKER: usize = 8;
+const WATCHERS: usize = 8;
+const TRACKER: usize = 16;
 
 /// The observers of a store.
 #[derive(Default)]
@@ -32,6 +34,8 @@ pub struct Observers {
     feeds: RwLock<Vec<Arc<ChangedKeys>>>,
     /// The clients that track keys.
     pub tracking: Tracking,
+    /// The other nodes whose clients do.
+    pub watchers: Watchers,
     /// Keys that have expired or were evicted.
     removals: Mutex<Removals>,
     /// Notified when there is something for [`Self::take_removed`].
@@ -81,6 +85,24 @@ impl Observers {
         }
     }
 
+    /// Begins or renews the lease of a watcher, and returns its number. The lock of each slot that it reads afterwards makes
+    /// writers see this.
+    pub fn renew_watcher(&self, node: NodeNumber, until: Instant) -> u64 {
+        self.watchers.renew(node, until, |is_watched| self.set_watched(is_watched))
+    }
+
+    /// Ends the leases that have run out, and that of a watcher which has `missed` a change.
+    pub fn end_watchers(&self, missed: Option<NodeNumber>, now: Instant) {
+        self.watchers.end(missed, now, |is_watched| self.set_watched(is_watched));
+    }
+
+    fn set_watched(&self, is_watched: bool) {
+        match is_watched {
+            true => self.present.fetch_or(WATCHERS, Ordering::SeqCst),
+            false => self.present.fetch_and(!WATCHERS, Ordering::SeqCst),
+        };
+    }
+
     /// How many clients track keys.
     pub fn tracker_count(&self) -> usize {
         self.present.load(Ordering::Relaxed) / TRACKER
@@ -101,8 +123,20 @@ impl Observers {
 
     /// Reports a change of a key, to `string` if it now holds one.
     pub(in crate::store) fn note_change(&self, key: &[u8], string: Option<&[u8]>) {
-        if self.present.load(Ordering::Relaxed) >= TRACKER {
+        let present = self.present.load(Ordering::Relaxed);
+        if present >= TRACKER {
             self.tracking.invalidate(key, string);
+        }
+        if present & WATCHERS != 0 {
+            self.watchers.note(Some(key));
+        }
+    }
+
+    /// Reports a flush, which `has_dropped` records here or not.
+    pub(in crate::store) fn note_flush(&self, has_dropped: bool) {
+        self.tracking.invalidate_all();
+        if has_dropped && self.present.load(Ordering::Relaxed) & WATCHERS != 0 {
+            self.watchers.note(None);
         }
     }
 }

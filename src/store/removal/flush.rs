@@ -143,7 +143,7 @@ impl LocalKvStore {
                 flushed.conflicting_ballot = flushed.conflicting_ballot.max(ballot);
             }
         }
-        self.observers().tracking.invalidate_all();
+        self.observers().note_flush(flushed.dropped.records() > 0);
         if flushed.conflicting_ballot.is_none() {
             self.flushes.state.lock().complete.insert(marker);
         }

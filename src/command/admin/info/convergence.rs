@@ -55,6 +55,7 @@ impl Report<'_> {
         self.field("value_cache_bytes", bytes);
         self.counter("value_cache_hits", &cache.hits);
         self.counter("value_cache_misses", &cache.misses);
+        self.field("unreported_changes_bytes", self.server.replica.store.observers().watchers.pending_bytes());
     }
 
     fn add_catch_up(&mut self) {
@@ -135,6 +136,7 @@ mod tests {
             "value_cache_bytes:0",
             "value_cache_hits:0",
             "value_cache_misses:0",
+            "unreported_changes_bytes:0",
             "tombstones:0",
             "voided_versions:0",
             "open_records:0",

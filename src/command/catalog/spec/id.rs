@@ -82,5 +82,5 @@ pub enum CommandId {
     RPick,
     RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript, RFunctions,
     RPublish, RSubs,
-    RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RMember, RRemoval,
+    RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval,
 }

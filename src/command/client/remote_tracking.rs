@@ -1,0 +1,192 @@
+//! CLIENT TRACKING of keys that this node does not keep.
+//!
+//! While it has tracking clients, a node *watches* all others, and each tells it which of these keys have changed there. So the
+//! replica that has served a read reports the next change of its copy, however far behind the others it is.
+//!
+//! | request | meaning |
+//! |---|---|
+//! | `RTRACK WATCH` | begins or renews the sender's lease (`pubsub/watchers.rs`); the reply is its number |
+//! | `RTRACK KEYS key [key ...]` | the other way: these keys have changed |
+//! | `RTRACK ALL` | any key may have changed |
+//!
+//! A node that cannot be sure to have heard of all changes invalidates all keys: when a peer stops answering, when it answers
+//! again or with another lease, and when slots have moved.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::codec::reply;
+use crate::command::context::{Context, Flow};
+use crate::command::deferred::{DeferredContext, infallible};
+use crate::command::errors::CommandError;
+use crate::command::server::Server;
+use crate::database::Database;
+use crate::peer::{PeerMessage, PeerReply, Release};
+use crate::pubsub::Changed;
+use crate::ring::{NodeNumber, Slot};
+
+/// Leases are renewed after this fraction of `request_timeout`, and last so many whole ones.
+const RENEWAL_DIVISOR: u32 = 4;
+const LEASE_TIMEOUTS: u32 = 3;
+/// The changes of this time share a message, after one that was sent at once.
+const REPORT_PAUSE: Duration = Duration::from_millis(1);
+
+/// Fails unless this node can learn of the changes of all keys.
+pub(super) fn check_release(server: &Server) -> Result<(), CommandError> {
+    match server.replica.topology.is_fully_replicated() {
+        true => Ok(()),
+        false => server
+            .replica
+            .require(Release::Third, "CLIENT TRACKING of keys that other nodes keep")
+            .map_err(CommandError::text),
+    }
+}
+
+/// The reply to CLIENT TRACKING ON, which comes once the other nodes report their changes.
+pub(super) fn confirm(context: &mut Context<'_>) -> Flow {
+    let Context { server, .. } = *context;
+    if server.replica.topology.is_fully_replicated()
+        || !server.replica.store.observers().watchers.own_leases.lock().is_empty()
+    {
+        return context.ok();
+    }
+    Flow::defer(|DeferredContext { server, batch, .. }| {
+        infallible(async move {
+            renew_leases(server).await;
+            reply::ok(&mut batch.out);
+        })
+    })
+}
+
+/// Watches the other nodes while that is needed, and serves this node's own watchers, until the future is dropped.
+pub(crate) async fn track_remote_keys(server: Arc<Server>) {
+    tokio::join!(keep_watching(&server), report_changes(&server));
+}
+
+async fn keep_watching(server: &Server) {
+    let (replica, membership) = (&server.replica, &server.node.membership);
+    let (observers, mut epoch) = (replica.store.observers(), membership.state().epoch);
+    let mut was_watching = false;
+    loop {
+        let pause = replica.config.request_timeout() / RENEWAL_DIVISOR;
+        let _ = timeout(pause, membership.until(|state| state.epoch > epoch)).await;
+        observers.end_watchers(None, Instant::now());
+        let has_moved = std::mem::replace(&mut epoch, membership.state().epoch) != epoch;
+        let is_watching = {
+            let mut leases = server.replica.store.observers().watchers.own_leases.lock();
+            let is_watching = observers.tracker_count() > 0 && !replica.topology.is_fully_replicated();
+            leases.retain(|&node, _| is_watching && replica.topology.member(node).is_some());
+            is_watching
+        };
+        if is_watching && check_release(server).is_err() {
+            close_trackers(server);
+        } else if is_watching {
+            renew_leases(server).await;
+        }
+        if has_moved && (is_watching || was_watching) {
+            observers.tracking.invalidate_all();
+        }
+        was_watching = is_watching;
+    }
+}
+
+/// Closes the connections that track keys, as a node of an older release would leave them untold. Clients empty their caches
+/// when such a connection breaks.
+fn close_trackers(server: &Server) {
+    let trackers = server.replica.store.observers().tracking.clients();
+    server
+        .clients
+        .all()
+        .iter()
+        .filter(|client| trackers.contains(&client.id))
+        .for_each(|client| client.kill_token.kill());
+}
+
+/// Asks all peers for their leases, and invalidates all keys if one is not the same as before.
+async fn renew_leases(server: &Server) {
+    let replica = &server.replica;
+    let deadline = Instant::now() + replica.config.request_timeout() / 2;
+    let peers = replica.topology.numbers().filter(|&node| node != replica.number);
+    let exchanges: Vec<_> =
+        peers.map(|node| (node, server.coordinator.peers.exchange(node, request(b"WATCH", &[])))).collect();
+    let mut renewed = Vec::with_capacity(exchanges.len());
+    for (node, exchange) in exchanges {
+        let lease = timeout_at(deadline, exchange).await.ok().and_then(|response| match response.replies[..] {
+            [PeerReply::Integer(number)] => Some((response.incarnation, number)),
+            _ => None,
+        });
+        renewed.push((node, lease));
+    }
+    let mut leases = server.replica.store.observers().watchers.own_leases.lock();
+    let differing =
+        renewed.into_iter().filter(|&(node, lease)| leases.insert(node, lease).is_some_and(|known| known != lease));
+    if differing.count() > 0 {
+        replica.store.observers().tracking.invalidate_all();
+    }
+}
+
+/// Tells the watchers of the changes of keys that they do not keep.
+async fn report_changes(server: &Server) {
+    let (replica, mut reports) = (&server.replica, JoinSet::new());
+    let observers = replica.store.observers();
+    loop {
+        tokio::select! {
+            () = observers.watchers.has_changes.notified() => {}
+            Some(Ok((node, is_told))) = reports.join_next() => {
+                if !is_told {
+                    observers.end_watchers(Some(node), Instant::now());
+                }
+                continue;
+            }
+        }
+        let Some((changed, watchers)) = observers.watchers.take() else { continue };
+        for node in watchers {
+            let message = match &changed {
+                Changed::All => request(b"ALL", &[]),
+                Changed::Keys(keys) => {
+                    let is_remote = |key: &&[u8]| {
+                        Database::of(key) != Database::INTERNAL
+                            && !replica.topology.replicas(Slot::of_key(key)).contains(node)
+                    };
+                    let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).filter(is_remote).collect();
+                    if keys.is_empty() {
+                        continue;
+                    }
+                    request(b"KEYS", &keys)
+                }
+            };
+            let exchange = server.coordinator.peers.exchange(node, message);
+            reports.spawn(async move { (node, exchange.await.replies == [PeerReply::Ok]) });
+        }
+        sleep(REPORT_PAUSE).await;
+    }
+}
+
+fn request(verb: &[u8], keys: &[&[u8]]) -> PeerMessage {
+    let mut message = PeerMessage::new();
+    message.push_with(|out| {
+        reply::array(out, 2 + keys.len());
+        [b"RTRACK", verb].iter().chain(keys).for_each(|word| reply::bulk(out, word));
+    });
+    message
+}
+
+/// RTRACK.
+#[inline(never)]
+pub(in crate::command) fn serve_peer(context: &mut Context<'_>, peer: NodeNumber) -> Result<Flow, CommandError> {
+    let (replica, request) = (&context.server.replica, context.request);
+    let observers = replica.store.observers();
+    match request.arg(1) {
+        b"WATCH" => {
+            let until = Instant::now() + replica.config.request_timeout() * LEASE_TIMEOUTS;
+            return Ok(context.integer(observers.renew_watcher(peer, until).cast_signed()));
+        }
+        b"KEYS" => request.args().skip(2).for_each(|key| observers.tracking.invalidate(key, None)),
+        b"ALL" => observers.tracking.invalidate_all(),
+        _ => return Err(CommandError::Syntax),
+    }
+    Ok(context.ok())
+}

@@ -1,0 +1,127 @@
+//! The *watchers* of a node: other nodes whose clients track keys, and which are told of the changes of its copies.
+//!
+//! A watcher has a lease, which it renews. Each lease has a number of its own, and ends early if the watcher may have missed a
+//! change. So a watcher that gets the same number again knows that it has been told of everything.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::ring::NodeNumber;
+use crate::version::Incarnation;
+
+/// The memory of the keys that wait to be sent. Beyond it, watchers are told that everything has changed.
+const CHANGED_BYTES_MAX: usize = 512 << 10;
+/// What a key takes beside its bytes.
+const KEY_BYTES: usize = 48;
+
+/// The process of a peer and the number of the lease that it has confirmed; `None` if it has not answered.
+type Lease = Option<(Incarnation, u64)>;
+
+/// What watchers have not been told yet.
+#[derive(PartialEq, Eq, Debug)]
+pub enum Changed {
+    /// These keys.
+    Keys(BTreeSet<Bytes>),
+    /// Any key.
+    All,
+}
+
+/// The watchers of a node, and what they have to be told.
+#[derive(Debug, Default)]
+pub struct Watchers {
+    state: Mutex<State>,
+    /// Notified when there is something for [`Self::take`].
+    pub has_changes: Notify,
+    /// The other way: this node's leases at its peers, as long as it has tracking clients.
+    pub(crate) own_leases: Mutex<BTreeMap<NodeNumber, Lease>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The number of each lease, and when it ends.
+    leases: BTreeMap<NodeNumber, (u64, Instant)>,
+    last_number: u64,
+    changed: Option<Changed>,
+    changed_bytes: usize,
+}
+
+impl Watchers {
+    /// Begins or renews the lease of a node, and returns its number. `is_watched` is told if there is a lease, under the lock.
+    pub(crate) fn renew(&self, node: NodeNumber, until: Instant, is_watched: impl FnOnce(bool)) -> u64 {
+        let State { leases, last_number, .. } = &mut *self.state.lock();
+        *last_number += 1;
+        let (number, ends_at) = leases.entry(node).or_insert((*last_number, until));
+        *ends_at = until;
+        is_watched(true);
+        *number
+    }
+
+    /// Ends the leases that have run out, and that of a node which has `missed` a change. `is_watched` is as above.
+    pub(crate) fn end(&self, missed: Option<NodeNumber>, now: Instant, is_watched: impl FnOnce(bool)) {
+        let leases = &mut self.state.lock().leases;
+        leases.retain(|&node, (_, ends_at)| Some(node) != missed && now < *ends_at);
+        is_watched(!leases.is_empty());
+    }
+
+    /// Notes that a key has changed, or all of them.
+    pub(crate) fn note(&self, key: Option<&[u8]>) {
+        let State { changed, changed_bytes, .. } = &mut *self.state.lock();
+        if changed.is_none() {
+            self.has_changes.notify_one();
+        }
+        let changed = changed.get_or_insert_with(|| Changed::Keys(BTreeSet::new()));
+        match (&mut *changed, key) {
+            (Changed::Keys(keys), Some(key)) if keys.contains(key) => {}
+            (Changed::Keys(keys), Some(key)) if *changed_bytes + KEY_BYTES + key.len() <= CHANGED_BYTES_MAX => {
+                *changed_bytes += KEY_BYTES + key.len();
+                keys.insert(Bytes::copy_from_slice(key));
+            }
+            _ => *changed = Changed::All,
+        }
+    }
+
+    /// The changes since the last call, and the nodes to tell.
+    pub fn take(&self) -> Option<(Changed, Vec<NodeNumber>)> {
+        let mut state = self.state.lock();
+        state.changed_bytes = 0;
+        Some((state.changed.take()?, state.leases.keys().copied().collect()))
+    }
+
+    /// The memory of the keys that wait to be sent.
+    pub fn pending_bytes(&self) -> usize {
+        self.state.lock().changed_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_lease_keeps_its_number_until_it_runs_out_or_a_change_is_missed() {
+        let (watchers, node, now) = (Watchers::default(), NodeNumber(1), Instant::now());
+        let later = now + Duration::from_secs(1);
+        let number_after = |missed, at| {
+            watchers.end(missed, at, drop);
+            watchers.renew(node, later, drop)
+        };
+        let ends = [(None, now), (Some(NodeNumber(2)), now), (Some(node), now), (None, later)];
+        assert_eq!(ends.map(|(missed, at)| number_after(missed, at)), [1, 1, 3, 4]);
+    }
+
+    #[test]
+    fn too_many_changes_become_one_of_all_keys() {
+        let watchers = Watchers::default();
+        (0..100_000).for_each(|_| watchers.note(Some(b"k")));
+        assert_eq!(watchers.take().unwrap().0, Changed::Keys(["k".into()].into()));
+        (0..100_000_u32).for_each(|number| watchers.note(Some(&number.to_be_bytes())));
+        assert!(watchers.pending_bytes() <= CHANGED_BYTES_MAX);
+        assert_eq!((watchers.take().unwrap().0, watchers.take()), (Changed::All, None));
+    }
+}
