@@ -114,3 +114,24 @@ fn an_element_goes_back_if_its_client_leaves_during_the_pop() {
     drop(consumer);
     wait_until("it is back", || ask(&mut observer, "LRANGE jobs 0 -1") == strings(&["a", "b"]));
 }
+
+#[test]
+fn a_pop_takes_from_its_first_key_when_one_transaction_fills_several() {
+    for nodes in [1, 3, 5] {
+        let cluster = Cluster::start(&Layout::of(nodes));
+        let mut producer = cluster.node(0).client();
+        for turn in 0..20 {
+            let (high, low) = (format!("high{turn}"), format!("low{turn}"));
+            let line = format!("BRPOP {high} {low} 0");
+            // Half of the consumers wait, and the others come at the same moment as the transaction.
+            let mut consumer =
+                if turn % 2 == 0 { block(&cluster, turn % nodes, &line) } else { cluster.node(turn % nodes).client() };
+            if turn % 2 == 1 {
+                consumer.send(format!("{line}\r\n"));
+            }
+            let fill = "redis.call('LPUSH', KEYS[2], 'later') redis.call('LPUSH', KEYS[1], 'first')";
+            assert_eq!(producer.ask(&["EVAL", fill, "2", &high, &low]), Reply::Null);
+            assert_eq!(consumer.reply(), strings(&[&high, "first"]), "{nodes} nodes");
+        }
+    }
+}

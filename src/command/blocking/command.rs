@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use crate::codec::{Protocol, Request};
 use crate::command::catalog::spec::{Blocking, CommandSpec, Flags, KeySearch, PutBack};
 use crate::coordinator::ConsistentHashingKvStore;
+use crate::database::name_of;
 use crate::ring::Slot;
 
 /// A command that waits until one of its keys has something for it.
@@ -97,6 +98,12 @@ impl BlockingCommand {
             false => words.extend_from_slice(&self.words[self.keys.end..]),
         }
         words
+    }
+
+    /// The position of the key from which a pop has taken what is in `reply`.
+    pub(super) fn key_of(&self, reply: &Bytes) -> Option<usize> {
+        let strings = strings_of(reply);
+        self.keys.clone().find(|&key| strings.first().is_some_and(|name| name == name_of(&self.words[key])))
     }
 
     /// The command that puts back what `reply` has taken from `key`; `None` if it is not lost without its client.

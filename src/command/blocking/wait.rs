@@ -8,12 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::codec::reply;
+use crate::codec::{is_error, reply};
 use crate::command::client::registry::Client;
 use crate::command::server::Server;
 use crate::command::{parse_update, updates};
 use crate::coordinator::Outcome;
 use crate::mutation::{Mutation, is_on};
+use crate::peer::{Release, UpdateResult};
 use crate::topology::Quorum;
 use crate::value::Kind;
 
@@ -93,11 +94,18 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
         }
         let woken_for = std::mem::take(&mut *woken_for.lock());
         for position in command.keys.clone().filter(|&position| woken_for.contains(&command.words[position])) {
-            let key = &command.words[position];
             if is_ready(left()).await {
                 return None;
             }
-            let reply = attempt(server, quorum, command, command.for_key(position)).await;
+            let (position, reply) = match pop_from_all(server, command, position).await {
+                // A key of another type is no reason to stop waiting for the others.
+                Some(UpdateResult::Done { reply, .. }) if !is_error(&reply) => {
+                    (command.key_of(&reply).unwrap_or(position), reply)
+                }
+                Some(unknown @ UpdateResult::Unknown { .. }) => return Some(updates::reply_of(unknown)),
+                _ => (position, attempt(server, quorum, command, command.for_key(position)).await),
+            };
+            let key = &command.words[position];
             if is_nil(&reply) {
                 continue;
             }
@@ -125,11 +133,15 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
     Some(out.into())
 }
 
-/// The reply of a command that need not wait. Pops try their keys one after the other, so these may be on any nodes.
+/// The reply of a command that need not wait. A pop tries its first key alone, which takes one round.
 async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingCommand) -> Option<Bytes> {
     for key in command.keys.clone() {
         let id = key + command.keys.len();
-        if !command.reads_streams() {
+        if key == command.keys.start + 1
+            && let Some(result) = pop_from_all(server, command, key).await
+        {
+            return Some(updates::reply_of(result)).filter(|reply| !is_nil(reply));
+        } else if !command.reads_streams() {
             let reply = attempt(server, quorum, command, command.for_key(key)).await;
             if !is_nil(&reply) {
                 return Some(reply);
@@ -151,6 +163,17 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
         false => return None,
     };
     Some(reply).filter(|reply| !is_nil(reply))
+}
+
+/// In place of a pop from the key at `position`: pops from all keys in one update, so that nothing is taken while an earlier key
+/// has an element. `None` if no key is earlier, or if the cluster cannot do that now. Then each key is tried alone.
+async fn pop_from_all(server: &Server, command: &BlockingCommand, position: usize) -> Option<UpdateResult> {
+    // An older release would send the whole values, and carry out one such update at a time.
+    if position == command.keys.start || command.reads_streams() || !server.replica.all_have(Release::Third) {
+        return None;
+    }
+    let update = parse_update(command.words.clone(), command.protocol).ok()?;
+    Some(updates::run(server, update).await).filter(|result| !matches!(result, UpdateResult::NotDone { .. }))
 }
 
 /// Redis' error for a consumer whose stream or group has gone while it waited, if that is what `reply` says.
