@@ -298,7 +298,7 @@ impl Context<'_> {
             Id::Eval | Id::EvalSha | Id::EvalRo | Id::EvalShaRo | Id::FCall | Id::FCallRo => self.eval(spec),
             Id::ScriptExists => Ok(self.script_exists()),
             Id::ScriptFlush => self.script_flush(),
-            Id::ScriptKill | Id::FunctionKill => Self::SCRIPT_KILL,
+            Id::ScriptKill | Id::FunctionKill => self.script_kill(),
             Id::ScriptLoad => self.script_load(),
             Id::ScriptShow => Ok(self.script_show()),
             Id::Discard => self.discard(),

@@ -103,8 +103,14 @@ pub enum CommandError {
     #[error("{0}")]
     Script(String),
     /// A script that ran for too long. Nothing of it has taken effect. The text is our own.
-    #[error("ERR the script was ended after a second, and nothing of it was done; divide its work among several calls")]
-    ScriptTimedOut,
+    #[error(
+        "ERR the script was ended after {0} s, and nothing of it was done; divide its work among several calls, or raise \
+         script-time-limit-ms at all nodes"
+    )]
+    ScriptTimedOut(String),
+    /// A script that SCRIPT KILL has ended.
+    #[error("ERR Script killed by user with SCRIPT KILL...")]
+    ScriptKilled,
     /// EXEC with arguments.
     #[error("EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command")]
     ExecWithArguments,

@@ -1,7 +1,7 @@
 //! Limits of commands that their errors name.
 
 /// The most commands of one transaction. One with more is refused.
-pub(super) const COMMANDS_MAX: usize = 1 << 17;
+pub(super) const COMMANDS_MAX: usize = 1 << 20;
 
 /// The most bytes of all its words together, with what the node needs to keep each of them.
 pub(super) const QUEUE_BYTES_MAX: usize = 256 << 20;

@@ -11,8 +11,9 @@ use toml::{Spanned, Value};
 use super::nodes::NodeTables;
 use super::numeric_setting::{
     ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES,
-    NAME_BYTES_MAX, NumericSetting, REQUEST_TIMEOUT_MS, SECRET_BYTES_MAX, SENTINEL_PORT, SYNC_TIMEOUT_MS,
-    TCP_KEEPALIVE, TIMEOUT, TLS_PORT, VIRTUAL_NODES, WORKER_THREADS,
+    NAME_BYTES_MAX, NumericSetting, REQUEST_TIMEOUT_MS, SCRIPT_MEMORY_BYTES_MAX, SCRIPT_TIME_LIMIT_MS,
+    SECRET_BYTES_MAX, SENTINEL_PORT, SYNC_TIMEOUT_MS, TCP_KEEPALIVE, TIMEOUT, TLS_PORT, TRANSACTION_KEYS_MAX,
+    VALUE_CACHE_BYTES_MAX, VIRTUAL_NODES, WORKER_THREADS,
 };
 use super::raw::{Document, Entry, RawCluster, RawServer, Table, decode, line_number_at};
 use super::values::{parse_http_address, parse_memory, parse_move_rate, parse_path, parse_switch};
@@ -179,6 +180,26 @@ impl Document<'_> {
             max_clients: self.number(raw.max_clients, &MAX_CLIENTS, default.max_clients)?,
             max_value_bytes: self.number(raw.max_value_bytes, &MAX_VALUE_BYTES, default.max_value_bytes)?,
             hint_bytes_max: self.number(raw.hint_bytes_max, &HINT_BYTES_MAX, default.hint_bytes_max)?,
+            transaction_keys_max: self.number(
+                raw.transaction_keys_max,
+                &TRANSACTION_KEYS_MAX,
+                default.transaction_keys_max,
+            )?,
+            script_time_limit_ms: self.number(
+                raw.script_time_limit_ms,
+                &SCRIPT_TIME_LIMIT_MS,
+                default.script_time_limit_ms,
+            )?,
+            script_memory_bytes_max: self.number(
+                raw.script_memory_bytes_max,
+                &SCRIPT_MEMORY_BYTES_MAX,
+                default.script_memory_bytes_max,
+            )?,
+            value_cache_bytes_max: self.number(
+                raw.value_cache_bytes_max,
+                &VALUE_CACHE_BYTES_MAX,
+                default.value_cache_bytes_max,
+            )?,
             anti_entropy_interval_ms: self.number(
                 raw.anti_entropy_interval_ms,
                 &ANTI_ENTROPY_INTERVAL_MS,

@@ -37,7 +37,9 @@ pub use file::LoadedConfig;
 pub use numeric_setting::{
     ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX,
     MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES, NAME_BYTES_MAX, NODES_MAX, NumericSetting, REQUEST_TIMEOUT_MS,
-    SECRET_BYTES_MAX, SENTINEL_CONNECTIONS_MAX, SYNC_TIMEOUT_MS, TCP_KEEPALIVE, TIMEOUT, VIRTUAL_NODES, WORKER_THREADS,
+    SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_MEMORY_BYTES_MAX, SCRIPT_TIME_LIMIT_MS, SCRIPT_TIME_LIMIT_MS_DEFAULT,
+    SECRET_BYTES_MAX, SENTINEL_CONNECTIONS_MAX, SYNC_TIMEOUT_MS, TCP_KEEPALIVE, TIMEOUT, TRANSACTION_KEYS_MAX,
+    VALUE_CACHE_BYTES_DEFAULT, VALUE_CACHE_BYTES_MAX, VIRTUAL_NODES, WORKER_THREADS,
 };
 pub use output_limits::{OutputLimit, OutputLimits, parse_bytes};
 pub(crate) use raw::decode;
@@ -156,6 +158,14 @@ pub struct ServerConfig {
     /// How many bytes of hints this node keeps for each replica, and four times as many in all; anti-entropy copies
     /// what is over. 0 to 1099511627776 (1 TiB), 0 keeps none; 67108864 (64 MiB) by default.
     pub hint_bytes_max: usize,
+    /// How many keys a replicated transaction or script may have; 0 follows `request_timeout_ms`.
+    pub transaction_keys_max: usize,
+    /// How long the scripts of one update may run.
+    pub script_time_limit_ms: u64,
+    /// How much memory a script may use.
+    pub script_memory_bytes_max: usize,
+    /// Memory for large values that this node proposes updates for and does not keep.
+    pub value_cache_bytes_max: usize,
     /// How often, in milliseconds, this node compares its records with the other replicas and copies what it lacks.
     /// 0 switches that off, and tombstone GC with it. 0 to 3600000; 1000 by default.
     pub anti_entropy_interval_ms: u64,
@@ -236,6 +246,10 @@ impl Default for ServerConfig {
             max_clients: 10_000,
             max_value_bytes: 512 * 1024 * 1024,
             hint_bytes_max: 64 * 1024 * 1024,
+            transaction_keys_max: 0,
+            script_time_limit_ms: SCRIPT_TIME_LIMIT_MS_DEFAULT,
+            script_memory_bytes_max: SCRIPT_MEMORY_BYTES_DEFAULT,
+            value_cache_bytes_max: VALUE_CACHE_BYTES_DEFAULT,
             anti_entropy_interval_ms: 1000,
             requirepass: None,
             protected_mode: true,

@@ -27,6 +27,20 @@ pub const HINT_TTL_MS: NumericSetting = NumericSetting::new("hint_ttl_ms", 1000,
 pub const HINT_BYTES_MAX: NumericSetting = NumericSetting::new("hint_bytes_max", 0, 1 << 40);
 /// `anti_entropy_interval_ms` of `[server]`: up to an hour; 0 switches it off.
 pub const ANTI_ENTROPY_INTERVAL_MS: NumericSetting = NumericSetting::new("anti_entropy_interval_ms", 0, 3_600_000);
+/// `transaction_keys_max` of `[server]`: as many as a replica keeps promises for; 0 follows `request_timeout_ms`.
+pub const TRANSACTION_KEYS_MAX: NumericSetting = NumericSetting::new("transaction_keys_max", 0, 1_000_000);
+/// `script_time_limit_ms` of `[server]`: up to an hour, which 0 stands for, too. The default is Redis' `busy-reply-threshold`.
+pub const SCRIPT_TIME_LIMIT_MS: NumericSetting = NumericSetting::new("script_time_limit_ms", 0, 3_600_000);
+/// Its default.
+pub const SCRIPT_TIME_LIMIT_MS_DEFAULT: u64 = 5000;
+/// `script_memory_bytes_max` of `[server]`: from what an idle VM may keep up to 4 GiB.
+pub const SCRIPT_MEMORY_BYTES_MAX: NumericSetting = NumericSetting::new("script_memory_bytes_max", 32 << 20, 1 << 32);
+/// Its default.
+pub const SCRIPT_MEMORY_BYTES_DEFAULT: usize = 256 << 20;
+/// `value_cache_bytes_max` of `[server]`: up to a terabyte.
+pub const VALUE_CACHE_BYTES_MAX: NumericSetting = NumericSetting::new("value_cache_bytes_max", 0, 1 << 40);
+/// Its default: room for two of the largest collections.
+pub const VALUE_CACHE_BYTES_DEFAULT: usize = 1 << 30;
 /// `worker_threads` of `[server]`.
 pub const WORKER_THREADS: NumericSetting = NumericSetting::new("worker_threads", 1, 1024);
 /// `max_clients` of `[server]`.

@@ -59,6 +59,10 @@ pub(super) struct RawServer {
     pub(super) max_clients: Entry,
     pub(super) max_value_bytes: Entry,
     pub(super) hint_bytes_max: Entry,
+    pub(super) transaction_keys_max: Entry,
+    pub(super) script_time_limit_ms: Entry,
+    pub(super) script_memory_bytes_max: Entry,
+    pub(super) value_cache_bytes_max: Entry,
     pub(super) anti_entropy_interval_ms: Entry,
     pub(super) requirepass: Entry,
     pub(super) protected_mode: Entry,
@@ -239,6 +243,10 @@ fn advice_on_unknown_key(message: &str, key: &str) -> String {
         | "max_clients"
         | "max_value_bytes"
         | "hint_bytes_max"
+        | "transaction_keys_max"
+        | "script_time_limit_ms"
+        | "script_memory_bytes_max"
+        | "value_cache_bytes_max"
         | "anti_entropy_interval_ms"
         | "requirepass"
         | "protected_mode"

@@ -40,6 +40,7 @@ pub(crate) use requests::writes::listed;
 pub(crate) use update::adoptions::{AdoptionEnd, Adoptions};
 pub(crate) use update::forwarded::{ForwardResult, PendingForward};
 pub use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
+pub use update::limits::UpdateLimits;
 
 use peers::clocks::Clocks;
 use peers::contact::PeerInfo;
@@ -82,6 +83,8 @@ pub struct Replica {
     pub forwarded: ForwardedUpdates,
     /// The writes that this node's updates have adopted.
     pub(crate) adoptions: Adoptions,
+    /// The limits of transactions and scripts.
+    pub limits: UpdateLimits,
     /// Values of keys that this node proposes and does not keep.
     pub value_cache: ValueCache,
     /// The keys that nodes have announced as such.
@@ -140,6 +143,7 @@ impl Replica {
             hints: Hints::new(numbers),
             forwarded: ForwardedUpdates::new(incarnation),
             adoptions: Adoptions::new(Instant::now()),
+            limits: UpdateLimits::default(),
             value_cache: ValueCache::default(),
             key_proposers: KeyProposers::default(),
             lagging_keys: LaggingKeys::default(),

@@ -6,7 +6,7 @@
 use mlua::{Lua, LuaString};
 
 use super::errors;
-use super::limits::{self, Limits, MEMORY_BYTES_MAX};
+use super::limits::{self, Limits};
 
 /// Enough for most strings, so that a buffer seldom grows.
 const INITIAL_BYTES: usize = 256;
@@ -24,7 +24,7 @@ impl<'a> Buffer<'a> {
     #[inline]
     pub(super) fn push(&mut self, bytes: &[u8]) -> mlua::Result<()> {
         let buffered = self.limits.buffered.get() + bytes.len();
-        if buffered > MEMORY_BYTES_MAX {
+        if buffered > limits::memory_max() {
             return Err(errors::out_of_memory());
         }
         self.limits.buffered.set(buffered);

@@ -7,7 +7,9 @@
 //! Garbage is collected all at once, when memory has doubled or half of what was free is used. Lua's small steps would fall behind a
 //! script that makes long strings.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use mlua::state::{GcIncParams, GcMode};
@@ -15,10 +17,10 @@ use mlua::{Error, FromLua, Lua};
 
 use super::c_api::{self, Builder};
 use super::errors::{self, Raised};
-use super::{ScriptOutcome, TimeLimit};
+use super::{CommandHost, ScriptOutcome, TimeLimit};
 
-/// Memory of one VM.
-pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
+/// Memory of one VM, unless the host of a run says otherwise.
+pub(super) const MEMORY_BYTES_DEFAULT: usize = 64 << 20;
 /// The most steps between two looks at the clock: a microsecond as a rule.
 const STEPS_MAX: u8 = 250;
 /// The same once there are coroutines. Each has a count of its own, which only its own hook can lower.
@@ -34,12 +36,24 @@ const SHALLOW_STACK_LEVELS: i32 = 150;
 /// room for all its elements, 16 bytes for 3 of a reply.
 const VALUE_BYTES_PER_INPUT_BYTE: usize = 8;
 
+thread_local! {
+    static MEMORY_BYTES: Cell<usize> = const { Cell::new(MEMORY_BYTES_DEFAULT) };
+}
+
+/// How much memory this thread's VM may use.
+#[inline]
+pub(super) fn memory_max() -> usize {
+    MEMORY_BYTES.get()
+}
+
 /// The limits of the run in progress, and how it has ended.
 pub(super) struct Limits {
     /// How the run has ended, if it was not by itself.
     outcome: Cell<Option<ScriptOutcome>>,
     started: Cell<Instant>,
     time: Cell<Duration>,
+    /// Once it is set, no time is left.
+    kill_switch: RefCell<Option<Arc<AtomicBool>>>,
     /// Of the libraries; the VM counts its instructions itself.
     steps_left: Cell<u8>,
     has_coroutines: Cell<bool>,
@@ -59,9 +73,10 @@ impl Limits {
             outcome: Cell::new(None),
             started: Cell::new(Instant::now()),
             time: Cell::new(Duration::MAX),
+            kill_switch: RefCell::new(None),
             steps_left: Cell::new(0),
             has_coroutines: Cell::new(false),
-            collect_above: Cell::new(MEMORY_BYTES_MAX / 2),
+            collect_above: Cell::new(memory_max() / 2),
             is_collector_stopped: Cell::new(false),
             buffered: Cell::new(0),
         }
@@ -73,6 +88,17 @@ impl Limits {
         self.time.set(limit.0);
         self.has_coroutines.set(false);
         self.adjust(lua);
+    }
+
+    /// Takes what the host of the next run says of its memory and its end. Without a host, the last run has ended.
+    pub(super) fn follow(&self, lua: &Lua, host: Option<&mut dyn CommandHost>) {
+        let Some(host) = host else { return drop(self.kill_switch.take()) };
+        self.kill_switch.replace(host.kill_switch());
+        let bytes = host.memory_bytes_max();
+        if MEMORY_BYTES.replace(bytes) != bytes {
+            self.collect_above.set(bytes / 2);
+            lua.set_memory_limit(bytes).expect("the VM has had a limit from the start");
+        }
     }
 
     pub(super) fn outcome(&self) -> Option<ScriptOutcome> {
@@ -108,6 +134,9 @@ impl Limits {
     }
 
     pub(super) fn time_left(&self) -> Duration {
+        if self.kill_switch.borrow().as_ref().is_some_and(|switch| switch.load(Ordering::Relaxed)) {
+            return Duration::ZERO;
+        }
         self.time.get().saturating_sub(self.started.get().elapsed())
     }
 
@@ -121,7 +150,7 @@ impl Limits {
             return Ok(());
         }
         self.watch(lua)?;
-        if lua.used_memory() > MEMORY_BYTES_MAX { Err(errors::out_of_memory()) } else { Ok(()) }
+        if lua.used_memory() > memory_max() { Err(errors::out_of_memory()) } else { Ok(()) }
     }
 
     /// A coroutine that ends within its interval calls no hook, and may make any number of further ones.
@@ -156,7 +185,7 @@ impl Limits {
         }
         let used = lua.used_memory();
         if is_due || c_api::has_collected() {
-            self.collect_above.set(used + (MEMORY_BYTES_MAX.saturating_sub(used) / 2).max(GARBAGE_BYTES_MIN));
+            self.collect_above.set(used + (memory_max().saturating_sub(used) / 2).max(GARBAGE_BYTES_MIN));
             c_api::notice_next_collection(lua);
         }
         let steps = steps_per_check(self.time.get(), used);
@@ -173,7 +202,7 @@ fn steps_per_check(time: Duration, used_bytes: usize) -> u8 {
 
 /// Collects garbage if this many bytes would not fit beside it.
 pub(super) fn make_room(lua: &Lua, bytes: usize) {
-    if lua.used_memory() + bytes > MEMORY_BYTES_MAX {
+    if lua.used_memory() + bytes > memory_max() {
         c_api::collect_garbage(lua);
     }
 }
@@ -187,11 +216,11 @@ pub(super) fn build<R: FromLua>(
     input_bytes: usize,
     make: impl FnOnce(&mut Builder<'_>) -> mlua::Result<()>,
 ) -> mlua::Result<R> {
-    let is_tight = lua.used_memory() + input_bytes.saturating_mul(VALUE_BYTES_PER_INPUT_BYTE) > MEMORY_BYTES_MAX;
+    let is_tight = lua.used_memory() + input_bytes.saturating_mul(VALUE_BYTES_PER_INPUT_BYTE) > memory_max();
     if is_tight {
         make_room(lua, input_bytes);
     }
-    c_api::build(lua, is_tight.then_some(MEMORY_BYTES_MAX), make)
+    c_api::build(lua, is_tight.then_some(memory_max()), make)
 }
 
 #[cfg(test)]
@@ -201,7 +230,7 @@ mod tests {
     #[test]
     fn the_clock_is_read_more_often_with_more_memory_and_less_time() {
         let steps = |millis, used_bytes| steps_per_check(Duration::from_millis(millis), used_bytes);
-        assert_eq!([steps(5, 100 << 10), steps(5, 1 << 20), steps(5, MEMORY_BYTES_MAX)], [250, 64, 1]);
-        assert_eq!([steps(1000, 100 << 10), steps(1000, 1 << 20), steps(1000, MEMORY_BYTES_MAX)], [250, 250, 14]);
+        assert_eq!([steps(5, 100 << 10), steps(5, 1 << 20), steps(5, MEMORY_BYTES_DEFAULT)], [250, 64, 1]);
+        assert_eq!([steps(1000, 100 << 10), steps(1000, 1 << 20), steps(1000, MEMORY_BYTES_DEFAULT)], [250, 250, 14]);
     }
 }

@@ -46,6 +46,9 @@ pub use digest::ScriptDigest;
 pub use library::{Library, LibraryFunction};
 pub use shebang::ScriptFlags;
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
 use crate::codec::Protocol;
 
 pub use outcome::{ScriptOutcome, TimeLimit};
@@ -67,6 +70,16 @@ pub trait CommandHost {
 
     /// What `redis.acl_check_cmd` returns: whether the user may execute the command; `None` if there is no such command.
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool>;
+
+    /// How much memory the script may use.
+    fn memory_bytes_max(&self) -> usize {
+        limits::MEMORY_BYTES_DEFAULT
+    }
+
+    /// A switch that another thread may set. Then the script ends as if its time were over.
+    fn kill_switch(&mut self) -> Option<Arc<AtomicBool>> {
+        None
+    }
 }
 
 /// A script and what it is given.

@@ -6,7 +6,7 @@ use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 
 use super::arguments::{Arguments, number_text, type_name};
 use super::buffer::Buffer;
-use super::limits::{self, MEMORY_BYTES_MAX};
+use super::limits;
 use super::pattern::{self, Matcher};
 use super::run_state::RunState;
 use super::{errors, numbers};
@@ -203,7 +203,7 @@ fn rep(lua: &Lua, run: &Rc<RunState>, args: MultiValue) -> mlua::Result<LuaStrin
     let text = args.string(1)?.as_bytes();
     let times = usize::try_from(args.integer(2)?).unwrap_or_default();
     let length = text.len().saturating_mul(times);
-    if length > MEMORY_BYTES_MAX {
+    if length > limits::memory_max() {
         return Err(errors::out_of_memory());
     }
     run.limits.check_time_for(lua, length)?;

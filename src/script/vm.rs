@@ -15,7 +15,7 @@ use crate::codec::{Protocol, reply};
 use super::c_api::{self, Callbacks};
 use super::compiled::{COMPILER_TIME_MIN, CompileError, CompiledScripts, LoadedLibraries, compile_library};
 use super::library::{Library, LibraryFunction};
-use super::limits::{self, MEMORY_BYTES_MAX};
+use super::limits;
 use super::registration::{self, Registered};
 use super::run_state::RunState;
 use super::shebang::{self, ScriptFlags};
@@ -107,7 +107,7 @@ impl Vm {
         let field_names = FieldNames::new(&lua)?;
         let (watched, triggers) = (Rc::clone(&state), HookTriggers::new().every_nth_instruction(1));
         lua.set_global_hook(triggers, move |lua, _| watched.limits.watch(lua).map(|()| VmState::Continue))?;
-        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+        lua.set_memory_limit(limits::memory_max())?;
         let (compiled, libraries) = Default::default();
         Ok(Self {
             lua,
@@ -198,6 +198,7 @@ impl Vm {
                 return ScriptOutcome::Replied;
             }
         };
+        self.state.limits.follow(&self.lua, Some(host));
         self.state.begin(&self.lua, limit, script.random_seed);
         let length = out.len();
         let runner = if function.is_some() { &self.run_function } else { &self.run_script };
@@ -210,6 +211,7 @@ impl Vm {
             }
             false => Ok(Some(value)),
         });
+        self.state.limits.follow(&self.lua, None);
         if let Some(outcome) = self.state.limits.outcome() {
             out.truncate(length);
             return outcome;
@@ -245,9 +247,13 @@ impl Vm {
     /// Appends the error of a script or a function, with its name, and the chunk and the line where it happened.
     fn write_error(&mut self, out: &mut Vec<u8>, (name, chunk): (String, &str), error: &Value) {
         let mut text = self.error_text(error);
+        let is_out_of_memory = text == b"ERR not enough memory";
         text.extend_from_slice(format!(" script: {name}").as_bytes());
         if let Some(line) = self.state.failed_line.get() {
             text.extend_from_slice(format!(", on {chunk}:{line}.").as_bytes());
+        }
+        if is_out_of_memory {
+            text.extend_from_slice(format!(" (script-memory-bytes-max is {})", limits::memory_max()).as_bytes());
         }
         reply::line(out, b'-', &text);
     }

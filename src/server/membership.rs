@@ -1,6 +1,5 @@
 //! The start of a node in a cluster that has changed, and what a change means for its clients.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};

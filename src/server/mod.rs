@@ -27,7 +27,8 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use crate::cli::ServeOptions;
 use crate::command::{
     Clients, Commands, KillToken, Libraries, LibrariesError, Metrics, Pause, RejectedPeers, RuntimeConfig, Server,
-    Statistics, UsersError, replicate_functions, replicate_users, start_notifications, track_remote_keys, wake_clients,
+    Statistics, UsersError, configure_update_limits, replicate_functions, replicate_users, start_notifications,
+    track_remote_keys, wake_clients,
 };
 use crate::config::{DiskConfig, ServerConfig};
 use crate::coordinator::{ConsistentHashingKvStore, UpdateEngine, run_eviction};
@@ -218,6 +219,7 @@ impl RunningNode {
         });
         server.runtime_config.reserve_open_files(server.coordinator.replica.topology.members().len() - 1)?;
         configure_slow_log(&server);
+        configure_update_limits(&server);
         let sentinel_port = SentinelPort::open(&server).await?;
         log_startup(&server, address);
         let node = Self {

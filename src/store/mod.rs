@@ -57,7 +57,7 @@ pub use updates::accept::UpdateWrite;
 pub use updates::edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
 pub use updates::further_slots::{FurtherSlots, LockingReader, NotLocked};
 pub use updates::intents::is_commit_record;
-pub use updates::value_cache::{VALUE_CACHE_BYTES_DEFAULT, ValueCache};
+pub use updates::value_cache::ValueCache;
 
 use records::external::build_record;
 use records::max_hlc::MaxHlcs;

@@ -54,12 +54,54 @@ fn scripts_keep_their_place_in_a_pipeline_whether_quick_or_slow() {
     }
 }
 
+fn configure(cluster: &Cluster, nodes: usize, setting: &str) {
+    for node in 0..nodes {
+        assert_eq!(ask(&mut cluster.node(node).client(), &format!("CONFIG SET {setting}")), Reply::ok());
+    }
+}
+
+#[test]
+fn script_kill_at_any_node_ends_a_script_that_has_written() {
+    let cluster = start(3, 3);
+    configure(&cluster, 3, "script-time-limit-ms 0");
+    for node in 0..3 {
+        let [mut slow, mut other] = [1, node].map(|node| cluster.node(node).client());
+        slow.send(command(&["EVAL", "redis.call('SET', KEYS[1], 1) while true do end", "1", "k"]));
+        wait_until("the script runs", || ask(&mut other, "SCRIPT KILL") == Reply::ok());
+        assert!(slow.reply().is_error("ERR Script killed by user"));
+        assert!(ask(&mut other, "SCRIPT KILL").is_error("NOTBUSY") && ask(&mut other, "GET k") == Reply::Null);
+    }
+}
+
+#[test]
+fn a_script_may_outlast_the_promises_of_its_replicas() {
+    const SLOW: &str = "local began = redis.call('TIME')[1] while redis.call('TIME')[1] - began < 4 do end \
+                        for _, key in ipairs(KEYS) do redis.call('INCR', key) end return redis.call('GET', KEYS[1])";
+    let cluster = Cluster::start(&Layout { request_timeout_ms: 1000, ..Layout::of(5) });
+    configure(&cluster, 5, "script-time-limit-ms 60000");
+    let mut client = cluster.node(4).client();
+    assert_eq!(ask(&mut client, "MSET a 1 b 1"), Reply::ok());
+    assert_eq!(client.ask(&["EVAL", SLOW, "4", "a", "b", "c", "d"]), Reply::bulk("2"));
+}
+
+#[test]
+fn an_error_at_a_limit_names_its_setting() {
+    let cluster = start(3, 3);
+    let mut client = cluster.node(1).client();
+    let (large, many) = (["EVAL", "return #('x'):rep(70e6)", "0"], ["EVAL", "return 1", "3", "a", "b", "c"]);
+    assert_eq!([client.ask(&large), client.ask(&many)], [70_000_000, 1].map(Reply::Integer));
+    configure(&cluster, 3, "script-memory-bytes-max 64mb transaction-keys-max 2");
+    assert!(client.ask(&large).text().contains("script-memory-bytes-max"));
+    assert!(client.ask(&many).text().contains("transaction-keys-max"));
+}
+
 #[test]
 fn others_are_served_while_a_script_never_ends_and_nothing_of_it_is_done() {
     for nodes in [1, 3] {
         let cluster = start(nodes, nodes);
         let [mut slow, mut other, mut subscriber] = [(); 3].map(|()| cluster.node(0).client());
         ask(&mut subscriber, "SUBSCRIBE c");
+        configure(&cluster, nodes, "lua-time-limit 1000");
         let script = "redis.call('SET', KEYS[1], 1) redis.call('PUBLISH', 'c', 'lost') while true do end";
         let running = std::thread::spawn(move || slow.ask(&["EVAL", script, "1", "{a}1"]));
         while !running.is_finished() {
@@ -77,6 +119,7 @@ fn others_are_served_while_a_script_never_ends_and_nothing_of_it_is_done() {
 fn a_script_in_a_transaction_is_part_of_its_one_update() {
     let cluster = start(3, 3);
     let mut client = cluster.node(1).client();
+    configure(&cluster, 3, "busy-reply-threshold 1");
     ask(&mut client, "MULTI");
     ask(&mut client, "SET a 1");
     client.ask(&["EVAL", "while true do end", "0"]);

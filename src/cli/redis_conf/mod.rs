@@ -17,9 +17,9 @@ use tokio_util::codec::Decoder;
 
 use crate::codec::{DecodeLimits, RequestDecoder};
 use crate::config::{
-    ClusterConfig, DATABASES, LoadedConfig, MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SaveRules, Secret,
-    ServerConfig, TCP_KEEPALIVE, TIMEOUT, UserConfig, WORKER_THREADS, decode, parse_http_address, parse_memory,
-    parse_permissions,
+    ClusterConfig, DATABASES, LoadedConfig, MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SCRIPT_TIME_LIMIT_MS,
+    SaveRules, Secret, ServerConfig, TCP_KEEPALIVE, TIMEOUT, UserConfig, WORKER_THREADS, decode, parse_http_address,
+    parse_memory, parse_permissions,
 };
 use crate::value::limits;
 
@@ -181,6 +181,9 @@ impl RedisConf {
             "tcp-keepalive" => server.tcp_keepalive = in_range(number(value?)?, &TCP_KEEPALIVE)?,
             "databases" => server.databases = in_range(number(value?)?, &DATABASES)?,
             "slowlog-log-slower-than" => server.slowlog_log_slower_than = Some(number(value?)?),
+            "busy-reply-threshold" | "lua-time-limit" => {
+                server.script_time_limit_ms = number::<u64>(value?)?.min(SCRIPT_TIME_LIMIT_MS.max);
+            }
             "slowlog-max-len" => server.slowlog_max_len = Some(number(value?)?),
             "client-output-buffer-limit" => {
                 server.client_output_buffer_limit = server.client_output_buffer_limit.changed_by(&values.join(" "))?;

@@ -127,6 +127,7 @@ pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("hint-bytes-max", server_config.hint_bytes_max.to_string()),
         ("anti-entropy-interval-ms", server_config.anti_entropy_interval_ms.to_string()),
     ];
+    settings.extend(super::update_limits::ALL.map(|(name, limit)| (name, limit.get(server).to_string())));
     settings.extend(limits::all().map(|(name, limit)| (name, limit.value().to_string())));
     settings.extend(tls_settings::all(server));
     settings

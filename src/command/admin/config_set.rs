@@ -19,6 +19,7 @@ use crate::config::{
 use crate::value::limits::{self, Limit};
 
 use super::runtime_config::RuntimeChange;
+use super::update_limits::{self, UpdateLimit};
 use super::{config_get, tls_settings};
 
 /// Why an existing setting cannot be changed.
@@ -42,6 +43,7 @@ enum SettingChange {
     SlowLogLen(u64),
     Disk(DiskChange),
     Limit(&'static Limit, i64),
+    UpdateLimit(UpdateLimit, u64),
     Maxmemory(u64),
     MaxmemoryPolicy(MaxmemoryPolicy),
 }
@@ -83,6 +85,7 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             SettingChange::SlowLogLen(commands) => server.metrics.slow_log.set_len_max(commands),
             SettingChange::Disk(change) => change_disk(server, change),
             SettingChange::Limit(limit, value) => limit.set(value),
+            SettingChange::UpdateLimit(limit, value) => limit.set(server, value),
             SettingChange::Maxmemory(bytes) => maxmemory = Some(bytes),
             SettingChange::MaxmemoryPolicy(chosen) => policy = Some(chosen),
         }
@@ -138,6 +141,11 @@ fn parse_change(
         return bytes
             .map_or_else(|| parse_at_least(value, limit.min), Ok)
             .map(|value| SettingChange::Limit(limit, value));
+    }
+    if let Some(&(_, limit)) = update_limits::ALL.iter().find(|(known, _)| *known == name) {
+        let number = parse_bytes(text)
+            .map_or_else(|| parse_in_range(value, limit.range()), |number| check_range(number, limit.range()));
+        return number.map(|number| SettingChange::UpdateLimit(limit, number));
     }
     let change = match name {
         "slowlog-log-slower-than" => return parse_at_least(value, -1).map(SettingChange::SlowerThan),

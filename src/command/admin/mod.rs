@@ -14,3 +14,4 @@ pub(super) mod sentinel;
 pub(super) mod slowlog;
 pub(super) mod specs;
 pub(super) mod tls_settings;
+pub(super) mod update_limits;

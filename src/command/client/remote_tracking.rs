@@ -130,7 +130,7 @@ async fn renew_leases(server: &Server) {
 
 /// Tells the watchers of the changes of keys that they do not keep.
 async fn report_changes(server: &Server) {
-    let (replica, mut reports) = (&server.replica, JoinSet::new());
+    let (replica, mut reports) = (&server.replica, JoinSet::<(NodeNumber, bool)>::new());
     let observers = replica.store.observers();
     loop {
         tokio::select! {

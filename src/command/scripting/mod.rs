@@ -43,6 +43,8 @@ pub(super) use run::{apply, execute};
 
 /// Between nodes: a script for the receiver's cache, none to empty it, or `GET` and the SHA1 of one to return.
 const CACHE_COMMAND: &[u8] = b"RSCRIPT";
+/// Its arguments that end the receiver's slow scripts, from the third release on. The reply is their number.
+const KILL: &[&[u8]] = &[b"KILL", b"ALL"];
 
 /// A text of this length is compiled in about a millisecond.
 const QUICK_SOURCE_BYTES: usize = 64 << 10;
@@ -151,8 +153,22 @@ impl Context<'_> {
         Ok(defer_change(CacheChange::Clear))
     }
 
-    /// SCRIPT KILL: a script ends by itself after a second, and the node is not busy meanwhile.
-    pub(super) const SCRIPT_KILL: Result<Flow, CommandError> = Err(CommandError::NoScriptRuns);
+    /// SCRIPT KILL: ends the slow scripts of all nodes. Nothing of them is done, so those that have written can be ended, too.
+    pub(super) fn script_kill(&mut self) -> Result<Flow, CommandError> {
+        let server = self.server;
+        let nodes = linked_nodes(server).filter(|&node| server.replica.peer_has(node, Release::Third));
+        let exchanges: Vec<_> = nodes.map(|node| send(server, node, KILL)).collect();
+        let mut has_killed = server.replica.limits.kill_runs() > 0;
+        if exchanges.is_empty() {
+            return has_killed.then(|| self.ok()).ok_or(CommandError::NoScriptRuns);
+        }
+        Ok(Flow::task(async move {
+            for exchange in exchanges {
+                has_killed |= matches!(exchange.await.replies[..], [PeerReply::Integer(1..)]);
+            }
+            if has_killed { Bytes::from_static(b"+OK\r\n") } else { reply::encoded_error(&CommandError::NoScriptRuns) }
+        }))
+    }
 }
 
 /// The update that runs a script.
@@ -337,7 +353,9 @@ pub(super) async fn change_caches(server: &Server, change: CacheChange, out: &mu
 
 /// RSCRIPT: returns a script to a peer, or does what its client has told it.
 pub(super) fn serve_peer(context: &mut Context<'_>) {
-    if let Some(digest) = context.request.args().nth(2) {
+    if context.request.args().skip(1).eq(KILL.iter().copied()) {
+        return reply::count(&mut context.batch.out, context.server.replica.limits.kill_runs());
+    } else if let Some(digest) = context.request.args().nth(2) {
         return match ScriptDigest::parse(digest).and_then(|digest| context.server.scripts.get(digest)) {
             Some(source) => reply::bulk(&mut context.batch.out, &source),
             None => reply::null(&mut context.batch.out, context.state.protocol),

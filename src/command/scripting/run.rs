@@ -1,6 +1,8 @@
 //! The run of a script or a function where its keys are updated, and the commands that it calls.
 
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use smallvec::SmallVec;
 
@@ -184,6 +186,14 @@ impl CommandHost for ScriptHost<'_, '_> {
             Err(refusal) => reply::error(out, &refusal),
         }
         if self.context.is_stopped() { Err(Stop) } else { Ok(()) }
+    }
+
+    fn memory_bytes_max(&self) -> usize {
+        self.context.memory_bytes_max()
+    }
+
+    fn kill_switch(&mut self) -> Option<Arc<AtomicBool>> {
+        self.context.kill_switch()
     }
 
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {

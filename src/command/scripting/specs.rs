@@ -45,9 +45,15 @@ const SUBCOMMANDS: &[CommandSpec] = &[
     command(CommandId::ScriptHelp, "script|help", 2, "5.0.0", "Lists the subcommands.")
         .documented(Group::Scripting, "5.0.0", "O(1)")
         .flags(LOADING_STALE),
-    command(CommandId::ScriptKill, "script|kill", 2, "2.6.0", "Ends a script; here each ends by itself in a second.")
-        .documented(Group::Scripting, "2.6.0", "O(1)")
-        .flags(Flags::NOSCRIPT.union(Flags::ALLOW_BUSY)),
+    command(
+        CommandId::ScriptKill,
+        "script|kill",
+        2,
+        "2.6.0",
+        "Ends the scripts that have run for long at any node; nothing of them is done.",
+    )
+    .documented(Group::Scripting, "2.6.0", "O(1)")
+    .flags(Flags::NOSCRIPT.union(Flags::ALLOW_BUSY)),
     command(CommandId::ScriptLoad, "script|load", 3, "2.6.0", "Makes all nodes know a script.")
         .documented(Group::Scripting, "2.6.0", "O(N), N being the length of the script")
         .flags(Flags::NOSCRIPT.union(Flags::STALE))

@@ -9,14 +9,16 @@
 //! A command may name a key that the update was not given. Then it works on this node's own copy where that is possible,
 //! and otherwise the run stops. In both cases [`TransactionContext::finish`] requests the key.
 
+mod limits;
 mod listing;
 mod node;
 mod working_copies;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::Weak;
-use std::time::{Duration, Instant};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -29,7 +31,6 @@ use crate::command::client::connection;
 use crate::command::errors::CommandError;
 use crate::command::key::read_query::{self, ReadQuery};
 use crate::command::updates::{self, Handler};
-use crate::command::work::Work;
 use crate::config::EventClasses;
 use crate::coordinator::RunScope;
 use crate::handler::{Change, CurrentValue, Interruption, UpdateContext};
@@ -46,9 +47,6 @@ use working_copies::{WorkingCopies, WorkingCopy};
 
 pub(in crate::command) use node::{NodeCommands, Serving, is_about_node};
 
-/// How long an update may run on a thread that serves clients, and how long its scripts may run on any other.
-const QUICK_RUN_MAX: Duration = Duration::from_millis(5);
-const SLOW_RUN_MAX: Duration = Duration::from_secs(1);
 /// The memory of all that the scripts of an update publish.
 const PUBLISHED_BYTES_MAX: usize = 64 << 20;
 
@@ -72,6 +70,8 @@ pub(in crate::command) struct TransactionContext<'a> {
     listed_bytes: usize,
     /// When the first script began.
     began: Option<Instant>,
+    /// By which SCRIPT KILL ends its scripts.
+    kill_switch: Option<Arc<AtomicBool>>,
     has_read_clock: bool,
     interruption: Option<Interruption>,
 }
@@ -95,40 +95,10 @@ impl<'a> TransactionContext<'a> {
             published_bytes: 0,
             listed_bytes: 0,
             began: None,
+            kill_switch: None,
             has_read_clock: false,
             interruption: None,
         }
-    }
-
-    fn may_block(&self) -> bool {
-        self.scope.is_none_or(|scope| scope.may_block)
-    }
-
-    /// How long scripts may still run. The time begins with the first call.
-    pub(in crate::command) fn time_left(&mut self) -> Duration {
-        let limit = if self.may_block() { SLOW_RUN_MAX } else { QUICK_RUN_MAX };
-        limit.saturating_sub(self.began.get_or_insert_with(Instant::now).elapsed())
-    }
-
-    /// Stops a transaction that has kept a thread from serving its clients for too long. On any other it has no limit.
-    pub(super) fn check_time(&mut self) {
-        if !self.may_block() && self.time_left().is_zero() {
-            self.time_out();
-        }
-    }
-
-    /// Stops the run, because no time is left.
-    pub(in crate::command) fn time_out(&mut self) {
-        self.interruption = Some(Interruption::TooSlow);
-    }
-
-    /// Whether this thread may do so much work. If not, the run is stopped, to be repeated on another one.
-    fn may_do(&mut self, work: Work) -> bool {
-        let is_allowed = work.is_quick() || self.may_block();
-        if !is_allowed {
-            self.time_out();
-        }
-        is_allowed
     }
 
     /// Whether the run cannot go on.
@@ -212,10 +182,10 @@ impl<'a> TransactionContext<'a> {
     /// Ends the run: moves its changes and messages into the update, and the keys that it was not given.
     ///
     /// # Errors
-    /// Its scripts have used up all the time that they can get.
+    /// Its scripts have used up all the time that they can get, or were killed.
     pub(in crate::command) fn finish(self, update: &mut UpdateContext<'_>) -> Result<(), CommandError> {
         if self.interruption == Some(Interruption::TooSlow) && self.may_block() {
-            return Err(CommandError::ScriptTimedOut);
+            return Err(self.time_out_error());
         }
         let is_stopped = self.is_stopped();
         let Self { keys: WorkingCopies { all: keys, .. }, missing, now, messages, interruption, .. } = self;

@@ -53,6 +53,8 @@ struct ReplyDeadline {
     /// The incarnation that has accepted the updates.
     incarnation: Incarnation,
     ends_at: Instant,
+    /// How much longer its updates may take because they run scripts.
+    script_time: Duration,
     /// Since when that incarnation has been unreachable, if it is.
     unreachable_since: Option<Instant>,
 }
@@ -60,7 +62,7 @@ struct ReplyDeadline {
 impl ReplyDeadline {
     /// Starts the time, once the proposer has accepted the updates.
     fn start(&mut self, request_timeout: Duration) {
-        self.ends_at = Instant::now() + request_timeout * REPLY_TIMEOUTS;
+        self.ends_at = Instant::now() + request_timeout * REPLY_TIMEOUTS + self.script_time;
     }
 
     /// When to check next whether the proposer is reachable; `None` if the time is over.
@@ -169,6 +171,13 @@ impl UpdateEngine {
         for exchange in exchanges {
             responses.push(exchange.await);
         }
+        for Sent { position, peer, .. } in &sent {
+            if let Some((message, ..)) = peer
+                && updates[*position].members().iter().any(Update::has_script)
+            {
+                deadlines[*message].script_time = self.replica.limits.script_time();
+            }
+        }
         for deadline in &mut deadlines {
             deadline.start(self.replica.config.request_timeout());
         }
@@ -251,6 +260,7 @@ impl UpdateEngine {
             proposer,
             incarnation: self.coordinator.peers.incarnation(proposer),
             ends_at: Instant::now(),
+            script_time: Duration::ZERO,
             unreachable_since: None,
         }
     }

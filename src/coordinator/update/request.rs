@@ -264,6 +264,14 @@ impl Update {
         self.traits.contains(Traits::OPEN)
     }
 
+    /// Whether it is a script, or a transaction with one.
+    pub(super) fn has_script(&self) -> bool {
+        match &self.action {
+            Action::Transaction(transaction) => transaction.steps.iter().any(|step| matches!(step, Step::Script(_))),
+            action => matches!(action, Action::Script(_)),
+        }
+    }
+
     /// Whether it names one key, if perhaps several times.
     #[must_use]
     pub fn has_one_key(&self) -> bool {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -68,7 +69,8 @@ pub enum TransactionError {
     TooLargeForOlderRelease(String),
     /// There are more keys than this.
     #[error(
-        "ERR not done: more than {0} keys in one transaction or script; divide it, or use a pipeline without MULTI"
+        "ERR not done: more than {0} keys in one transaction or script; divide it, use a pipeline without MULTI, or \
+         raise transaction-keys-max and request_timeout_ms"
     )]
     TooManyKeys(usize),
     /// Nodes of an earlier release are left in the cluster.
@@ -113,9 +115,11 @@ impl ConsistentHashingKvStore {
 
     /// How many keys rounds can update at once.
     pub(super) fn transaction_keys_max(&self) -> usize {
-        usize::try_from(self.replica.config.request_timeout_ms)
-            .unwrap_or(usize::MAX)
-            .saturating_mul(KEYS_PER_TIMEOUT_MS)
+        let timeout_ms = usize::try_from(self.replica.config.request_timeout_ms).unwrap_or(usize::MAX);
+        match self.replica.limits.keys_max.load(Ordering::Relaxed) {
+            0 => timeout_ms.saturating_mul(KEYS_PER_TIMEOUT_MS),
+            keys => keys,
+        }
     }
 
     /// Checks that rounds can update so many keys at once.

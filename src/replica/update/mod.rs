@@ -5,6 +5,7 @@ mod conditional;
 pub(super) mod forwarded;
 pub(super) mod key_proposers;
 pub(super) mod lagging_keys;
+pub(super) mod limits;
 pub(super) mod promise_pauses;
 mod transactions;
 pub(super) mod updates;

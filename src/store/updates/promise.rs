@@ -66,8 +66,8 @@ use crate::version::{Hlc, Incarnation, Version};
 
 /// How many locks the promises are spread over, a power of two.
 const SHARDS: usize = 64;
-/// Promises per shard: far more than the updates that a node can have under way. Beyond that the oldest end early.
-const SHARD_PROMISES_MAX: usize = 4096;
+/// Promises per shard: more than the largest transaction needs. Beyond that the oldest end early.
+const SHARD_PROMISES_MAX: usize = 20_480;
 /// How many promises are evicted at once, because an eviction looks at all of them.
 const EVICTION_BATCH: usize = SHARD_PROMISES_MAX / 8;
 /// A promise is recent, and respected by tentative prepares, for this fraction of its timeout.

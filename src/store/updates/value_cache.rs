@@ -10,6 +10,7 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use parking_lot::Mutex;
 
+use crate::config::VALUE_CACHE_BYTES_DEFAULT;
 use crate::mutation::{Mutation, is_on};
 use crate::record::Record;
 use crate::store::records::external::{NewValue, build_record};
@@ -21,8 +22,6 @@ use crate::version::Version;
 /// Values below this size have a budget of their own, so that a stream of small keys does not push out a long queue.
 const LARGE_BYTES_MIN: usize = 1 << 10;
 const SMALL_TOTAL_BYTES_MAX: usize = 8 << 20;
-/// The budget of the others, unless it is set.
-pub const VALUE_CACHE_BYTES_DEFAULT: usize = 1 << 30;
 /// What an entry takes beside its record and a second copy of its key.
 const ENTRY_BYTES: usize = 160;
 /// An entry that is not used for this long is dropped.

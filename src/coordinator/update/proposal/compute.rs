@@ -1,6 +1,6 @@
 //! Computes the updates of a group, and adds the keys that they turn out to need.
 //!
-//! A group with open updates is computed before its keys are prepared, on this node's own copies. If the replicas then show
+//! A group with open updates, or a slow update, is computed before its keys are prepared, on this node's own copies. If the replicas then show
 //! the same versions, that result stands, also for a later attempt, so that no script runs twice.
 //!
 //! A proposal keeps its keys while it takes further ones, if these are free. Otherwise scripts that name a key after a
@@ -33,14 +33,18 @@ enum Values {
 }
 
 impl Proposal {
-    /// Before the first attempt of a group with open updates: computes it on this node's own copies, and takes the keys that
-    /// it needs according to these. False: no attempt follows here, because it is slow or no update is left.
+    /// Before the first attempt of a group with open updates, and the first of a slow one: computes it on this node's own copies,
+    /// and takes the keys that it needs according to these. So no promise runs out while it is computed. False: no attempt follows here, because it is slow or no update is left.
     pub(in crate::coordinator::update) fn predict(&mut self, engine: &UpdateEngine) -> bool {
         let has_copy = |key: &ProposalKey| {
             engine.coordinator.is_replica(key.slot) || engine.replica.value_cache.get(&key.name).is_some()
         };
         let has_copies = || self.keys.iter().all(has_copy);
-        if self.attempts > 0 || !self.has_open_update() || self.is_slow && !has_copies() {
+        let is_wanted = match self.is_slow {
+            true => self.computed.is_none() && !self.settles && (self.attempts > 0 || has_copies()),
+            false => self.attempts == 0 && self.has_open_update(),
+        };
+        if !is_wanted {
             return true;
         }
         let Some(workspace) = self.compute(engine, Values::OwnCopies, engine.replica.wall.now()) else { return false };
@@ -56,10 +60,14 @@ impl Proposal {
     /// Gives the keys, all of which were read, the values that the updates leave. False: the attempt has ended without effect,
     /// because an update is slow or needs more keys.
     pub(super) fn apply_updates(&mut self, engine: &UpdateEngine) -> bool {
+        // The value cache has its values now, so it is computed before the next attempt.
+        if self.is_slow && !self.settles && self.computed.is_none() {
+            return self.end_attempt();
+        }
         let workspace = self
             .computed
             .take()
-            .filter(|_| self.has_open_update())
+            .filter(|_| self.has_open_update() || self.is_slow && !self.settles)
             .filter(|workspace| self.confirms(workspace, engine.replica.wall.now()))
             .or_else(|| {
                 let now = self.repeated_time.unwrap_or_else(|| engine.replica.wall.now());

@@ -1,0 +1,74 @@
+//! The time and the memory that the commands and scripts of one update may take.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::command::errors::CommandError;
+use crate::command::work::Work;
+use crate::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS_DEFAULT};
+use crate::handler::Interruption;
+
+use super::TransactionContext;
+
+/// How long an update may run on a thread that serves clients.
+const QUICK_RUN_MAX: Duration = Duration::from_millis(5);
+
+impl TransactionContext<'_> {
+    pub(super) fn may_block(&self) -> bool {
+        self.scope.is_none_or(|scope| scope.may_block)
+    }
+
+    /// How long its scripts may run on a thread that serves no clients.
+    fn script_time(&self) -> Duration {
+        self.scope
+            .map_or(Duration::from_millis(SCRIPT_TIME_LIMIT_MS_DEFAULT), |scope| scope.replica.limits.script_time())
+    }
+
+    /// How long scripts may still run. The time begins with the first call.
+    pub(in crate::command) fn time_left(&mut self) -> Duration {
+        let limit = if self.may_block() { self.script_time() } else { QUICK_RUN_MAX };
+        limit.saturating_sub(self.began.get_or_insert_with(Instant::now).elapsed())
+    }
+
+    /// Stops a transaction that has kept a thread from serving its clients for too long. On any other it has no limit.
+    pub(in crate::command::transaction) fn check_time(&mut self) {
+        if !self.may_block() && self.time_left().is_zero() {
+            self.time_out();
+        }
+    }
+
+    /// Stops the run, because no time is left.
+    pub(in crate::command) fn time_out(&mut self) {
+        self.interruption = Some(Interruption::TooSlow);
+    }
+
+    /// The error of a run that was stopped so on a thread that serves no clients.
+    pub(super) fn time_out_error(&self) -> CommandError {
+        match self.kill_switch.as_ref().is_some_and(|switch| switch.load(Ordering::Relaxed)) {
+            true => CommandError::ScriptKilled,
+            false => CommandError::ScriptTimedOut(self.script_time().as_secs_f64().to_string()),
+        }
+    }
+
+    /// Whether this thread may do so much work. If not, the run is stopped, to be repeated on another one.
+    pub(super) fn may_do(&mut self, work: Work) -> bool {
+        let is_allowed = work.is_quick() || self.may_block();
+        if !is_allowed {
+            self.time_out();
+        }
+        is_allowed
+    }
+
+    /// How much memory a script may use.
+    pub(in crate::command) fn memory_bytes_max(&self) -> usize {
+        self.scope
+            .map_or(SCRIPT_MEMORY_BYTES_DEFAULT, |scope| scope.replica.limits.script_bytes.load(Ordering::Relaxed))
+    }
+
+    /// The switch by which SCRIPT KILL ends its scripts. A quick run has none.
+    pub(in crate::command) fn kill_switch(&mut self) -> Option<Arc<AtomicBool>> {
+        let scope = self.scope.filter(|scope| scope.may_block)?;
+        Some(Arc::clone(self.kill_switch.get_or_insert_with(|| scope.replica.limits.begin_run())))
+    }
+}

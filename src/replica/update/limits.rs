@@ -1,0 +1,64 @@
+//! The limits of the transactions and scripts that this node carries out, and the scripts that SCRIPT KILL can end.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS, SCRIPT_TIME_LIMIT_MS_DEFAULT};
+
+/// In Redis the setting only says when other clients are told BUSY. So a small value must not end scripts that early.
+const SCRIPT_MS_MIN: u64 = 1000;
+
+/// The limits, as the settings have them now.
+#[derive(Debug)]
+pub struct UpdateLimits {
+    /// `transaction_keys_max`; 0 if it follows from `request_timeout_ms`.
+    pub keys_max: AtomicUsize,
+    /// `script_time_limit_ms`.
+    pub script_ms: AtomicU64,
+    /// `script_memory_bytes_max`.
+    pub script_bytes: AtomicUsize,
+    /// The switches of the runs that are under way on threads which serve no clients.
+    running: Mutex<Vec<Weak<AtomicBool>>>,
+}
+
+impl Default for UpdateLimits {
+    fn default() -> Self {
+        Self {
+            keys_max: AtomicUsize::new(0),
+            script_ms: SCRIPT_TIME_LIMIT_MS_DEFAULT.into(),
+            script_bytes: SCRIPT_MEMORY_BYTES_DEFAULT.into(),
+            running: Mutex::default(),
+        }
+    }
+}
+
+impl UpdateLimits {
+    /// How long the scripts of one update may run.
+    #[must_use]
+    pub fn script_time(&self) -> Duration {
+        Duration::from_millis(match self.script_ms.load(Ordering::Relaxed) {
+            0 => SCRIPT_TIME_LIMIT_MS.max,
+            millis => millis.max(SCRIPT_MS_MIN),
+        })
+    }
+
+    /// The switch by which a run learns that it is to end. The run counts as under way until that is dropped.
+    pub(crate) fn begin_run(&self) -> Arc<AtomicBool> {
+        let (switch, mut running) = (Arc::default(), self.running.lock());
+        running.retain(|run| run.strong_count() > 0);
+        running.push(Arc::downgrade(&switch));
+        switch
+    }
+
+    /// Ends all runs that are under way, and returns how many these were.
+    pub(crate) fn kill_runs(&self) -> usize {
+        let running: Vec<_> = self.running.lock().drain(..).filter_map(|run| run.upgrade()).collect();
+        for switch in &running {
+            switch.store(true, Ordering::Relaxed);
+        }
+        running.len()
+    }
+}
