@@ -1,5 +1,5 @@
 //! Compares ringkv with a real redis-server 7.0: both get the same commands in the same run, and the replies are compared byte
-//! for byte, in RESP2 and in RESP3, for a single node and for a cluster whose nodes take turns.
+//! for byte, in RESP2 and in RESP3, for a single node and for clusters of three and five nodes, which take turns.
 //!
 //! The cases are in `conformance/*.txt` (`conformance/case.rs` describes their format), together with each reply in which ringkv
 //! differs on purpose, and the reason. `conformance/newer.rs` does the same for what later releases have added.
@@ -53,7 +53,13 @@ fn cases() -> Vec<TestCase> {
 }
 
 fn assert_replies_match(nodes: usize, protocol: u8) {
-    let score = Comparison::start(nodes, protocol).run(&cases());
+    let mut cases = cases();
+    // Each replica of a key that the client's node does not keep reports its own change, so the number of invalidations is not
+    // fixed. `tests/processes/key_changes.rs` checks that a cache ends up right there.
+    cases.retain(|case| {
+        nodes <= 3 || !["CLIENT TRACKING ON", "!next"].iter().all(|part| case.to_string().contains(part))
+    });
+    let score = Comparison::start(nodes, protocol).run(&cases);
     let differences = score.differences;
     show(&format!(
         "{} cases with {} replies in RESP{protocol}, {nodes} node(s): {differences} replies differ on purpose",
@@ -92,6 +98,11 @@ fn a_cluster_answers_as_redis_in_resp2() {
 #[test]
 fn a_cluster_answers_as_redis_in_resp3() {
     assert_replies_match(3, 3);
+}
+
+#[test]
+fn more_nodes_than_replicas_answer_as_redis() {
+    assert_replies_match(5, 3);
 }
 
 #[test]

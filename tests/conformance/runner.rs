@@ -318,7 +318,7 @@ impl Comparison {
 
 /// A cluster with R + W > N: a read at any node returns what was written last at any other.
 pub(crate) fn start_cluster(nodes: usize) -> Cluster {
-    Cluster::start(&Layout { read_quorum: nodes.div_ceil(2), request_timeout_ms: 5000, ..Layout::of(nodes) })
+    Cluster::start(&Layout { read_quorum: nodes.min(2), request_timeout_ms: 5000, ..Layout::of(nodes) })
 }
 
 /// The words by which a case limits a difference to such a run.
