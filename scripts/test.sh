@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # The gate: runs all checks that a change has to pass, locally and in CI. The stages are format, lints, documentation, every Rust test,
 # the release build, the smoke test with redis-cli, redis-benchmark and redis-py (scripts/smoke.sh), upgrades of running clusters from
-# earlier releases (scripts/upgrade.sh), client libraries (scripts/clients.sh), BullMQ while nodes are killed (scripts/job_queue_faults.sh),
-# the dashboard in a browser (scripts/dashboard.sh), and the budget of instructions per operation (scripts/budget.sh).
+# earlier releases (scripts/upgrade.sh), client libraries (scripts/clients.sh), BullMQ while nodes are killed (scripts/job_queue_faults.sh)
+# and while nodes join and leave (scripts/job_queue_growth.sh), the dashboard in a browser (scripts/dashboard.sh), and the budget of
+# instructions per operation (scripts/budget.sh).
 # Stops at the first stage that fails.
 #
 # Usage: scripts/test.sh [--quick] [--help]
@@ -91,6 +92,7 @@ run_all_stages() {
     stage upgrade "$ROOT/scripts/upgrade.sh"
     stage clients "$ROOT/scripts/clients.sh"
     stage 'job queue' "$ROOT/scripts/job_queue_faults.sh"
+    stage growth "$ROOT/scripts/job_queue_growth.sh"
     stage dashboard "$ROOT/scripts/dashboard.sh"
     stage budget "$ROOT/scripts/budget.sh"
     printf '\n==== all stages passed\n'
