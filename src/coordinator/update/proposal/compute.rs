@@ -25,6 +25,9 @@ use crate::store::ascending_slots;
 use crate::time::UnixMs;
 use crate::version::Version;
 
+/// How often a slow update is computed again without promises. After that, this node's own copy is taken to stay behind.
+const SLOW_REREADS_MAX: u8 = 2;
+
 /// The values on which a group is computed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Values {
@@ -41,7 +44,7 @@ impl Proposal {
         };
         let has_copies = || self.keys.iter().all(has_copy);
         let is_wanted = match self.is_slow {
-            true => self.computed.is_none() && !self.settles && (self.attempts > 0 || has_copies()),
+            true => self.computed.is_none() && !self.settles && (self.slow_rereads > 0 || has_copies()),
             false => self.attempts == 0 && self.has_open_update(),
         };
         if !is_wanted {
@@ -60,19 +63,21 @@ impl Proposal {
     /// Gives the keys, all of which were read, the values that the updates leave. False: the attempt has ended without effect,
     /// because an update is slow or needs more keys.
     pub(super) fn apply_updates(&mut self, engine: &UpdateEngine) -> bool {
-        // The value cache has its values now, so it is computed before the next attempt.
-        if self.is_slow && !self.settles && self.computed.is_none() {
-            return self.end_attempt();
-        }
-        let workspace = self
+        let is_slow = self.is_slow && !self.settles;
+        let confirmed = self
             .computed
             .take()
-            .filter(|_| self.has_open_update() || self.is_slow && !self.settles)
-            .filter(|workspace| self.confirms(workspace, engine.replica.wall.now()))
-            .or_else(|| {
-                let now = self.repeated_time.unwrap_or_else(|| engine.replica.wall.now());
-                self.compute(engine, Values::Prepared, now)
-            });
+            .filter(|_| self.has_open_update() || is_slow)
+            .filter(|workspace| self.confirms(workspace, engine.replica.wall.now()));
+        // The value cache has its values now, so it is computed before the next attempt.
+        if is_slow && confirmed.is_none() && self.slow_rereads < SLOW_REREADS_MAX {
+            self.slow_rereads += 1;
+            return self.end_attempt();
+        }
+        let workspace = confirmed.or_else(|| {
+            let now = self.repeated_time.unwrap_or_else(|| engine.replica.wall.now());
+            self.compute(engine, Values::Prepared, now)
+        });
         self.repeated_time = None;
         let Some(workspace) = workspace else { return self.end_attempt() };
         if workspace.assumptions().any(|(name, _)| self.position_of(name).is_none()) {

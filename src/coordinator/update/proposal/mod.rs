@@ -44,6 +44,8 @@ pub(super) struct Proposal {
     first_members: usize,
     /// Whether its attempts need a thread that serves no clients.
     pub(super) is_slow: bool,
+    /// How many of its slow attempts have ended because the replicas showed other values than it was computed on.
+    slow_rereads: u8,
     /// How often keys were added.
     extensions: usize,
     /// The time of the last computation, if the next one has to use it again.
@@ -167,6 +169,7 @@ impl Proposal {
             attempts: 0,
             first_members,
             is_slow,
+            slow_rereads: 0,
             extensions: 0,
             repeated_time: None,
             times: TimeReadings::default(),
