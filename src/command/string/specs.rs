@@ -243,7 +243,7 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
             Argument::block("index", &[START, Argument::block("end_index", &[END, UNIT]).optional()]).optional(),
         ])
         .handler(|context| read_query::apply(ReadQuery::Part(value_query::position(context.args)?), context)),
-    bitmap(CommandId::BitOp, "bitop", -4, "Combines the values of keys of one slot bit by bit into another value.")
+    bitmap(CommandId::BitOp, "bitop", -4, "Combines the values of keys bit by bit into another value.")
         .documented(Group::Bitmap, "2.6.0", "O(N), N being the length of all values")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::second(&["OW", "update"]).then(&BITOP_SOURCES))
@@ -253,6 +253,7 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
             Argument::key_of(1, "key").multiple(),
         ])
         .handler(bits::bit_op)
+        .option_needs(Release::Third, bits::later_operation)
         .events(Events::Replace('$', "set")),
     bitmap(CommandId::BitField, "bitfield", -2, "Reads, writes and counts up integers at any bits of a value.")
         .documented(Group::Bitmap, "3.2.0", PER_FIELD)

@@ -29,12 +29,15 @@ pub(crate) fn set_bit(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     Ok(())
 }
 
-/// BITOP AND | OR | XOR | NOT destination source [source ...]. Shorter sources are padded with zero bytes.
+/// BITOP AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE destination source [source ...]. Shorter sources are padded with zero bytes.
 pub(crate) fn bit_op(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let operation = BitOp::parse(context.args[1]).ok_or(CommandError::Syntax)?;
     let (destination, sources) = context.current.split_first().ok_or(CommandError::Syntax)?;
     if operation == BitOp::Not && sources.len() > 1 {
         return Err(CommandError::BitOpNot);
+    } else if operation.combines_first_with_others() && sources.len() < 2 {
+        let name = operation.name();
+        return Err(CommandError::text(format!("ERR BITOP {name} must be called with at least two source keys.")));
     }
     let sources = sources.iter().copied().map(CurrentString::of).collect::<Result<Vec<_>, _>>()?;
     let sources = sources.iter().map(|current| current.map_or(StringRef::EMPTY, |held| held.value));
@@ -51,6 +54,12 @@ pub(crate) fn bit_op(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     Ok(())
 }
 
+/// The name of the operation of a BITOP, unless all releases have it.
+pub(crate) fn later_operation(args: &[&[u8]]) -> Option<&'static str> {
+    let is_later = |operation: &BitOp| operation.combines_first_with_others() || *operation == BitOp::One;
+    BitOp::parse(args[1]).filter(is_later).map(BitOp::name)
+}
+
 /// An operation of BITOP.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BitOp {
@@ -58,43 +67,80 @@ enum BitOp {
     Or,
     Xor,
     Not,
+    /// The bits of the first source that no other has.
+    Diff,
+    /// The bits of the others that the first lacks.
+    Diff1,
+    /// The bits of the first that another has, too.
+    AndOr,
+    /// The bits that exactly one source has.
+    One,
 }
 
 impl BitOp {
     fn parse(word: &[u8]) -> Option<Self> {
-        let names: [(&[u8], Self); 4] =
-            [(b"AND", Self::And), (b"OR", Self::Or), (b"XOR", Self::Xor), (b"NOT", Self::Not)];
-        names.into_iter().find(|(name, _)| word.eq_ignore_ascii_case(name)).map(|(_, operation)| operation)
+        let all = [Self::And, Self::Or, Self::Xor, Self::Not, Self::Diff, Self::Diff1, Self::AndOr, Self::One];
+        all.into_iter().find(|operation| word.eq_ignore_ascii_case(operation.name().as_bytes()))
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::And => "AND",
+            Self::Or => "OR",
+            Self::Xor => "XOR",
+            Self::Not => "NOT",
+            Self::Diff => "DIFF",
+            Self::Diff1 => "DIFF1",
+            Self::AndOr => "ANDOR",
+            Self::One => "ONE",
+        }
+    }
+
+    fn combines_first_with_others(self) -> bool {
+        matches!(self, Self::Diff | Self::Diff1 | Self::AndOr)
     }
 
     /// Combines all sources, padded with zeros to `length` bytes.
     fn combine<'a>(self, mut sources: impl Iterator<Item = StringRef<'a>>, length: usize) -> Vec<u8> {
-        let mut result = sources.next().map(|first| first.to_bytes().into_owned()).unwrap_or_default();
-        result.resize(length, 0);
-        if self == Self::Not {
-            for byte in &mut result {
-                *byte = !*byte;
+        let first = sources.next().unwrap_or(StringRef::EMPTY);
+        let mut result = vec![0; length];
+        if !self.combines_first_with_others() {
+            merge(&mut result, first, |_, byte| byte);
+        }
+        // The bits that more than one source has.
+        let mut repeated = vec![0; if self == Self::One { length } else { 0 }];
+        for source in sources {
+            match self {
+                Self::And => merge(&mut result, source, |one, other| one & other),
+                Self::Xor => merge(&mut result, source, |one, other| one ^ other),
+                _ => {
+                    let bytes = source.parts(0..repeated.len()).flatten().zip(&result);
+                    repeated.iter_mut().zip(bytes).for_each(|(repeated, (byte, seen))| *repeated |= byte & seen);
+                    merge(&mut result, source, |one, other| one | other);
+                }
             }
         }
-        for source in sources {
-            let (common, beyond) = result.split_at_mut(source.len());
-            for (byte, other) in common.iter_mut().zip(source.to_bytes().iter()) {
-                *byte = self.apply(*byte, *other);
-            }
-            if self == Self::And {
-                beyond.fill(0);
-            }
+        match self {
+            Self::And | Self::Or | Self::Xor => {}
+            Self::Not => merge(&mut result, StringRef::EMPTY, |byte, _| !byte),
+            Self::Diff => merge(&mut result, first, |others, first| first & !others),
+            Self::Diff1 => merge(&mut result, first, |others, first| others & !first),
+            Self::AndOr => merge(&mut result, first, |others, first| first & others),
+            Self::One => merge(&mut result, StringRef::Block(&repeated), |any, repeated| any & !repeated),
         }
         result
     }
+}
 
-    fn apply(self, one: u8, other: u8) -> u8 {
-        match self {
-            Self::And => one & other,
-            Self::Or => one | other,
-            Self::Xor => one ^ other,
-            Self::Not => !one,
-        }
+/// Replaces each byte of `result` by what `combine` makes of it and that of `source`, which is padded with zeros.
+fn merge(mut result: &mut [u8], source: StringRef<'_>, combine: impl Fn(u8, u8) -> u8) {
+    for part in source.parts(0..result.len()) {
+        let (common, rest) = result.split_at_mut(part.len());
+        common.iter_mut().zip(part).for_each(|(byte, other)| *byte = combine(*byte, *other));
+        result = rest;
+    }
+    for byte in result {
+        *byte = combine(*byte, 0);
     }
 }
 

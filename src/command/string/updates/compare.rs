@@ -60,7 +60,9 @@ pub(super) fn holds(
     operand: &[u8],
 ) -> Result<bool, CommandError> {
     let is_equal = match comparison {
-        Comparison::Equal | Comparison::NotEqual => context.string()?.is_some_and(|held| held.value == StringRef::Block(operand)),
+        Comparison::Equal | Comparison::NotEqual => {
+            context.string()?.is_some_and(|held| held.value == StringRef::Block(operand))
+        }
         Comparison::DigestEqual | Comparison::DigestNotEqual => match digest_of_key(context)? {
             Some(_) if operand.len() != DIGEST_DIGITS => {
                 return Err(CommandError::text("ERR must be exactly 16 hexadecimal characters"));
