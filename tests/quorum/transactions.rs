@@ -81,9 +81,9 @@ async fn what_a_dead_proposer_has_left_is_settled_as_a_whole() {
 #[tokio::test(start_paused = true)]
 async fn msetnx_in_one_slot_takes_more_keys_than_a_transaction() {
     let cluster = three().with(|config| config.request_timeout_ms = 40).start().await;
-    let pairs: Vec<String> = (0..1001).map(|key| format!("{{t}}{key} 7")).collect();
+    let pairs: Vec<String> = (0..1601).map(|key| format!("{{t}}{key} 7")).collect();
     assert_eq!(cluster.update(0, &format!("MSETNX {}", pairs.join(" "))).await, ClientReply::value(":1"));
-    assert_eq!(cluster.update(1, "INCR {t}1000").await, ClientReply::value(":8"));
+    assert_eq!(cluster.update(1, "INCR {t}1600").await, ClientReply::value(":8"));
 }
 
 #[tokio::test(start_paused = true)]

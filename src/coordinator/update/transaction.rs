@@ -24,7 +24,7 @@ pub(super) const OLDER_RELEASE_BYTES_MAX: usize = 8 << 20;
 
 /// How many keys a replicated transaction may have for each millisecond of `request_timeout`. Each of its rounds has to
 /// end within that time, and one that never does could not be settled either.
-const KEYS_PER_TIMEOUT_MS: usize = 25;
+const KEYS_PER_TIMEOUT_MS: usize = 40;
 
 /// The keys of a transaction that is being prepared.
 #[derive(Debug)]
