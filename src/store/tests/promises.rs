@@ -284,13 +284,13 @@ fn the_oldest_of_too_many_promises_are_evicted() {
         bench.store.prepare(bench.slot, key.as_bytes(), ballot, NOW, |lookup| lookup.live().is_some())
     };
     prepare(&bench, v(5), NOW);
-    for number in 0..300_000 {
+    for number in 0..1_500_000 {
         assert_eq!(prepare_key(number), PrepareResult::Granted(false), "{number}");
     }
-    assert!(bench.store.promises.count.load(Ordering::Relaxed) <= 64 * 4096);
+    assert!(bench.store.promises.count.load(Ordering::Relaxed) <= 64 * 20_480);
     assert_eq!(accept(&bench, "late", v(5), Version::default(), NOW), AcceptResult::Refused(Version::default()));
     assert!(matches!(bench.set("k", "late", v(4)), WriteResult::Conflict(_)), "what was promised holds");
-    assert_eq!(prepare(&bench, v(400_000), NOW), PrepareResult::Granted(None), "it begins again");
+    assert_eq!(prepare(&bench, v(1_600_000), NOW), PrepareResult::Granted(None), "it begins again");
 }
 
 /// The record that an update has read is stored wherever the update's write may be.
