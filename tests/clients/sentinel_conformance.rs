@@ -1,7 +1,7 @@
 //! The replies of the Sentinel port, held against those of a real Redis Sentinel, in RESP2 and RESP3.
 //!
-//! Both sides have two Sentinels and a master without replicas. Replies must have the same bytes, but for ports, ids and
-//! times, which must have the same form.
+//! Both sides have two Sentinels and a master without replicas. Replies must have the same bytes, but for ports, ids,
+//! times and the server's version, which must have the same form.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -75,6 +75,7 @@ impl Side {
             Some((kind @ ("$" | "="), length)) if is_number(length) => kind.to_owned(),
             Some((":", number)) if is_number(number) && follows_varying(1) => ":NUMBER".to_owned(),
             _ if is_number(line) && follows_varying(2) => "NUMBER".to_owned(),
+            _ if index >= 2 && lines[index - 2] == "version" && line.split('.').all(is_number) => "VERSION".to_owned(),
             _ if line.len() == 40 && line.bytes().all(|byte| byte.is_ascii_hexdigit()) => "ID".to_owned(),
             _ => line.replace(&self.master.to_string(), "MASTER").replace(&self.other_sentinel.to_string(), "OTHER"),
         }
