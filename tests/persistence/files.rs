@@ -251,7 +251,9 @@ fn small_changes_of_large_values_take_little_room() {
     let edit = |base: &Value| {
         let mut string = StringEditor::open(Some(base.as_ref())).unwrap();
         let len = string.get().len();
-        [len % 100, len / 2, len].into_iter().for_each(|position| string.write(position, b"e"));
+        for position in [len % 100, len / 2, len] {
+            string.write(position, b"e");
+        }
         Some(string.into_value())
     };
     let edited = std::iter::successors(Some(text(&"s".repeat(100_000))), edit).take(21).collect();

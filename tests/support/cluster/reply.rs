@@ -50,7 +50,7 @@ impl ClientReply {
 impl From<Outcome> for ClientReply {
     fn from(outcome: Outcome) -> Self {
         match outcome {
-            Outcome::Read(found) => Self::Value(found.and_then(|found| Some(text(&found.value?.string()?.to_bytes())))),
+            Outcome::Read(found) => Self::Value(found.and_then(|found| Some(text(found.value?.string()?.to_bytes())))),
             Outcome::Written(before) => Self::Done { existed: before.live },
             Outcome::Failed(error) => error.into(),
         }
