@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ringkv::config::AppendFsync;
 use ringkv::mutation::Mutation;
 use ringkv::peer::{Payload, PeerRequest};
 use ringkv::record::Record;
@@ -35,7 +36,11 @@ struct Lists {
 
 impl Lists {
     async fn new() -> Self {
-        let setup = Setup::new(6, (3, 2, 2)).with(|config| config.virtual_nodes = 64);
+        Self::with_disks(None).await
+    }
+
+    async fn with_disks(disks: Option<AppendFsync>) -> Self {
+        let setup = Setup { disks, ..Setup::new(6, (3, 2, 2)) }.with(|config| config.virtual_nodes = 64);
         let cluster = setup.without_anti_entropy().start().await;
         let (near, far) = (cluster.key_kept_by(&[0, 1, 2]), cluster.key_kept_by(&[3, 4, 5]));
         for (node, key) in [(0, &near), (3, &far)] {
@@ -110,6 +115,28 @@ async fn a_move_takes_effect_whole_or_not_at_all_at_whichever_step_its_proposer_
             cluster.sleep_ms(after_ms).await;
             cluster.crash(0);
         });
+        outcomes.push(lists.growth().await);
+    }
+    outcomes.dedup();
+    assert_eq!(outcomes, [[0, 0], [-1, 1]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_takes_effect_whole_or_not_at_all_at_whichever_step_the_power_is_cut() {
+    let mut outcomes = Vec::new();
+    for after_ms in (5..110).step_by(13) {
+        let lists = Lists::with_disks(Some(AppendFsync::Always)).await;
+        let (cluster, command) = (&lists.cluster, lists.move_one());
+        cluster
+            .indices()
+            .skip(1)
+            .for_each(|to| cluster.network.set_delay(index(0), index(to), Duration::from_millis(10)));
+        tokio::join!(cluster.update(0, &command), async {
+            cluster.sleep_ms(after_ms).await;
+            cluster.indices().for_each(|node| cluster.cut_power(node, after_ms));
+        });
+        cluster.indices().for_each(|node| cluster.start(node));
+        cluster.until_in_sync().await;
         outcomes.push(lists.growth().await);
     }
     outcomes.dedup();

@@ -46,7 +46,7 @@ pub(crate) struct Simulation {
     pub(crate) wrong_total: OnceLock<String>,
     /// Whether a flush has had no result. It may drop some accounts and leave others.
     pub(crate) has_undecided_flush: AtomicBool,
-    /// In every other seed of the themes of transactions, clients work on collections, too.
+    /// In every other seed of the themes of transactions, with power cuts or without, clients work on collections, too.
     pub(crate) collections: Option<Collections>,
     /// What clients were told in the themes of shared keys.
     pub(crate) shared_keys: Option<SharedKeys>,
@@ -77,8 +77,10 @@ impl Simulation {
         let accounts = (0..ACCOUNTS).map(|number| format!("account{number}")).collect();
         let cluster = Setup { disks: scenario.theme.disks, ..setup }.start().await;
         let has_first_release = scenario.refusing().is_some() || scenario.theme.name.contains("two releases");
+        let has_transactions =
+            ["transactions", "disks and transfers"].iter().any(|start| scenario.theme.name.starts_with(start));
         let simulation = Arc::new(Self {
-            collections: (scenario.theme.name.starts_with("transactions") && seed % 2 == 1).then(Collections::default),
+            collections: (has_transactions && seed % 2 == 1).then(Collections::default),
             has_two_databases: seed % 3 == 1 && scenario.theme.mix.flushes > 0 && !has_first_release,
             shared_keys: scenario.theme.shares_keys().then(SharedKeys::default),
             scenario,
