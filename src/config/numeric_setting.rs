@@ -33,8 +33,8 @@ pub const TRANSACTION_KEYS_MAX: NumericSetting = NumericSetting::new("transactio
 pub const SCRIPT_TIME_LIMIT_MS: NumericSetting = NumericSetting::new("script_time_limit_ms", 0, 3_600_000);
 /// Its default.
 pub const SCRIPT_TIME_LIMIT_MS_DEFAULT: u64 = 5000;
-/// `script_memory_bytes_max` of `[server]`: from what an idle VM may keep up to 4 GiB.
-pub const SCRIPT_MEMORY_BYTES_MAX: NumericSetting = NumericSetting::new("script_memory_bytes_max", 32 << 20, 1 << 32);
+/// `script_memory_bytes_max` of `[server]`: from what an idle VM may keep up to 1 GiB. From 2 GiB on, counts in Lua's lexer overflow.
+pub const SCRIPT_MEMORY_BYTES_MAX: NumericSetting = NumericSetting::new("script_memory_bytes_max", 32 << 20, 1 << 30);
 /// Its default.
 pub const SCRIPT_MEMORY_BYTES_DEFAULT: usize = 256 << 20;
 /// `value_cache_bytes_max` of `[server]`: up to a terabyte.

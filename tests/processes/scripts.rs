@@ -93,6 +93,8 @@ fn an_error_at_a_limit_names_its_setting() {
     configure(&cluster, 3, "script-memory-bytes-max 64mb transaction-keys-max 2");
     assert!(client.ask(&large).text().contains("script-memory-bytes-max"));
     assert!(client.ask(&many).text().contains("transaction-keys-max"));
+    // With that much, a script could make the counts of Lua's lexer overflow.
+    assert!(ask(&mut client, "CONFIG SET script-memory-bytes-max 2gb").text().contains("1073741824"));
 }
 
 #[test]
