@@ -231,7 +231,9 @@ impl TestCluster {
     async fn get_with(&self, node: usize, key: &str, choose: fn(Quorum) -> Quorum) -> ClientReply {
         let Some(process) = self.find(node) else { return ClientReply::Died };
         let coordinator = &process.coordinator;
-        let found = |lookup: ringkv::store::Lookup<'_>| lookup.live().and_then(|record| record.string().map(text));
+        let found = |lookup: ringkv::store::Lookup<'_>| {
+            lookup.live().and_then(|record| Some(text(record.value()?.as_string()?.to_bytes())))
+        };
         let here = coordinator.read_local(slot(key), key.as_bytes(), coordinator.replica.wall.now(), found);
         if let Some(value) = here {
             return process.serve(async { value }).await.map_or(ClientReply::Died, ClientReply::Value);
