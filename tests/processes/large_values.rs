@@ -57,7 +57,21 @@ fn large(byte: u8) -> Vec<u8> {
 
 /// Compares without printing a hundred megabytes.
 fn assert_bulk(reply: &Reply, expected: &[u8]) {
-    assert!(matches!(reply, Reply::Bulk(value) if value[..] == *expected), "another value, or none");
+    let Reply::Bulk(value) = reply else { panic!("no value: {reply:?}") };
+    assert!(value[..] == *expected, "another value, of {} bytes, that begins with {:?}", value.len(), value.first());
+}
+
+/// Reads `large` at each of the first `nodes` nodes. With R = 1, a replica that is still receiving it may show the value before.
+fn assert_value_everywhere(cluster: &Cluster, nodes: usize, expected: &[u8]) {
+    let mut clients: Vec<_> = (0..nodes).map(|node| cluster.node(node).client()).collect();
+    for client in &mut clients {
+        wait_until("the value has arrived", || {
+            client.ask(&["GETRANGE", "large", "0", "0"]).text().as_bytes() == &expected[..1]
+        });
+    }
+    for client in &mut clients {
+        assert_bulk(&client.ask(&["GET", "large"]), expected);
+    }
 }
 
 #[test]
@@ -68,9 +82,7 @@ fn no_client_fails_beside_a_large_value() {
     for byte in [b'a', b'b'] {
         let value = large(byte);
         assert_eq!(client.ask(&[b"SET".as_slice(), b"large", &value]), Reply::ok());
-        for node in 0..3 {
-            assert_bulk(&cluster.node(node).client().ask(&["GET", "large"]), &value);
-        }
+        assert_value_everywhere(&cluster, 3, &value);
     }
     neighbours.end("a large value");
 }
@@ -93,9 +105,7 @@ fn no_client_fails_beside_updates_of_a_large_value() {
     assert_bulk(&client.ask(&[b"GETSET".as_slice(), b"large", &large(b'w')]), &value);
     assert_eq!(client.ask(&["PERSIST", "large"]), Reply::Integer(0));
     assert_eq!(client.ask(&["EXPIRE", "large", "1000"]), Reply::Integer(1));
-    for node in 0..5 {
-        assert_bulk(&cluster.node(node).client().ask(&["GET", "large"]), &large(b'w'));
-    }
+    assert_value_everywhere(&cluster, 5, &large(b'w'));
     assert_eq!(client.ask(&["DEL", "large"]), Reply::Integer(1));
     assert_eq!(client.ask(&["DEL", "large"]), Reply::Integer(0));
     neighbours.end("updates of a large value");
