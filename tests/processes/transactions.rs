@@ -70,7 +70,7 @@ fn transfers_keep_the_total_beside_single_updates_and_when_their_proposer_is_kil
 fn a_transaction_with_more_keys_than_a_round_can_take_is_refused_and_locks_none() {
     let cluster = Cluster::start(&Layout { request_timeout_ms: 1000, ..Layout::of(3) });
     let mut client = cluster.node(0).client();
-    let pairs: Vec<String> = (0..25_001).map(|key| format!("{key} 7")).collect();
+    let pairs: Vec<String> = (0..40_001).map(|key| format!("{key} 7")).collect();
     let refusal = ask(&mut client, &format!("MSETNX {}", pairs.join(" ")));
     assert!(refusal.is_error("ERR not done: more than"), "{refusal:?}");
     assert_eq!(ask(&mut client, "INCR 0"), Reply::Integer(1));
