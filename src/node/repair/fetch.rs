@@ -168,6 +168,9 @@ impl Fetcher {
             replies.len() == slots.len(),
         );
         self.throttle(&replies).await;
+        if self.purpose == Purpose::CatchUp {
+            self.fetch_together(Source { node, incarnation, is_syncing: false }, slots, &mut replies).await;
+        }
         let mut results = Vec::with_capacity(slots.len());
         for (&(slot, _), reply) in slots.iter().zip(replies) {
             results.push(self.merge_slot((node, incarnation), slot, reply).await);
@@ -177,6 +180,27 @@ impl Fetcher {
         }
         results.resize(slots.len(), FetchResult::Failed);
         results
+    }
+
+    /// Fetches at once what the lists of all `slots` have and this node lacks, and takes it off the lists. With a round trip for
+    /// each slot, a catch-up is slower than clients that make new keys.
+    ///
+    /// Unless all arrive, the lists keep them, and [`Self::merge_slot`] finds out which slots are complete.
+    async fn fetch_together(&mut self, source: Source, slots: &[(Slot, Incarnation)], replies: &mut [PeerReply]) {
+        let now = self.replica.wall.now();
+        let mut lists = Vec::new();
+        for (&(slot, _), reply) in slots.iter().zip(replies) {
+            if let PeerReply::Keys { records, .. } | PeerReply::Held { is_syncing: false, records, .. } = reply {
+                let lacking: Vec<_> = records.extract_if(.., |record| self.is_lacking(slot, record, now)).collect();
+                lists.push((records, lacking));
+            }
+        }
+        let wanted = lists.iter().flat_map(|(_, lacking)| lacking.iter().cloned()).collect();
+        if !self.fetch_all(source, wanted).await.is_some_and(|page| page.is_complete) {
+            for (records, lacking) in lists {
+                records.extend(lacking);
+            }
+        }
     }
 
     /// Notes the transactions that may not be decided at `node`, whose records may be among those that were merged.
