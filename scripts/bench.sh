@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Compares ringkv with redis-server: throughput, latency, and processor time per operation of all server processes together. All
-# servers share one core; the load generator (examples/load.rs) has another. The runs alternate (redis-server, ringkv, ringkv,
+# servers share one core; the load generator (bench/generators/load.rs) has another. The runs alternate (redis-server, ringkv, ringkv,
 # redis-server, ...), and the result is the median of the pairs' ratios. Prints the tables and writes them as Markdown, with a bar
 # chart of the ratios (SVG) next to that file. The tables "As installed" measure clusters as start_cluster.sh makes them, not pinned
-# to a core, also with a dead node, and compared with the Valkey of scripts/requirements-bench.txt.
+# to a core, also with a dead node, and compared with the Valkey of bench/drivers/requirements-bench.txt.
 #
 # Usage: scripts/bench.sh [--quick] [--gate] [--rows PATTERN] [--list] [--pairs COUNT] [--threads COUNT] [--out FILE]
 #
@@ -33,7 +33,7 @@ parse_arguments() {
 }
 
 measure() {
-    run_interruptible python3 "$ROOT/scripts/bench.py" --load "$EXAMPLE" --directory "$TEMP" --server-core "$SERVER_CORE" \
+    run_interruptible python3 "$ROOT/bench/drivers/bench.py" --load "$EXAMPLE" --directory "$TEMP" --server-core "$SERVER_CORE" \
         --client-core "$CLIENT_CORE" --threads "$THREADS" --command "$COMMAND" ${ROWS:+--rows "$ROWS"} \
         ${QUICK:+--quick} ${GATE:+--gate} ${PAIRS:+--pairs "$PAIRS"} ${OUT:+--out "$OUT"} ${VALKEY:+--valkey "$VALKEY"}
 }
@@ -42,13 +42,13 @@ main() {
     parse_arguments "$@"
     if [[ -n $LIST ]]; then
         require_tool python3 python3
-        python3 "$ROOT/scripts/bench.py" --list ${ROWS:+--rows "$ROWS"}
+        python3 "$ROOT/bench/drivers/bench.py" --list ${ROWS:+--rows "$ROWS"}
         return
     fi
     prepare_to_measure
     build_example load
     choose_cores
-    if python3 "$ROOT/scripts/bench.py" --list ${ROWS:+--rows "$ROWS"} | grep -q Valkey; then find_valkey; fi
+    if python3 "$ROOT/bench/drivers/bench.py" --list ${ROWS:+--rows "$ROWS"} | grep -q Valkey; then find_valkey; fi
     measure
 }
 

@@ -2,7 +2,7 @@
 # Counts the instructions that a node executes per operation, with callgrind, and compares them with the budgets in bench/budget.txt.
 # Fails if a measure is more than 5 % above its budget, and reports it if one is more than 5 % below. Takes about a minute. Other
 # work on the machine changes only the figures of transactions and scripts.
-# The top of scripts/budget.py describes what exactly is counted.
+# The top of bench/drivers/budget.py describes what exactly is counted.
 #
 # Usage: scripts/budget.sh [--update] [--profile MEASURE] [--rows COUNT] [--keep DIR]
 #
@@ -33,7 +33,7 @@ main() {
     require_tool python3 python3
     find_or_build_binary
     TEMP=$(mktemp -d)
-    run_interruptible python3 "$ROOT/scripts/budget.py" --binary "$BIN" --budget "$ROOT/bench/budget.txt" --directory "$TEMP" \
+    run_interruptible python3 "$ROOT/bench/drivers/budget.py" --binary "$BIN" --budget "$ROOT/bench/budget.txt" --directory "$TEMP" \
         --rows "$ROWS" ${UPDATE:+--update} ${PROFILE:+--profile "$PROFILE"} ${KEEP:+--keep "$KEEP"}
 }
 

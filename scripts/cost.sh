@@ -45,7 +45,7 @@ main() {
     prepare_to_measure
     start_on_free_ports 3 start on '' ''
     start_on_free_ports 3 start off "$OFF_CLUSTER" "$OFF_SERVER"
-    run_interruptible python3 "$ROOT/scripts/cost.py" --on "$TEMP/on" --off "$TEMP/off" --keys "$KEYS" --pairs "$PAIRS" \
+    run_interruptible python3 "$ROOT/bench/drivers/cost.py" --on "$TEMP/on" --off "$TEMP/off" --keys "$KEYS" --pairs "$PAIRS" \
         ${QUICK:+--quick} --restart "$ROOT/scripts/start_cluster.sh" --out "$OUT" --command "$COMMAND"
 }
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Kills a node with kill -9 at full load, in ringkv and in Redis Cluster, and measures the effect on clients: for how long a key could
-# not be written, how many requests failed, and how many acknowledged writes are lost. The same program (examples/failover_load.rs)
+# not be written, how many requests failed, and how many acknowledged writes are lost. The same program (bench/generators/failover_load.rs)
 # writes to both systems. Prints the table and writes it as Markdown.
 #
 # ringkv: three nodes, N=3 W=2. Redis Cluster: three primaries with a replica each, once with the default
@@ -163,7 +163,7 @@ main() {
         round_of_redis redis-15000 "$round" 15000
         round_of_redis redis-5000 "$round" 5000
     done
-    run_interruptible python3 "$ROOT/scripts/failover_bench.py" --figures "$TEMP" --out "$OUT" --command "$COMMAND"
+    run_interruptible python3 "$ROOT/bench/drivers/failover_bench.py" --figures "$TEMP" --out "$OUT" --command "$COMMAND"
 }
 
 main "$@"

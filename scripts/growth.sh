@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures how cost grows with the number of nodes and of keys: processor time per operation and memory per key of 3, 5 and 9 nodes,
 # and of one node with 10^4 to 10^7 keys, compared with one redis-server in the same run. Also prints the properties of hash rings
-# of up to a thousand nodes (ringkv ring --simulate). All servers share one core; the load generator (examples/load.rs) has another.
+# of up to a thousand nodes (ringkv ring --simulate). All servers share one core; the load generator (bench/generators/load.rs) has another.
 # Prints the tables and writes them as Markdown.
 #
 # Usage: scripts/growth.sh [--quick] [--pairs COUNT] [--out FILE]
@@ -30,7 +30,7 @@ main() {
     prepare_to_measure
     build_example load
     choose_cores
-    run_interruptible python3 "$ROOT/scripts/growth.py" --ringkv "$BIN" --load "$EXAMPLE" --directory "$TEMP" \
+    run_interruptible python3 "$ROOT/bench/drivers/growth.py" --ringkv "$BIN" --load "$EXAMPLE" --directory "$TEMP" \
         --server-core "$SERVER_CORE" --client-core "$CLIENT_CORE" --command "$COMMAND" \
         ${QUICK:+--quick} ${PAIRS:+--pairs "$PAIRS"} --out "$OUT"
 }

@@ -18,4 +18,4 @@ SERVERS=redis-server
 read_options --servers=SERVERS -- "$@"
 require_redis_py
 prepare_to_measure
-run_interruptible "$PYTHON" "$ROOT/scripts/imports.py" "$TEMP" "$SERVERS"
+run_interruptible env PYTHONPATH="$ROOT/bench/drivers" "$PYTHON" "$ROOT/scripts/imports.py" "$TEMP" "$SERVERS"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the real BullMQ on three nodes with default settings, while one node after the other is killed and restarted. Fails if a job is
-# lost or ends twice. The top of scripts/measure/bullmq/faults.mjs has the checks. A stage of the gate (scripts/test.sh).
+# lost or ends twice. The top of scripts/bullmq/faults.mjs has the checks. A stage of the gate (scripts/test.sh).
 #
 # Usage: scripts/job_queue_faults.sh [--kills COUNT]
 #
@@ -31,7 +31,7 @@ main() {
     read_options --kills=KILLS -- "$@"
     require_number --kills "$KILLS" 1 1000
     clean_up_at_exit
-    require_node_packages "$ROOT/scripts/measure/bullmq"
+    require_node_packages "$ROOT/scripts/bullmq"
     find_or_build_binary
     export RINGKV_BIN=$BIN
     TEMP=$(mktemp -d)

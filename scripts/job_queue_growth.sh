@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs BullMQ and a queue of lists, each with a backlog, while a cluster grows from three nodes to five and back. Fails if a request
-# fails, or a job is lost or runs twice (scripts/measure/bullmq/growth.mjs). A stage of the gate; scripts/life.sh runs it with 50 MB.
+# fails, or a job is lost or runs twice (scripts/bullmq/growth.mjs). A stage of the gate; scripts/life.sh runs it with 50 MB.
 #
 # Usage: scripts/job_queue_growth.sh [--backlog MB]
 #
@@ -32,7 +32,7 @@ main() {
     read_options --backlog=BACKLOG -- "$@"
     require_number --backlog "$BACKLOG" 1 400
     clean_up_at_exit
-    require_node_packages "$ROOT/scripts/measure/bullmq"
+    require_node_packages "$ROOT/scripts/bullmq"
     find_or_build_binary
     export RINGKV_BIN=$BIN
     TEMP=$(mktemp -d)

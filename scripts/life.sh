@@ -33,5 +33,5 @@ if ((JOIN)); then PARTS+=(join); fi
 if ((MANY)); then PARTS+=(many); fi
 if ((${#PARTS[@]})); then
     prepare_to_measure
-    run_interruptible timeout "$SECONDS_MAX" python3 "$ROOT/scripts/life.py" "$TEMP" "${PARTS[@]}"
+    run_interruptible timeout "$SECONDS_MAX" python3 "$ROOT/bench/drivers/life.py" "$TEMP" "${PARTS[@]}"
 fi

@@ -12,9 +12,10 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 NOT_LINTED=(
     .ci/run
     scripts/{bench,budget,clients,cost,failover_bench,growth,lib,miri,mutations,sim,smoke,soak,start_cluster,stop_cluster,tail,test}.sh
-    scripts/{bench,budget,cost,failover_bench,growth,smoke,tail}.py
+    bench/drivers/{bench,budget,cost,failover_bench,growth,tail}.py
+    scripts/smoke.py
     scripts/clients/suite.py
-    scripts/measure/{__init__,bar_chart,basics,latency_breakdown,load,results,rows,servers}.py
+    bench/drivers/measure/{__init__,bar_chart,basics,latency_breakdown,load,results,rows,servers}.py
 )
 
 # new_scripts PATTERN...: prints the tracked files that match a pattern and are not in NOT_LINTED, one per line.
@@ -52,7 +53,8 @@ main() {
     shellcheck --external-sources -- "${shell[@]}"
     if ((${#python[@]})); then
         "$LINT/bin/ruff" check --quiet --no-cache --line-length 140 --extend-select I,UP,B,ANN -- "${python[@]}"
-        MYPYPATH=scripts "$LINT/bin/mypy" --strict --no-error-summary --cache-dir "$LINT/cache" --follow-imports silent -- "${python[@]}"
+        MYPYPATH=scripts:bench/drivers "$LINT/bin/mypy" --strict --no-error-summary --cache-dir "$LINT/cache" \
+            --follow-imports silent -- "${python[@]}"
     fi
     say "no complaint about ${#shell[@]} shell and ${#python[@]} Python files"
 }

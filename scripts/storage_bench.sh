@@ -16,4 +16,4 @@ ONLY=''
 
 read_options --only=ONLY -- "$@"
 prepare_to_measure
-run_interruptible env -C "$TEMP" python3 "$ROOT/scripts/storage_bench.py" "$ONLY"
+run_interruptible env -C "$TEMP" python3 "$ROOT/bench/drivers/storage_bench.py" "$ONLY"

@@ -111,7 +111,7 @@ measure() {
         mapfile -t far < <(servers far)
         arguments+=(--three "${three[@]}" --near "${near[@]}" --far "${far[@]}")
     fi
-    run_interruptible python3 "$ROOT/scripts/tail.py" --load "$EXAMPLE" --server-core "$SERVER_CORE" --client-core "$CLIENT_CORE" \
+    run_interruptible python3 "$ROOT/bench/drivers/tail.py" --load "$EXAMPLE" --server-core "$SERVER_CORE" --client-core "$CLIENT_CORE" \
         --keys "$KEYS" --seconds "$RUN_SECONDS" --rounds "$ROUNDS" --delay-ms "$DELAY_MS" --hint-bytes-max "$HINT_BYTES_MAX" \
         "${arguments[@]}" ${PART:+--part "$PART"} ${GATE:+--gate} ${OUT:+--out "$OUT"} --command "$COMMAND"
 }

@@ -22,4 +22,4 @@ read_options --runs=RUNS --only=ONLY --alone:ALONE --out=OUT -- "$@"
 require_number --runs "$RUNS" 1 100
 if [[ -n $OUT || -z $ONLY$ALONE ]]; then OUT=$(results_file "${OUT:-$ROOT/bench/types.md}"); fi
 prepare_to_measure
-run_interruptible python3 "$ROOT/scripts/types_bench.py" "$TEMP" "$RUNS" "$ONLY" "$ALONE" "$OUT"
+run_interruptible python3 "$ROOT/bench/drivers/types_bench.py" "$TEMP" "$RUNS" "$ONLY" "$ALONE" "$OUT"

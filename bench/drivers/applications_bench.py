@@ -18,8 +18,9 @@ from measure.patterns import CONNECTIONS, PATTERNS, Pattern, Rate, measure_patte
 from measure.results import markdown_table, publish
 from measure.round_trips import REQUESTS, ROUND_TRIP_US, TRIES, count_round_trips
 from measure.rows import ONE_INSTALLED, THREE_INSTALLED, VALKEY_INSTALLED
-from measure.servers import SCRIPTS, Redis, Ringkv, Servers
+from measure.servers import Redis, Ringkv, Servers
 
+DRIVERS = Path(__file__).resolve().parent
 FIVE_INSTALLED = replace(THREE_INSTALLED, nodes=5)
 CLUSTERS = {
     "one node": ONE_INSTALLED,
@@ -31,9 +32,9 @@ SLOW_CLUSTERS = {
     "three nodes": replace(THREE_INSTALLED, round_trip_us=ROUND_TRIP_US),
     "five nodes": replace(FIVE_INSTALLED, round_trip_us=ROUND_TRIP_US),
 }
-# The phases of scripts/measure/bullmq/jobs.mjs.
+# The phases of bench/drivers/measure/jobs.mjs.
 BULLMQ_TITLES = {"add": "BullMQ: add, 20 callers", "addBulk": "BullMQ: addBulk", "workers": "BullMQ: workers"}
-# Those of scripts/measure/celery_tasks.py.
+# Those of bench/drivers/measure/celery_tasks.py.
 CELERY_TITLES = {"delay": "Celery: delay", "workers": "Celery: workers"}
 # How much longer than its phases a library may take: it has to start, and a phase waits for the requests that it has begun.
 LIBRARY_EXTRA_SECONDS_MAX = 180
@@ -76,7 +77,7 @@ class Bench:
         if any(self.only.search(title) for title in BULLMQ_TITLES.values()):
             yield partial(self.run_library, ["node", str(self.bullmq / "jobs.mjs")], BULLMQ_TITLES)
         if self.celery and any(self.only.search(title) for title in CELERY_TITLES.values()):
-            yield partial(self.run_library, [str(self.celery), str(SCRIPTS / "measure/celery_tasks.py")], CELERY_TITLES)
+            yield partial(self.run_library, [str(self.celery), str(DRIVERS / "measure/celery_tasks.py")], CELERY_TITLES)
         yield from (partial(self.run_pattern, pattern) for pattern in PATTERNS if self.only.search(f"pattern: {pattern.title}"))
 
     def run_at(self, column: str, kind: Redis | Ringkv, load: Load) -> dict[str, float]:
@@ -111,7 +112,7 @@ class Bench:
         """The paragraphs of the file."""
         yield "# Loads of applications"
         bullmq = json.loads((self.bullmq / "package.json").read_text())["dependencies"]["bullmq"]
-        wanted = (SCRIPTS / "requirements-celery.txt").read_text().rpartition("==")[2].strip()
+        wanted = (DRIVERS / "requirements-celery.txt").read_text().rpartition("==")[2].strip()
         celery = f" and Celery {wanted}" if self.celery else ". Celery is not measured, as it could not be installed"
         yield (
             f"Written by `scripts/applications_bench.sh` on {machine()}, beside Valkey {redis_version(str(self.servers.valkey))},\n"

@@ -1,4 +1,4 @@
-"""Writes the table of scripts/failover_bench.sh from the figures that examples/failover_load.rs printed in each round."""
+"""Writes the table of scripts/failover_bench.sh from the figures that bench/generators/failover_load.rs printed in each round."""
 
 import argparse
 import datetime

@@ -1,6 +1,6 @@
 """Measures running servers for scripts/tail.sh, which starts them and pins them to a core. Uses only the standard library.
 
-The clients are tasks of examples/tail_load.rs. Each is a separate process that prints its figures as lines `name value`, with times
+The clients are tasks of bench/generators/tail_load.rs. Each is a separate process that prints its figures as lines `name value`, with times
 in microseconds. Neighbours run with a lower priority than the measured clients. Otherwise the time that those wait for the clients'
 core would be taken for latency of the server.
 """

@@ -129,7 +129,7 @@ impl RequestDecoder {
     ///
     /// # Errors
     /// The framing broke behind the requests that were decoded; nothing after it can be trusted.
-    // Once per batch, and a function of its own in profiles: scripts/budget.py counts it.
+    // Once per batch, and a function of its own in profiles: scripts/budget.sh counts it.
     #[inline(never)]
     pub fn decode_up_to(
         &mut self,

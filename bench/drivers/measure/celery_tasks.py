@@ -1,4 +1,4 @@
-"""Tasks per second through Celery, for scripts/applications_bench.py. Arguments: the seconds of each phase, and the ports.
+"""Tasks per second through Celery, for bench/drivers/applications_bench.py. Arguments: the seconds of each phase, and the ports.
 
 First producers send tasks, then workers run them; each is a process. Prints one line of JSON, as bullmq/jobs.mjs does. An error of a
 producer ends the program.

@@ -1,4 +1,4 @@
-// Jobs per second through BullMQ with its defaults, for scripts/applications_bench.py.
+// Jobs per second through BullMQ with its defaults, for bench/drivers/applications_bench.py.
 //
 // Usage: node jobs.mjs SECONDS PORT...
 //

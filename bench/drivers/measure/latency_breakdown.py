@@ -1,6 +1,6 @@
 """Splits the time of a slow request: what the server used itself, and what other programs, the kernel and the hypervisor took.
 
-For their slowest requests, the clients of examples/tail_load.rs record the scheduler's figures of the server's threads: how long each ran,
+For their slowest requests, the clients of tail_load.rs record the scheduler's figures of the server's threads: how long each ran,
 and how long it was ready and waited for a core. But while the hypervisor or the kernel has taken the core, the thread may count as
 running. A second process, the pause detector (`hiccups` in tail_load.rs), finds these periods. It runs on the same core with real-time
 priority, so that no program's own code can delay it, and sleeps for a millisecond at a time. If a sleep takes longer, the core was taken.

@@ -1,4 +1,4 @@
-"""Loads a server and returns the figures. The load generator is examples/load.rs or, for some rows, redis-benchmark."""
+"""Loads a server and returns the figures. The load generator is bench/generators/load.rs or, for some rows, redis-benchmark."""
 
 import json
 import re

@@ -19,7 +19,7 @@ STOP_SECONDS_MAX = 10
 # Attempts to start a server: another process may take a port between the check and the start.
 START_TRIES = 5
 SLOTS = 16384
-SCRIPTS = Path(__file__).resolve().parent.parent
+SCRIPTS = Path(__file__).resolve().parents[3] / "scripts"
 
 
 @dataclass(frozen=True)
@@ -174,7 +174,7 @@ class Servers:
         raise SystemExit(f"start_cluster.sh failed:\n{said}")
 
     def launch_proxy(self, kind: Ringkv, base: int, directory: Path) -> None:
-        """Starts examples/delay_proxy.rs before the nodes from port `base` on, in place of that of an earlier try."""
+        """Starts bench/generators/delay_proxy.rs before the nodes from port `base` on, in place of that of an earlier try."""
         kill_all(self.processes.pop(kind, []))
         routes = [f"{port + kind.nodes}:{port}" for port in range(base, base + kind.nodes)]
         process = subprocess.Popen([self.proxy, str(kind.round_trip_us // 2), *routes], stdin=subprocess.DEVNULL, cwd=directory)

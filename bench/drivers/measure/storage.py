@@ -1,4 +1,4 @@
-"""Servers with directories and limits of memory, and their loads, for scripts/storage_bench.py."""
+"""Servers with directories and limits of memory, and their loads, for bench/drivers/storage_bench.py."""
 
 import itertools
 import os
