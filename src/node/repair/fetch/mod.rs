@@ -1,31 +1,30 @@
 //! Copies what another replica holds, for the catch-up and for anti-entropy.
 //!
-//! The peer lists the versions of some slots, and this node fetches and merges the records that it lacks. Nothing is
-//! pushed, so each node needs to know only what it holds itself. The size of the last replies decides how much is
-//! requested at once, and a rate limit how fast.
+//! The peer lists the versions of some slots, and this node fetches and merges the records that it lacks (`records.rs`).
+//! Nothing is pushed, so each node needs to know only what it holds itself. The size of the last replies decides how much
+//! is requested at once (`sizes.rs`), and a rate limit how fast.
 //!
 //! A node that has loaded its disk has only the records listed that are about as new as its own newest one, or newer. Of
 //! the older ones it gets a sum. If its own sum differs, the whole slot is listed, so the guess need not be right.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+mod records;
+mod sizes;
 
-use bytes::Bytes;
+use std::sync::Arc;
+
 use tokio::time::{Instant, sleep_until};
 
 use super::rate_limiter::RateLimiter;
 use crate::node::Node;
 use crate::peer::{
-    DiskRequest, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse, ReadRecord,
-    ReadValue, Release, TransactionRequest,
+    DiskRequest, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse, Release,
+    TransactionRequest,
 };
-use crate::record::Record;
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{CopyResult, NewValue};
 use crate::time::UnixMs;
-use crate::value::Value;
-use crate::version::{Hlc, Incarnation, VERSION_TEXT_BYTES};
+use crate::version::{Hlc, Incarnation};
+use sizes::{AdaptiveBatchSize, RECORDS_PER_REQUEST_MAX, listed, listed_bytes, value_bytes};
 
 /// Slots whose versions are requested at once.
 const SLOTS_PER_REQUEST_MAX: usize = 64;
@@ -33,12 +32,6 @@ const SLOTS_PER_REQUEST_MAX: usize = 64;
 const SUMMED_SLOTS_PER_REQUEST_MAX: usize = 1024;
 /// A record that is only summed up counts as so many bytes of a reply, which bounds the work of one request.
 const SUMMED_RECORD_BYTES: usize = 256;
-/// Records that are fetched at once, if they are small.
-const RECORDS_PER_REQUEST_MAX: usize = 256;
-/// How many are requested first, while their size is unknown.
-const PER_REQUEST_FIRST: usize = 16;
-/// Bytes that one reply should have at most: all of them are in memory at once.
-const REPLY_BYTES: usize = 4 << 20;
 
 /// So many listed records cost as much as one that is fetched.
 const LISTED_PER_RECORD: usize = 4;
@@ -289,102 +282,12 @@ impl Fetcher {
         self.fetch_all(source, wanted).await
     }
 
-    /// Fetches records of any slots from the process that has listed them, at the caller's pace. Returns whether all are here.
-    pub(in crate::node) async fn fetch_listed(
-        &mut self,
-        (node, incarnation): (NodeNumber, Incarnation),
-        listed: Vec<ListedRecord>,
-    ) -> bool {
-        // As in a catch-up, undecided transactions are copied with their intents if there is no quorum to decide them.
-        let reads_all_held = self.local.membership.is_recovering();
-        self.fetch_all(Source { node, incarnation, is_syncing: reads_all_held }, listed)
-            .await
-            .is_some_and(|page| page.is_complete)
-    }
-
-    async fn fetch_all(&mut self, source: Source, mut wanted: Vec<ListedRecord>) -> Option<MergedPage> {
-        wanted.sort_unstable_by(|one, other| one.key.cmp(&other.key));
-        let mut merged = MergedPage { lacking: wanted.len(), is_complete: true };
-        let mut rest = wanted.as_slice();
-        while !rest.is_empty() {
-            let (part, later) = rest.split_at(fitting(rest).min(self.records.count));
-            merged.is_complete &= self.fetch(source, part).await?;
-            rest = later;
-        }
-        Some(merged)
-    }
-
     fn is_lacking(&self, slot: Slot, record: &ListedRecord, now: UnixMs) -> bool {
         let ListedRecord { key, version, is_gone, .. } = record;
         let store = &self.replica.store;
         match self.purpose {
             Purpose::Repair if *is_gone => store.is_superseded_by(slot, key, *version),
             Purpose::Repair | Purpose::CatchUp | Purpose::Move => store.needs_copy(slot, key, *version, now),
-        }
-    }
-
-    /// Fetches records at once. Returns whether all could be stored; `None` if not all were answered. What arrived is
-    /// stored in any case, and before the rate limit applies: the tombstone GC relies on a limit for how long a record
-    /// is in flight.
-    async fn fetch(&mut self, source: Source, wanted: &[ListedRecord]) -> Option<bool> {
-        let local = Arc::clone(&self.local);
-        let in_flight = local.repairs.begin_fetch();
-        let mut batch = PeerMessage::new();
-        let has_collections = self.replica.peer_has(source.node, Release::Second);
-        for ListedRecord { key, .. } in wanted {
-            batch.push(&match source.is_syncing {
-                true => PeerRequest::ReadHeld { key },
-                false if has_collections => PeerRequest::ReadWhole { key },
-                false => PeerRequest::Read { key },
-            });
-        }
-        let PeerResponse { incarnation, replies, .. } = self.peers.exchange(source.node, batch).await;
-        // A later process may have lost what was listed, or have loaded an outdated directory.
-        if (source.is_syncing || self.purpose == Purpose::Move) && incarnation != source.incarnation {
-            return None;
-        }
-        let is_answered = replies.len() == wanted.len();
-        self.records.adjust(wanted.len(), value_bytes(&replies), is_answered);
-        let now = self.replica.wall.now();
-        let stored =
-            wanted.iter().zip(&replies).filter(|(record, reply)| self.store_record(&record.key, reply, now)).count();
-        drop(in_flight);
-        self.throttle(&replies).await;
-        is_answered.then_some(stored == wanted.len())
-    }
-
-    /// Stores what the reply to a read shows of `key`. Returns whether nothing of it is missing any more.
-    fn store_record(&self, key: &[u8], reply: &PeerReply, now: UnixMs) -> bool {
-        match reply {
-            PeerReply::Record(record) => match copy_fetched(&self.local, key, record, self.purpose, now) {
-                PeerReply::Ok => {
-                    self.count(key, record);
-                    true
-                }
-                refusal => {
-                    tracing::debug!(?refusal, "cannot take a record of another replica");
-                    false
-                }
-            },
-            // Reverted in the meantime, or a tombstone that was dropped.
-            PeerReply::Missing => true,
-            refusal => {
-                tracing::debug!(?refusal, "another replica does not show a record");
-                false
-            }
-        }
-    }
-
-    fn count(&self, key: &[u8], record: &ReadRecord) {
-        match self.purpose {
-            Purpose::Move => _ = self.replica.convergence.records_moved.fetch_add(1, Ordering::Relaxed),
-            Purpose::CatchUp => {
-                let value_bytes = record.value.as_ref().map_or(0, ReadValue::byte_len);
-                self.local.repairs.count_fetched(key.len() + VERSION_TEXT_BYTES + value_bytes);
-            }
-            Purpose::Repair => {
-                self.replica.convergence.repairs_by_anti_entropy.fetch_add(1, Ordering::Relaxed);
-            }
         }
     }
 
@@ -400,128 +303,5 @@ impl Fetcher {
         {
             sleep_until(self.began + until).await;
         }
-    }
-}
-
-/// Stores a record that this node has requested from another replica.
-fn copy_fetched(local: &Node, key: &[u8], record: &ReadRecord, purpose: Purpose, now: UnixMs) -> PeerReply {
-    let replica = &local.replica;
-    let ReadRecord { version, expires_at, value } = record;
-    if let Err(refusal) = replica.observe_version(*version, *expires_at, now) {
-        return refusal;
-    }
-    let value = match value {
-        None => None,
-        // Unless it came in chunks, its buffer holds other replies, too.
-        Some(ReadValue::Whole(Value::String(string))) if !string.is_unique() => Some(NewValue::Copied(string)),
-        Some(ReadValue::Whole(value)) => Some(value.into()),
-        Some(ReadValue::Summary(_)) => return PeerReply::Refused("ERR a summary cannot be stored".to_owned()),
-    };
-    let slot = Slot::of_key(key);
-    // Without a quorum no refresh could lift a record above the promises here.
-    let ignores_promises =
-        || !replica.topology.replicas(slot).contains(replica.number) || local.membership.is_recovering();
-    let copied = match purpose == Purpose::Move && ignores_promises() {
-        true => replica.store.copy_moved(slot, Record::new(key, value, *expires_at), *version, now),
-        false => replica.store.copy_fetched(slot, Record::new(key, value, *expires_at), *version, now),
-    };
-    match copied {
-        CopyResult::Conflict(ballot) if purpose == Purpose::Move => PeerReply::Promised(ballot),
-        CopyResult::NeedsRefresh(limit) => {
-            replica.forwarded.refresh(vec![Bytes::copy_from_slice(key)]);
-            PeerReply::Promised(limit)
-        }
-        CopyResult::Conflict(_) | CopyResult::Newest | CopyResult::Older(_) => PeerReply::Ok,
-    }
-}
-
-/// How many items to request at once.
-struct AdaptiveBatchSize {
-    count: usize,
-    max: usize,
-}
-
-impl AdaptiveBatchSize {
-    fn new(max: usize) -> Self {
-        Self { count: PER_REQUEST_FIRST, max }
-    }
-
-    /// Adapts to `count` requested items of `bytes` in total: as many as fit by their mean size, but at most twice as
-    /// many. Half as many if not all were answered.
-    fn adjust(&mut self, count: usize, bytes: usize, is_complete: bool) {
-        let fitting = REPLY_BYTES / (bytes / count.max(1)).max(1);
-        let next = if is_complete { fitting.min(2 * count) } else { count / 2 };
-        // The end of a list is short and says nothing about the right size.
-        let is_short = is_complete && count < self.count && next >= count;
-        self.count = if is_short { self.count } else { next.clamp(1, self.max) };
-    }
-}
-
-/// How many of `wanted`, from the first on, fit into one reply; at least one.
-fn fitting(wanted: &[ListedRecord]) -> usize {
-    let mut bytes = 0_usize;
-    let fits = |record: &&ListedRecord| {
-        bytes = bytes.saturating_add(record.value_bytes);
-        bytes <= REPLY_BYTES
-    };
-    wanted.iter().take_while(fits).count().max(1)
-}
-
-fn listed(reply: &PeerReply) -> &[ListedRecord] {
-    match reply {
-        PeerReply::Keys { records, .. } | PeerReply::Held { records, .. } => records,
-        _ => &[],
-    }
-}
-
-fn listed_bytes(replies: &[PeerReply]) -> usize {
-    let bytes = |record: &ListedRecord| record.key.len() + VERSION_TEXT_BYTES;
-    replies.iter().flat_map(listed).map(bytes).sum()
-}
-
-fn value_bytes(replies: &[PeerReply]) -> usize {
-    let bytes = |reply: &PeerReply| match reply {
-        PeerReply::Record(ReadRecord { value: Some(value), .. }) => value.byte_len(),
-        _ => 0,
-    };
-    replies.iter().map(bytes).sum()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn after(before: usize, count: usize, bytes: usize, is_complete: bool) -> usize {
-        let mut batch_size = AdaptiveBatchSize { count: before, max: RECORDS_PER_REQUEST_MAX };
-        batch_size.adjust(count, bytes, is_complete);
-        batch_size.count
-    }
-
-    #[test]
-    fn records_are_fetched_by_their_size() {
-        assert_eq!(after(16, 16, 1600, true), 32, "small ones by more and more");
-        assert_eq!(after(256, 256, 25_600, true), RECORDS_PER_REQUEST_MAX);
-        assert_eq!(after(16, 16, 16 << 20, true), 4, "a few of a megabyte");
-        assert_eq!(after(16, 16, 16 << 30, true), 1, "huge ones singly");
-        assert_eq!(after(1, 1, 0, true), 2);
-        assert_eq!(after(64, 64, 0, false), 32, "fewer when not all came");
-        assert_eq!(after(1, 1, 0, false), 1);
-    }
-
-    #[test]
-    fn a_few_large_values_among_many_small_ones_do_not_come_all_at_once() {
-        let record = |value_bytes| ListedRecord { value_bytes, ..ListedRecord::default() };
-        let wanted = |sizes: &[usize]| sizes.iter().copied().map(record).collect::<Vec<_>>();
-        assert_eq!(fitting(&wanted(&[100; 300])), 300);
-        assert_eq!(fitting(&wanted(&[100, 100, REPLY_BYTES, 100])), 2);
-        assert_eq!(fitting(&wanted(&[512 << 20, 100])), 1);
-        assert_eq!(fitting(&wanted(&[usize::MAX, usize::MAX])), 1);
-        assert_eq!(fitting(&wanted(&[1 << 20; 100])), 4);
-    }
-
-    #[test]
-    fn a_short_end_of_a_list_makes_no_batch_smaller_unless_it_is_large() {
-        assert_eq!(after(256, 3, 300, true), 256);
-        assert_eq!(after(256, 3, 60 << 20, true), 1);
     }
 }
