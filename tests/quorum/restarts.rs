@@ -46,6 +46,31 @@ async fn a_restarted_node_does_not_count_until_it_is_in_sync() {
     assert!(cluster.set(2, "k1", "w").await.is_done(), "now it counts");
 }
 
+/// How many round trips a restarted node needs to catch up on so many keys.
+async fn round_trips_of_catch_up(keys: usize) -> u128 {
+    let delay = Duration::from_millis(2);
+    let cluster = three().without_anti_entropy().start().await;
+    let keys: Vec<_> = (0..keys).map(|number| format!("k{number}")).collect();
+    let replies = cluster.batch(0, keys.iter().map(|key| write(key, Some("v"))).collect()).await;
+    assert!(replies.iter().all(ClientReply::is_done));
+    cluster.sleep_ms(1_000).await;
+    for (from, to) in [(0, 1), (1, 0), (2, 1), (1, 2)] {
+        cluster.network.set_delay(index(from), index(to), delay);
+    }
+    let began = Instant::now();
+    cluster.start(1);
+    cluster.until_in_sync().await;
+    assert!(keys.iter().all(|key| cluster.value_at(1, key).is_some()));
+    began.elapsed().as_millis() / (2 * delay).as_millis()
+}
+
+/// With a round trip for each slot, a catch-up is slower than clients that make new keys.
+#[tokio::test(start_paused = true)]
+async fn a_catch_up_fetches_the_records_of_many_slots_in_one_round_trip() {
+    let (one, many) = (round_trips_of_catch_up(1).await, round_trips_of_catch_up(4_000).await);
+    assert!(many < one + 400, "{one} round trips for one key, and {many} for keys in thousands of slots");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_that_cannot_catch_up_goes_on_after_the_sync_timeout_with_what_it_reached() {
     let cluster = three().with(|config| config.sync_timeout_ms = 3_000).start().await;
