@@ -109,6 +109,30 @@ fn streams_on_different_nodes_are_read_where_they_are() {
 }
 
 #[test]
+fn a_stream_with_entries_does_not_hide_that_one_on_other_nodes_lacks_the_group() {
+    let cluster = Cluster::start(&Layout::of(NODES));
+    let mut writer = cluster.node(0).client();
+    for stream in ["a", "b", "c", "d", "e"] {
+        assert_eq!(ask(&mut writer, &format!("XGROUP CREATE {stream} g $ MKSTREAM")), Reply::ok());
+        ask(&mut writer, &format!("XADD {stream} 1-0 field v"));
+    }
+    ask(&mut writer, "XADD without-group 1-0 field v");
+    ask(&mut writer, "SET string v");
+    assert_eq!(ask(&mut writer, "WAIT 2 0"), Reply::Integer(2));
+
+    for node in 0..NODES {
+        let (mut client, block) = (cluster.node(node).client(), ["", " BLOCK 0"][node % 2]);
+        for last in ["missing", "without-group", "string"] {
+            let alone = ask(&mut client, &format!("XREADGROUP GROUP g c STREAMS {last} >"));
+            assert!(alone.is_error("NOGROUP") || alone.is_error("WRONGTYPE"), "{alone:?}");
+            let all = format!("XREADGROUP GROUP g c{block} STREAMS a b c d e {last} > > > > > >");
+            assert_eq!(ask(&mut client, &all), alone);
+        }
+    }
+    assert_eq!(ask(&mut writer, "XPENDING a g - + 1"), Reply::Array(Vec::new()), "nothing was delivered");
+}
+
+#[test]
 fn slow_deltas_reach_every_replica_alone_and_in_transactions() {
     let cluster = Cluster::start(&Layout { write_quorum: 3, ..Layout::of(3) });
     let mut client = cluster.node(0).client();

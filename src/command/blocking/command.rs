@@ -8,7 +8,7 @@ use memchr::memchr;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, Request};
-use crate::command::catalog::spec::{Blocking, CommandSpec, Flags, KeySearch, PutBack};
+use crate::command::catalog::spec::{Awaited, Blocking, CommandSpec, Flags, KeySearch, PutBack};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::database::name_of;
 use crate::ring::Slot;
@@ -62,6 +62,13 @@ impl BlockingCommand {
     /// Whether it changes what it finds, as all but XREAD do.
     pub(super) fn writes(&self) -> bool {
         self.spec.flags.contains(Flags::WRITE)
+    }
+
+    /// The consumer group for which XREADGROUP reads.
+    pub(super) fn group(&self) -> Option<Bytes> {
+        let words = self.for_key(self.keys.start);
+        let args: SmallVec<[&[u8]; 8]> = words.iter().map(|word| &**word).collect();
+        if let Ok(Awaited::EntryForGroup(group)) = (self.blocking.awaited)(&args) { Some(group) } else { None }
     }
 
     fn finds_keys_by(&self, search: KeySearch) -> bool {

@@ -1,4 +1,7 @@
 //! XREAD and XREADGROUP of streams that no node has all. Each stream is read where it is, and the replies are joined.
+//!
+//! Redis looks for the group in all streams before it delivers an entry, and consumers rely on NOGROUP to create a group again.
+//! So XREADGROUP begins with a query of all its streams. Otherwise a busy stream would hide the error of a later one.
 
 use bytes::Bytes;
 
@@ -12,8 +15,14 @@ use crate::topology::Quorum;
 
 use super::command::BlockingCommand;
 
+/// A consumer that asks for its pending entries above this ID gets none.
+const LAST_ID: &str = "18446744073709551615-18446744073709551615";
+
 /// Carries out such a command without waiting. It ends at the first stream that fails.
 pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Bytes {
+    if let Some(error) = missing_group(server, quorum, command).await {
+        return error;
+    }
     let keys = &command.words[command.keys.clone()];
     let records = match command.writes() {
         false => server.coordinator.read_all(quorum, keys).await,
@@ -41,6 +50,36 @@ pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingComm
         joined.add(&reply, command.words[key + keys.len()] == ">");
     }
     joined.finish(command.protocol)
+}
+
+/// The error of XREADGROUP for the first of its streams that lacks the group. Any other failure is left to the reads.
+async fn missing_group(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Option<Bytes> {
+    let (group, keys) = (command.group()?, &command.words[command.keys.clone()]);
+    let records = server.coordinator.read_all(quorum, keys).await.ok()?;
+    let outcomes: Vec<_> = records.into_iter().map(Outcome::Read).collect();
+    let query = |(key, outcome): (&Bytes, _)| {
+        let words = vec!["XPENDING".into(), key.clone(), group.clone(), "-".into(), "+".into(), "0".into()];
+        Some((parse_update(words, command.protocol).ok()?, std::slice::from_ref(outcome)))
+    };
+    let queries = keys.iter().zip(&outcomes).map(query).collect::<Option<_>>()?;
+    let results = server.updates.answer_queries(quorum, queries).await;
+    for (key, _) in command.keys.clone().zip(results).filter(|(_, result)| error_of(result).is_some()) {
+        // The query may have read a replica that is behind. An update does not.
+        let mut words = command.for_key(key);
+        *words.last_mut()? = LAST_ID.into();
+        if let Some(error) = error_of(&updates::run(server, parse_update(words, command.protocol).ok()?).await) {
+            return Some(error);
+        }
+    }
+    None
+}
+
+/// The reply of a command that was carried out, if that is an error.
+fn error_of(result: &UpdateResult) -> Option<Bytes> {
+    match result {
+        UpdateResult::Done { reply, .. } if is_error(reply) => Some(reply.clone()),
+        _ => None,
+    }
 }
 
 /// The replies for the streams so far.
