@@ -162,6 +162,7 @@ impl<'a> Report<'a> {
         let hundredths = (10_000 * memory.resident).checked_div(memory.resident_peak).unwrap_or(0);
         self.field("used_memory_peak_perc", format_args!("{}.{:02}%", hundredths / 100, hundredths % 100));
         self.bytes("total_system_memory", memory.system);
+        self.field("number_of_cached_scripts", self.server.scripts.size().0);
         let (libraries, functions) = self.server.libraries.counts();
         self.field("number_of_functions", functions);
         self.field("number_of_libraries", libraries);

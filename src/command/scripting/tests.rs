@@ -59,7 +59,9 @@ fn a_script_that_ran_is_known_by_its_sha1() {
     assert_eq!(bench.ask("EVAL \"return 1\" 0"), ":1\r\n");
     assert_eq!(bench.ask(&format!("SCRIPT EXISTS {sha1} x")), "*2\r\n:1\r\n:0\r\n");
     assert_eq!(bench.ask(&format!("EVALSHA {} 0", sha1.to_uppercase())), ":1\r\n");
+    assert!(bench.ask("INFO memory").contains("\nnumber_of_cached_scripts:1\r"));
     assert!(matches!(bench.ask_with_flow("SCRIPT FLUSH").1, Flow::Defer(_)));
+    assert!(bench.ask("INFO memory").contains("\nnumber_of_cached_scripts:0\r"));
     assert!(bench.ask(&format!("EVALSHA {sha1} 0")).starts_with("-NOSCRIPT"));
 }
 
