@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs the real BullMQ on three nodes with default settings, while one node after the other is killed and restarted. Fails if a job is
-# lost or ends twice. The top of scripts/bullmq/faults.mjs has the checks. A stage of the gate (scripts/test.sh).
+# lost or ends twice. The top of scripts/bullmq/faults.mjs has the checks. Before that, runs the README's example, examples/bullmq.mjs,
+# through the Sentinel ports. A stage of the gate (scripts/test.sh).
 #
 # Usage: scripts/job_queue_faults.sh [--kills COUNT]
 #
@@ -16,9 +17,14 @@ KILLS=3
 # Time limit for each kill, and again for the check, in case they hang.
 STEP_SECONDS_MAX=300
 
-# start_cluster BASE_PORT
+# start_cluster BASE_PORT: the Sentinel ports follow the data ports.
 start_cluster() {
-    node_tables "$1" 3 >"$TEMP/cluster.toml"
+    local index
+    SENTINELS=()
+    for index in 0 1 2; do
+        printf '[[nodes]]\nid = "node-%d"\naddr = "127.0.0.1:%d"\nsentinel_port = %d\n' $((index + 1)) $(($1 + index)) $(($1 + 3 + index))
+        SENTINELS+=("127.0.0.1:$(($1 + 3 + index))")
+    done >"$TEMP/cluster.toml"
     run_interruptible timeout 120 "$ROOT/scripts/start_cluster.sh" --config "$TEMP/cluster.toml" --dir "$TEMP/state"
 }
 
@@ -35,7 +41,10 @@ main() {
     find_or_build_binary
     export RINGKV_BIN=$BIN
     TEMP=$(mktemp -d)
-    start_on_free_ports 3 start_cluster
+    start_on_free_ports 6 start_cluster
+    cp "$ROOT/examples/bullmq.mjs" "$ROOT/target/bullmq/example.mjs"
+    run_interruptible env JOB_MS=0 timeout "$STEP_SECONDS_MAX" node "$ROOT/target/bullmq/example.mjs" "${SENTINELS[@]}" >"$TEMP/example.log"
+    tail -n 1 "$TEMP/example.log"
     run_interruptible timeout $(((KILLS + 1) * STEP_SECONDS_MAX)) node "$ROOT/target/bullmq/faults.mjs" \
         "$ROOT/scripts/start_cluster.sh" "$TEMP/state" "$KILLS"
 }

@@ -5,7 +5,7 @@
 #[path = "clients/client_view.rs"]
 mod client_view;
 #[path = "clients/sentinel.rs"]
-mod sentinel;
+pub(crate) mod sentinel;
 #[path = "clients/sentinel_conformance.rs"]
 mod sentinel_conformance;
 

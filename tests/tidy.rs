@@ -186,7 +186,7 @@ fn only_the_library_and_the_simulation_depend_on_the_feature_for_mutations() {
         let path = source.path.strip_prefix(root()).unwrap().with_extension("");
         path == Path::new("src/mutation") || path.starts_with("tests/simulation")
     };
-    let all = ["src", "tests", "bench"].into_iter().flat_map(sources);
+    let all = ["src", "tests", "examples", "bench"].into_iter().flat_map(sources);
     let others = all.filter(|source| source.text.contains("feature = \"mutations\"") && !is_linted(source));
     assert_none(&others.map(|source| source.path.display().to_string()).collect::<Vec<_>>());
 }

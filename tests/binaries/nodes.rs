@@ -17,6 +17,8 @@ mod admission;
 mod clients;
 #[path = "../conformance.rs"]
 mod conformance;
+#[path = "../examples.rs"]
+mod examples;
 #[path = "../functions.rs"]
 mod functions;
 #[path = "../http.rs"]
