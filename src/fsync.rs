@@ -16,7 +16,7 @@ pub(crate) fn sync_directory(directory: &File) -> io::Result<()> {
             WARNING.call_once(|| {
                 tracing::warn!(
                     %error,
-                    "the file system cannot sync a directory; whether new files survive a power cut depends on it alone"
+                    "the file system cannot sync a directory; new files may not survive a power cut"
                 );
             });
             Ok(())

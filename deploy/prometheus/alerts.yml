@@ -56,7 +56,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has a full, slow or broken disk"
-          description: "The node counts for no write. See INFO persistence."
+          description: "The node does not count toward write quorums. See INFO persistence."
 
       - alert: RingkvSnapshotFailed
         expr: redis_rdb_last_bgsave_status{job="ringkv"} == 0

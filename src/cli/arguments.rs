@@ -32,11 +32,11 @@ Examples:
   ringkv --config cluster.toml --node node-1     One of the nodes of a cluster
   ringkv check --config cluster.toml             What is wrong with the file, or what it promises
   ringkv ring --config cluster.toml --key foo    Which nodes keep how much, and who keeps `foo`
-  ringkv ring --simulate --nodes 3..1000         What rings of other sizes would come to
-  ringkv status --addr 127.0.0.1:7001 --watch    The running cluster at a glance, over and over
-  ringkv status --config cluster.toml --wait ready Until another node may be restarted
-  ringkv join --seed 10.0.0.1:7001 --node node-4 A further member of a running cluster
-  ringkv import dump.rdb --addr 127.0.0.1:7001   The keys of a Redis snapshot into the cluster
+  ringkv ring --simulate --nodes 3..1000         How even rings of other sizes would be
+  ringkv status --addr 127.0.0.1:7001 --watch    Keep showing the state of the running cluster
+  ringkv status --config cluster.toml --wait ready Wait until another node may be restarted
+  ringkv join --seed 10.0.0.1:7001 --node node-4 Add a node to a running cluster
+  ringkv import dump.rdb --addr 127.0.0.1:7001   Import the keys of a Redis snapshot
 
 Exit codes: 0 done, 1 failed, 2 a mistake in the arguments or the file";
 
@@ -47,12 +47,12 @@ States: alive; suspect, slow to answer; syncing, it has not caught up and does n
 reaches too few others; down. In brackets: it does not answer here, and others say so.
 
 Columns:
-  keys       that it holds
-  share      of all slots, that it keeps a copy of
-  caught up  with the others since its last start; during a change, how much of its next slots it has copied
-  clock      ahead of the others'
+  keys       how many keys the node holds
+  share      the part of all slots that it keeps a copy of
+  caught up  how far it has caught up since its start; during a change, how much of its next slots it has copied
+  clock      how far its clock is ahead of those of the others
   owed       writes that it missed and that others keep for it
-  lag        since all its slots were last seen to be equal to the others'
+  lag        the time since all its slots were last seen to be equal to the others'
 
 Exit codes:
   0  converged: all nodes are alive, and nothing is known to differ
@@ -75,7 +75,7 @@ pub struct Cli {
     /// The file that describes the cluster, the same for all of its nodes.
     #[arg(long, value_name = "FILE", env = "RINGKV_CONFIG", global = true)]
     pub config: Option<PathBuf>,
-    /// A redis.conf to serve by, as a single node; arguments outrank it
+    /// Run a single node with the settings of this redis.conf; arguments override them
     #[arg(value_name = "FILE.conf", conflicts_with = "config", value_parser = redis_conf)]
     pub redis_conf: Option<PathBuf>,
     /// Arguments for serving.

@@ -62,7 +62,7 @@ fn summary(config: &LoadedConfig, file: &Path) -> String {
         format!("{}: good", file.display()),
         format!("cluster {}: nodes = {}, N = {n}, W = {w}, R = {r}", cluster.name, cluster.nodes.len()),
         format!("promise: {}", cluster.consistency()),
-        format!("dead nodes among the {n} of a key: writes stand {}, reads {}", n - w, n - r),
+        format!("of a key's {n} replicas, {} may be down for writes and {} for reads", n - w, n - r),
         format!("peers: {}", if cluster.secret.is_some() { "must know the secret" } else { "need no secret" }),
         format!("clients: {}", admission(config)),
         format!(
@@ -99,7 +99,7 @@ fn admission(LoadedConfig { cluster, server }: &LoadedConfig) -> &'static str {
     match (&server.requirepass, server.protected_mode) {
         _ if cluster.users.iter().any(|user| user.name == "default") => "as the rules of the users say",
         (Some(_), _) => "must know the password",
-        (None, true) => "of the node's own machine alone: there is no password (protected mode)",
+        (None, true) => "only from the node's own machine, as there is no password (protected mode)",
         (None, false) => "need no password",
     }
 }
@@ -119,8 +119,8 @@ mod tests {
             "cluster.toml: good\n",
             "cluster ringkv: nodes = 3, N = 3, W = 2, R = 1\n",
             "promise: eventually consistent; of two acknowledged writes the later one wins\n",
-            "writes stand 1, reads 2\n",
-            "clients: of the node's own machine alone",
+            "of a key's 3 replicas, 1 may be down for writes and 2 for reads\n",
+            "clients: only from the node's own machine",
             "each node: worker threads = 1, clients <= 10000, bytes of a value <= 536870912\n",
             "  node-3  127.0.0.1:7003\n",
         ] {

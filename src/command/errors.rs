@@ -367,9 +367,7 @@ pub enum CommandError {
     #[error("ERR The server is running without a config file")]
     NoConfigFile,
     /// CONFIG REWRITE on a node with one.
-    #[error(
-        "ERR Rewriting config file is not possible: all nodes share it; write what is to stay into cluster.toml yourself"
-    )]
+    #[error("ERR Rewriting config file is not possible: all nodes share it; edit cluster.toml to keep a setting")]
     NoRewrite,
     /// A command between nodes on a connection without a handshake (RHELLO). Redis has no such commands.
     #[error(

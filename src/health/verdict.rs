@@ -349,8 +349,11 @@ fn troubles(reports: &[&NodeReport], rows: &[Row]) -> Vec<String> {
     troubles.extend(separate.into_iter().map(|id| format!("{id} {SEPARATE}")));
     for NodeReport { id, disk_trouble, is_full, .. } in reports {
         troubles.extend(is_full.then(|| format!("{id} is at its maxmemory, so nothing can be added to its keys")));
-        troubles
-            .extend(disk_trouble.as_ref().map(|why| format!("{id} counts for no write because of its disk ({why})")));
+        troubles.extend(
+            disk_trouble
+                .as_ref()
+                .map(|why| format!("{id} does not count toward write quorums because of its disk ({why})")),
+        );
     }
     troubles
 }

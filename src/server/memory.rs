@@ -15,6 +15,6 @@
 pub(super) fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::warn!(%error, "cannot do without transparent huge pages: single requests may wait some milliseconds for one");
+        tracing::warn!(%error, "cannot turn off transparent huge pages, which may delay single requests by some milliseconds");
     }
 }

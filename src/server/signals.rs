@@ -53,7 +53,7 @@ impl IgnoredSignals {
                 _ = self.hangup.recv() => "SIGHUP",
                 _ = self.alarm.recv() => "SIGALRM",
             };
-            tracing::info!(signal, "ignored; a node reads its configuration when it starts");
+            tracing::info!(signal, "ignored the signal; a node reads its configuration only when it starts");
         }
     }
 }

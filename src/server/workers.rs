@@ -70,7 +70,7 @@ impl Workers {
             match WorkerThread::start(to, self.sessions.clone()) {
                 Ok(thread) => self.threads.push(thread),
                 Err(error) => {
-                    tracing::warn!(%error, threads = to, "cannot start another thread; going on with these");
+                    tracing::warn!(%error, threads = to, "cannot start another worker thread; continuing with the present ones");
                     self.max = to;
                     return;
                 }

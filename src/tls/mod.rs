@@ -114,7 +114,7 @@ impl Tls {
             tokio::time::sleep(RENEWAL_INTERVAL).await;
             let tls = Arc::clone(&self);
             if let Err(error) = tokio::task::spawn_blocking(move || tls.renew()).await {
-                tracing::error!(%error, "the TLS files were not checked");
+                tracing::error!(%error, "cannot check the TLS files for changes");
             }
         }
     }

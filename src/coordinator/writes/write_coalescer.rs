@@ -46,7 +46,7 @@ impl ConsistentHashingKvStore {
             tokio::spawn(flush(Arc::clone(self)));
         }
         outcome.await.unwrap_or_else(|_| {
-            let reason = Some("this node failed within; its log says why".to_owned());
+            let reason = Some("an internal error at this node; see its log".to_owned());
             Outcome::Failed(QuorumError::Indeterminate { acks: 0, needed: self.quorum().write, reason })
         })
     }

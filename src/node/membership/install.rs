@@ -94,7 +94,7 @@ impl Installer<'_> {
             replica.topology.until_drained().await;
             // A write may have ended since the handshake, or the epoch may have come on a link that was up before.
             if let Err(error) = self.local.history.check_own(&before, self.local.history.cluster_id(), &next) {
-                tracing::error!(%error, "this node serves no more");
+                tracing::error!(%error, "this node stops serving clients");
                 return pending().await;
             }
         }
@@ -183,7 +183,7 @@ pub(in crate::node) fn restore_topology(replica: &Replica, TopologyFile { state,
     let mut config = replica.config.clone();
     if secret.is_some() && *secret != config.secret {
         tracing::warn!(
-            "the secret that was set outranks the configured one; configure the same, for a start without this directory"
+            "the secret from `ringkv set` overrides the configured one; configure it too, or the node cannot start without this directory"
         );
         config.secret.clone_from(secret);
     }

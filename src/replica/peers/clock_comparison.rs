@@ -79,7 +79,7 @@ impl Replica {
         match (was_active, is_active) {
             (false, true) => tracing::warn!(
                 %peer, off_by_ms, limit_ms,
-                "the peer's clock is off by more than half of max_clock_drift_ms; set it right"
+                "the peer's clock is off by more than half of max_clock_drift_ms; correct it"
             ),
             (true, false) => tracing::warn!(%peer, off_by_ms, limit_ms, "the peer's clock is right again"),
             (false, false) | (true, true) => {}
