@@ -1,25 +1,27 @@
 #!/usr/bin/env bash
-# Measures the loads of applications beside Valkey in the same run: BullMQ, Celery, and the patterns that libraries for caches, sessions,
-# rate limits and queues send. They run on one, three and five nodes, and on three nodes that are 1 ms apart. Also counts the round
-# trips between nodes that each kind of request waits for. Takes about ten minutes.
+# Measures plain commands and the loads of applications beside Valkey in the same run: BullMQ, Celery, and the patterns that libraries
+# for caches, sessions, rate limits and queues send. They run on one, three and five nodes, and on three nodes that are 1 ms apart.
+# Three nodes are also compared with Valkey with two replicas and WAIT 1, with and without `appendfsync always`. Also measures memory
+# per key, and counts the round trips between nodes that each kind of request waits for. Takes about eleven minutes.
 #
-# Usage: scripts/applications_bench.sh [--runs COUNT] [--seconds COUNT] [--only PATTERN] [--valkey PROGRAM] [--out FILE]
+# Usage: scripts/applications_bench.sh [--runs COUNT] [--seconds TIME] [--only PATTERN] [--valkey PROGRAM] [--out FILE]
 #
 #   --runs COUNT      of how many runs each rate is the median (default: 3)
-#   --seconds COUNT   how long a run takes (default: 2)
-#   --only PATTERN    only the rows that this regular expression finds; a row's name is its kind (BullMQ, Celery, pattern or round
-#                     trips), a colon, a space and its title: --only '^BullMQ|enqueue'
+#   --seconds TIME    how long a run takes, such as 0.5; BullMQ and Celery run twice as long (default: 1)
+#   --only PATTERN    only the rows that this regular expression finds; a row's name is its kind (plain, BullMQ, Celery, pattern,
+#                     memory or round trips), a colon, a space and its title: --only '^BullMQ|enqueue'
 #   --valkey PROGRAM  the valkey-server to compare with (default: that of bench/drivers/requirements-bench.txt, installed into target/venv)
 #   --out FILE        the Markdown file (default: bench/applications.md if everything is measured)
 #   --help            this text
 #
 # BullMQ is installed into target/bullmq, Celery into target/celery.
-# Environment: RINGKV_BIN names the binary to measure (default: the release build).
+# Environment: RINGKV_BIN names the binary to measure (default: the release build). RINGKV_GENERATORS names a directory with
+# the programs of bench/generators (default: they are built). The logs of `appendfsync always` are written below TMPDIR.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-RUNS=3 RUN_SECONDS=2 ONLY='' VALKEY='' OUT='' CELERY=''
+RUNS=3 RUN_SECONDS=1 ONLY='' VALKEY='' OUT='' CELERY=''
 
 # Sets CELERY to a Python that has Celery. If that cannot be installed, prints a warning and leaves CELERY empty.
 find_celery() {
@@ -39,20 +41,17 @@ find_celery() {
 
 read_options --runs=RUNS --seconds=RUN_SECONDS --only=ONLY --valkey=VALKEY --out=OUT -- "$@"
 require_number --runs "$RUNS" 1 100
-require_number --seconds "$RUN_SECONDS" 1 600
+[[ $RUN_SECONDS =~ ^[0-9]{1,3}(\.[0-9]+)?$ && $RUN_SECONDS == *[1-9]* ]] \
+    || usage_error "--seconds must be a number above 0 and below 1000, not '$RUN_SECONDS'"
 if [[ -n $OUT || -z $ONLY ]]; then OUT=$(results_file "${OUT:-$ROOT/bench/applications.md}"); fi
-if [[ -n $VALKEY ]]; then
-    program=$(command -v "$VALKEY") || usage_error "--valkey: '$VALKEY' is no program"
-    VALKEY=$(realpath --no-symlinks "$program")
-else
-    find_valkey
-    [[ -n $VALKEY ]] || die "there is nothing to compare with: name a valkey-server with --valkey"
-fi
+require_valkey
 prepare_to_measure
 require_node_packages "$ROOT/scripts/bullmq"
 cp "$ROOT/bench/drivers/measure/jobs.mjs" "$ROOT/target/bullmq"
 find_celery
+build_example load
+LOAD=$EXAMPLE
 build_example delay_proxy
 run_interruptible python3 "$ROOT/bench/drivers/applications_bench.py" --directory "$TEMP" --valkey "$VALKEY" --proxy "$EXAMPLE" \
-    --bullmq "$ROOT/target/bullmq" --runs "$RUNS" --seconds "$RUN_SECONDS" --only="$ONLY" \
+    --load "$LOAD" --bullmq "$ROOT/target/bullmq" --runs "$RUNS" --seconds "$RUN_SECONDS" --only="$ONLY" \
     ${CELERY:+--celery "$CELERY"} ${OUT:+--out "$OUT"}

@@ -7,12 +7,13 @@
 # cluster-node-timeout of 15000 ms and once with 5000 ms. Each round uses a new cluster. Before the keys are read back, the killed
 # node is restarted and has caught up.
 #
-# Usage: scripts/failover_bench.sh [--quick] [--rounds COUNT] [--out FILE]
+# Usage: scripts/failover_bench.sh [--quick] [--rounds COUNT] [--valkey PROGRAM] [--out FILE]
 #
-#   --quick         one round per system instead of three
-#   --rounds COUNT  how many rounds per system (default: 3)
-#   --out FILE      the Markdown file (default: bench/failover.md)
-#   --help          this text
+#   --quick           one round per system instead of three
+#   --rounds COUNT    how many rounds per system (default: 3)
+#   --valkey PROGRAM  a valkey-server to make the cluster of, instead of redis-server
+#   --out FILE        the Markdown file (default: bench/failover.md)
+#   --help            this text
 #
 # Environment: RINGKV_BIN names the binary to measure (default: the release build).
 set -euo pipefail
@@ -23,16 +24,17 @@ READY_SECONDS_MAX=40
 # Time limit for the load of one round, and for reading the keys back.
 LOAD_SECONDS_MAX=150
 
-ROUNDS='' QUICK='' OUT=$ROOT/bench/failover.md
-COMMAND="scripts/failover_bench.sh${*:+ $*}"
+ROUNDS='' QUICK='' VALKEY='' OUT=$ROOT/bench/failover.md
 # Process ids and ports of the Redis Cluster of the current round, by position.
 REDIS_PIDS=() REDIS_PORTS=()
 
 parse_arguments() {
-    read_options --quick:QUICK --rounds=ROUNDS --out=OUT -- "$@"
+    read_options --quick:QUICK --rounds=ROUNDS --valkey=VALKEY --out=OUT -- "$@"
     ROUNDS=${ROUNDS:-$((${QUICK:-0} ? 1 : 3))}
     require_number --rounds "$ROUNDS" 1 100
     OUT=$(results_file "$OUT")
+    if [[ -n $VALKEY ]]; then require_valkey; fi
+    COMMAND="scripts/failover_bench.sh --rounds $ROUNDS${VALKEY:+ --valkey valkey-server}"
 }
 
 # load NAME ROUND VICTIM PORT...: runs the load, during which the process VICTIM is killed. Writes the figures to $TEMP/NAME.ROUND.
@@ -84,7 +86,7 @@ start_redis_node() {
     # Started in a subshell; otherwise this shell would print a message when the server is killed.
     (
         cd "$dir"
-        redis-server --port "$port" --bind 127.0.0.1 --cluster-enabled yes --cluster-port $((port + 6)) \
+        "${VALKEY:-redis-server}" --port "$port" --bind 127.0.0.1 --cluster-enabled yes --cluster-port $((port + 6)) \
             --cluster-node-timeout "$2" --save '' --appendonly no </dev/null &>>log &
         printf '%s' $! >pid
     )
@@ -163,7 +165,8 @@ main() {
         round_of_redis redis-15000 "$round" 15000
         round_of_redis redis-5000 "$round" 5000
     done
-    run_interruptible python3 "$ROOT/bench/drivers/failover_bench.py" --figures "$TEMP" --out "$OUT" --command "$COMMAND"
+    run_interruptible python3 "$ROOT/bench/drivers/failover_bench.py" --figures "$TEMP" --out "$OUT" --command "$COMMAND" \
+        ${VALKEY:+--valkey "$VALKEY"}
 }
 
 main "$@"

@@ -25,6 +25,8 @@ CHILD_SECONDS_MAX=60
 REDIS_SECONDS_MAX=20
 # Attempts to start a server: another process may take a port between the check and the start.
 START_TRIES=5
+# How long a release build takes from scratch.
+FIRST_BUILD_MINUTES=8
 # The script's temporary directory; clean_up removes it.
 TEMP=''
 
@@ -198,13 +200,23 @@ find_or_build_binary() {
         return
     fi
     require_to_build
+    if [[ ! -x $(release_binary) ]]; then
+        say "Building ringkv in release mode. This first build takes about $FIRST_BUILD_MINUTES minutes on two cores."
+        say "Its last step, 'Compiling ringkv', is the longest and prints nothing. To use a binary that you have, set RINGKV_BIN."
+    fi
     run_interruptible env -C "$ROOT" cargo build --release --locked 9>&- || die "the build failed, see above"
     BIN=$(release_binary)
     [[ -x $BIN ]] || die "the build left no binary at $BIN"
 }
 
-# build_example NAME: builds the example NAME of Cargo.toml in release mode and sets EXAMPLE to the program's path.
+# build_example NAME: builds the example NAME of Cargo.toml in release mode and sets EXAMPLE to the program's path. If
+# RINGKV_GENERATORS names a directory, takes the program from there and builds nothing.
 build_example() {
+    if [[ -n ${RINGKV_GENERATORS:-} ]]; then
+        EXAMPLE=$(realpath -m "$RINGKV_GENERATORS/$1")
+        [[ -f $EXAMPLE && -x $EXAMPLE ]] || die "RINGKV_GENERATORS is '$RINGKV_GENERATORS', which has no program $1"
+        return
+    fi
     require_to_build
     run_interruptible env -C "$ROOT" cargo build --release --locked --example "$1" || die "the build failed, see above"
     EXAMPLE=$(dirname "$(release_binary)")/examples/$1
@@ -500,6 +512,18 @@ find_valkey() {
         return
     fi
     chmod +x "$VALKEY"
+}
+
+# Sets VALKEY to the full path of the program that it names or, if it is empty, to that of find_valkey. Exits if there is none.
+require_valkey() {
+    local program
+    if [[ -n $VALKEY ]]; then
+        program=$(command -v "$VALKEY") || usage_error "--valkey: '$VALKEY' is no program"
+        VALKEY=$(realpath --no-symlinks "$program")
+    else
+        find_valkey
+        [[ -n $VALKEY ]] || die "there is nothing to compare with: name a valkey-server with --valkey"
+    fi
 }
 
 # require_node_packages SOURCE: installs the packages of SOURCE/package.json into the directory of the same name in target, and copies

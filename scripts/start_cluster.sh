@@ -418,7 +418,7 @@ report() {
     local first=0 last=$((${#IDS[@]} - 1))
     say "The cluster is up, its logs are in $DIR:"
     running_nodes "$DIR" | describe
-    if [[ -n $DATA ]]; then say "Data:  $DATA (--fresh begins anew)"; fi
+    if [[ -n $DATA ]]; then say "Data:  $DATA (--fresh deletes it)"; fi
     if [[ -n $DASHBOARD ]]; then say "Dashboard: $DASHBOARD"; fi
     if ((${#SENTINELS[@]})); then say "Sentinel: ${SENTINELS[*]}"; fi
     say "Try:   $(cli_command $first) SET greeting hello && $(cli_command $last) GET greeting"

@@ -1,7 +1,9 @@
 """The measurements of scripts/applications_bench.sh."""
 
 import argparse
+import datetime
 import json
+import os
 import re
 import signal
 import statistics
@@ -13,20 +15,24 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from measure.basics import ask, child, machine, redis_version
+from measure.basics import CLIENTS, VALUE_BYTES, ask, child, machine, redis_version
 from measure.patterns import CONNECTIONS, PATTERNS, Pattern, Rate, measure_pattern
+from measure.plain import KEYS, MEMORY_KEYS, PLAIN_COMMANDS, measure_memory, measure_plain
 from measure.results import markdown_table, publish
 from measure.round_trips import REQUESTS, ROUND_TRIP_US, TRIES, count_round_trips
 from measure.rows import ONE_INSTALLED, THREE_INSTALLED, VALKEY_INSTALLED
-from measure.servers import Redis, Ringkv, Servers
+from measure.servers import Redis, Ringkv, Server, Servers
 
 DRIVERS = Path(__file__).resolve().parent
 FIVE_INSTALLED = replace(THREE_INSTALLED, nodes=5)
-CLUSTERS = {
-    "one node": ONE_INSTALLED,
-    "three nodes": THREE_INSTALLED,
-    "five nodes": FIVE_INSTALLED,
-    "three, 1 ms apart": replace(THREE_INSTALLED, round_trip_us=1000),
+THREE_APART = replace(THREE_INSTALLED, round_trip_us=1000)
+VALKEY_REPLICATED = replace(VALKEY_INSTALLED, replicas=2)
+CLUSTERS = {"one node": ONE_INSTALLED, "three nodes": THREE_INSTALLED, "five nodes": FIVE_INSTALLED, "three, 1 ms apart": THREE_APART}
+# Valkey and ringkv with three copies, of which two have a write before the client goes on.
+PEERS = {
+    "no disk": (VALKEY_REPLICATED, THREE_INSTALLED),
+    "1 ms apart": (replace(VALKEY_REPLICATED, round_trip_us=1000), THREE_APART),
+    "always": (replace(VALKEY_REPLICATED, is_synced=True), replace(THREE_INSTALLED, is_synced=True)),
 }
 SLOW_CLUSTERS = {
     "three nodes": replace(THREE_INSTALLED, round_trip_us=ROUND_TRIP_US),
@@ -36,12 +42,45 @@ SLOW_CLUSTERS = {
 BULLMQ_TITLES = {"add": "BullMQ: add, 20 callers", "addBulk": "BullMQ: addBulk", "workers": "BullMQ: workers"}
 # Those of bench/drivers/measure/celery_tasks.py.
 CELERY_TITLES = {"delay": "Celery: delay", "workers": "Celery: workers"}
+# A library runs so many times as long as other loads, since it is slower while it warms up.
+LIBRARY_TIME_FACTOR = 2
 # How much longer than its phases a library may take: it has to start, and a phase waits for the requests that it has begun.
 LIBRARY_EXTRA_SECONDS_MAX = 180
 FLUSH_SECONDS_MAX = 60
+MEMORY_TITLE = "memory: bytes per key"
 
-# Runs a load at these ports. Returns the rates by the titles of their rows.
-Load = Callable[[Sequence[int]], dict[str, Rate]]
+Kind = Redis | Ringkv
+# The operations per second of one row in one turn, at each server that it has run at.
+Turn = dict[Kind, float]
+
+
+@dataclass(frozen=True)
+class Target:
+    """Where a load is sent."""
+
+    server: Server
+    # For how many replicas a client has to WAIT after its writes.
+    wait: int | None
+
+    def ports(self) -> Sequence[int]:
+        """Clients use all nodes of ringkv, and the primary of Valkey."""
+        ports: Sequence[int] = self.server.ports
+        return ports if self.server.is_ringkv else ports[:1]
+
+
+@dataclass(frozen=True)
+class Load:
+    """What makes one or more rows."""
+
+    # Returns the rates by the titles of their rows.
+    run: Callable[[Target], dict[str, Rate]]
+    # Whether it writes and can send WAIT, so that it can be compared with a replicated Valkey.
+    can_wait: bool
+
+    def kinds(self) -> list[Kind]:
+        """The servers that it runs at."""
+        peers = [kind for pair in PEERS.values() for kind in pair] if self.can_wait else []
+        return list(dict.fromkeys([VALKEY_INSTALLED, *CLUSTERS.values(), *peers]))
 
 
 @dataclass
@@ -51,55 +90,104 @@ class Bench:
     servers: Servers
     only: re.Pattern[str]
     runs: int
-    seconds: int
+    seconds: float
+    generator: Path
     bullmq: Path
     # A Python that has Celery.
     celery: Path | None
-    # The errors of all runs, by row, column and text.
+    # The errors of all runs, by row, server and text.
     errors: Counter[tuple[str, str, str]] = field(default_factory=Counter)
 
-    def run_library(self, program: list[str], titles: dict[str, str], ports: Sequence[int]) -> dict[str, Rate]:
+    def run_plain(self, title: str, target: Target) -> dict[str, Rate]:
+        """The load of a plain command."""
+        return {f"plain: {title}": measure_plain(self.generator, title, target.server, self.seconds, target.wait)}
+
+    def run_library(self, program: list[str], titles: dict[str, str], target: Target) -> dict[str, Rate]:
         """The load of a program that uses a real library, and prints the rates of its phases."""
-        command = [*program, str(self.seconds), *map(str, ports)]
+        seconds = self.seconds * LIBRARY_TIME_FACTOR
+        command = [*program, str(seconds), *map(str, target.ports())]
         with child(command, stdout=subprocess.PIPE) as process:
-            output, _ = process.communicate(timeout=len(titles) * self.seconds + LIBRARY_EXTRA_SECONDS_MAX)
+            output, _ = process.communicate(timeout=len(titles) * seconds + LIBRARY_EXTRA_SECONDS_MAX)
         if process.returncode != 0:
             sys.exit(f"{program[-1]} has failed, see above")
         phases = json.loads(output)
         return {title: Rate(phases[name]["per_second"], Counter(phases[name]["errors"])) for name, title in titles.items()}
 
-    def run_pattern(self, pattern: Pattern, ports: Sequence[int]) -> dict[str, Rate]:
+    def run_pattern(self, pattern: Pattern, target: Target) -> dict[str, Rate]:
         """The load of a pattern."""
-        return {f"pattern: {pattern.title}": measure_pattern(pattern, ports, self.seconds)}
+        return {f"pattern: {pattern.title}": measure_pattern(pattern, target.ports(), self.seconds, target.wait)}
 
     def loads(self) -> Iterator[Load]:
         """The loads that have a wanted row."""
+        for title, (command, _) in PLAIN_COMMANDS.items():
+            if self.only.search(f"plain: {title}"):
+                yield Load(partial(self.run_plain, title), can_wait=command == "set")
         if any(self.only.search(title) for title in BULLMQ_TITLES.values()):
-            yield partial(self.run_library, ["node", str(self.bullmq / "jobs.mjs")], BULLMQ_TITLES)
+            yield Load(partial(self.run_library, ["node", str(self.bullmq / "jobs.mjs")], BULLMQ_TITLES), can_wait=False)
         if self.celery and any(self.only.search(title) for title in CELERY_TITLES.values()):
-            yield partial(self.run_library, [str(self.celery), str(DRIVERS / "measure/celery_tasks.py")], CELERY_TITLES)
-        yield from (partial(self.run_pattern, pattern) for pattern in PATTERNS if self.only.search(f"pattern: {pattern.title}"))
+            program = [str(self.celery), str(DRIVERS / "measure/celery_tasks.py")]
+            yield Load(partial(self.run_library, program, CELERY_TITLES), can_wait=False)
+        for pattern in PATTERNS:
+            if self.only.search(f"pattern: {pattern.title}"):
+                yield Load(partial(self.run_pattern, pattern), can_wait=True)
 
-    def run_at(self, column: str, kind: Redis | Ringkv, load: Load) -> dict[str, float]:
+    def run_at(self, kind: Kind, load: Load) -> dict[str, float]:
         """Runs a load, and empties the server, so that no work on its keys goes on beside the next run."""
-        ports = self.servers.get(kind).ports
-        rates = load(ports)
-        ask(ports[0], "FLUSHALL", seconds=FLUSH_SECONDS_MAX)
+        server = self.servers.get(kind)
+        rates = load.run(Target(server, wait=1 if isinstance(kind, Redis) and kind.replicas else None))
+        ask(server.ports[0], "FLUSHALL", seconds=FLUSH_SECONDS_MAX)
         for title, rate in rates.items():
-            self.errors.update({(title, column, text): count for text, count in rate.errors.items()})
+            self.errors.update({(title, kind_text(kind), text): count for text, count in rate.errors.items()})
+            if isinstance(kind, Redis) and not rate.per_second:
+                sys.exit(f"{title}: no operation has succeeded at {kind_text(kind)}: {dict(self.errors)}")
         return {title: rate.per_second for title, rate in rates.items()}
 
-    def rate_rows(self) -> Iterator[list[str]]:
-        """Operations per second of Valkey, and those of each cluster as a ratio to Valkey's in the same turn."""
-        columns: dict[str, Redis | Ringkv] = {"Valkey": VALKEY_INSTALLED, **CLUSTERS}
+    def measure_rates(self) -> dict[str, list[Turn]]:
+        """The turns of each row. In a turn, the load runs once at each server."""
+        rows = {}
         for load in self.loads():
-            turns = [{column: self.run_at(column, kind, load) for column, kind in columns.items()} for _ in range(self.runs)]
-            for title in turns[0]["Valkey"]:
-                valkey = [turn["Valkey"][title] for turn in turns]
-                if not all(valkey):
-                    sys.exit(f"{title}: no operation has succeeded at Valkey: {dict(self.errors)}")
-                ratios = (statistics.median(turn[name][title] / turn["Valkey"][title] for turn in turns) for name in CLUSTERS)
-                yield [title.removeprefix("pattern: "), f"{statistics.median(valkey):,.0f}", *map(ratio_text, ratios)]
+            turns = [{kind: self.run_at(kind, load) for kind in load.kinds()} for _ in range(self.runs)]
+            for title in turns[0][VALKEY_INSTALLED]:
+                name = title.removeprefix("pattern: ").removeprefix("plain: ")
+                rows[name] = [{kind: rates[title] for kind, rates in turn.items()} for turn in turns]
+                print(name, *compared(rows[name], VALKEY_INSTALLED, *CLUSTERS.values()), sep=" | ", flush=True)
+        return rows
+
+    def rate_sections(self) -> Iterator[str]:
+        """The paragraphs about operations per second."""
+        rates = self.measure_rates()
+        if not rates:
+            return
+        yield "## Operations per second"
+        yield (
+            f"The columns of ringkv are ratios to one Valkey without replicas: medians of {self.runs} turns of {self.seconds:g} s\n"
+            f"({self.seconds * LIBRARY_TIME_FACTOR:g} s for BullMQ and Celery). "
+            f"GET and SET are sent by {CLIENTS} connections, with {KEYS:,} keys and values of {VALUE_BYTES} bytes.\n"
+            f"A pattern is sent by {CONNECTIONS} connections of one Python process, the commands of one operation in one piece.\n"
+            "In the last column, a round trip between two nodes takes 1 ms, as between zones. Clients are not delayed."
+        )
+        rows = [[title, *compared(turns, VALKEY_INSTALLED, *CLUSTERS.values())] for title, turns in rates.items()]
+        yield markdown_table(["load", "Valkey, per second", *CLUSTERS], rows)
+        if waited := {title: turns for title, turns in rates.items() if VALKEY_REPLICATED in turns[0]}:
+            yield "## Three copies in both systems"
+            yield (
+                "Here Valkey has two replicas, and each operation or pipeline ends with `WAIT 1`. So in both systems two of three\n"
+                "copies have a write before the client goes on. Each pair of columns has Valkey's operations per second, and the ratio\n"
+                "of three ringkv nodes to that. In the last pair, all servers have `appendfsync always` and share one disk.\n"
+                "BullMQ and Celery send no WAIT, so they have no row. Most calls of the limiter's script write nothing, and then\n"
+                "Valkey has no replica to wait for."
+            )
+            rows = [[title, *(cell for pair in PEERS.values() for cell in compared(turns, *pair))] for title, turns in waited.items()]
+            yield markdown_table(["load", *(f"{system}, {name}" for name in PEERS for system in ("Valkey", "ringkv"))], rows)
+        yield self.errors_text()
+
+    def memory_section(self) -> Iterator[str]:
+        """The paragraphs about memory."""
+        if self.only.search(MEMORY_TITLE):
+            sizes = [f"{measure_memory(self.generator, self.servers, kind):.0f}" for kind in (VALKEY_INSTALLED, ONE_INSTALLED)]
+            yield "## Memory"
+            yield f"By how much the resident memory of a new process grows with {MEMORY_KEYS:,} keys of 16 bytes and values of {VALUE_BYTES}."
+            yield markdown_table(["memory", "Valkey", "one node"], [["bytes per key", *sizes]])
 
     def round_trip_rows(self) -> Iterator[list[str]]:
         """The round trips of each request at each slow cluster."""
@@ -114,21 +202,17 @@ class Bench:
         bullmq = json.loads((self.bullmq / "package.json").read_text())["dependencies"]["bullmq"]
         wanted = (DRIVERS / "requirements-celery.txt").read_text().rpartition("==")[2].strip()
         celery = f" and Celery {wanted}" if self.celery else ". Celery is not measured, as it could not be installed"
+        version = subprocess.run([os.environ["RINGKV_BIN"], "--version"], capture_output=True, text=True, check=True).stdout.strip()
         yield (
-            f"Written by `scripts/applications_bench.sh` on {machine()}, beside Valkey {redis_version(str(self.servers.valkey))},\n"
-            f"with BullMQ {bullmq}{celery}.\n"
-            "All servers have their default settings and no disk, and share the cores with the clients.\n"
+            f"Measured on {machine()}, on {datetime.date.today()}: {version} and Valkey {redis_version(str(self.servers.valkey))}."
+        )
+        yield (
+            f"Written by `scripts/applications_bench.sh`, with BullMQ {bullmq}{celery}.\n"
+            "Unless a column says otherwise, all servers have their default settings and no disk. They share the cores with the clients.\n"
             "Clusters have N = 3, W = 2 and R = 1, and the clients are spread over their nodes."
         )
-        if rows := shown(self.rate_rows()):
-            yield "## Operations per second"
-            yield (
-                f"The columns of ringkv are ratios to Valkey: medians of {self.runs} turns of {self.seconds} s. A pattern is sent by {CONNECTIONS}\n"
-                "connections, the commands of one operation in one piece. In the last column, a round trip between two nodes takes\n"
-                "1 ms, as between zones. Clients are not delayed, so no replicated store can reach 1 there."
-            )
-            yield markdown_table(["load", "Valkey, per second", *CLUSTERS], rows)
-            yield self.errors_text()
+        yield from self.rate_sections()
+        yield from self.memory_section()
         self.servers.stop_all_except()
         if rows := shown(self.round_trip_rows()):
             yield "## Round trips between nodes"
@@ -144,6 +228,17 @@ class Bench:
             return "No operation failed."
         rows = [[*names, str(count)] for names, count in self.errors.items()]
         return "These operations failed, and are not counted:\n\n" + markdown_table(["load", "server", "error", "times"], rows)
+
+
+def kind_text(kind: Kind) -> str:
+    """The name of a server in messages."""
+    return kind.text() + (", 1 ms apart" if kind.round_trip_us else "") + (", appendfsync always" if kind.is_synced else "")
+
+
+def compared(turns: list[Turn], peer: Kind, *others: Kind) -> list[str]:
+    """The rate of `peer`, and that of each other server as a ratio to it in the same turn."""
+    ratios = (statistics.median(turn[other] / turn[peer] for turn in turns) for other in others)
+    return [f"{statistics.median(turn[peer] for turn in turns):,.0f}", *map(ratio_text, ratios)]
 
 
 def ratio_text(ratio: float) -> str:
@@ -167,6 +262,7 @@ def wanted_rows(text: str) -> re.Pattern[str]:
     except re.error as error:
         raise argparse.ArgumentTypeError(f"needs a regular expression: {error}") from error
     names = [*BULLMQ_TITLES.values(), *CELERY_TITLES.values(), *(f"pattern: {pattern.title}" for pattern in PATTERNS)]
+    names += [*(f"plain: {title}" for title in PLAIN_COMMANDS), MEMORY_TITLE]
     names += (f"round trips: {title}" for title in REQUESTS)
     if not any(only.search(name) for name in names):
         raise argparse.ArgumentTypeError("finds none of these rows:\n" + "\n".join(names))
@@ -176,17 +272,17 @@ def wanted_rows(text: str) -> re.Pattern[str]:
 def main() -> None:
     """Prints the tables, and writes them if there is a file."""
     parser = argparse.ArgumentParser()
-    for name in ("--directory", "--valkey", "--proxy", "--bullmq"):
+    for name in ("--directory", "--valkey", "--proxy", "--load", "--bullmq"):
         parser.add_argument(name, type=Path, required=True)
-    for name in ("--runs", "--seconds"):
-        parser.add_argument(name, type=int, required=True)
+    parser.add_argument("--runs", type=int, required=True)
+    parser.add_argument("--seconds", type=float, required=True)
     parser.add_argument("--only", type=wanted_rows, default="")
     parser.add_argument("--celery", type=Path)
     parser.add_argument("--out", type=Path)
     arguments = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with Servers(arguments.directory, core=0, threads=None, valkey=arguments.valkey, proxy=arguments.proxy) as servers:
-        bench = Bench(servers, arguments.only, arguments.runs, arguments.seconds, arguments.bullmq, arguments.celery)
+        bench = Bench(servers, arguments.only, arguments.runs, arguments.seconds, arguments.load, arguments.bullmq, arguments.celery)
         publish("\n\n".join(bench.report()) + "\n", arguments.out)
 
 

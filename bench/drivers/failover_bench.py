@@ -11,8 +11,8 @@ from measure.results import publish
 
 SYSTEMS = {
     "ringkv": "ringkv, 3 nodes, N=3 W=2",
-    "redis-15000": "Redis Cluster, 3 + 3, node timeout 15000 ms (default)",
-    "redis-5000": "Redis Cluster, 3 + 3, node timeout 5000 ms",
+    "redis-15000": "{peer} Cluster, 3 + 3, node timeout 15000 ms (default)",
+    "redis-5000": "{peer} Cluster, 3 + 3, node timeout 5000 ms",
 }
 HEADINGS = [
     "system", "writes/s before", "a key not written for, s: before the kill", "after it", "after it, keys elsewhere", "failed: in flight",
@@ -71,27 +71,29 @@ def remarks(title: str, rounds: list[Round]) -> list[str]:
     return lines
 
 
-def document(command: str, by_system: dict[str, list[Round]]) -> str:
+def document(command: str, by_system: dict[str, list[Round]], valkey: Path | None) -> str:
     """The Markdown document."""
-    table = [HEADINGS, ["---"] * len(HEADINGS)] + [cells(SYSTEMS[name], rounds) for name, rounds in by_system.items()]
+    peer, program = ("Valkey", valkey) if valkey else ("Redis", "redis-server")
+    titles = {name: title.format(peer=peer) for name, title in SYSTEMS.items()}
+    table = [HEADINGS, ["---"] * len(HEADINGS)] + [cells(titles[name], rounds) for name, rounds in by_system.items()]
     rows = "\n".join("| " + " | ".join(row) + " |" for row in table)
-    notes = "\n".join(line for name, rounds in by_system.items() for line in remarks(SYSTEMS[name], rounds))
+    notes = "\n".join(line for name, rounds in by_system.items() for line in remarks(titles[name], rounds))
     return f"""# A node is killed at full load
 
 Written by `{command}`.
 
-* Machine: {machine()}; servers and client share them. redis-server {redis_version()}, no persistence.
+* Machine: {machine()}; servers and client share them. {peer} {redis_version(program)}, no persistence.
 * {datetime.date.today().isoformat()}, {max(map(len, by_system.values()))} round(s) of each with a fresh cluster. Median, in brackets smallest and largest.
 * 12 connections, half with one write in flight and half with 16, each with 64 keys of its own, to which it writes increasing
   numbers as fast as they are acknowledged. A third of them begin on the node that is killed with kill -9, and their keys
-  are those of that primary in Redis Cluster.
+  are those of that primary in {peer} Cluster.
 * "Not written for": the longest time between two acknowledged writes of one key, so even a healthy cluster shows how busy
   the machine is. "Elsewhere": keys whose writers did not begin on the killed node.
 * A request fails when it is answered with an error, its connection breaks before the answer, or nobody can be
   connected to; it is tried again, after 50 ms unless its connection broke. MOVED is followed and no failure. So the number
   of failures during an outage depends on that pause; how long it lasts does not.
 * Lost: the number read back, after the killed node has come back and caught up, is below the last one acknowledged.
-  ringkv is read at each node (R=2) and the lowest answer counts, Redis Cluster at the primary.
+  ringkv is read at each node (R=2) and the lowest answer counts, {peer} Cluster at the primary.
 * The killed process's machine lives on and resets its connections. A machine that vanishes is noticed by ringkv's nodes
   after `request_timeout_ms`.
 
@@ -107,9 +109,10 @@ def main() -> int:
     parser.add_argument("--figures", type=Path, required=True)
     parser.add_argument("--out", type=Path, required=True)
     parser.add_argument("--command", required=True)
+    parser.add_argument("--valkey", type=Path)
     arguments = parser.parse_args()
     by_system = {name: [Round(path) for path in sorted(arguments.figures.glob(f"{name}.*"))] for name in SYSTEMS}
-    publish(document(arguments.command, {name: rounds for name, rounds in by_system.items() if rounds}), arguments.out)
+    publish(document(arguments.command, {name: rounds for name, rounds in by_system.items() if rounds}, arguments.valkey), arguments.out)
     return 0
 
 

@@ -55,7 +55,7 @@ def work(port: int, wait_for_start: Callable[[], object]) -> None:
     app.Worker(hostname=name, pool="solo", loglevel="ERROR", quiet=True, without_mingle=True, without_gossip=True).start()
 
 
-def run_phase(role: Role, ports: Sequence[int], seconds: int, tasks_max: int) -> tuple[int, float]:
+def run_phase(role: Role, ports: Sequence[int], seconds: float, tasks_max: int) -> tuple[int, float]:
     """Returns the number of tasks, and the time. Ends early after `tasks_max` tasks."""
     count = max(len(ports), PROCESSES_MIN)
     start = FORK.Barrier(count + 1, timeout=START_SECONDS_MAX)
@@ -84,7 +84,7 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     # In a container the user is often root, of which each worker would warn.
     warnings.filterwarnings("ignore", message="You're running the worker with superuser")
-    seconds, *ports = map(int, sys.argv[1:])
+    seconds, ports = float(sys.argv[1]), [int(port) for port in sys.argv[2:]]
     sent = run_phase(produce, ports, seconds, tasks_max=sys.maxsize)
     phases = {"delay": sent, "workers": run_phase(work, ports, seconds, tasks_max=sent[0])}
     print(json.dumps({name: {"per_second": tasks / took, "errors": {}} for name, (tasks, took) in phases.items()}))

@@ -84,15 +84,23 @@ PATTERNS = (
 )
 
 
-def measure_pattern(pattern: Pattern, ports: Sequence[int], seconds: float) -> Rate:
-    """Empties the server. Then each connection begins its next operation as soon as it has the replies to the last one."""
+def measure_pattern(pattern: Pattern, ports: Sequence[int], seconds: float, wait: int | None) -> Rate:
+    """Empties the server. Then each connection begins its next operation as soon as it has the replies to the last one.
+
+    With `wait`, each operation ends with a WAIT for so many replicas."""
+    ending: list[Command] = [("WAIT", wait, 0)] if wait else []
     done, errors = 0, Counter[str]()
     with spread_connections(ports, CONNECTIONS) as connections, selectors.DefaultSelector() as busy:
-        connections[0].run([("FLUSHALL",), *pattern.setup])
+        connections[0].run([("FLUSHALL",), *pattern.setup, *ending])
+        # The first operations are not measured: they may wait for the setup to reach all replicas.
+        for connection in connections:
+            connection.send(pattern.operation() + ending)
+            if error := connection.receive():
+                errors[error] += 1
         began = time.monotonic()
         for connection in connections:
             busy.register(connection.socket, selectors.EVENT_READ, connection)
-            connection.send(pattern.operation())
+            connection.send(pattern.operation() + ending)
         while busy.get_map():
             for connection in answered(busy):
                 if error := connection.receive():
@@ -100,7 +108,7 @@ def measure_pattern(pattern: Pattern, ports: Sequence[int], seconds: float) -> R
                 else:
                     done += 1
                 if time.monotonic() - began < seconds:
-                    connection.send(pattern.operation())
+                    connection.send(pattern.operation() + ending)
                 else:
                     busy.unregister(connection.socket)
         return Rate(done / (time.monotonic() - began), errors)

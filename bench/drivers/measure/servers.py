@@ -38,6 +38,8 @@ class Ringkv:
     dead: int = 0
     # If it is not 0, the nodes reach each other through a proxy that makes a round trip take so many microseconds.
     round_trip_us: int = 0
+    # Whether it has a directory and `appendfsync always`, instead of no disk.
+    is_synced: bool = False
 
     def text(self) -> str:
         """Its description in the tables."""
@@ -48,11 +50,13 @@ class Ringkv:
         dead = f", {self.dead} dead" if self.dead else ""
         return f"{self.nodes} nodes{dead}, N={self.copies}{quorums}{threads}"
 
-    def config(self, base_port: int) -> str:
+    def config(self, base_port: int, directory: Path) -> str:
         """Its configuration file. The ports of the proxy follow those of the nodes."""
         lines = [
             "[cluster]", f"replication_factor = {self.copies}", f"write_quorum = {self.write_quorum}", f"read_quorum = {self.read_quorum}",
         ]
+        if self.is_synced:
+            lines += ["[server]", f'dir = "{directory}/data"', 'appendfsync = "always"']
         for number in range(self.nodes):
             lines += ["[[nodes]]", f'id = "node-{number + 1}"', f'addr = "{HOST}:{base_port + number}"']
             if self.round_trip_us:
@@ -62,7 +66,7 @@ class Ringkv:
 
 @dataclass(frozen=True)
 class Redis:
-    """redis-server without persistence: a server with this many replicas, or a Redis Cluster with this many primaries."""
+    """redis-server: a server with this many replicas, or a Redis Cluster with this many primaries."""
 
     replicas: int = 0
     primaries: int = 0
@@ -70,6 +74,10 @@ class Redis:
     is_unpinned: bool = False
     # Whether it is valkey-server instead of redis-server.
     is_valkey: bool = False
+    # If it is not 0, the replicas reach the primary through a proxy that makes a round trip take so many microseconds.
+    round_trip_us: int = 0
+    # Whether it has an append-only file and `appendfsync always`, instead of no disk.
+    is_synced: bool = False
 
     def text(self) -> str:
         """Its description in the tables."""
@@ -154,10 +162,12 @@ class Servers:
         config = directory / "cluster.toml"
         for _ in range(START_TRIES):
             base = free_base_port(2 * kind.nodes if kind.round_trip_us else kind.nodes)
-            config.write_text(kind.config(base))
+            config.write_text(kind.config(base, directory))
             if kind.round_trip_us:
-                self.launch_proxy(kind, base, directory)
-            command = [*self.pinned(kind), SCRIPTS / "start_cluster.sh", "--in-memory", "--config", config, "--dir", directory]
+                kill_all(self.processes.pop(kind, []))
+                self.processes[kind] = [self.launch_proxy(kind.round_trip_us, range(base, base + kind.nodes), directory)]
+            command = [*self.pinned(kind), SCRIPTS / "start_cluster.sh", "--config", config, "--dir", directory]
+            command += [] if kind.is_synced else ["--in-memory"]
             threads = kind.threads if kind.is_unpinned else self.threads
             command += ["--threads", str(threads)] if threads else []
             with open(directory / "start.log", "wb") as log, child(command, stdout=log, stderr=log) as starter:
@@ -173,13 +183,13 @@ class Servers:
                 break
         raise SystemExit(f"start_cluster.sh failed:\n{said}")
 
-    def launch_proxy(self, kind: Ringkv, base: int, directory: Path) -> None:
-        """Starts bench/generators/delay_proxy.rs before the nodes from port `base` on, in place of that of an earlier try."""
-        kill_all(self.processes.pop(kind, []))
-        routes = [f"{port + kind.nodes}:{port}" for port in range(base, base + kind.nodes)]
-        process = subprocess.Popen([self.proxy, str(kind.round_trip_us // 2), *routes], stdin=subprocess.DEVNULL, cwd=directory)
-        self.processes[kind] = [process]
+    def launch_proxy(self, round_trip_us: int, ports: range, directory: Path) -> subprocess.Popen[bytes]:
+        """Starts bench/generators/delay_proxy.rs in front of these ports. Its own ports follow them."""
+        directory.mkdir(exist_ok=True)
+        routes = [f"{port + len(ports)}:{port}" for port in ports]
+        process = subprocess.Popen([self.proxy, str(round_trip_us // 2), *routes], stdin=subprocess.DEVNULL, cwd=directory)
         (directory / "pid").write_text(str(process.pid))
+        return process
 
     def start_redis(self, kind: Redis) -> Server:
         """Starts all processes of a redis-server, and waits until they form a cluster or the replicas are in sync."""
@@ -190,6 +200,8 @@ class Servers:
             self.processes[kind] = processes = []
             for port in ports:
                 self.launch_redis(kind, base, port)
+            if kind.round_trip_us:
+                processes.append(self.launch_proxy(kind.round_trip_us, ports, self.directory / f"proxy-{self.started}"))
             if wait_until_serving(processes, ports, kind.text()):
                 break
             kill_all(processes)
@@ -209,12 +221,13 @@ class Servers:
         log = self.log_of_redis(port)
         log.parent.mkdir(exist_ok=True)
         program = self.valkey if kind.is_valkey else "redis-server"
-        command = [*self.pinned(kind), program, "--port", str(port), "--bind", HOST, "--save", "", "--appendonly", "no"]
+        command = [*self.pinned(kind), program, "--port", str(port), "--bind", HOST, "--save", ""]
+        command += ["--appendonly", "yes", "--appendfsync", "always"] if kind.is_synced else ["--appendonly", "no"]
         command += ["--repl-diskless-sync-delay", "0", "--logfile", str(log)]
         if kind.primaries:
             command += ["--cluster-enabled", "yes", "--cluster-port", str(port + kind.primaries)]
         elif port != base:
-            command += ["--replicaof", HOST, str(base)]
+            command += ["--replicaof", HOST, str(base + 1 + kind.replicas if kind.round_trip_us else base)]
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, cwd=log.parent)
         self.processes[kind].append(process)
         (log.parent / "pid").write_text(str(process.pid))

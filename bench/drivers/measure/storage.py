@@ -72,7 +72,7 @@ def running(nodes: int, settings: str = "") -> Iterator[list[Node]]:
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=".")))
             command = ["redis-server", "--bind", HOST, "--port", str(base), "--save", ""]
             if nodes:
-                (directory / "cluster.toml").write_text(Ringkv(nodes, nodes, nodes // 2 + 1, 1).config(base))
+                (directory / "cluster.toml").write_text(Ringkv(nodes, nodes, nodes // 2 + 1, 1).config(base, directory))
                 command = [os.environ["RINGKV_BIN"], *f"--config cluster.toml --node node-{number + 1} --threads 1 --log error".split()]
             started.append(Node(command + settings.split(), base + number, directory))
             stack.callback(started[-1].kill)

@@ -7,7 +7,7 @@ use super::keys::{Keys, NAME_BYTES, write_name};
 use super::{Arguments, Command};
 
 /// How long WAIT waits before it replies with fewer replicas, which ends the load.
-const WAIT_MS: &str = "1000";
+const WAIT_MS: &str = "10000";
 
 /// A request with room for keys.
 struct Template {

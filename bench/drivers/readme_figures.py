@@ -1,0 +1,85 @@
+"""Copies a few figures from bench/applications.md and bench/failover.md into the README, for scripts/figures.sh.
+
+Arguments: the README, and the directory of those two files.
+"""
+
+import re
+import sys
+from pathlib import Path
+
+from measure.results import markdown_table
+
+BEGIN, END = "<!-- Written by scripts/figures.sh. -->", "<!-- End of the figures. -->"
+CLUSTERS = ("one node", "three nodes", "five nodes", "three, 1 ms apart")
+# The README shows these loads, and for each cluster the one with its lowest ratio.
+LOADS = ("GET", "SET", "SET, 16 per pipeline", "session: HSET, EXPIRE, HGETALL", "BullMQ: add, 20 callers", "BullMQ: workers")
+PEERS = {"no disk": "without a disk", "1 ms apart": "with 1 ms between the servers", "always": "with `appendfsync always`"}
+
+# The cells by the first cell of their row, and by the heading of their column.
+Table = dict[str, dict[str, str]]
+
+
+def table_below(heading: str, document: str) -> Table:
+    """The first table after a heading."""
+    found = re.search(rf"^#+ {re.escape(heading)}$.*?^((?:\|[^\n]*\n)+)", document, re.MULTILINE | re.DOTALL)
+    if not found:
+        sys.exit(f"there is no table below the heading '{heading}'")
+    headings, _, *rows = ([cell.strip() for cell in line.strip("|").split("|")] for line in found[1].splitlines())
+    return {row[0]: dict(zip(headings, row, strict=True)) for row in rows}
+
+
+def rates(table: Table) -> str:
+    """The chosen loads and the worst ones, in the order of the full table."""
+    worst = {min(table, key=lambda load: float(table[load][cluster])) for cluster in CLUSTERS}
+    headings = ["load", "Valkey, per second", *CLUSTERS]
+    chosen = (row for load, row in table.items() if load in LOADS or load in worst)
+    return markdown_table(headings, [[row[heading] for heading in headings] for row in chosen])
+
+
+def replicated(table: Table) -> str:
+    """The comparison with a Valkey that keeps three copies, too."""
+    lines = ["* **Compared with Valkey with two replicas and `WAIT 1`**, three nodes reach, depending on the load:"]
+    for name, text in PEERS.items():
+        ratios = sorted((row[f"ringkv, {name}"] for row in table.values()), key=float)
+        lines.append(f"  * {ratios[0]} to {ratios[-1]} times its rate {text} (SET: {table['SET'][f'ringkv, {name}']})")
+    return "\n".join(lines)
+
+
+def failover(table: Table) -> str:
+    """The gap after a kill."""
+    ringkv, valkey = (
+        next(row["after it"].split("**")[1] for system, row in table.items() if wanted in system) for wanted in ("ringkv", "(default)")
+    )
+    return (
+        f"* **When a node is killed at full load**, a key cannot be written for up to {ringkv} s. In a Valkey Cluster with its default\n"
+        f"  timeout, that time is {valkey} s."
+    )
+
+
+def memory(table: Table) -> str:
+    """The memory per key."""
+    row = table["bytes per key"]
+    return f"* **A key** of 16 bytes with a value of 64 takes {row['one node']} bytes on each node that keeps it, and {row['Valkey']} in Valkey."
+
+
+def main() -> None:
+    """Replaces what stands between the markers."""
+    readme, results = map(Path, sys.argv[1:])
+    before, begin, rest = readme.read_text().partition(BEGIN)
+    _, end, after = rest.partition(END)
+    if not (begin and end):
+        sys.exit(f"{readme} needs the lines {BEGIN} and {END}")
+    loads = (results / "applications.md").read_text()
+    facts = [
+        replicated(table_below("Three copies in both systems", loads)),
+        failover(table_below("A node is killed at full load", (results / "failover.md").read_text())),
+        memory(table_below("Memory", loads)),
+    ]
+    setting = next(line for line in loads.splitlines() if line.startswith("Measured on"))
+    figures = "\n\n".join([BEGIN, rates(table_below("Operations per second", loads)), "\n".join(facts), setting, END])
+    readme.write_text(before + figures + after)
+    print(f"written to {readme}")
+
+
+if __name__ == "__main__":
+    main()
