@@ -202,7 +202,7 @@ find_or_build_binary() {
     require_to_build
     if [[ ! -x $(release_binary) ]]; then
         say "Building ringkv in release mode. This first build takes about $FIRST_BUILD_MINUTES minutes on two cores."
-        say "Its last step, 'Compiling ringkv', is the longest and prints nothing. To use a binary that you have, set RINGKV_BIN."
+        say "Its last step, 'Compiling ringkv', is by far the longest. To use a binary that you have, set RINGKV_BIN."
     fi
     run_interruptible env -C "$ROOT" cargo build --release --locked 9>&- || die "the build failed, see above"
     BIN=$(release_binary)

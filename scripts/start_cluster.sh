@@ -420,7 +420,8 @@ report() {
     running_nodes "$DIR" | describe
     if [[ -n $DATA ]]; then say "Data:  $DATA (--fresh deletes it)"; fi
     if [[ -n $DASHBOARD ]]; then say "Dashboard: $DASHBOARD"; fi
-    if ((${#SENTINELS[@]})); then say "Sentinel: ${SENTINELS[*]}"; fi
+    # After a restart only the port of that one node is known, which would look as if the others had none.
+    if [[ -z $RESTART ]] && ((${#SENTINELS[@]})); then say "Sentinel: ${SENTINELS[*]}"; fi
     say "Try:   $(cli_command $first) SET greeting hello && $(cli_command $last) GET greeting"
     say "Stop:  $(stop_command)"
 }
