@@ -107,8 +107,9 @@ pub(crate) fn auth(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     }
 }
 
-/// QUIT: replies `OK` and closes the connection.
+/// QUIT: replies `OK` and closes the connection. Its subscriptions end at once, since closing may take a second.
 pub(crate) fn quit(context: &mut Context<'_>) -> Result<Flow, CommandError> {
+    pubsub::reset(context);
     context.ok();
     Ok(Flow::Close)
 }
@@ -319,6 +320,14 @@ mod tests {
     fn quit_replies_ok_and_closes() {
         let mut bench = TestBench::single_node();
         assert_eq!(bench.ask_with_flow("QUIT"), ("+OK\r\n".to_owned(), Flow::Close));
+    }
+
+    #[test]
+    fn a_client_that_has_quit_is_no_subscriber_while_its_connection_closes() {
+        let mut bench = TestBench::single_node();
+        bench.ask("SUBSCRIBE news");
+        assert_eq!(bench.ask_with_flow("QUIT"), ("+OK\r\n".to_owned(), Flow::Close));
+        assert_eq!(bench.ask("PUBLISH news x"), ":0\r\n");
     }
 
     #[test]

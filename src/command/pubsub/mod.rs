@@ -111,7 +111,7 @@ pub(crate) fn unsubscribe_from_all(server: &Server, client: &Client, state: &mut
     client.update_info(|client_info| client_info.subscriptions = SubscriptionCounts::default());
 }
 
-/// RESET: ends all subscriptions without a confirmation. Messages that wait are sent before the reply.
+/// RESET and QUIT: ends all subscriptions without a confirmation. Messages that wait are sent before the reply.
 pub(super) fn reset(context: &mut Context<'_>) {
     write_messages(context);
     unsubscribe_from_all(context.server, context.client, context.state);
