@@ -4,6 +4,7 @@
 //! ignored.
 
 use std::fmt::{self, Write as _};
+use std::ops::RangeInclusive;
 
 use super::OpenError;
 use crate::config::ClusterConfig;
@@ -12,10 +13,15 @@ use crate::time::UnixMs;
 use crate::topology::{ClusterId, Topology};
 use crate::version::Incarnation;
 
-/// The format that this release writes.
-const FORMAT: &str = "3";
-/// Those that it reads. Each only adds to the one before: 2 has snapshots in parts, 3 has flush markers of databases.
-const FORMATS: [&str; 3] = ["1", "2", FORMAT];
+/// The formats that this release reads. Each only adds to the one before: 2 has snapshots in parts, 3 has flush markers of
+/// databases, and 4 has hashes with expiries of fields.
+const FORMATS: RangeInclusive<u8> = 1..=FORMAT_OF_FIELD_EXPIRIES;
+/// The format that is written until the directory gets such a hash, so that the release before can still load it.
+pub(super) const FORMAT: u8 = 3;
+pub(super) const FORMAT_OF_FIELD_EXPIRIES: u8 = 4;
+/// A file that holds only a header of format 4. Files that were begun in format 3 may get entries of format 4 once it is on
+/// disk. Earlier releases take it for a log, read its header, and refuse the directory. It is never removed.
+pub(super) const FORMAT_MARKER: FileName = FileName::Log(0);
 /// Ends the name of a file that is not complete yet.
 pub(super) const TEMPORARY: &str = ".tmp";
 
@@ -34,12 +40,14 @@ pub(super) enum FileName {
 }
 
 impl FileName {
+    /// The name of a file with data, which [`FORMAT_MARKER`] is not.
     pub(super) fn parse(name: &str) -> Option<Self> {
         let mut numbers = name.split('-').skip(1);
         let number = numbers.next()?.parse().ok().filter(|&number| i64::try_from(number).is_ok())?;
         let mut slot = || numbers.next().and_then(|slot| slot.parse().ok()).unwrap_or_default();
         let part = Self::Part { number, first: slot(), end: slot() };
-        [Self::Snapshot(number), part, Self::Log(number)].into_iter().find(|known| known.to_string() == name)
+        let names = [Self::Snapshot(number), part, Self::Log(number)];
+        names.into_iter().find(|&known| known != FORMAT_MARKER && known.to_string() == name)
     }
 
     pub(super) fn number(self) -> u64 {
@@ -127,10 +135,10 @@ pub(super) struct Header {
 }
 
 impl Header {
-    pub(super) fn encode(self, identity: &Identity) -> Vec<u8> {
+    pub(super) fn encode(self, format: u8, identity: &Identity) -> Vec<u8> {
         let (release, incarnation) = (env!("CARGO_PKG_VERSION"), self.incarnation.get());
         let first_slot = (self.first_slot > 0).then(|| ("first_slot", self.first_slot.to_string()));
-        let mut text = format!("\nformat {FORMAT}\nwriter ringkv {release}\nincarnation {incarnation}\n");
+        let mut text = format!("\nformat {format}\nwriter ringkv {release}\nincarnation {incarnation}\n");
         let previous = self.previous.map(|LogEnd { number, bytes }| ("previous", format!("{number} {bytes}")));
         let origin = match self.origin {
             Origin::Cluster(id) => ("cluster_id", id.to_string()),
@@ -148,7 +156,7 @@ impl Header {
         let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         let shown = |name| field(name).unwrap_or("?").to_owned();
         let unknown = || OpenError::Format { file: file.to_string(), format: shown("format"), writer: shown("writer") };
-        if !field("format").is_some_and(|format| FORMATS.contains(&format)) {
+        if !field("format").and_then(|format| format.parse().ok()).is_some_and(|format| FORMATS.contains(&format)) {
             return Err(unknown());
         }
         let first_slot = field("first_slot").map_or(Ok(0), str::parse).map_err(|_| unknown())?;

@@ -170,7 +170,7 @@ impl Loader<'_> {
         let synced_bytes = length.max(stated).unwrap_or(1);
         let bytes = self.load_blocks(name, &mut reader, synced_bytes);
         if (synced_bytes..reader.limit).contains(&bytes) {
-            tracing::info!(file = %name, bytes = reader.limit - bytes, "left out the torn end of the log");
+            tracing::info!(file = %name, bytes = reader.limit - bytes, "ignored an incomplete record at the end of the log");
         }
         self.loaded.end = LogEnd { number: name.number(), bytes };
         self.loaded.log_bytes += bytes;

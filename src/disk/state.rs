@@ -279,10 +279,12 @@ impl Disk {
             return;
         }
         match &health {
-            Health::Well => tracing::info!("the disk is well again; this node counts for writes"),
-            Health::Slow => tracing::error!("the disk does not answer; this node counts for no write until it does"),
+            Health::Well => tracing::info!("the disk works again; this node counts toward write quorums"),
+            Health::Slow => tracing::error!(
+                "the disk does not respond; this node does not count toward write quorums until it does"
+            ),
             Health::Failed(error) => {
-                tracing::error!(%error, "cannot write to the disk; this node counts for no write until a snapshot succeeds");
+                tracing::error!(%error, "cannot write to the disk; this node does not count toward write quorums until a snapshot succeeds");
             }
         }
         // A revert checks the health after it has required a sync, so either it or this sees the other. A write checks

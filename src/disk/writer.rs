@@ -14,7 +14,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::block::{BlockWriter, HEAD_BYTES};
-use super::header::{FileName, Header, Identity, LogEnd, Origin, TEMPORARY};
+use super::header::{
+    FORMAT, FORMAT_MARKER, FORMAT_OF_FIELD_EXPIRIES, FileName, Header, Identity, LogEnd, Origin, TEMPORARY,
+};
 use super::schedule::sync_interval;
 use super::snapshot::Snapshots;
 use super::{ACCEPT_DAMAGE, Directory, Disk, Health, OpenError, load};
@@ -55,6 +57,8 @@ pub struct Writer {
     pub(super) disk: Arc<Disk>,
     pub(super) directory: Box<dyn Directory>,
     identity: Identity,
+    /// The format of the directory, which new files state.
+    format: u8,
     /// The journal keeps changes as long as there is one.
     pub(super) log: Option<BlockWriter>,
     /// Whether the log would be loaded. One that continues none is not, until its snapshot is complete.
@@ -96,7 +100,9 @@ impl Writer {
             tracing::error!(kept_in = disk.aside_name(), "{damage}; what it held is lost unless other nodes have it");
         }
         store.set_journal(Arc::clone(&disk.journal));
+        let is_marked = directory.list()?.contains(&FORMAT_MARKER.to_string());
         Ok(Self {
+            format: if is_marked { FORMAT_OF_FIELD_EXPIRIES } else { FORMAT },
             log: None,
             is_logging: false,
             last_number: disk.loaded.last_number,
@@ -144,6 +150,10 @@ impl Writer {
             self.directory.open(&name)?.sync()?;
         }
         self.directory.sync()?;
+        // The marker is missing if somebody has copied the other files alone.
+        if node.store.counts().expiring_hashes > 0 {
+            self.raise_format(node)?;
+        }
         if disk.loaded.damage.is_empty() {
             self.remove_files(|name| !disk.loaded.files.contains(&name))?;
         }
@@ -218,10 +228,16 @@ impl Writer {
     pub(super) fn write_log(&mut self, syncs: bool, node: &NodeState<'_>) -> io::Result<()> {
         self.recent_bytes = self.recent_bytes.max(self.disk.backlog_bytes()).min(SPARE_BYTES_MAX);
         let spare_bytes = self.spare_bytes();
-        let Some(log) = &mut self.log else { return Ok(()) };
+        if self.log.is_none() {
+            return Ok(());
+        }
         let taken = self.disk.journal.take(&mut self.changes);
         self.written = taken.ok_or_else(|| io::Error::other("the disk is too slow for the writes"))?;
         self.snapshots.delta_cost += self.changes.drain_into(&mut self.payload, spare_bytes) as u64;
+        if self.disk.journal.has_field_expiries() {
+            self.raise_format(node)?;
+        }
+        let Some(log) = &mut self.log else { return Ok(()) };
         let position = LogPosition { incarnation: node.incarnation, sequence: self.written };
         // Files that say that this process has counted, but not in which cluster, would pass for those of a separate node.
         let has_origin = self.logged_origin == Some(node.origin) || self.position.incarnation == node.incarnation;
@@ -242,6 +258,18 @@ impl Writer {
             self.publish();
         } else if node.instant >= self.synced_at + SEAL_DELAY {
             self.seal()?;
+        }
+        Ok(())
+    }
+
+    /// Makes earlier releases refuse the directory, before it gets the first hash with expiries of fields. That also covers a
+    /// snapshot, whose files get their names only after the log was written.
+    fn raise_format(&mut self, node: &NodeState<'_>) -> io::Result<()> {
+        if self.format < FORMAT_OF_FIELD_EXPIRIES {
+            let mut marker = self.create_in_format(FORMAT_OF_FIELD_EXPIRIES, FORMAT_MARKER, node.header())?;
+            self.complete(FORMAT_MARKER, &mut marker)?;
+            self.format = FORMAT_OF_FIELD_EXPIRIES;
+            tracing::info!("hash fields expire, so the directory has format 4 now, which earlier releases refuse");
         }
         Ok(())
     }
@@ -316,8 +344,12 @@ impl Writer {
 
     /// Creates a file under its temporary name.
     pub(super) fn create(&self, name: FileName, header: Header) -> io::Result<BlockWriter> {
+        self.create_in_format(self.format, name, header)
+    }
+
+    fn create_in_format(&self, format: u8, name: FileName, header: Header) -> io::Result<BlockWriter> {
         let mut file = BlockWriter::new(self.directory.create(&name.temporary())?, name.number());
-        file.append(&header.encode(&self.identity))?;
+        file.append(&header.encode(format, &self.identity))?;
         Ok(file)
     }
 

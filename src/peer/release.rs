@@ -33,6 +33,7 @@
 //! | announcements of addresses | it neither tells of a move nor learns of one | `node/addresses/announce.rs` |
 //! | the renewal of many waits in one message | each wait is sent again whole | `command/blocking/entries.rs` |
 //! | commands and options whose specification `needs` the third release | they are refused | `command/updates/call.rs` |
+//! | expiry of hash fields | it is refused; once it is used, the node is | `command/updates/executor.rs`, `replica/peers/releases.rs` |
 //! | functions | they are refused, and it is sent no libraries | `command/scripting/functions` |
 //! | deltas of a string in several steps | one edit reaches from the first change to the last | `coordinator/update/key_write.rs` |
 //! | deltas in commit records | a distributed transaction sends its values whole, up to 8 MiB | `coordinator/update/proposal/recording.rs` |
@@ -90,6 +91,7 @@ const FEATURES: &[(&str, Release)] = &[
     ("removals", Release::Third),
     ("cluster-id", Release::Second),
     ("transaction-messages", Release::Third),
+    ("field-expiry", Release::Third),
 ];
 
 /// A release of ringkv. Each one can do all that the earlier ones can.

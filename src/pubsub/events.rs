@@ -15,6 +15,10 @@ pub struct KeyEvent(pub char, pub &'static str);
 impl KeyEvent {
     /// The key's time has run out.
     pub const EXPIRED: Self = Self('x', "expired");
+    /// Fields of the key's hash have expired.
+    pub const FIELDS_EXPIRED: Self = Self('h', "hexpired");
+    /// The key was deleted, or its collection has become empty.
+    pub const DELETED: Self = Self('g', "del");
     /// The key was dropped to free memory.
     pub const EVICTED: Self = Self('e', "evicted");
 

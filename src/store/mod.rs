@@ -63,6 +63,7 @@ use records::external::build_record;
 use records::max_hlc::MaxHlcs;
 use records::record::arriving;
 use records::slot_table::{HashedKey, SlotTable};
+use removal::due_hashes::DueHashes;
 use removal::expiry_index::ExpiryIndex;
 use removal::flush::FlushTracker;
 use updates::intents::Intents;
@@ -122,6 +123,8 @@ pub struct LocalKvStore {
     dirty: DirtySlots,
     max_hlcs: MaxHlcs,
     expiry_index: ExpiryIndex,
+    /// The hashes in which the sweep has found expired fields.
+    pub(crate) due_hashes: DueHashes,
     uncommitted: UncommittedIndex,
     promises: Promises,
     intents: Intents,
@@ -149,6 +152,7 @@ impl LocalKvStore {
             dirty: DirtySlots::new(),
             max_hlcs: MaxHlcs::new(),
             expiry_index: ExpiryIndex::default(),
+            due_hashes: DueHashes::default(),
             uncommitted: UncommittedIndex::new(options.nodes),
             promises: Promises::new(),
             intents: Intents::default(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::flat::Flat;
-use super::rules::{TreeRules, is_valid_flat, tree_count};
+use super::rules::{TreeRules, is_valid_flat, tree_counts};
 use super::tree::TreeBuilder;
 use super::wire::{self, Reader, TREE, TRUNCATED, ensure};
 use super::{DecodeError, TreeValue, Value};
@@ -51,9 +51,10 @@ impl TreeDecoder {
     pub fn new(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader(bytes);
         let kind = wire::kind_of(reader.byte()? ^ TREE).ok_or(DecodeError("the type of the collection is unknown"))?;
-        ensure(reader.number()? == tree_count(kind), "the number of trees does not fit the type of the collection")?;
+        let trees = reader.number()?;
+        ensure(tree_counts(kind).contains(&trees), "the number of trees does not fit the type of the collection")?;
         Ok(Self {
-            value: TreeValue::new(kind, tree_count(kind)),
+            value: TreeValue::new(kind, trees),
             rules: TreeRules::new(kind),
             offset: bytes.len() - reader.0.len(),
             tree: 0,
@@ -95,7 +96,7 @@ impl TreeDecoder {
                     let (key, key_end) = (reader.bytes()?, bytes.len() - reader.0.len());
                     let entry = (key, reader.bytes()?);
                     let last_key = self.last_key.replace(key_end - key.len()..key_end).map(|at| &bytes[at]);
-                    ensure(self.rules.allow_entry(self.tree, last_key, entry), INVALID_ENTRIES)?;
+                    ensure(self.rules.allow_entry((self.tree, &self.value), last_key, entry), INVALID_ENTRIES)?;
                     self.builder.push(entry);
                     Some(lacking - 1)
                 }

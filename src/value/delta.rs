@@ -12,6 +12,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::affix::{common_prefix, common_suffix};
 use super::flat::{self, Flat};
+use super::rules::may_be_empty;
 use super::tree::PREFETCHED_MAX;
 use super::wire::{self, Reader, TREE, ensure};
 use super::{DecodeError, Kind, StringEditor, StringRef, Tree, TreeValue, Value, ValueRef};
@@ -105,9 +106,9 @@ pub fn apply(base: ValueRef<'_>, delta: &[u8]) -> Result<Value, DecodeError> {
         }
         ValueRef::Tree(base) => {
             let mut value = TreeValue::clone(base);
-            for tree in &mut value.trees {
+            for (index, tree) in value.trees.iter_mut().enumerate() {
                 apply_tree(tree, &mut reader)?;
-                ensure(value.kind == Kind::Stream || !tree.is_empty(), "the collection is empty")?;
+                ensure(may_be_empty(value.kind, index) || !tree.is_empty(), "the collection is empty")?;
             }
             Value::Tree(Arc::new(value))
         }

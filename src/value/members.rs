@@ -39,12 +39,19 @@ pub(super) fn is_key(key: &[u8]) -> bool {
 
 /// A flat hash or set as a tree, with one more entry.
 pub(super) fn grow(flat: &Flat<'_>, entry: Entry<'_>) -> Storage<'static> {
+    let mut trees = to_trees(flat);
+    trees.get_mut(BY_MEMBER).insert(&key_of(entry.0), entry.1);
+    Storage::Trees(trees)
+}
+
+/// A flat hash or set as a tree.
+pub(super) fn to_trees(flat: &Flat<'_>) -> Trees<'static> {
     let mut trees = Trees::new(flat.kind(), 1);
     let tree = trees.get_mut(BY_MEMBER);
-    for (member, value) in flat.iter().chain([entry]) {
+    for (member, value) in flat.iter() {
         tree.insert(&key_of(member), value);
     }
-    Storage::Trees(trees)
+    trees
 }
 
 pub(super) fn get<'a>(storage: &'a Storage<'_>, member: &[u8]) -> Option<&'a [u8]> {

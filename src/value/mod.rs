@@ -7,6 +7,7 @@ mod affix;
 mod decoding;
 pub mod delta;
 mod encoding;
+mod field_expiries;
 mod flat;
 mod hash;
 mod kind;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+pub use self::field_expiries::FieldTimes;
 use self::flat::Flat;
 pub use self::kind::{DecodeError, Kind, WrongType};
 pub use self::string::{PAGED_BYTES_MIN, StringEditor, StringRef};

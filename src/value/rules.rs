@@ -2,10 +2,12 @@
 //! encoding, so that no step goes through a whole one.
 
 use std::hash::{BuildHasher, Hash};
+use std::ops::RangeInclusive;
 
 use foldhash::quality::RandomState;
 use smallvec::SmallVec;
 
+use super::field_expiries::{self, EXPIRIES};
 use super::flat::Flat;
 use super::members::{self, BY_MEMBER};
 use super::stream::{self, Consumers};
@@ -27,23 +29,29 @@ pub(super) fn is_valid_flat(flat: &Flat<'_>) -> bool {
     }
 }
 
-/// How many trees a large collection has.
-pub(super) fn tree_count(kind: Kind) -> usize {
+/// How many trees a large collection may have.
+pub(super) fn tree_counts(kind: Kind) -> RangeInclusive<usize> {
     match kind {
-        Kind::String => 0,
-        Kind::Hash | Kind::List | Kind::Set => 1,
-        Kind::SortedSet => 2,
-        Kind::Stream => stream::TREES,
+        Kind::String => 0..=0,
+        Kind::List | Kind::Set => 1..=1,
+        Kind::Hash => 1..=2,
+        Kind::SortedSet => 2..=2,
+        Kind::Stream => stream::TREES..=stream::TREES,
     }
+}
+
+/// Whether the tree with this index may be empty.
+pub(super) fn may_be_empty(kind: Kind, tree: usize) -> bool {
+    kind == Kind::Stream || (kind, tree) == (Kind::Hash, EXPIRIES)
 }
 
 /// What has to be remembered of the entries so far.
 #[derive(Clone)]
 pub(super) struct TreeRules {
     kind: Kind,
-    /// The last tree of a sorted set or stream is an index of the one before it. This is the XOR of the hashes of the
-    /// entries that it must have and of those that it has. With a random seed, zero tells that they are the same,
-    /// several times faster than a search for each.
+    /// The last tree of a sorted set or stream is an index of the one before it, and half of a hash's expiries is an index
+    /// of the other half. This is the XOR of the hashes of the entries that the index must have and of those that it has.
+    /// With a random seed, zero tells that they are the same, several times faster than a search for each.
     unmatched: u64,
     hasher: RandomState,
     consumers: Consumers,
@@ -54,17 +62,22 @@ impl TreeRules {
         Self { kind, unmatched: 0, hasher: RandomState::default(), consumers: Consumers::default() }
     }
 
-    /// Whether the tree with this index may have an entry behind `last_key`.
+    /// Whether the tree with this index may have an entry behind `last_key`. The trees before it are `decoded`.
     pub(super) fn allow_entry(
         &mut self,
-        tree: usize,
+        (tree, decoded): (usize, &TreeValue),
         last_key: Option<&[u8]>,
         entry @ (key, value): Entry<'_>,
     ) -> bool {
         match self.kind {
             Kind::List => key.is_empty(),
             _ if last_key >= Some(key) => false,
-            Kind::Hash => members::is_key(key),
+            Kind::Hash if tree == BY_MEMBER => members::is_key(key),
+            Kind::Hash => {
+                let Some((field, expires_at)) = field_expiries::parse(entry) else { return false };
+                self.toggle((field, expires_at.0));
+                expires_at.0 > 0 && decoded.trees[BY_MEMBER].get(&members::key_of(field)).is_some()
+            }
             Kind::Set => members::is_key(key) && value.is_empty(),
             Kind::SortedSet if tree == BY_MEMBER => {
                 let Some((score_key, sign)) = sorted_set::entry_by_score(entry) else { return false };
@@ -89,7 +102,7 @@ impl TreeRules {
     pub(super) fn allow_end(&mut self, tree: usize, value: &TreeValue) -> bool {
         let is_complete = match self.kind {
             Kind::Stream => self.consumers.allow_end(tree, value),
-            _ => !value.trees[tree].is_empty(),
+            kind => may_be_empty(kind, tree) || !value.trees[tree].is_empty(),
         };
         is_complete && (tree + 1 < value.trees.len() || self.unmatched == 0)
     }

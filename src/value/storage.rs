@@ -77,14 +77,29 @@ impl Trees<'_> {
         &self.value().trees[index]
     }
 
+    /// The tree with this index, if the value has so many.
+    #[inline]
+    pub(super) fn try_get(&self, index: usize) -> Option<&Tree> {
+        self.value().trees.get(index)
+    }
+
     pub(super) fn get_mut(&mut self, index: usize) -> &mut Tree {
+        &mut self.value_mut().trees[index]
+    }
+
+    /// Adds empty trees or drops the last ones, so that there are `count`.
+    pub(super) fn resize(&mut self, count: usize) {
+        self.value_mut().trees.resize_with(count, Tree::new);
+    }
+
+    fn value_mut(&mut self) -> &mut TreeValue {
         match self {
             Self::Borrowed(value) => {
                 *self = Self::Owned(Arc::new(TreeValue::clone(value)));
-                self.get_mut(index)
+                self.value_mut()
             }
-            Self::Owned(value) => &mut Arc::make_mut(value).trees[index],
-            Self::InPlace(value) => &mut Arc::make_mut(value).trees[index],
+            Self::Owned(value) => Arc::make_mut(value),
+            Self::InPlace(value) => Arc::make_mut(value),
         }
     }
 }

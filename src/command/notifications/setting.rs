@@ -55,7 +55,7 @@ pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, 
 
 fn merge(coordinator: &ConsistentHashingKvStore, changed_at: u64, classes: EventClasses) {
     coordinator.node.subscriptions.events.merge(changed_at, classes, |active| {
-        coordinator.replica.store.observers().keep_removed(active.contains('x') || active.contains('e'));
+        coordinator.replica.store.observers().keep_removed(active);
     });
 }
 

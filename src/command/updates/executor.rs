@@ -118,9 +118,11 @@ fn check_changes(update: &UpdateContext<'_>, replica: Option<&Replica>) -> Resul
                     "ERR a collection can hold 500 MB at most: spread its elements over several keys",
                 ));
             }
-            replica
-                .map_or(Ok(()), |replica| replica.require(Release::Second, "collections"))
-                .map_err(CommandError::text)?;
+            let (release, what) = match value.as_ref().has_field_expiries() {
+                true => (Release::Third, "the expiry of hash fields"),
+                false => (Release::Second, "collections"),
+            };
+            replica.map_or(Ok(()), |replica| replica.require(release, what)).map_err(CommandError::text)?;
         }
         if let Some(replica) = replica {
             replica.use_database(Database::of(update.key(*position))).map_err(CommandError::text)?;

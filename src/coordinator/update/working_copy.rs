@@ -42,7 +42,9 @@ impl WorkingCopy {
     pub(super) fn current(&self, now: UnixMs) -> Option<CurrentValue<'_>> {
         match &self.held {
             Held::Record(record) => CurrentValue::of(record),
-            Held::Content((Some(value), expires_at)) if expires_at.is_none_or(|at| now < at) => {
+            Held::Content((Some(value), expires_at))
+                if value.as_ref().ends_at(*expires_at).is_none_or(|at| now < at) =>
+            {
                 Some(CurrentValue { value: value.as_ref(), expires_at: *expires_at, version: self.shown_version() })
             }
             Held::Content(_) => None,

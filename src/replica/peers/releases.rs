@@ -88,31 +88,33 @@ impl Replica {
         self.peers[peer.as_usize()].capabilities.newest_protocol()
     }
 
-    /// Refuses a node of the first release that could not store what this one holds: it would serve its slots without
-    /// those keys. `of_members` is what it lacks for the epochs so far.
+    /// Refuses a node of an earlier release that could not store what this one holds: it would serve its slots without
+    /// those keys. `of_members` is what the first release lacks for the epochs so far.
     pub(crate) fn check_release(
         &self,
         peer: NodeNumber,
         theirs: Release,
         of_members: Option<&'static str>,
     ) -> Result<(), HandshakeError> {
-        if theirs >= self.capabilities.release.min(Release::Second) {
+        if theirs >= self.capabilities.release {
             return Ok(());
         }
-        match self.unknown_to_first_release().or(of_members) {
+        match self.unknown_to(theirs).or(of_members.filter(|_| theirs < Release::Second)) {
             Some(feature) => Err(HandshakeError::LacksFeature { node: self.topology.name(peer).into(), feature }),
             None => Ok(()),
         }
     }
 
-    /// The name of something in this node that the first release could not store.
-    fn unknown_to_first_release(&self) -> Option<&'static str> {
+    /// The name of something in this node that `release` could not store.
+    fn unknown_to(&self, release: Release) -> Option<&'static str> {
+        let counts = self.store.counts();
         let in_use = [
-            (self.store.counts().collections > 0, "collections"),
-            (self.holds_other_databases(), "databases"),
-            (self.store.has_database_markers(), "database-flushes"),
+            (counts.collections > 0, Release::Second, "collections"),
+            (self.holds_other_databases(), Release::Second, "databases"),
+            (self.store.has_database_markers(), Release::Second, "database-flushes"),
+            (counts.expiring_hashes > 0, Release::Third, "field-expiry"),
         ];
-        in_use.into_iter().find_map(|(is_used, name)| is_used.then_some(name))
+        in_use.into_iter().find_map(|(is_used, since, name)| (is_used && release < since).then_some(name))
     }
 
     /// Records what `peer` has just reported. Logs when it changes between this release and another one.

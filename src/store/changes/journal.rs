@@ -6,7 +6,7 @@
 //! Small records are copied. Of a large one the journal keeps a reference, and one to the record before it; the disk's
 //! thread finds the difference.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
@@ -40,6 +40,8 @@ pub(crate) struct Journal {
     backlog_bytes: AtomicUsize,
     /// The number of the last change that has to be on disk before the node replies, whatever `appendfsync` says.
     required: AtomicU64,
+    /// Whether any change was a hash with expiries of fields. It is set before that change is added.
+    has_field_expiries: AtomicBool,
 }
 
 /// While it lives, no changes are taken: those made meanwhile reach the disk all or not at all.
@@ -78,6 +80,9 @@ impl Journal {
     /// The same for all but short strings.
     #[inline(never)]
     fn record_other(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
+        if record.has_field_expiries() {
+            self.has_field_expiries.store(true, Ordering::Relaxed);
+        }
         let bytes = match record.value() {
             Some(ValueRef::Tree(_)) if before.is_some() => TREE_CHANGE_BYTES,
             value => value.map_or(0, ValueRef::byte_len),
@@ -133,6 +138,11 @@ impl Journal {
     /// The number of the last change for which replies wait in any case.
     pub(crate) fn required(&self) -> u64 {
         self.required.load(Ordering::SeqCst)
+    }
+
+    /// Whether any change that has been taken, or was made before, is a hash with expiries of fields.
+    pub(crate) fn has_field_expiries(&self) -> bool {
+        self.has_field_expiries.load(Ordering::Relaxed)
     }
 
     /// The memory of the changes that are kept.

@@ -5,13 +5,14 @@
 mod removals;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::feed::ChangedKeys;
+use crate::config::EventClasses;
 use crate::pubsub::{KeyEvent, Tracker, Tracking, Watchers};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::writes::commit::CommitRules;
@@ -38,6 +39,8 @@ pub struct Observers {
     pub watchers: Watchers,
     /// Keys that have expired or were evicted.
     removals: Mutex<Removals>,
+    /// Whether only those are wanted whose hash has lost its last field.
+    keeps_only_emptied: AtomicBool,
     /// Notified when there is something for [`Self::take_removed`].
     pub has_removed: Notify,
     /// Notified when there is something for [`Self::take_doubtful`].
@@ -108,9 +111,12 @@ impl Observers {
         self.present.load(Ordering::Relaxed) / TRACKER
     }
 
-    /// Sets whether expired and evicted keys are kept for their events.
-    pub fn keep_removed(&self, is_wanted: bool) {
-        match is_wanted {
+    /// Keeps expired and evicted keys for their events, as far as `classes` ask for these.
+    pub fn keep_removed(&self, classes: EventClasses) {
+        let wants = |events: [KeyEvent; 2]| events.iter().any(|event| classes.contains(event.0));
+        let wants_keys = wants([KeyEvent::EXPIRED, KeyEvent::EVICTED]);
+        self.keeps_only_emptied.store(!wants_keys, Ordering::Relaxed);
+        match wants_keys || wants([KeyEvent::FIELDS_EXPIRED, KeyEvent::DELETED]) {
             true => self.present.fetch_or(REMOVALS, Ordering::Relaxed),
             false => self.present.fetch_and(!REMOVALS, Ordering::Relaxed),
         };
@@ -149,9 +155,14 @@ impl CommitRules {
         if !observers.keeps_removals() {
             return;
         }
-        let expired_at = record.expires_at().filter(|_| event == KeyEvent::EXPIRED);
+        let expired_at = record.ends_at().filter(|_| event == KeyEvent::EXPIRED);
+        let is_emptied = expired_at.is_some() && expired_at != record.expires_at();
+        if !is_emptied && observers.keeps_only_emptied.load(Ordering::Relaxed) {
+            return;
+        }
+        let event = if is_emptied { KeyEvent::FIELDS_EXPIRED } else { event };
         match self.is_replicated() {
-            true => observers.add_doubtful(record.key(), record.version(), expired_at),
+            true => observers.add_doubtful(record.key(), record.version(), (event, expired_at)),
             false => observers.add_certain(record.key(), event),
         }
     }

@@ -17,6 +17,8 @@ pub struct StoreCounts {
     pub live_keys_by_database: [usize; Database::NUMBERS],
     /// Those among them that hold collections.
     pub collections: usize,
+    /// The collections that are hashes with expiries of fields.
+    pub expiring_hashes: usize,
     /// Keys whose newest record is a tombstone.
     pub tombstones: usize,
     /// Records, including those below uncommitted newer ones.
@@ -66,6 +68,7 @@ impl LocalKvStore {
             counts.live_keys += table.stats.live as usize;
             let extras = table.extras.counts();
             counts.collections += extras.collections as usize;
+            counts.expiring_hashes += extras.expiring_hashes as usize;
             counts.live_keys_by_database.iter_mut().zip(extras.keys).for_each(|(sum, keys)| *sum += keys as usize);
             counts.records += table.records.len() + table.pending.undo_records();
             counts.uncommitted_records += table.pending.uncommitted_records();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::field_times;
 use super::record::{StoredRecord, arriving};
 use super::slot_table::SlotTable;
 use crate::codec::LARGE_BULK_BYTES;
@@ -59,6 +60,9 @@ pub(in crate::store) fn build_record(
             make(record.with_value(None)).with_external_value(Value::String(value.clone()))
         }
         Some(NewValue::Flat(flat)) => make(arriving(record.with_value(Some(flat)), now)).into_flat(),
+        Some(NewValue::Tree(hash)) if hash.has_field_expiries() => {
+            field_times::build_record(record.with_value(hash), make)
+        }
         Some(NewValue::Tree(tree)) => make(record.with_value(None)).with_external_value(Value::Tree(Arc::clone(tree))),
     }
 }

@@ -24,6 +24,8 @@ pub(super) struct MinVersions {
 #[repr(C)]
 pub(in crate::store) struct ExtraCounts {
     pub(in crate::store) collections: u32,
+    /// The collections that are hashes with expiries of fields.
+    pub(in crate::store) expiring_hashes: u32,
     /// By the number of the database; 0 for the default one, which has all other keys.
     pub(in crate::store) keys: [u32; Database::NUMBERS],
     /// A bit for each other database that may have a record here, live or not.
@@ -118,6 +120,9 @@ impl Extras {
         let counts = &mut self.0.get_or_insert_default().counts;
         if record.is_collection() {
             counts.collections = counts.collections.strict_add_signed(change);
+            if record.has_field_expiries() {
+                counts.expiring_hashes = counts.expiring_hashes.strict_add_signed(change);
+            }
         }
         if database != Database::DEFAULT {
             let keys = &mut counts.keys[usize::from(database.number())];

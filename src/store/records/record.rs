@@ -20,6 +20,7 @@ use bytes::Bytes;
 use triomphe::{Arc, HeaderSliceWithLengthProtected, ThinArc};
 
 use super::external::NewValue;
+use super::field_times::KeyTimes;
 use super::header::{
     BlockHeader, ExternalValue, PrefixWords, RecordHeader, WORD_BYTES, write_expiry, write_prefix, write_writer_id,
 };
@@ -40,7 +41,7 @@ const OBSERVED: u8 = 1 << 1;
 const ARRIVED_UNCOMMITTED: u8 = 1 << 2;
 /// The record arrived as a copy below an uncommitted newer one, and has never been the newest here.
 const NEVER_NEWEST: u8 = 1 << 3;
-/// A time stands before the key: the expiry, or when a tombstone arrived.
+/// A time stands before the key: the first expiry of the key or of a field, or when a tombstone arrived.
 const TIMED: u8 = 1 << 4;
 /// The value is a collection, not a string.
 const COLLECTION: u8 = 1 << 5;
@@ -191,8 +192,7 @@ impl StoredRecord {
         match self.external_value() {
             None if self.has_flag(COLLECTION) => Self::with_flags(content, version, self.flags()).into_flat(),
             None => Self::with_flags(content, version, self.flags()),
-            Some(value) => Self::with_flags(Record { value: None, ..content }, version, self.flags())
-                .with_external_value(value.clone()),
+            Some(value) => Self::with_flags(content, version, self.flags()).with_external_value(value.clone()),
         }
     }
 
@@ -232,7 +232,11 @@ impl StoredRecord {
         clock: impl FnOnce() -> Version,
     ) -> Option<Version> {
         let bytes = match (self.value()?, value) {
-            (ValueRef::Tree(old), NewValue::Tree(new)) if std::sync::Arc::ptr_eq(old, new) => &[],
+            (ValueRef::Tree(old), NewValue::Tree(new))
+                if std::sync::Arc::ptr_eq(old, new) && !new.has_field_expiries() && !self.has_field_expiries() =>
+            {
+                &[]
+            }
             (ValueRef::Flat(old), NewValue::Flat(new)) | (ValueRef::String(old), NewValue::Copied(new))
                 if old.len() == new.len() && self.external_value().is_none() =>
             {
@@ -331,10 +335,35 @@ impl StoredRecord {
         Version::of_writer(*hlc, WRITER_IDS.get(*writer).unwrap_or_else(|| self.writer_in_block()))
     }
 
-    /// From when on the record counts as deleted, if ever. A tombstone has no expiry.
+    /// The expiry of the key, if it has one. A tombstone has none.
     #[must_use]
     pub fn expires_at(&self) -> Option<UnixMs> {
+        let due_at = self.due_at()?;
+        self.key_times().map_or(Some(due_at), |times| times.expires_at)
+    }
+
+    /// From when on the record counts as deleted, if ever: when the key expires, or the last field of its hash.
+    pub(in crate::store) fn ends_at(&self) -> Option<UnixMs> {
+        let due_at = self.due_at()?;
+        self.key_times().map_or(Some(due_at), |times| times.ends_at)
+    }
+
+    /// When the key or the first field of its hash expires, if ever.
+    #[inline]
+    pub(in crate::store) fn due_at(&self) -> Option<UnixMs> {
         if self.flags() & (TIMED | TOMBSTONE) == TIMED { Some(self.last_prefix_word()) } else { None }
+    }
+
+    /// Whether it was written with a hash that [has expiries](TreeValue::has_field_expiries).
+    #[inline]
+    pub(in crate::store) fn has_field_expiries(&self) -> bool {
+        self.key_times().is_some()
+    }
+
+    #[inline]
+    fn key_times(&self) -> Option<KeyTimes> {
+        let BlockHeader::External(external) = &self.0.header.header else { return None };
+        KeyTimes::parse(&self.0.slice[external.header.key_end()..])
     }
 
     /// When a tombstone came here, by this node's clock.
@@ -347,13 +376,14 @@ impl StoredRecord {
     pub fn is_live(&self, now: UnixMs) -> bool {
         match self.flags() & (TIMED | TOMBSTONE) {
             0 => true,
-            TIMED => self.last_prefix_word() > now,
+            TIMED => self.last_prefix_word() > now || !self.is_expired(now),
             _ => false,
         }
     }
 
+    #[inline(never)]
     pub(in crate::store) fn is_expired(&self, now: UnixMs) -> bool {
-        self.expires_at().is_some_and(|at| at <= now)
+        self.ends_at().is_some_and(|at| at <= now)
     }
 
     /// Whether it is a string in the default database.

@@ -274,7 +274,7 @@ impl SlotTable {
         let (mut stats, mut extras) = (self.stats, std::mem::take(&mut self.extras));
         let mut live_keys = self.records.live_keys;
         self.retain(context, |record| {
-            if record.is_tombstone() || !record.is_expired(context.now) {
+            if record.is_tombstone() || record.is_live(context.now) {
                 return true;
             }
             context.commit_rules.note_removal(record, KeyEvent::EXPIRED);
@@ -286,7 +286,7 @@ impl SlotTable {
             }
             context.commit_rules.is_replicated()
         });
-        stats.set_earliest_expiry(self.records.iter().filter_map(StoredRecord::expires_at));
+        stats.set_earliest_expiry(self.records.iter().filter_map(StoredRecord::due_at));
         (self.stats, self.extras, self.records.live_keys) = (stats, extras, live_keys);
     }
 

@@ -16,7 +16,7 @@ pub(in crate::store) const NEVER: u32 = u32::MAX;
 pub(in crate::store) struct SlotStats {
     /// Records with a value, expired or not.
     pub(in crate::store) live: u32,
-    /// No record with a value expires before this second of Unix time. May be too early after a record was removed.
+    /// No record with a value, and no field of one, expires before this second of Unix time. May be too early after a record was removed.
     earliest_expiry: u32,
     /// The wrapping sum of [`Version::hash64`] over the records with a value, expired or not. Versions are equal only
     /// for the same write or transaction, so values are not hashed. Tombstones do not count: replicas delete them at
@@ -42,7 +42,7 @@ impl SlotStats {
         }
         self.live += 1;
         self.digest = self.digest.wrapping_add(version.hash64());
-        self.add_expiry(record.expires_at());
+        self.add_expiry(record.due_at());
         true
     }
 

@@ -105,6 +105,7 @@ impl LocalKvStore {
                 let live = table.stats.live;
                 table.expire(&self.context(slot, now));
                 self.expiry_index.expired.fetch_add((live - table.stats.live).into(), Ordering::Relaxed);
+                self.due_hashes.collect(&table, now);
             }
             self.expiry_index.update(slot, &table.stats);
         }

@@ -1,5 +1,6 @@
 //! How keys and their tombstones go: by expiry, eviction and flushes.
 
+pub(super) mod due_hashes;
 pub(super) mod eviction;
 pub(super) mod expiry_index;
 pub(super) mod expiry_stats;

@@ -1,6 +1,7 @@
 //! Tests of values through their public interface.
 
 mod deltas;
+mod field_expiries;
 mod formats;
 mod models;
 mod strings;

@@ -156,7 +156,11 @@ impl ConsistentHashingKvStore {
     fn publish_removal(&self, key: &[u8], version: Version, event: KeyEvent) {
         let mut messages = Vec::new();
         if self.replica.store.observers().mark_published(key, version) {
-            event.add_messages(key, self.node.subscriptions.events.active().unwrap_or_default(), &mut messages);
+            let classes = self.node.subscriptions.events.active().unwrap_or_default();
+            event.add_messages(key, classes, &mut messages);
+            if event == KeyEvent::FIELDS_EXPIRED {
+                KeyEvent::DELETED.add_messages(key, classes, &mut messages);
+            }
         }
         for message in &messages {
             drop(self.start_publish(message.as_message()));

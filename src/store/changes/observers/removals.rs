@@ -34,6 +34,8 @@ pub(super) struct Removals {
 pub struct RecentRemoval {
     /// When the value expired; `None` if it was evicted.
     expired_at: Option<UnixMs>,
+    /// Whether it was a hash whose last field has expired.
+    is_emptied: bool,
     /// Whether this node has published its event.
     pub is_published: bool,
 }
@@ -71,10 +73,9 @@ impl Observers {
     }
 
     /// Notes the removal of one copy of a value, which has expired at the given time, or else was evicted.
-    pub(super) fn add_doubtful(&self, key: &[u8], version: Version, expired_at: Option<UnixMs>) {
-        let event = if expired_at.is_some() { KeyEvent::EXPIRED } else { KeyEvent::EVICTED };
-        let mut removals = self.removals.lock();
-        removals.remember(id_of(key, version), RecentRemoval { expired_at, is_published: false });
+    pub(super) fn add_doubtful(&self, key: &[u8], version: Version, (event, expired_at): (KeyEvent, Option<UnixMs>)) {
+        let (mut removals, is_emptied) = (self.removals.lock(), event == KeyEvent::FIELDS_EXPIRED);
+        removals.remember(id_of(key, version), RecentRemoval { expired_at, is_emptied, is_published: false });
         removals.doubtful.push((Bytes::copy_from_slice(key), version, event));
         self.has_doubtful.notify_one();
     }
@@ -92,8 +93,9 @@ impl Observers {
     fn confirm_expiry(&self, key: &[u8], version: Version, ballot: Version) {
         let mut removals = self.removals.lock();
         let is_confirmed = |removal: &RecentRemoval| removal.expired_at.is_some() && !removal.is_preceded_by(ballot);
-        if removals.find(id_of(key, version)).is_some_and(|removal| !removal.is_published && is_confirmed(removal)) {
-            removals.certain.push((Bytes::copy_from_slice(key), version, KeyEvent::EXPIRED));
+        if let Some(removal) = removals.find(id_of(key, version)).filter(|it| !it.is_published && is_confirmed(it)) {
+            let event = if removal.is_emptied { KeyEvent::FIELDS_EXPIRED } else { KeyEvent::EXPIRED };
+            removals.certain.push((Bytes::copy_from_slice(key), version, event));
             self.has_removed.notify_one();
         }
     }

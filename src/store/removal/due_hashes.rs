@@ -1,0 +1,61 @@
+//! The hashes in which the sweep has found expired fields.
+//!
+//! A replica cannot remove such fields by itself, because its value would then differ from others of the same version. So
+//! the keys wait here for an update (`coordinator/field_expiry.rs`).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::store::records::slot_table::SlotTable;
+use crate::time::UnixMs;
+use crate::value::Hash;
+
+/// How many keys wait at most. A later sweep finds the others again.
+const KEYS_MAX: usize = 16_384;
+
+/// What the sweep has seen of a hash.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DueHash {
+    /// How many of its fields have expired.
+    pub(crate) fields: usize,
+    /// When the first of them did.
+    pub(crate) since: UnixMs,
+}
+
+/// The hashes that wait for an update.
+#[derive(Default)]
+pub(crate) struct DueHashes {
+    keys: Mutex<BTreeMap<Bytes, DueHash>>,
+    has_keys: Notify,
+}
+
+impl DueHashes {
+    /// Adds the hashes of a slot that have expired fields.
+    pub(super) fn collect(&self, table: &SlotTable, now: UnixMs) {
+        if table.extras.counts().expiring_hashes == 0 {
+            return;
+        }
+        let mut keys = self.keys.lock();
+        for record in table.records.iter() {
+            if keys.len() < KEYS_MAX
+                && let Some(since) = record.due_at().filter(|&at| at <= now)
+                && let Ok(hash) = Hash::open(record.value())
+            {
+                keys.insert(
+                    Bytes::copy_from_slice(record.key()),
+                    DueHash { fields: hash.at(now).expired_len(), since },
+                );
+                self.has_keys.notify_one();
+            }
+        }
+    }
+
+    /// Waits until the sweep has found hashes, and takes them.
+    pub(crate) async fn take(&self) -> BTreeMap<Bytes, DueHash> {
+        self.has_keys.notified().await;
+        std::mem::take(&mut self.keys.lock())
+    }
+}
