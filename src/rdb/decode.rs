@@ -5,6 +5,7 @@ use super::input::{Input, parse};
 use super::packed::Encoding::{self, Intset, Listpack, Ziplist, Zipmap};
 use super::packed::Packed;
 use super::{RdbError, Unsupported, skip, stream};
+use crate::time::UnixMs;
 use crate::value::{Hash, List, Set, SortedSet, Value};
 
 /// The two kinds of nodes of a list: one large element, or a listpack.
@@ -39,7 +40,7 @@ pub(super) fn value(input: &mut Input<'_>, value_type: u8, version: u16) -> Resu
         types::SORTED_SET | types::SORTED_SET_TEXT_SCORES | types::SORTED_SET_ZIPLIST | types::SORTED_SET_LISTPACK => {
             sorted_set(input, value_type)?
         }
-        types::EXPIRING_HASH_1..=types::EXPIRING_HASH_LISTPACK_2 => return expiring_hash(input, value_type, is_valkey),
+        types::EXPIRING_HASH_1..=types::EXPIRING_HASH_LISTPACK_2 => expiring_hash(input, value_type, is_valkey)?,
         types::STREAM_1 | types::STREAM_2 | types::STREAM_3 | types::STREAM_4 | types::STREAM_5 => {
             return stream::decode(input, value_type);
         }
@@ -115,29 +116,27 @@ fn hash(input: &mut Input<'_>, encoding: Option<Encoding>) -> Result<Option<Valu
 }
 
 /// A hash with an expiry beside each field, which reads as 0 where there is none.
-fn expiring_hash(input: &mut Input<'_>, value_type: u8, is_valkey: bool) -> Result<Decoded, RdbError> {
-    let (mut hash, mut has_expiries) = (Hash::default(), false);
+fn expiring_hash(input: &mut Input<'_>, value_type: u8, is_valkey: bool) -> Result<Option<Value>, RdbError> {
+    let mut hash = Hash::default();
     let mut add = |field: &[u8], value: &[u8], expiry: u64| {
-        has_expiries |= expiry != 0;
-        unique(hash.insert(field, value))
+        i64::try_from(expiry).map_err(|_| RdbError::Invalid("expiry of a field"))?;
+        unique(hash.insert(field, value))?;
+        hash.set_expiry(field, (expiry != 0).then_some(UnixMs(expiry)));
+        Ok(())
     };
-    if value_type >= types::EXPIRING_HASH_2 {
-        let _earliest_expiry = input.time()?;
-    }
+    // The later of Redis' plain types counts each expiry from the earliest one, which it writes as 1.
+    let earliest = if value_type >= types::EXPIRING_HASH_2 { input.time()? } else { 1 };
     match value_type {
         _ if is_valkey => counted(input, |from| add(&from.string()?, &from.string()?, from.time()?)),
         types::EXPIRING_HASH_LISTPACK_1 | types::EXPIRING_HASH_LISTPACK_2 => {
             packed(input, Listpack, |from| add(&from.string()?, &from.string()?, from.integer()?.cast_unsigned()))
         }
         _ => counted(input, |from| {
-            let expiry = from.length()?;
+            let expiry = from.length()?.checked_sub(1).map_or(0, |later| earliest.saturating_add(later));
             add(&from.string()?, &from.string()?, expiry)
         }),
     }?;
-    Ok(Decoded {
-        value: hash.into_value(),
-        unsupported: Vec::from_iter(has_expiries.then_some(Unsupported::FieldExpiries)),
-    })
+    Ok(hash.into_value())
 }
 
 fn sorted_set(input: &mut Input<'_>, value_type: u8) -> Result<Option<Value>, RdbError> {

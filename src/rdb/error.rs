@@ -36,8 +36,8 @@ impl From<io::Error> for RdbError {
 /// Valid content that ringkv cannot keep.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Unsupported {
-    /// Expiries of fields of a hash or, in `KeyDB`, of members of a set.
-    #[error("expiries of single fields")]
+    /// What `KeyDB`'s EXPIREMEMBER has set for a member of a collection.
+    #[error("KeyDB's expiries of single members")]
     FieldExpiries,
     /// A value of the named module type.
     #[error("a value of the module type {0}")]

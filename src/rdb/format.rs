@@ -1,14 +1,23 @@
 //! The numbers of the format: its versions, and the first byte of each kind of record.
 
+use crate::time::UnixMs;
+
 /// A version that is written. A server reads its own version and earlier ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u16)]
 pub enum RdbVersion {
     /// That of Redis 5 and 6. It has no place for libraries of functions, nor for the counters of a stream and of its groups.
     Redis5 = 9,
-    /// That of Redis 7.0, which holds every value.
+    /// That of Redis 7.0, which all releases of Valkey read. It has no place for the expiries of hash fields.
     Redis7 = 10,
+    /// That of Redis 7.4, which Redis 8 reads and Valkey does not. It holds every value.
+    Redis74 = 12,
+    /// That of Valkey 9, which Redis does not read. It holds every value.
+    Valkey9 = 80,
 }
+
+/// The latest expiry of a hash field that Redis accepts. It is in the year 4199.
+pub const FIELD_EXPIRY_MAX: UnixMs = UnixMs((1 << 46) - 1);
 
 /// The first version whose files end with a checksum.
 pub(super) const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;

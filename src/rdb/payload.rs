@@ -10,7 +10,7 @@ use crate::value::ValueRef;
 /// Room for the type, a length, the version and the checksum.
 const FRAME_BYTES: usize = 16;
 
-/// The payload of a value, in the older of the versions that hold all of it, so that as many servers as possible restore it.
+/// The payload of a value, in the oldest version that holds all of it, so that as many servers as possible restore it.
 #[must_use]
 pub fn dump(value: ValueRef<'_>) -> Vec<u8> {
     let mut out = Vec::with_capacity(value.byte_len() + FRAME_BYTES);

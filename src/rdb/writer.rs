@@ -13,6 +13,7 @@ const KEPT_BYTES_MAX: usize = 64 << 10;
 /// The writer of a file that Redis and Valkey load. They refuse a file that has a key twice.
 pub struct Writer<W> {
     sink: W,
+    /// The version whose record types are used.
     version: RdbVersion,
     checksum: u64,
     database: Option<u64>,
@@ -21,12 +22,16 @@ pub struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    /// Writes the header to `sink`, which should be buffered.
+    /// Writes the header of a file that loses nothing to `sink`, which should be buffered.
+    ///
+    /// The header is written before the values are known. It names [`RdbVersion::Redis7`], so that most servers load the file.
+    /// A hash with expiring fields gets the record type of Redis 7.4 all the same. Redis reads that in a file of any version, and a
+    /// server that does not know the type refuses the file.
     ///
     /// # Errors
     /// Those of the sink.
     pub fn new(sink: W, now: UnixMs) -> io::Result<Self> {
-        Self::with_version(sink, RdbVersion::Redis7, now)
+        Ok(Self { version: RdbVersion::Redis74, ..Self::with_version(sink, RdbVersion::Redis7, now)? })
     }
 
     /// As [`Self::new`], for a file of this version, which leaves out what that has no place for.
@@ -34,7 +39,10 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// Those of the sink.
     pub fn with_version(sink: W, version: RdbVersion, now: UnixMs) -> io::Result<Self> {
-        let mut header = format!("REDIS{:04}", version as u16).into_bytes();
+        let mut header = match version {
+            RdbVersion::Valkey9 => format!("VALKEY{:03}", version as u16).into_bytes(),
+            _ => format!("REDIS{:04}", version as u16).into_bytes(),
+        };
         for (name, value) in [("ringkv-ver", env!("CARGO_PKG_VERSION")), ("ctime", &(now.0 / 1000).to_string())] {
             header.push(opcode::AUXILIARY);
             output::string(&mut header, name.as_bytes());
@@ -43,6 +51,11 @@ impl<W: Write> Writer<W> {
         let mut writer = Self { sink, version, checksum: 0, database: None, record: Vec::new() };
         writer.write(&header)?;
         Ok(writer)
+    }
+
+    /// The version that says what the file has a place for.
+    pub fn version(&self) -> RdbVersion {
+        self.version
     }
 
     /// Writes the text of a library of functions, which Redis reads from [`RdbVersion::Redis7`] on.

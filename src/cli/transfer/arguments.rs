@@ -56,7 +56,7 @@ pub struct ImportArguments {
     /// Overwrite keys that the cluster already has
     #[arg(long)]
     replace: bool,
-    /// Leave out and report what ringkv cannot keep (modules' data, expiries of fields) instead of stopping
+    /// Leave out and report what ringkv cannot keep (such as modules' data) instead of stopping
     #[arg(long)]
     pub(super) skip_unsupported: bool,
     /// Write nothing, and name all that ringkv cannot keep. Without --addr and --config, the default limits apply
@@ -135,9 +135,10 @@ impl ImportArguments {
 /// Arguments of `ringkv export`.
 #[derive(Args, Debug)]
 pub struct ExportArguments {
-    /// 10 is for Redis 7.0 and later and for Valkey. Redis 5 and 6 need 9, in which streams lose the counters behind a group's lag
-    #[arg(long, value_name = "9|10", default_value = "10", value_parser = rdb_version)]
-    pub(super) rdb_version: RdbVersion,
+    /// 10 is for Redis 7.0 and later and for Valkey. Expiring hash fields need 12 (Redis 7.4 and later) or 80 (Valkey 9).
+    /// Redis 5 and 6 need 9, which also lacks functions and the counters behind a group's lag [default: 10]
+    #[arg(long, value_name = "9|10|12|80", value_parser = rdb_version)]
+    pub(super) rdb_version: Option<RdbVersion>,
     #[command(flatten)]
     pub(super) cluster: ClusterArguments,
 }
@@ -146,7 +147,9 @@ fn rdb_version(text: &str) -> Result<RdbVersion, &'static str> {
     match text {
         "9" => Ok(RdbVersion::Redis5),
         "10" => Ok(RdbVersion::Redis7),
-        _ => Err("write 9 or 10"),
+        "12" => Ok(RdbVersion::Redis74),
+        "80" => Ok(RdbVersion::Valkey9),
+        _ => Err("write 9, 10, 12 or 80"),
     }
 }
 

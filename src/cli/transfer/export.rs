@@ -16,18 +16,54 @@ use crate::fsync::sync_directory;
 use crate::rdb::{Decoded, Entry, Item, RdbVersion, Writer};
 use crate::script::Library;
 use crate::time::WallClock;
+use crate::value::Kind;
 
 const BACKUP_FILE: &str = "dump.rdb";
 /// The name of a backup until it is complete and on disk.
 const PARTIAL_FILE: &str = "dump.rdb.partial";
 const BUFFER_BYTES: usize = 256 << 10;
 
+/// What a file is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    /// A backup, which loses nothing.
+    Backup,
+    /// Any server from Redis 7.0 on. The export fails if these cannot all load the data.
+    AnyServer,
+    /// The version that the user has named. What it has no place for is left out, with a warning.
+    Version(RdbVersion),
+}
+
+/// The keys that have lost something in the file.
+#[derive(Default)]
+struct Losses {
+    count: u64,
+    first: Option<String>,
+}
+
+impl Losses {
+    fn add(&mut self, database: u64, key: &[u8]) {
+        self.count += 1;
+        self.first.get_or_insert_with(|| describe_key(database, key));
+    }
+
+    fn warn(self, version: RdbVersion, what: &str) {
+        if let Some(first) = self.first {
+            let (version, keys) = (version as u16, keys(self.count));
+            Warnings::last(format!(
+                "version {version} has no place for {what}, which are lost for {keys}, first for {first}"
+            ));
+        }
+    }
+}
+
 /// Writes the file to standard output.
 pub(in crate::cli) fn export(arguments: &ExportArguments, config: Option<&Path>) -> Result<(), Failure> {
     if io::stdout().is_terminal() {
         return Err(Failure::usage_error("ringkv: export writes a binary file; add `> dump.rdb`".to_owned()));
     }
-    let summary = write_file(&mut connect(&arguments.cluster, config)?, arguments.rdb_version, io::stdout().lock())?;
+    let target = arguments.rdb_version.map_or(Target::AnyServer, Target::Version);
+    let summary = write_file(&mut connect(&arguments.cluster, config)?, target, io::stdout().lock())?;
     progress::note(format!("Exported {summary}").trim_end());
     Ok(())
 }
@@ -49,7 +85,7 @@ pub(in crate::cli) fn backup(arguments: &BackupArguments, config: Option<&Path>)
     }
     let file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial).map_err(unwritable)?;
-    let summary = write_file(&mut cluster, RdbVersion::Redis7, &file).inspect_err(|_| {
+    let summary = write_file(&mut cluster, Target::Backup, &file).inspect_err(|_| {
         if let Err(error) = fs::remove_file(&partial) {
             progress::note(format!("cannot remove {}: {error}", partial.display()));
         }
@@ -72,14 +108,21 @@ fn connect(arguments: &ClusterArguments, config: Option<&Path>) -> Result<Client
     Ok(cluster)
 }
 
-fn write_file(cluster: &mut Client, version: RdbVersion, sink: impl Write) -> Result<Summary, Failure> {
+fn write_file(cluster: &mut Client, target: Target, sink: impl Write) -> Result<Summary, Failure> {
     let unwritable = |error: io::Error| failure(format!("cannot write the file: {error}"));
     let sink = BufWriter::with_capacity(BUFFER_BYTES, sink);
-    let mut writer = Writer::with_version(sink, version, WallClock::System.now()).map_err(unwritable)?;
+    let now = WallClock::System.now();
+    let writer = match target {
+        Target::Backup => Writer::new(sink, now),
+        Target::AnyServer => Writer::with_version(sink, RdbVersion::Redis7, now),
+        Target::Version(version) => Writer::with_version(sink, version, now),
+    };
+    let mut writer = writer.map_err(unwritable)?;
+    let version = writer.version();
     let (mut summary, warnings, mut progress) = (Summary::default(), Warnings::default(), Progress::new());
     let scan = Scan::new(cluster, &warnings)?;
-    let (total, mut done, mut reduced, mut first_reduced) = (scan.total(), 0, 0, None);
-    let mut lost_libraries = 0;
+    let (total, mut done, mut lost_libraries) = (scan.total(), 0, 0);
+    let (mut hashes, mut streams) = (Losses::default(), Losses::default());
     scan.read_cluster(|item| {
         let (database, key, expires_at, value) = match item {
             Item::Entry(Entry { database, key, expires_at, content: Decoded { value: Some(value), unsupported } })
@@ -98,9 +141,11 @@ fn write_file(cluster: &mut Client, version: RdbVersion, sink: impl Write) -> Re
             _ => return Err(failure("the cluster holds data that this release cannot write; use that of its nodes")),
         };
         let value = value.as_ref();
-        if !version.holds(value) {
-            reduced += 1;
-            first_reduced.get_or_insert_with(|| describe_key(database, &key));
+        match value.kind() {
+            _ if version.holds(value) => {}
+            Kind::Hash if target == Target::AnyServer => return Err(needs_version(database, &key)),
+            Kind::Hash => hashes.add(database, &key),
+            _ => streams.add(database, &key),
         }
         summary.add(value.kind());
         done += 1;
@@ -113,12 +158,15 @@ fn write_file(cluster: &mut Client, version: RdbVersion, sink: impl Write) -> Re
         let lost = libraries(lost_libraries);
         Warnings::last(format!("version {} has no place for functions, so the file lacks {lost}", version as u16));
     }
-    if let Some(first) = first_reduced {
-        Warnings::last(format!(
-            "version {} has no place for the counters of streams, which are lost for {}, first for {first}",
-            version as u16,
-            keys(reduced)
-        ));
-    }
+    hashes.warn(version, "the expiries of hash fields");
+    streams.warn(version, "the counters of streams");
     Ok(summary)
+}
+
+fn needs_version(database: u64, key: &[u8]) -> Failure {
+    failure(format!(
+        "{} has expiring fields, which Redis and Valkey store differently. Add --rdb-version 12 for Redis 7.4 and later, \
+         80 for Valkey 9, or 10 to export the fields without their expiries.",
+        describe_key(database, key)
+    ))
 }

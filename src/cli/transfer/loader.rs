@@ -166,7 +166,7 @@ impl Loader {
     /// The request that writes the entry's value, if there is one to write.
     fn write_request(&mut self, entry: &Entry) -> Result<Option<(Request, Kind)>, Failure> {
         let Some(value) = &entry.content.value else { return Ok(None) };
-        if entry.expires_at.is_some_and(|time| time <= WallClock::System.now()) {
+        if value.as_ref().ends_at(entry.expires_at).is_some_and(|time| time <= WallClock::System.now()) {
             self.summary.expired += 1;
             return Ok(None);
         }

@@ -31,8 +31,8 @@ pub(crate) enum ReadQuery {
     Remaining(TimeUnit, UnixMs),
     /// EXPIRETIME, PEXPIRETIME: when it expires.
     ExpiresAt(TimeUnit),
-    /// DUMP: the value in the form that RESTORE takes.
-    Payload,
+    /// DUMP: the value at this time, in the form that RESTORE takes.
+    Payload(UnixMs),
     /// OBJECT ENCODING: the encoding that Redis would choose for the value.
     Encoding,
     /// OBJECT FREQ: how often it is used.
@@ -64,7 +64,7 @@ impl ReadQuery {
 
     /// Whether the summary of a value is enough for the reply.
     pub(super) fn is_brief(self) -> bool {
-        !matches!(self, Self::Value | Self::ValueOrNil | Self::Part(_) | Self::Payload | Self::Encoding)
+        !matches!(self, Self::Value | Self::ValueOrNil | Self::Part(_) | Self::Payload(_) | Self::Encoding)
     }
 
     /// What it takes to reply from this value.
@@ -73,7 +73,7 @@ impl ReadQuery {
         match (self, value.as_string()) {
             (Self::Value | Self::ValueOrNil, Some(string)) => Work::Pass(string.len()),
             (Self::Part(part), Some(string)) => Work::Pass(part.byte_count(string)),
-            (Self::Payload, _) => Work::Bytes(value.byte_len()),
+            (Self::Payload(_), _) => Work::Bytes(value.byte_len()),
             _ => Work::Elements(0),
         }
     }
@@ -122,7 +122,13 @@ pub(crate) fn write_reply(
     match (query, value.as_string()) {
         (ReadQuery::Value | ReadQuery::ValueOrNil, Some(string)) => reply::string(out, string),
         (ReadQuery::Part(part), Some(string)) => part.write_reply(Some(string), out),
-        (ReadQuery::Payload, _) => reply::bulk(out, &rdb::dump(value)),
+        (ReadQuery::Payload(now), _) if value.has_field_expiries() => {
+            match value.to_value().without_expired_fields(now) {
+                Some(hash) => reply::bulk(out, &rdb::dump(hash.as_ref())),
+                None => reply::null(out, protocol),
+            }
+        }
+        (ReadQuery::Payload(_), _) => reply::bulk(out, &rdb::dump(value)),
         (ReadQuery::Encoding, string) => {
             let encoding =
                 value.encoding().unwrap_or_else(|| string.and_then(StringRef::as_block).map_or("raw", encoding));
@@ -157,7 +163,7 @@ pub(crate) fn write_metadata(
             reply::integer(out, saturating_i64(StoredRecord::footprint(key_bytes, bytes, expires_at.is_some()) as u64));
         }
         ReadQuery::ValueOrNil => reply::null(out, protocol),
-        ReadQuery::Value | ReadQuery::Length | ReadQuery::Part(_) | ReadQuery::Payload | ReadQuery::Encoding => {
+        ReadQuery::Value | ReadQuery::Length | ReadQuery::Part(_) | ReadQuery::Payload(_) | ReadQuery::Encoding => {
             reply::error(out, &CommandError::WrongType.to_string());
         }
     }

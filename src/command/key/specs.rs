@@ -204,7 +204,7 @@ pub(crate) const ANY_TYPE: &[CommandSpec] = &[
         .tips(NONDETERMINISTIC)
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(KEY)
-        .handler(|context| read_query::apply(ReadQuery::Payload, context)),
+        .handler(|context| read_query::apply(ReadQuery::Payload(context.now), context)),
     CommandSpec::new(CommandId::Restore, "restore", -4, "Writes a value that DUMP returned, here or in Redis.")
         .documented(Group::Generic, "2.6.0", "O(1)")
         .flags(WRITE_DENYOOM)

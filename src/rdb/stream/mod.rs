@@ -102,7 +102,7 @@ pub(super) fn needs_counters(stream: &Stream<'_>) -> bool {
 
 /// Appends the stream, with its counters if `version` has them, and returns its record type.
 pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream<'_>, version: RdbVersion) -> u8 {
-    let has_counters = version == RdbVersion::Redis7;
+    let has_counters = version != RdbVersion::Redis5;
     node::encode_all(out, stream);
     let metadata = stream.metadata();
     output::length(out, stream.len() as u64);

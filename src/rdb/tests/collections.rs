@@ -18,12 +18,12 @@ const OBJECTS: &[(&[u8], u16, &str, Option<Unsupported>)] = &[
     (b"\x12\x01\x02\x0a\x0a\0\0\0\x01\0\x81a\x02\xff", 10, "a", None),
     (b"\x10\x11\x11\0\0\0\x04\0\x81a\x02\x01\x01\x81b\x02\x02\x01\xff", 10, "a=1 b=2", None),
     (STREAM_5, 14, "1-1 a=1 2-0 b=2", Some(Unsupported::ReleasedEntries)),
-    (b"\x18\xff\x9frN\x18\t\0\0\x01\x01\x01a\xc0\x01", 14, "a=1", Some(Unsupported::FieldExpiries)),
+    (b"\x18\xff\x9frN\x18\t\0\0\x01\x01\x01a\xc0\x01", 14, "a=1@9999999999999", None),
     (
         b"\x19\xff\x9frN\x18\t\0\0\x1d\x1d\0\0\0\x06\0\x81a\x02\x01\x01\xf4\xff\x9frN\x18\t\0\0\t\x81b\x02\x02\x01\0\x01\xff",
-        14, "a=1 b=2", Some(Unsupported::FieldExpiries),
+        14, "a=1@9999999999999 b=2", None,
     ),
-    (b"\x16\x01\x01a\xc0\x01\xff\x9frN\x18\t\0\0", 80, "a=1", Some(Unsupported::FieldExpiries)),
+    (b"\x16\x01\x01a\xc0\x01\xff\x9frN\x18\t\0\0", 80, "a=1@9999999999999", None),
     // Constructed from the format.
     (b"\x16\x01\x01a\xc0\x01\xff\xff\xff\xff\xff\xff\xff\xff", 80, "a=1", None),
     (b"\x09\x0e\x02\x01a\x01\x021..\x01b\x01\x002\xff", 2, "a=1 b=2", None),
@@ -52,7 +52,8 @@ fn only_a_stream_whose_counters_cannot_be_derived_needs_redis_7() {
         assert_eq!(payload.decode().unwrap().value.as_ref(), Some(value));
         (payload.value_type, payload.version)
     };
-    for (object, version, ..) in OBJECTS {
+    let has_no_expiries = |(_, _, elements, _): &&(_, _, &str, _)| !elements.contains('@');
+    for (object, version, ..) in OBJECTS.iter().filter(has_no_expiries) {
         let (value_type, version) = record(&restore(&versioned(object, *version)).unwrap().value.unwrap());
         assert!(value_type <= 15 && version == 9, "{}", object.escape_ascii());
     }
@@ -118,4 +119,20 @@ fn shared_field_names_cannot_multiply_without_bound() {
     output::string(&mut object, &[0; 16]);
     output::string(&mut object, &node.finish());
     assert!(restore(&payload(&object)).unwrap_err().to_string().contains("field names"));
+}
+
+#[test]
+fn expiring_fields_are_written_as_redis_8_and_valkey_9_write_them() {
+    let of_redis: &[u8] = b"\x18\xff\x9frN\x18\t\0\0\x01\x01\x01a\xc0\x01";
+    let hash = restore(&versioned(of_redis, 12)).unwrap().value.unwrap();
+    assert_eq!(dump(hash.as_ref()), versioned(of_redis, 12));
+    for (version, object) in [
+        (RdbVersion::Redis7, &b"\x04\x01\x01a\xc0\x01"[..]),
+        (RdbVersion::Redis74, of_redis),
+        (RdbVersion::Valkey9, b"\x16\x01\x01a\xc0\x01\xff\x9frN\x18\t\0\0"),
+    ] {
+        let mut out = vec![0];
+        out[0] = encode::value(&mut out, hash.as_ref(), version);
+        assert_eq!((&*out, version.holds(hash.as_ref())), (object, version != RdbVersion::Redis7));
+    }
 }

@@ -62,7 +62,7 @@ fn unsupported_records_are_named_and_the_next_key_is_found() {
             "a value of the module type ReJSON-RL",
         ),
         (b"REDIS0009\xf7\0\x02\x02\x03....\x04........\0", "global data of the module type AAAAAAAAA"),
-        (b"REDIS0009\xfa\x14keydb-subexpire-when\x011", "expiries of single fields"),
+        (b"REDIS0009\xfa\x14keydb-subexpire-when\x011", "KeyDB's expiries of single members"),
         (b"REDIS0009\x40\x01k\x01s................\x01\x01k\0", "a cron job of KeyDB"),
         (b"REDIS0014\x1c\x01k\x02\0\x05\x03\x01a\x06\x01\x07\0\0\0\0\0\0\0", "an array"),
         (b"REDIS9999\xf5\x0e#!lua name=a\n.", "library #!lua name=a\\n."),
@@ -142,7 +142,7 @@ fn samples_without_comparable_json_are_read() {
     for (name, part) in [
         ("multiple_dbs", "0/x: 0\n1/y: 1\n2/z: 2"),
         ("stream_v11", "message=Message5 1695893015933-0 field1=value1 field2=value2 field3=value3"),
-        ("hash_with_expire_v12", "field1=value1 field3=value3 field2=value2\nexpiries of single fields"),
+        ("hash_with_expire_v12", "field2=value2@70368744170063 field1=value1@70368744170663 field3=value3"),
         ("function", "library #!lua name=mylib"),
         ("quicklist2_v11", "0/mylist: val3 val2 val1"),
         ("string_lzf", &format!("0/{}: {}\n", "y".repeat(50), "B".repeat(116))),

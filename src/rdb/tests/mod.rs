@@ -31,7 +31,11 @@ fn text(decoded: &Decoded) -> String {
         Kind::String => vec![one(&value.as_string().unwrap().to_bytes())],
         Kind::List => List::open(Some(value)).unwrap().iter().map(one).collect(),
         Kind::Set => Set::open(Some(value)).unwrap().iter().map(one).collect(),
-        Kind::Hash => Hash::open(Some(value)).unwrap().iter().map(pair).collect(),
+        Kind::Hash => {
+            let hash = Hash::open(Some(value)).unwrap();
+            let expiry = |field| hash.expiry(field).map(|at| format!("@{}", at.0)).unwrap_or_default();
+            hash.iter().map(|entry| pair(entry) + &expiry(entry.0)).collect()
+        }
         Kind::SortedSet => SortedSet::open(Some(value))
             .unwrap()
             .iter()

@@ -107,9 +107,12 @@ impl RdbStream {
         let found = self.read_some(coordinator).await.map_err(io::Error::other)?;
         let bytes: usize = found.iter().map(|(_, _, value)| value.as_ref().byte_len()).sum();
         self.reads_max = if bytes < PIECE_BYTES { READ_KEYS_MAX.min(2 * self.reads_max) } else { READ_KEYS_MIN };
+        let now = coordinator.replica.wall.now();
         let encode = move || {
-            for (key, expires_at, value) in &found {
-                writer.entry(Database::of(key).number().into(), name_of(key), *expires_at, value.as_ref())?;
+            for (key, expires_at, value) in found {
+                if let Some(value) = value.without_expired_fields(now) {
+                    writer.entry(Database::of(&key).number().into(), name_of(&key), expires_at, value.as_ref())?;
+                }
             }
             io::Result::Ok(writer)
         };

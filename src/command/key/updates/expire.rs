@@ -75,7 +75,7 @@ fn set_expiry(
 }
 
 /// `number` units after `base`, in Unix milliseconds; `None` if that overflows.
-fn unix_ms(number: i64, unit: TimeUnit, base: i64) -> Option<i64> {
+pub(crate) fn unix_ms(number: i64, unit: TimeUnit, base: i64) -> Option<i64> {
     let ms = match unit {
         TimeUnit::Seconds => number.checked_mul(1000)?,
         TimeUnit::Milliseconds => number,
@@ -85,7 +85,7 @@ fn unix_ms(number: i64, unit: TimeUnit, base: i64) -> Option<i64> {
 
 /// Condition on the present expiry.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ExpireCondition {
+pub(crate) enum ExpireCondition {
     /// NX: there is none.
     Nx,
     /// XX: there is one.
@@ -97,12 +97,16 @@ enum ExpireCondition {
 }
 
 impl ExpireCondition {
-    fn parse(options: &[&[u8]]) -> Result<SmallVec<[Self; 2]>, CommandError> {
+    /// The condition that an option names.
+    pub(crate) fn named(option: &[u8]) -> Option<Self> {
         let names: [(&[u8], Self); 4] = [(b"NX", Self::Nx), (b"XX", Self::Xx), (b"GT", Self::Gt), (b"LT", Self::Lt)];
-        let named = |option: &&[u8]| names.into_iter().find(|(name, _)| option.eq_ignore_ascii_case(name));
+        names.into_iter().find_map(|(name, condition)| option.eq_ignore_ascii_case(name).then_some(condition))
+    }
+
+    fn parse(options: &[&[u8]]) -> Result<SmallVec<[Self; 2]>, CommandError> {
         let mut conditions = SmallVec::new();
         for option in options {
-            let (_, condition) = named(option).ok_or_else(|| CommandError::unsupported_option(option))?;
+            let condition = Self::named(option).ok_or_else(|| CommandError::unsupported_option(option))?;
             if !conditions.contains(&condition) {
                 conditions.push(condition);
             }
@@ -117,7 +121,7 @@ impl ExpireCondition {
     }
 
     /// Whether `at` may replace `present`.
-    fn allows(self, present: Option<UnixMs>, at: i64) -> bool {
+    pub(crate) fn allows(self, present: Option<UnixMs>, at: i64) -> bool {
         let order = present.map_or(Ordering::Less, |present| i128::from(at).cmp(&i128::from(present.0)));
         match self {
             Self::Nx => present.is_none(),

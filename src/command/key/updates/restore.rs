@@ -28,10 +28,10 @@ pub(crate) fn restore(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
         at if options.is_absolute => Some(UnixMs(at)),
         ms => Some(context.now.0 + ms).filter(|&at| i64::try_from(at).is_ok()).map(UnixMs),
     };
-    match expires_at {
-        None if ttl > 0 => return Err(CommandError::InvalidExpireTime("restore")),
-        Some(at) if at <= context.now => context.delete(0),
-        expires_at => context.put(0, value, expires_at),
+    match (value.without_expired_fields(context.now), expires_at) {
+        (_, None) if ttl > 0 => return Err(CommandError::InvalidExpireTime("restore")),
+        (Some(value), _) if expires_at.is_none_or(|at| at > context.now) => context.put(0, value, expires_at),
+        _ => context.delete(0),
     }
     context.ok();
     Ok(())
@@ -185,12 +185,21 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_kept_is_refused_by_its_name() {
+    fn a_hash_is_restored_with_the_expiries_of_its_fields() {
         let mut bench = TestBench::single_node();
         // A hash of Valkey 9.1.0 after HPEXPIREAT.
         let hash = r#""\x16\x01\x01a\xc0\x01\xff\x9frN\x18\x09\x00\x00P\x00$\xb6\x8ao\x1b\x99\x0f\x86""#;
-        let reply = bench.ask(&format!("RESTORE k 0 {hash}"));
-        assert_eq!(reply, "-ERR the payload holds expiries of single fields, which ringkv cannot keep\r\n");
+        assert_eq!(bench.ask(&format!("RESTORE k 0 {hash}")), OK);
+        assert_eq!(bench.ask("HPEXPIRETIME k FIELDS 1 a"), "*1\r\n:9999999999999\r\n");
+    }
+
+    #[test]
+    fn what_cannot_be_kept_is_refused_by_its_name() {
+        let mut bench = TestBench::single_node();
+        // An empty value of a module.
+        let module = r#""\x07\x01\x00\x0a\x00\x01\xeb\x55\x0e\xde\xaf\x5d\xdd""#;
+        let reply = bench.ask(&format!("RESTORE k 0 {module}"));
+        assert_eq!(reply, "-ERR the payload holds a value of the module type AAAAAAAAA, which ringkv cannot keep\r\n");
         assert_eq!(bench.ask("EXISTS k"), ":0\r\n");
     }
 }
