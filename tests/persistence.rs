@@ -10,6 +10,8 @@ mod eviction;
 mod files;
 #[path = "persistence/format_3.rs"]
 mod format_3;
+#[path = "persistence/format_4.rs"]
+mod format_4;
 #[path = "persistence/machine.rs"]
 mod machine;
 #[path = "persistence/members.rs"]

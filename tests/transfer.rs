@@ -2,6 +2,8 @@
 
 #[path = "transfer/access.rs"]
 mod access;
+#[path = "transfer/fields.rs"]
+mod fields;
 #[path = "transfer/files.rs"]
 mod files;
 #[path = "transfer/functions.rs"]

@@ -24,7 +24,7 @@ use super::{
     RuntimeConfig, Server, SessionState, Statistics, dispatch,
 };
 
-/// The time of all commands.
+/// The time of commands, unless a test sets another.
 pub(super) const NOW: UnixMs = UnixMs(1_700_000_000_123);
 /// The duration of every batch.
 pub(super) const BATCH_TIME: Duration = Duration::from_micros(5);
@@ -76,6 +76,8 @@ pub(super) struct TestBench {
     pub(super) peers: Arc<Links>,
     pub(super) client: Arc<Client>,
     pub(super) state: SessionState,
+    /// The time of its commands, at first [`NOW`].
+    pub(super) now: UnixMs,
 }
 
 impl TestBench {
@@ -93,51 +95,15 @@ impl TestBench {
 
     /// The first node of a cluster of three with N=3, W=2 and a secret; its links are down.
     pub(super) fn three_nodes() -> Self {
-        let node = |number| NodeConfig {
-            id: NodeId::from(format!("node-{number}").as_str()),
-            addr: format!("127.0.0.1:700{number}"),
-            announce: None,
-        };
-        Self::new(ClusterConfig {
-            nodes: [1, 2, 3].map(node).into(),
-            replication_factor: 3,
-            write_quorum: 2,
-            secret: Some(Secret::new("between us".to_owned())),
-            ..ClusterConfig::single_node()
-        })
+        Self::new(three_nodes())
     }
 
     fn new(cluster: ClusterConfig) -> Self {
         let peers = Arc::new(Links(cluster.nodes.iter().map(|_| AtomicBool::new(false)).collect()));
-        let node_config = cluster.nodes[0].clone();
-        let node = Arc::new(Node::new(Replica::new(cluster, NodeNumber(0), WallClock::System)));
-        let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&node), Arc::<Links>::clone(&peers)));
-        let server = Server {
-            replica: Arc::clone(&node.replica),
-            updates: Arc::new(UpdateEngine::new(Arc::clone(&coordinator), Arc::new(Commands::default()))),
-            coordinator,
-            settings: ServerConfig::default(),
-            runtime_config: RuntimeConfig::new(&ServerConfig::default()),
-            config_file: None,
-            tls: None,
-            clients: Clients::default(),
-            pause: Pause::default(),
-            shutdown: CancellationToken::new(),
-            rejected_peers: RejectedPeers::default(),
-            sentinel: std::sync::OnceLock::new(),
-            statistics: Statistics::default(),
-            scripts: crate::script::ScriptCache::default(),
-            libraries: Arc::default(),
-            metrics: super::Metrics::default(),
-            started_at: UnixMs(NOW.0 - UPTIME_MS),
-            node,
-            node_config,
-            run_id: "0123456789".repeat(4),
-            port: 7001,
-        };
+        let server = server_of(Replica::new(cluster, NodeNumber(0), WallClock::System), Arc::<Links>::clone(&peers));
         let client = connect(&server);
         let state = SessionState::new(&server);
-        Self { server, peers, client, state }
+        Self { server, peers, client, state, now: NOW }
     }
 
     /// Another client that has just connected.
@@ -214,7 +180,60 @@ impl TestBench {
     pub(super) fn dispatch_first(&mut self, requests: &Requests, batch: &mut RequestBatch) -> Flow {
         let request = &requests.first();
         let slot = Slot::of_key(request.args().nth(1).unwrap_or_default());
-        dispatch(&self.server, &self.client, &mut self.state, Invocation { request, slot, resume_at: 0 }, NOW, batch)
+        dispatch(
+            &self.server,
+            &self.client,
+            &mut self.state,
+            Invocation { request, slot, resume_at: 0 },
+            self.now,
+            batch,
+        )
+    }
+}
+
+/// A cluster of three with N=3, W=2 and a secret.
+pub(super) fn three_nodes() -> ClusterConfig {
+    let node = |number| NodeConfig {
+        id: NodeId::from(format!("node-{number}").as_str()),
+        addr: format!("127.0.0.1:700{number}"),
+        announce: None,
+    };
+    ClusterConfig {
+        nodes: [1, 2, 3].map(node).into(),
+        replication_factor: 3,
+        write_quorum: 2,
+        secret: Some(Secret::new("between us".to_owned())),
+        ..ClusterConfig::single_node()
+    }
+}
+
+/// The server around a replica, without any background work.
+pub(super) fn server_of(replica: Replica, peers: Arc<dyn NodeCommunicator>) -> Server {
+    let node_config = replica.config.nodes[replica.number.as_usize()].clone();
+    let node = Arc::new(Node::new(replica));
+    let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&node), peers));
+    Server {
+        replica: Arc::clone(&node.replica),
+        updates: Arc::new(UpdateEngine::new(Arc::clone(&coordinator), Arc::new(Commands::default()))),
+        coordinator,
+        settings: ServerConfig::default(),
+        runtime_config: RuntimeConfig::new(&ServerConfig::default()),
+        config_file: None,
+        tls: None,
+        clients: Clients::default(),
+        pause: Pause::default(),
+        shutdown: CancellationToken::new(),
+        rejected_peers: RejectedPeers::default(),
+        sentinel: std::sync::OnceLock::new(),
+        statistics: Statistics::default(),
+        scripts: crate::script::ScriptCache::default(),
+        libraries: Arc::default(),
+        metrics: super::Metrics::default(),
+        started_at: UnixMs(NOW.0 - UPTIME_MS),
+        node,
+        node_config,
+        run_id: "0123456789".repeat(4),
+        port: 7001,
     }
 }
 

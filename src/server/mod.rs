@@ -31,7 +31,7 @@ use crate::command::{
     track_remote_keys, wake_clients,
 };
 use crate::config::{DiskConfig, ServerConfig};
-use crate::coordinator::{ConsistentHashingKvStore, UpdateEngine, run_eviction};
+use crate::coordinator::{ConsistentHashingKvStore, UpdateEngine, run_eviction, run_field_expiry};
 use crate::disk::{LockedDirectory, OpenError, Writer, warn_of_redis_files};
 use crate::http;
 use crate::node::addresses::announce::Announcer;
@@ -257,6 +257,7 @@ impl RunningNode {
         self.spawn_background(wake_clients(Arc::clone(&self.server)));
         self.spawn_background(Arc::clone(&self.server.updates).run());
         self.spawn_background(run_eviction(Arc::clone(&self.server.updates)));
+        self.spawn_background(run_field_expiry(Arc::clone(&self.server.updates)));
         let server = Arc::clone(&self.server);
         self.spawn_background(async move { server.coordinator.run_read_repair().await });
         let interval = self.server.settings.anti_entropy_interval();

@@ -35,6 +35,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
         scripting::specs::FUNCTIONS,
         collections::geo::COMMANDS,
         collections::hash::COMMANDS,
+        collections::hash::EXPIRY_COMMANDS,
         collections::hyperloglog::COMMANDS,
         collections::list::COMMANDS,
         collections::set::COMMANDS,

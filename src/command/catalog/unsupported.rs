@@ -18,13 +18,6 @@ struct Family {
 #[rustfmt::skip]
 const FAMILIES: &[Family] = &[
     Family {
-        reason: "has no expiry for the fields of a hash; use EXPIRE on the whole key",
-        commands: &[
-            "hexpire", "hexpireat", "hexpiretime", "hgetex", "hpersist", "hpexpire", "hpexpireat", "hpexpiretime",
-            "hpttl", "hsetex", "httl",
-        ],
-    },
-    Family {
         reason: "has no JSON type; keep a document as a string, or its fields in a hash",
         commands: &["json."],
     },
@@ -99,7 +92,7 @@ const FAMILIES: &[Family] = &[
         commands: &["migrate", "restore-asking"],
     },
     Family {
-        reason: "has no aclfile; define users in cluster.toml or with ACL SETUSER",
+        reason: "reads the aclfile of a redis.conf only when it starts; change users with ACL SETUSER",
         commands: &["acl|load"],
     },
     Family {

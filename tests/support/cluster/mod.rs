@@ -19,6 +19,7 @@ use ringkv::command::{reply_of, run_in_order};
 use ringkv::config::{AppendFsync, ClusterConfig};
 use ringkv::coordinator::{
     ConsistentHashingKvStore, Operation, OperationKind, QuorumError, Traits, Update, UpdateEngine, run_eviction,
+    run_field_expiry,
 };
 use ringkv::database::Database;
 use ringkv::node::history::cluster_id;
@@ -130,6 +131,7 @@ impl TestCluster {
         let updates = Arc::new(UpdateEngine::new(Arc::clone(&coordinator), Arc::new(transfers::TestCommands)));
         spawn_until(&died, Arc::clone(&updates).run());
         spawn_until(&died, run_eviction(Arc::clone(&updates)));
+        spawn_until(&died, run_field_expiry(Arc::clone(&updates)));
         let reads = Arc::clone(&coordinator);
         spawn_until(&died, async move { reads.run_read_repair().await });
         self.nodes.lock().expect("no test panics with it")[node] = Some(ClusterNode { coordinator, updates, died });

@@ -18,7 +18,18 @@ const LATER: &[&str] = &[
     "delex",
     "delifeq",
     "digest",
+    "hexpire",
+    "hexpireat",
+    "hexpiretime",
     "hgetdel",
+    "hgetex",
+    "hpersist",
+    "hpexpire",
+    "hpexpireat",
+    "hpexpiretime",
+    "hpttl",
+    "hsetex",
+    "httl",
     "msetex",
     "script|show",
     "waitaof",
@@ -228,7 +239,7 @@ fn list_names_subcommands_too_and_hides_commands_between_nodes() {
 #[test]
 fn list_filters_as_redis_does() {
     assert_eq!(listed(&["FilterBy", "Pattern", "CLIENT|S*"]).unwrap(), ["client|setinfo", "client|setname"]);
-    assert_eq!(listed(&["filterby", "pattern", "?setex"]).unwrap(), ["psetex", "msetex"]);
+    assert_eq!(listed(&["filterby", "pattern", "?setex"]).unwrap(), ["psetex", "msetex", "hsetex"]);
     let strings = listed(&["filterby", "aclcat", "STRING"]).unwrap();
     assert_eq!(strings[..5], ["get", "set", "mget", "mset", "strlen"]);
     let connection = listed(&["filterby", "aclcat", "connection"]).unwrap();

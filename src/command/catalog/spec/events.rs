@@ -55,7 +55,6 @@ pub(crate) struct EventList<'a, 'update> {
 impl EventList<'_, '_> {
     pub(crate) const NEW: KeyEvent = KeyEvent('n', "new");
     pub(crate) const EXPIRE: KeyEvent = KeyEvent('g', "expire");
-    const DELETE: KeyEvent = KeyEvent('g', "del");
 
     /// Adds an event of the key at `position`.
     pub(crate) fn push(&mut self, position: usize, event: KeyEvent) {
@@ -73,8 +72,13 @@ impl EventList<'_, '_> {
     /// As [`Self::write`], followed by `del` if the key is left empty.
     pub(crate) fn edit(&mut self, position: usize, event: KeyEvent) {
         self.write(position, event);
+        self.delete_if_empty(position);
+    }
+
+    /// Adds `del` if the key at `position` is left empty.
+    pub(crate) fn delete_if_empty(&mut self, position: usize) {
         if self.context.changes.iter().any(|(changed, change)| *changed == position && self.removes(change)) {
-            self.push(position, Self::DELETE);
+            self.push(position, KeyEvent::DELETED);
         }
     }
 
@@ -87,7 +91,7 @@ impl EventList<'_, '_> {
 
     fn replace_all(&mut self, event: KeyEvent) {
         for (position, change) in &self.context.changes {
-            if self.removes(change) { self.remove(*position, Self::DELETE) } else { self.write(*position, event) }
+            if self.removes(change) { self.remove(*position, KeyEvent::DELETED) } else { self.write(*position, event) }
         }
     }
 
@@ -102,7 +106,7 @@ impl EventList<'_, '_> {
     fn expire_all(&mut self) {
         for (position, change) in &self.context.changes {
             match Self::expiry(change) {
-                _ if self.removes(change) => self.remove(*position, Self::DELETE),
+                _ if self.removes(change) => self.remove(*position, KeyEvent::DELETED),
                 Some(_) => self.push(*position, Self::EXPIRE),
                 None => self.push(*position, KeyEvent('g', "persist")),
             }

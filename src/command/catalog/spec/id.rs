@@ -21,6 +21,7 @@ pub enum CommandId {
     // Hashes.
     HDel, HExists, HGet, HGetAll, HGetDel, HIncrBy, HIncrByFloat, HKeys, HLen, HMGet, HMSet, HRandField, HScan, HSet,
     HSetNx, HStrLen, HVals,
+    HExpire, HExpireAt, HExpireTime, HGetEx, HPersist, HPExpire, HPExpireAt, HPExpireTime, HPTtl, HSetEx, HTtl,
     // Lists.
     BLMove, BLMPop, BLPop, BRPop, BRPopLPush, LIndex, LInsert, LLen, LMove, LMPop, LPop, LPos, LPush, LPushX, LRange,
     LRem, LSet, LTrim, RPop, RPopLPush, RPush, RPushX,
@@ -82,5 +83,5 @@ pub enum CommandId {
     RPick,
     RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript, RFunctions,
     RPublish, RSubs,
-    RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval,
+    RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval, RHExpire,
 }

@@ -1,6 +1,6 @@
 //! The commands that read a hash.
 
-use super::open;
+use super::{open, open_whole};
 use crate::command::collections::arguments::is;
 use crate::command::collections::replies::{Replies, check_size};
 use crate::command::collections::sample::{Sample, select};
@@ -8,6 +8,10 @@ use crate::command::collections::scan::{self, ScanOptions};
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::handler::UpdateContext;
+use crate::value::Hash;
+
+/// How often HRANDFIELD draws among all stored fields.
+const DRAWS_MAX: usize = 64;
 
 /// HGET key field.
 pub(super) fn hget(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -46,21 +50,21 @@ pub(super) fn hlen(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
 
 /// HGETALL key.
 pub(super) fn hgetall(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let hash = open(context)?;
+    let hash = open_whole(context)?;
     context.map(hash.len());
     context.bulks(hash.iter().flat_map(<[_; 2]>::from))
 }
 
 /// HKEYS key.
 pub(super) fn hkeys(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let hash = open(context)?;
+    let hash = open_whole(context)?;
     context.array(hash.len());
     context.bulks(hash.iter().map(|(field, _)| field))
 }
 
 /// HVALS key.
 pub(super) fn hvals(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let hash = open(context)?;
+    let hash = open_whole(context)?;
     context.array(hash.len());
     context.bulks(hash.iter().map(|(_, value)| value))
 }
@@ -68,13 +72,10 @@ pub(super) fn hvals(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
 /// HRANDFIELD key \[count \[WITHVALUES\]\].
 pub(super) fn hrandfield(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     if context.args.len() == 2 {
-        let hash = open(context)?;
-        let entry = fastrand::choice(0..hash.len()).and_then(|position| hash.get_at(position));
-        context.optional_bulk(entry.map(|(field, _)| field));
-        return Ok(());
+        return random_field(context);
     }
     let (sample, with_values) = Sample::parse_with(&context.args[2..], "WITHVALUES")?;
-    let hash = open(context)?;
+    let hash = open_whole(context)?;
     sample.work(hash.len()).announce(context)?;
     let entries = select(&sample.indices(hash.len())?, hash.iter(), |position| hash.get_at(position));
     if !with_values {
@@ -92,6 +93,22 @@ pub(super) fn hrandfield(context: &mut UpdateContext<'_>) -> Result<(), CommandE
     Ok(())
 }
 
+/// Replies with one field at random. Only if draws keep finding expired fields are these removed first.
+fn random_field(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
+    fn draw<'a>(hash: &'a Hash<'_>) -> Option<&'a [u8]> {
+        let (field, _) = hash.get_at(fastrand::choice(0..hash.iter().len())?)?;
+        (!hash.has_expired(field)).then_some(field)
+    }
+    let hash = open(context)?;
+    if let Some(field) = (0..DRAWS_MAX).take_while(|_| !hash.is_empty()).find_map(|_| draw(&hash)) {
+        context.bulk(field);
+    } else {
+        let hash = open_whole(context)?;
+        context.optional_bulk(draw(&hash));
+    }
+    Ok(())
+}
+
 /// HSCAN key cursor \[MATCH pattern\] \[COUNT count\] \[NOVALUES\]. The last option is that of Redis 7.4.
 pub(super) fn hscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let (cursor, hash) = (scan::cursor(context.args[2])?, open(context)?);
@@ -104,7 +121,10 @@ pub(super) fn hscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
         is(word, "NOVALUES").then(|| words_per_entry = 1).is_some()
     })?;
     let (next, page) = hash.scan(cursor, options.count);
-    let entries = options.select(context, page, |(field, _)| field)?;
+    let mut entries = options.select(context, page, |(field, _)| field)?;
+    if hash.expired_len() > 0 {
+        entries.retain(|(field, _)| !hash.has_expired(field));
+    }
     scan::reply_header(context.out, next, words_per_entry * entries.len());
     context.bulks(entries.into_iter().flat_map(|entry| <[_; 2]>::from(entry).into_iter().take(words_per_entry)))
 }

@@ -7,7 +7,9 @@ use crate::command::catalog::spec::{
 
 use super::{read, write};
 
-const FIELD: Argument = Argument::string("field");
+pub(super) const FIELD: Argument = Argument::string("field");
+pub(super) const FIELDS: Argument =
+    Argument::block("fields", &[Argument::integer("numfields"), FIELD.multiple()]).token("FIELDS");
 const PAIRS: Argument = Argument::block("field_value", &[FIELD, VALUE]).multiple();
 const SAMPLE: Argument = Argument::block("options", &[COUNT, Argument::word("withvalues", "WITHVALUES").optional()]);
 
@@ -52,10 +54,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .documented(Group::Hash, "9.1.0", "O(log N) for each field")
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "access", "delete"]))
-        .arguments(&[
-            KEY,
-            Argument::block("fields", &[Argument::integer("numfields"), FIELD.multiple()]).token("FIELDS"),
-        ])
+        .arguments(&[KEY, FIELDS])
         .handler(write::hgetdel)
         .events(Events::Edit('h', "hdel"))
         .needs(Release::Third),
@@ -150,6 +149,6 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .handler(read::hscan),
 ];
 
-const fn command(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
+pub(super) const fn command(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {
     CommandSpec::new(id, name, arity, summary).also_in(Categories::HASH)
 }

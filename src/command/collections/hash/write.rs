@@ -8,7 +8,7 @@ use crate::command::string::long_double::LongDouble;
 use crate::command::updates::UpdateContextExt;
 use crate::handler::UpdateContext;
 
-use super::{edit, open};
+use super::{edit, open, store};
 
 /// HSET key field value \[field value ...\].
 pub(super) fn hset(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
@@ -25,7 +25,7 @@ fn set_fields(context: &mut UpdateContext<'_>, command: &'static str) -> Result<
     let (pairs, []) = context.args[2..].as_chunks() else { return Err(CommandError::WrongArity(command)) };
     let mut hash = edit(context)?;
     let added = pairs.iter().filter(|[field, value]| hash.insert(field, value)).count();
-    context.store(0, hash.into_value());
+    store(context, hash);
     Ok(added)
 }
 
@@ -35,7 +35,7 @@ pub(super) fn hsetnx(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     let is_new = hash.get(field).is_none();
     if is_new {
         hash.insert(field, context.args[3]);
-        context.store(0, hash.into_value());
+        store(context, hash);
     }
     context.integer(is_new.into());
     Ok(())
@@ -46,7 +46,7 @@ pub(super) fn hdel(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     let mut hash = edit(context)?;
     let removed = context.args[2..].iter().filter(|field| hash.remove(field)).count();
     if removed > 0 {
-        context.store(0, hash.into_value());
+        store(context, hash);
     }
     context.length(removed);
     Ok(())
@@ -68,7 +68,7 @@ pub(super) fn hgetdel(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
         has_removed |= hash.remove(field);
     }
     if has_removed {
-        context.store(0, hash.into_value());
+        store(context, hash);
     }
     Ok(())
 }
@@ -80,8 +80,8 @@ pub(super) fn hincrby(context: &mut UpdateContext<'_>) -> Result<(), CommandErro
     let number = hash.get(field).map_or(Some(0), parse_i64);
     let number = number.ok_or_else(|| CommandError::text("ERR hash value is not an integer"))?;
     let sum = number.checked_add(increment).ok_or(CommandError::IncrementWouldOverflow)?;
-    hash.insert(field, itoa::Buffer::new().format(sum).as_bytes());
-    context.store(0, hash.into_value());
+    hash.update(field, itoa::Buffer::new().format(sum).as_bytes());
+    store(context, hash);
     context.integer(sum);
     Ok(())
 }
@@ -96,8 +96,8 @@ pub(super) fn hincrbyfloat(context: &mut UpdateContext<'_>) -> Result<(), Comman
     let number = LongDouble::parse(hash.get(field).unwrap_or(b"0"));
     let number = number.ok_or_else(|| CommandError::text("ERR hash value is not a float"))?;
     let sum = number.checked_add(increment).ok_or(CommandError::InfiniteSum)?.text();
-    hash.insert(field, sum.as_bytes());
-    context.store(0, hash.into_value());
+    hash.update(field, sum.as_bytes());
+    store(context, hash);
     context.bulk(sum.as_bytes());
     Ok(())
 }

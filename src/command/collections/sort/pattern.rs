@@ -8,6 +8,7 @@ use crate::command::errors::CommandError;
 use crate::command::work::Work;
 use crate::database::Database;
 use crate::handler::UpdateContext;
+use crate::time::UnixMs;
 use crate::value::{Hash, StringRef, ValueRef};
 
 /// The maximum memory for the keys and values that patterns name. Elements times patterns has no other bound.
@@ -66,7 +67,7 @@ pub(super) fn look_up<'a: 'e, 'e>(
                 let key = database.qualify(&[prefix, element, suffix].concat());
                 bytes += key.len();
                 match known.get(&*key) {
-                    Some(current) => current.and_then(|current| read(current.value, field)),
+                    Some(current) => current.and_then(|current| read(current.value, field, context.now)),
                     None => {
                         missing.insert(key);
                         None
@@ -87,9 +88,9 @@ pub(super) fn look_up<'a: 'e, 'e>(
     Ok(context.more_keys.is_empty().then_some(found))
 }
 
-fn read<'a>(value: ValueRef<'a>, field: Option<&[u8]>) -> Named<'a> {
+fn read<'a>(value: ValueRef<'a>, field: Option<&[u8]>, now: UnixMs) -> Named<'a> {
     match field {
-        Some(field) => Hash::open(Some(value)).ok()?.get(field).map(|value| Cow::Owned(value.to_vec())),
+        Some(field) => Hash::open(Some(value)).ok()?.at(now).get(field).map(|value| Cow::Owned(value.to_vec())),
         None => value.as_string().map(StringRef::to_bytes),
     }
 }
