@@ -21,6 +21,8 @@ mod collections;
 mod disk_scenarios;
 #[path = "simulation/fault_injector.rs"]
 mod fault_injector;
+#[path = "simulation/field_scenarios.rs"]
+mod field_scenarios;
 #[path = "simulation/fixed_scenarios.rs"]
 mod fixed_scenarios;
 #[path = "simulation/jobs.rs"]

@@ -113,7 +113,7 @@ impl Exchange {
     }
 
     /// An exchange that ends when `receiver` gets the response.
-    pub(super) fn waiting(receiver: oneshot::Receiver<PeerResponse>) -> Self {
+    pub(crate) fn waiting(receiver: oneshot::Receiver<PeerResponse>) -> Self {
         Self(ExchangeState::Waiting(receiver))
     }
 }

@@ -15,6 +15,8 @@ pub(in crate::command) mod commands;
 mod libraries;
 mod offer;
 pub(in crate::command) mod replication;
+#[cfg(test)]
+mod simulation_tests;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -8,11 +8,13 @@
 //! and new members. A cluster whose libraries do not change sends nothing.
 
 use std::collections::HashMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::libraries::Libraries;
 use super::offer::Offer;
 use super::table::Edit;
 use crate::codec::reply;
@@ -119,17 +121,22 @@ async fn receive(server: &Server, exchange: Exchange) -> Result<Offer, String> {
 #[inline(never)]
 pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let theirs = Offer::decode(context.request.arg(1)).ok_or(CommandError::Syntax)?;
-    let libraries = Arc::clone(&context.server.libraries);
-    libraries.merge(&theirs);
-    let ours = libraries.offer(Some(&theirs));
+    let answer = answer(Arc::clone(&context.server.libraries), &theirs);
     Ok(Flow::task(async move {
         let mut out = Vec::new();
-        match libraries.save().await {
-            Ok(()) => reply::bulk(&mut out, &ours.encode()),
+        match answer.await {
+            Ok(ours) => reply::bulk(&mut out, &ours.encode()),
             Err(error) => reply::error(&mut out, &format!("ERR cannot save the functions: {error}")),
         }
         out
     }))
+}
+
+/// Merges the offer of a peer at once. The future returns this node's offer when the result is saved.
+pub(super) fn answer(libraries: Arc<Libraries>, theirs: &Offer) -> impl Future<Output = io::Result<Offer>> + use<> {
+    libraries.merge(theirs);
+    let ours = libraries.offer(Some(theirs));
+    async move { libraries.save().await.map(|()| ours) }
 }
 
 /// The work that catches up after the start, and then saves and passes on changes until it is dropped. Until it has caught
