@@ -94,6 +94,8 @@ pub struct UpdateContext<'a> {
     pub interruption: Option<Interruption>,
     /// Whether the thread serves clients, so that long work has to end with [`Interruption::TooSlow`].
     pub is_interruptible: bool,
+    /// Whether a script has called the command.
+    pub is_in_script: bool,
     /// The keyspace events that are wanted, if any.
     pub events: Option<EventClasses>,
     /// The buffer for the reply.
@@ -123,6 +125,7 @@ impl<'a> UpdateContext<'a> {
             messages: Vec::new(),
             interruption: None,
             is_interruptible: false,
+            is_in_script: false,
             events: None,
             out,
         }

@@ -66,6 +66,7 @@ pub(in crate::command) fn execute(
     let limits =
         call.permissions.as_deref().map(|text| Permissions::decode(text).ok_or(CommandError::Syntax)).transpose()?;
     let (time_left, thread_seed) = (context.time_left(), fastrand::get_seed());
+    context.is_in_script = true;
     let mut host = ScriptHost { context, database: call.database, is_read_only, is_full, limits };
     fastrand::seed(script.random_seed.into());
     let limit = TimeLimit(time_left);
@@ -79,6 +80,7 @@ pub(in crate::command) fn execute(
     if outcome == ScriptOutcome::TimedOut {
         host.context.time_out();
     }
+    context.is_in_script = false;
     fastrand::seed(thread_seed);
     Ok(())
 }

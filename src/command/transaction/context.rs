@@ -73,6 +73,8 @@ pub(in crate::command) struct TransactionContext<'a> {
     /// By which SCRIPT KILL ends its scripts.
     kill_switch: Option<Arc<AtomicBool>>,
     has_read_clock: bool,
+    /// Whether its commands come from a script at present.
+    pub(in crate::command) is_in_script: bool,
     interruption: Option<Interruption>,
 }
 
@@ -97,6 +99,7 @@ impl<'a> TransactionContext<'a> {
             began: None,
             kill_switch: None,
             has_read_clock: false,
+            is_in_script: false,
             interruption: None,
         }
     }
@@ -287,6 +290,7 @@ impl<'a> TransactionContext<'a> {
                     keys.iter().map(|&key| self.current(key)).collect();
                 let mut context = UpdateContext::new(args, &names, &current, self.now, protocol, out);
                 (context.events, context.is_interruptible) = (self.events, !self.may_block());
+                context.is_in_script = self.is_in_script;
                 let result = updates::call(spec, handler, &mut context);
                 (result.map(|()| (context.changes, context.more_keys, context.messages)), context.interruption)
             };

@@ -27,8 +27,8 @@ fn sort(context: &mut UpdateContext<'_>, may_store: bool) -> Result<(), CommandE
     let value = context.current[0].map(|current| current.value);
     match value.map(ValueRef::kind) {
         Some(Kind::Set) => {
-            // A set has no order to keep or to reverse. A list that is made of it gets a defined one, as in Redis.
-            if options.by.is_none() && options.destination.is_some() {
+            // A set has no order to keep or to reverse. A list that is made of it and a script get a defined one, as in Redis.
+            if options.by.is_none() && (options.destination.is_some() || context.is_in_script) {
                 (options.by, options.is_alphabetic) = (Some(Pattern::Element), true);
             }
             options.is_descending &= options.by.is_some();
