@@ -17,6 +17,7 @@ use super::client::state::SessionState;
 use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
 use super::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
+use super::key::wait;
 use super::scripting::functions::{Libraries, replication};
 use super::server::Server;
 use super::transaction::context::{NodeCommands, Serving};
@@ -72,7 +73,11 @@ async fn serve(
                 command.run(DeferredContext { server, client, quorum: state.quorum, state, batch }).await;
                 return Ok(());
             }
-            Flow::Barrier | Flow::Block(_) | Flow::Wait(_) | Flow::Sync | Flow::Close => {
+            Flow::Wait(request) => {
+                wait::reply_in_script(&request, &mut batch.out);
+                return Ok(());
+            }
+            Flow::Barrier | Flow::Block(_) | Flow::Sync | Flow::Close => {
                 return Err(CommandError::NotInUpdate(spec.name));
             }
         }

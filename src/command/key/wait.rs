@@ -61,6 +61,15 @@ pub(crate) async fn wait(server: &Server, request: WaitRequest, batch: &mut Requ
     reply::integer(&mut batch.out, held.into());
 }
 
+/// Appends the reply to a script. Its writes take effect when it has ended, so no replica and no disk holds them yet.
+pub(crate) fn reply_in_script(request: &WaitRequest, out: &mut Vec<u8>) {
+    if request.local_disk.is_some() {
+        reply::array(out, 2);
+        reply::integer(out, 0);
+    }
+    reply::integer(out, 0);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -107,6 +107,7 @@ fn recorded(name: &str) -> Option<Report> {
     let head = if matches!(name, "zrank" | "zrevrank") { head.replacen(" 3 ", " -3 ", 1) } else { head };
     // Since Redis 7.2, scripts may use commands that would block.
     let head = if head.contains("+blocking") { head.replace(" +noscript", "") } else { head };
+    let head = if name == "wait" { head.replace("+noscript", "") } else { head };
     Some(Report { head, keys: keys.to_owned(), tips: words(tips) })
 }
 
