@@ -113,7 +113,7 @@ pub(crate) const STRINGS: &[CommandSpec] = &[
         .handler(set::get_ex)
         .events(Events::Expiry)
         .counts_lookup(),
-    string(CommandId::MSetNx, "msetnx", -3, "Writes the values of several keys of one slot unless any of them exists.")
+    string(CommandId::MSetNx, "msetnx", -3, "Writes the values of several keys unless any of them exists.")
         .documented(Group::String, "1.0.1", PER_KEY)
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::every(2, &["OW", "insert"]))
