@@ -174,6 +174,19 @@ async fn a_value_whose_expiry_was_put_off_outlives_its_base() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_field_whose_expiry_was_removed_outlives_the_hash_that_was_its_base() {
+    let lists = Lists::new().await;
+    let (cluster, near, far) = (&lists.cluster, &*lists.near, &*lists.far);
+    let fields: String = (0..100).flat_map(|number| [format!(" f{number}"), " value".to_owned()]).collect();
+    cluster.delete(3, far).await;
+    cluster.update(3, &format!("HSETEX {far} PX 120 FIELDS 100{fields}")).await;
+    lists.die_after_the_decision(&["REXEC", "0 2 5", "RPOP", near, "HPERSIST", far, "FIELDS", "1", "f1"]).await;
+    cluster.sleep_ms(3000).await;
+    assert_eq!(cluster.query(4, &format!("LLEN {near}")).await, ClientReply::value(":999"));
+    assert_eq!(cluster.query(4, &format!("HLEN {far}")).await, ClientReply::value(":1"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_proposer_notices_that_its_cached_value_is_out_of_date() {
     let lists = Lists::new().await;
     let (cluster, push) = (&lists.cluster, format!("RPUSH {} pushed", lists.far));

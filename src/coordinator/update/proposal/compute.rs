@@ -238,7 +238,7 @@ impl Proposal {
 impl ProposalKey {
     /// The version of the value that the replicas have shown, if it is live.
     fn live_version(&self, now: UnixMs) -> Option<Version> {
-        let KeyState::Seen { prepared, content: (Some(_), expires_at) } = &self.state else { return None };
-        expires_at.is_none_or(|at| now < at).then(|| prepared.base())
+        let KeyState::Seen { prepared, content: (Some(value), expires_at) } = &self.state else { return None };
+        value.as_ref().ends_at(*expires_at).is_none_or(|at| now < at).then(|| prepared.base())
     }
 }

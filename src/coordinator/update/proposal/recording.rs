@@ -227,9 +227,9 @@ fn recorded_delta(
     let newest = prepared.newest.as_ref()?;
     let (base, value): (&Value, _) = (newest.value.as_ref()?.whole()?, value.as_ref()?);
     let lasts = |base_expires_at: UnixMs| {
-        expires_at.is_some_and(|at| at <= base_expires_at)
+        value.as_ref().ends_at(*expires_at).is_some_and(|at| at <= base_expires_at)
             || base_bytes(prepared) > PROLONGED_BYTES_MAX && base_expires_at.0 >= now.0 + PROLONGED_LIFE_MS_MIN
     };
-    (newest.expires_at.is_none_or(lasts) || is_on(Mutation::RecordedBaseMayExpire))
+    (base.as_ref().ends_at(newest.expires_at).is_none_or(lasts) || is_on(Mutation::RecordedBaseMayExpire))
         .then(|| delta_of(replica, base, value))?
 }
