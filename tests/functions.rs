@@ -4,7 +4,7 @@
 use std::fs;
 
 use crate::harness::members::{spawn, wait_until_stable};
-use crate::harness::{Cluster, Layout, NodeProcess, Ports, RawClient, Reply, TIMEOUT, poll, wait_until};
+use crate::harness::{Cluster, Layout, NodeProcess, Ports, RawClient, Reply, TIMEOUT, command, poll, wait_until};
 
 /// Loads a library whose function has its name, counts its calls in its key, and returns `result`.
 fn load(client: &mut RawClient, name: &str, result: i64) -> Reply {
@@ -139,4 +139,30 @@ fn a_full_node_deletes_libraries_but_loads_none() {
     assert_eq!(client.ask(&["CONFIG", "SET", "maxmemory", "1"]), Reply::ok());
     assert!(load(&mut client, "g", 1).is_error("OOM"));
     assert_eq!(client.ask(&["FUNCTION", "DELETE", "f"]), Reply::ok());
+}
+
+#[test]
+fn every_node_shows_a_running_function_until_it_is_killed() {
+    let cluster = Cluster::start(&patient(3));
+    let (mut clients, mut slow) = ([0, 1, 2].map(|index| connect(&cluster, index)), connect(&cluster, 0));
+    for client in &mut clients {
+        assert_eq!(client.ask(&["CONFIG", "SET", "script-time-limit-ms", "0"]), Reply::ok());
+    }
+    let source = "#!lua name=slow\nredis.register_function('spin', function() while true do end end)";
+    assert_eq!(slow.ask(&["FUNCTION", "LOAD", source]), Reply::bulk("slow"));
+    let running = |client: &mut RawClient| match client.ask(&["FUNCTION", "STATS"]) {
+        Reply::Array(mut fields) => fields.remove(1),
+        other => panic!("{other:?}"),
+    };
+    let call = ["FCALL", "spin", "1", "key", "argument"];
+    slow.send(command(&call));
+    wait_until("the function runs", || running(&mut clients[0]) != Reply::Null);
+    for client in &mut clients {
+        let Reply::Array(fields) = running(client) else { panic!("no function is shown") };
+        let [name, spin, command, duration] = ["name", "spin", "command", "duration_ms"].map(Reply::bulk);
+        assert_eq!(fields[..5], [name, spin, command, Reply::Array(call.map(Reply::bulk).into()), duration]);
+    }
+    assert_eq!(clients[1].ask(&["FUNCTION", "KILL"]), Reply::ok());
+    assert!(slow.reply().is_error("ERR Script killed by user"));
+    assert_eq!(running(&mut clients[2]), Reply::Null);
 }

@@ -45,6 +45,13 @@ pub(super) use run::{apply, execute};
 const CACHE_COMMAND: &[u8] = b"RSCRIPT";
 /// Its arguments that end the receiver's slow scripts, from the third release on. The reply is their number.
 const KILL: &[&[u8]] = &[b"KILL", b"ALL"];
+/// Those that ask it for a running function. The reply is the description for a client of that protocol, or nil.
+const fn running_request(protocol: Protocol) -> &'static [&'static [u8]] {
+    match protocol {
+        Protocol::Resp2 => &[b"RUNNING", b"2"],
+        Protocol::Resp3 => &[b"RUNNING", b"3"],
+    }
+}
 
 /// A text of this length is compiled in about a millisecond.
 const QUICK_SOURCE_BYTES: usize = 64 << 10;
@@ -334,6 +341,21 @@ fn send(server: &Server, to: NodeNumber, arguments: &[&[u8]]) -> Exchange {
     server.coordinator.peers.exchange(to, message)
 }
 
+/// The description of a function that this node is running, or else one that another node is.
+async fn running_function(server: &Server, protocol: Protocol) -> Option<Bytes> {
+    if let Some(own) = server.libraries.running.describe(protocol) {
+        return Some(own);
+    }
+    let nodes = linked_nodes(server).filter(|&node| server.replica.peer_has(node, Release::Third));
+    let exchanges: Vec<_> = nodes.map(|node| send(server, node, running_request(protocol))).collect();
+    for exchange in exchanges {
+        if let Some(PeerReply::Text(description)) = exchange.await.replies.pop() {
+            return Some(description);
+        }
+    }
+    None
+}
+
 /// Tells all nodes that can be reached, and appends the reply.
 pub(super) async fn change_caches(server: &Server, change: CacheChange, out: &mut Vec<u8>) {
     let replica = &server.replica;
@@ -353,8 +375,14 @@ pub(super) async fn change_caches(server: &Server, change: CacheChange, out: &mu
 
 /// RSCRIPT: returns a script to a peer, or does what its client has told it.
 pub(super) fn serve_peer(context: &mut Context<'_>) {
-    if context.request.args().skip(1).eq(KILL.iter().copied()) {
+    let is = |arguments: &[&[u8]]| context.request.args().skip(1).eq(arguments.iter().copied());
+    if is(KILL) {
         return reply::count(&mut context.batch.out, context.server.replica.limits.kill_runs());
+    } else if let Some(protocol) = [Protocol::Resp2, Protocol::Resp3].into_iter().find(|&it| is(running_request(it))) {
+        return match context.server.libraries.running.describe(protocol) {
+            Some(description) => reply::bulk(&mut context.batch.out, &description),
+            None => reply::null(&mut context.batch.out, context.state.protocol),
+        };
     } else if let Some(digest) = context.request.args().nth(2) {
         return match ScriptDigest::parse(digest).and_then(|digest| context.server.scripts.get(digest)) {
             Some(source) => reply::bulk(&mut context.batch.out, &source),

@@ -65,6 +65,7 @@ pub(in crate::command) fn execute(
     let is_read_only = call.mode == ScriptMode::ReadOnly || flags.no_writes;
     let limits =
         call.permissions.as_deref().map(|text| Permissions::decode(text).ok_or(CommandError::Syntax)).transpose()?;
+    let _running = context.note_running(call);
     let (time_left, thread_seed) = (context.time_left(), fastrand::get_seed());
     context.is_in_script = true;
     let mut host = ScriptHost { context, database: call.database, is_read_only, is_full, limits };

@@ -106,7 +106,7 @@ const FUNCTION_SUBCOMMANDS: &[CommandSpec] = &[
             )
             .optional(),
         ]),
-    function(CommandId::FunctionStats, "function|stats", 2, "Counts the libraries and their functions.")
+    function(CommandId::FunctionStats, "function|stats", 2, "Shows a running function, and counts the libraries.")
         .flags(Flags::NOSCRIPT.union(Flags::ALLOW_BUSY)),
 ];
 

@@ -13,6 +13,7 @@ use crate::command::deferred::{DeferredContext, infallible};
 use crate::command::errors::{CommandError, sanitize};
 use crate::command::key::databases::has_flush_mode;
 use crate::command::pattern;
+use crate::command::scripting::running_function;
 use crate::command::server::Server;
 use crate::coordinator::off_thread;
 use crate::glob::{Case, Glob};
@@ -108,20 +109,28 @@ pub(in crate::command) fn dump() -> Flow {
     })
 }
 
-/// FUNCTION STATS. It names no running function, since none keeps the node from serving other commands.
+/// FUNCTION STATS. A function runs at the proposer of its keys, so all nodes are asked for one.
 pub(in crate::command) fn stats() -> Flow {
-    defer_report(|libraries, protocol, out| {
-        reply::map(out, protocol, 2);
-        reply::bulk(out, b"running_script");
-        reply::null(out, protocol);
-        reply::bulk(out, b"engines");
-        reply::map(out, protocol, 1);
-        reply::bulk(out, ENGINE);
-        reply::map(out, protocol, 2);
-        reply::bulk(out, b"libraries_count");
-        reply::count(out, libraries.len());
-        reply::bulk(out, b"functions_count");
-        reply::count(out, libraries.iter().map(|library| library.functions.len()).sum::<usize>());
+    Flow::defer(|DeferredContext { server, state, batch, .. }| {
+        infallible(async move {
+            let (protocol, out) = (state.protocol, &mut batch.out);
+            let (running, ()) = tokio::join!(running_function(server, protocol), catch_up(server));
+            reply::map(out, protocol, 2);
+            reply::bulk(out, b"running_script");
+            match running {
+                Some(description) => out.extend_from_slice(&description),
+                None => reply::null(out, protocol),
+            }
+            let (libraries, functions) = server.libraries.counts();
+            reply::bulk(out, b"engines");
+            reply::map(out, protocol, 1);
+            reply::bulk(out, ENGINE);
+            reply::map(out, protocol, 2);
+            reply::bulk(out, b"libraries_count");
+            reply::count(out, libraries);
+            reply::bulk(out, b"functions_count");
+            reply::count(out, functions);
+        })
     })
 }
 

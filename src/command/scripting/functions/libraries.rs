@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 
 use super::offer::Offer;
+use super::running::RunningCalls;
 use super::table::{Edit, FoundFunction, LibraryTable};
 use crate::command::errors::CommandError;
 use crate::fsync::replace_file;
@@ -40,6 +41,8 @@ pub struct Libraries {
     /// The generation that the file has. It changes while `writing` is locked.
     saved: AtomicU64,
     writing: Mutex<()>,
+    /// The slow calls of their functions.
+    pub(in crate::command) running: RunningCalls,
 }
 
 impl Libraries {

@@ -9,12 +9,14 @@
 //! | `offer.rs` | the bytes in which a table is sent and stored |
 //! | `libraries.rs` | the table that sessions share, and its file |
 //! | `replication.rs` | how nodes make their tables equal |
+//! | `running.rs` | the calls that FUNCTION STATS shows |
 //! | `commands.rs` | FUNCTION |
 
 pub(in crate::command) mod commands;
 mod libraries;
 mod offer;
 pub(in crate::command) mod replication;
+mod running;
 #[cfg(test)]
 mod simulation_tests;
 mod table;
@@ -22,4 +24,5 @@ mod table;
 mod tests;
 
 pub use libraries::{Libraries, LibrariesError};
+pub(in crate::command) use running::RunningCall;
 pub(in crate::command) use table::{FUNCTION_NOT_FOUND, FoundFunction};

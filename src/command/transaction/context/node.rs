@@ -1,7 +1,7 @@
 //! What a script asks of the node that runs it, and of other nodes: INFO, PUBSUB, COMMAND and the like.
 
 use std::pin::Pin;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -11,9 +11,9 @@ use tokio::time::timeout;
 use crate::codec::Protocol;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
-use crate::command::scripting::functions::{FUNCTION_NOT_FOUND, FoundFunction, Libraries};
+use crate::command::scripting::functions::{FUNCTION_NOT_FOUND, FoundFunction, Libraries, RunningCall};
 use crate::command::work::Work;
-use crate::coordinator::{GroupKeys, RunScope};
+use crate::coordinator::{GroupKeys, RunScope, ScriptCall, ScriptCode};
 use crate::database::Database;
 use crate::handler::Interruption;
 use crate::version::Version;
@@ -100,6 +100,13 @@ impl<'a> TransactionContext<'a> {
             return Err(CommandError::text("TRYAGAIN the function's library has not reached the node of its keys yet"));
         }
         node.libraries().find(name).ok_or(CommandError::text(FUNCTION_NOT_FOUND))
+    }
+
+    /// Shows a slow call of a function in FUNCTION STATS, until the result is dropped.
+    pub(in crate::command) fn note_running(&self, call: &ScriptCall) -> Option<Arc<RunningCall>> {
+        let ScriptCode::Function { name, .. } = &call.code else { return None };
+        let node = self.node.filter(|_| self.may_block())?.upgrade()?;
+        Some(node.libraries().running.begin(name, call))
     }
 
     /// The scope, for a command that uses the whole store. `None`: the run is stopped, to be repeated without locks
