@@ -97,6 +97,10 @@ pub enum Mutation {
     RecordedDeltaOnAnyBase,
     /// A proposer takes a value from its value cache, whatever its version.
     CacheIgnoresVersion,
+    /// A large transaction counts the promises of a replica that has not noted all its keys.
+    PartIsNotConfirmed,
+    /// Whoever settles a large transaction also writes the keys of a small one one by one.
+    SmallIsSettledInParts,
     /// A replica gives away one key of a transaction that is not decided.
     UndecidedIsCopied,
     /// A replica accepts those writes of a transaction that it may accept, without the others.
@@ -218,6 +222,8 @@ impl Mutation {
         Self::RecordedBaseMayExpire,
         Self::RecordedDeltaOnAnyBase,
         Self::CacheIgnoresVersion,
+        Self::PartIsNotConfirmed,
+        Self::SmallIsSettledInParts,
         Self::UndecidedIsCopied,
         Self::PartOfTransactionIsAccepted,
         Self::AckIsNotDeferred,

@@ -27,6 +27,8 @@ mod field_scenarios;
 mod fixed_scenarios;
 #[path = "simulation/jobs.rs"]
 mod jobs;
+#[path = "simulation/large_transaction_scenarios.rs"]
+mod large_transaction_scenarios;
 #[path = "simulation/member_scenarios.rs"]
 mod member_scenarios;
 #[cfg(feature = "mutations")]
@@ -119,7 +121,13 @@ fn replay(seed: u64) {
 #[test]
 fn seeds_that_have_found_bugs_pass() {
     let members = &["members that come and go", "members with"];
-    let seeds: [(&[&str], u64); 13] = [
+    let transactions = &["transactions", "disks and transfers"];
+    let seeds: [(&[&str], u64); 18] = [
+        (transactions, 137),
+        (transactions, 613),
+        (transactions, 2044),
+        (&[theme::SHARED_KEYS], 86),
+        (&[theme::SHARED_KEYS], 956),
         (&["transactions"], 185),
         (members, 91),
         (members, 266),

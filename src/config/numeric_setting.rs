@@ -27,7 +27,7 @@ pub const HINT_TTL_MS: NumericSetting = NumericSetting::new("hint_ttl_ms", 1000,
 pub const HINT_BYTES_MAX: NumericSetting = NumericSetting::new("hint_bytes_max", 0, 1 << 40);
 /// `anti_entropy_interval_ms` of `[server]`: up to an hour; 0 switches it off.
 pub const ANTI_ENTROPY_INTERVAL_MS: NumericSetting = NumericSetting::new("anti_entropy_interval_ms", 0, 3_600_000);
-/// `transaction_keys_max` of `[server]`: as many as a replica keeps promises for; 0 follows `request_timeout_ms`.
+/// `transaction_keys_max` of `[server]`: as many as a replica keeps promises for; 0 stands for as many as can be carried out.
 pub const TRANSACTION_KEYS_MAX: NumericSetting = NumericSetting::new("transaction_keys_max", 0, 1_000_000);
 /// `script_time_limit_ms` of `[server]`: up to an hour, which 0 stands for, too. The default is Redis' `busy-reply-threshold`.
 pub const SCRIPT_TIME_LIMIT_MS: NumericSetting = NumericSetting::new("script_time_limit_ms", 0, 3_600_000);

@@ -57,6 +57,7 @@ pub use updates::accept::UpdateWrite;
 pub use updates::edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
 pub use updates::further_slots::{FurtherSlots, LockingReader, NotLocked};
 pub use updates::intents::is_commit_record;
+pub use updates::large_intents::{IntentPart, LARGE_RECORD_PREFIX, PartResult, is_large_record};
 pub use updates::value_cache::ValueCache;
 
 use records::external::build_record;
@@ -315,7 +316,7 @@ impl LocalKvStore {
         let is_update = table.pending.entry(key.hash, version).is_some_and(|entry| entry.is_update);
         table.revert(key, version, context);
         if is_update {
-            self.promises.raise_min_ballot(slot, version);
+            self.promises.raise_min_ballot(slot, key.hash, version);
         }
     }
 
@@ -371,7 +372,7 @@ impl LocalKvStore {
     /// Purges all slots and returns unused memory. To be called now and then, because slots without writes purge
     /// nothing.
     pub fn sweep(&self, now: UnixMs) {
-        self.promises.sweep(now);
+        self.promises.sweep(&self.intents.large_ballots(), now);
         self.uncommitted.drain_timed_out(|arrived_at| self.context(Slot::FIRST, now).is_timed_out(arrived_at));
         for slot in self.dirty.iter() {
             self.change(slot, now, |table, _| {

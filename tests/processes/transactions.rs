@@ -67,13 +67,15 @@ fn transfers_keep_the_total_beside_single_updates_and_when_their_proposer_is_kil
 }
 
 #[test]
-fn a_transaction_with_more_keys_than_a_round_can_take_is_refused_and_locks_none() {
-    let cluster = Cluster::start(&Layout { request_timeout_ms: 1000, ..Layout::of(3) });
-    let mut client = cluster.node(0).client();
-    let pairs: Vec<String> = (0..40_001).map(|key| format!("{key} 7")).collect();
-    let refusal = ask(&mut client, &format!("MSETNX {}", pairs.join(" ")));
-    assert!(refusal.is_error("ERR not done: more than"), "{refusal:?}");
-    assert_eq!(ask(&mut client, "INCR 0"), Reply::Integer(1));
+fn a_transaction_with_more_keys_than_a_round_can_take_travels_in_parts() {
+    for nodes in [3, 5] {
+        let cluster = Cluster::start(&Layout { request_timeout_ms: 1000, ..Layout::of(nodes) });
+        let mut client = cluster.node(1).client();
+        let pairs: Vec<String> = (0..25_001).map(|key| format!("{key} 7")).collect();
+        assert_eq!(ask(&mut client, &format!("MSETNX {}", pairs.join(" "))), Reply::Integer(1));
+        assert_eq!(ask(&mut client, "DBSIZE"), Reply::Integer(25_001));
+        assert_eq!(ask(&mut cluster.node(2).client(), "INCR 25000"), Reply::Integer(8));
+    }
 }
 
 #[test]

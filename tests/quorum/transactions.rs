@@ -81,9 +81,25 @@ async fn what_a_dead_proposer_has_left_is_settled_as_a_whole() {
 #[tokio::test(start_paused = true)]
 async fn msetnx_in_one_slot_takes_more_keys_than_a_transaction() {
     let cluster = three().with(|config| config.request_timeout_ms = 40).start().await;
+    for node in cluster.indices() {
+        cluster.node(node).replica().limits.keys_max.store(1600, std::sync::atomic::Ordering::Relaxed);
+    }
     let pairs: Vec<String> = (0..1601).map(|key| format!("{{t}}{key} 7")).collect();
     assert_eq!(cluster.update(0, &format!("MSETNX {}", pairs.join(" "))).await, ClientReply::value(":1"));
     assert_eq!(cluster.update(1, "INCR {t}1600").await, ClientReply::value(":8"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_cannot_travel_in_parts_is_refused_with_the_remedy_and_locks_no_key() {
+    let keys: Vec<String> = (0..1001).map(|key| key.to_string()).collect();
+    for (setup, remedy) in
+        [(three().second_release(), "upgrade node-"), (Setup::new(3, (3, 1, 3)), "make write_quorum")]
+    {
+        let cluster = setup.with(|config| config.request_timeout_ms = 40).start().await;
+        let refusal = format!("{:?}", cluster.update(0, &format!("{TOTAL} {}", keys.join(" "))).await);
+        assert!(refusal.contains("more than 1000 keys") && refusal.contains(remedy), "{refusal}");
+        assert_eq!(total(&cluster, 0).await, ClientReply::value(":0"));
+    }
 }
 
 #[tokio::test(start_paused = true)]

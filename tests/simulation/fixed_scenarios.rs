@@ -17,8 +17,8 @@ use ringkv::version::{Base, Hlc, Version};
 
 use crate::support::cluster::{ClientReply, Setup, TOTAL, TRANSFER, index, slot};
 use crate::{
-    disk_scenarios, member_scenarios, recorded_delta_scenarios, session_scenarios, shared_key_scenarios,
-    tombstone_scenarios,
+    disk_scenarios, large_transaction_scenarios, member_scenarios, recorded_delta_scenarios, session_scenarios,
+    shared_key_scenarios, tombstone_scenarios,
 };
 
 /// Runs the scenario for the rule of a mutation, if there is one.
@@ -29,6 +29,7 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         tombstone_scenarios::scenario_of,
         shared_key_scenarios::scenario_of,
         recorded_delta_scenarios::scenario_of,
+        large_transaction_scenarios::scenario_of,
     ];
     if let Some(scenario) = finders.iter().find_map(|scenario_of| scenario_of(rule)) {
         return Some(std::panic::catch_unwind(scenario).map_err(|_| "an assertion of its scenario".to_owned()));

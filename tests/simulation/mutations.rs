@@ -61,6 +61,8 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::RecordedBaseHasNoQuorum
         | Mutation::RecordedBaseMayExpire
         | Mutation::RecordedDeltaOnAnyBase
+        | Mutation::PartIsNotConfirmed
+        | Mutation::SmallIsSettledInParts
         | Mutation::CacheIgnoresVersion => &["transactions across replicas"],
         Mutation::KeyIsNotReserved
         | Mutation::AnyBaseIsAccepted

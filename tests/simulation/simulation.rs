@@ -75,7 +75,16 @@ impl Simulation {
         };
         let keys = (0..scenario.keys).map(|number| format!("k{number}")).collect();
         let accounts = (0..ACCOUNTS).map(|number| format!("account{number}")).collect();
-        let cluster = Setup { disks: scenario.theme.disks, ..setup }.start().await;
+        // In a quarter of the seeds, transactions of two or three keys are large, at all nodes or at some.
+        let part_keys: &[usize] = match seed % 17 {
+            _ if scenario.theme.is_healthy() => &[0],
+            1 => &[1],
+            3 => &[2],
+            4 => &[1, 0],
+            8 => &[0, 1, 2],
+            _ => &[0],
+        };
+        let cluster = Setup { disks: scenario.theme.disks, part_keys, ..setup }.start().await;
         let has_first_release = scenario.refusing().is_some() || scenario.theme.name.contains("two releases");
         let has_transactions =
             ["transactions", "disks and transfers"].iter().any(|start| scenario.theme.name.starts_with(start));

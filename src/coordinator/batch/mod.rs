@@ -186,7 +186,7 @@ impl<'a> Batch<'a> {
                     self.send_transaction(operation, &mut plan, builder, now);
                     None
                 }
-                Progress::Prepare { .. } => Some(self.send_prepare(operation, &mut plan, builder, now)),
+                Progress::Prepare { .. } => self.send_prepare(operation, &mut plan, builder, now),
                 _ => None,
             };
             extend(&mut stamps, stamp);

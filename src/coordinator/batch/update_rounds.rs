@@ -1,5 +1,6 @@
 //! The rounds of updates as operations of a batch: prepares, and writes under a promised ballot.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -8,9 +9,10 @@ use super::transaction_writes::begin_transaction;
 use crate::coordinator::batch::convert::{prepare_outcome, prepare_reply, write_reply};
 use crate::coordinator::batch::in_flight_messages::InFlightMessage;
 use crate::coordinator::batch::message_builder::{MessageBuilder, ReplyTarget, RequestKind};
-use crate::coordinator::batch::operation_state::{OperationState, Progress};
+use crate::coordinator::batch::operation_state::{Completion, OperationState, Progress};
 use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::update::prepare::{PrepareOptions, PrepareReply};
+use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
 use crate::peer::{OmittedValues, PeerRequest, Release, UpdateRequest};
 use crate::ring::Slot;
@@ -19,20 +21,21 @@ use crate::version::{Hlc, Version};
 
 impl Batch<'_> {
     /// Draws the ballot of an update and adds its prepare to the messages for all replicas, to be sent under the same
-    /// stamp lock.
+    /// stamp lock. Returns the time of the ballot, unless that is of a large transaction, which guards the watermark itself.
     pub(super) fn send_prepare(
         &mut self,
         operation: usize,
         plan: &mut ReplicaPlan<'_>,
         builder: &mut MessageBuilder,
         now: UnixMs,
-    ) -> Hlc {
+    ) -> Option<Hlc> {
         let coordinator = self.coordinator;
         let replica = &coordinator.replica;
         let draw = || Version::new(replica.clock.tick(now), replica.number, replica.incarnation());
         let OperationState { slot, key, progress: stage } = &mut self.operations[operation];
-        let Progress::Prepare { progress, transaction } = stage else { return draw().hlc() };
-        let ballot = match transaction {
+        let Progress::Prepare { progress, transaction } = stage else { return None };
+        let large = transaction.as_ref().filter(|keys| keys.is_large);
+        let ballot = match &*transaction {
             None => draw(),
             Some(keys) => match keys.ballot.get() {
                 Some(&ballot) => ballot,
@@ -48,7 +51,8 @@ impl Batch<'_> {
         }
         let known = progress.select_known();
         for (position, &node) in replicas.iter().enumerate() {
-            if node == replica.number || plan.peer(node).incarnation.is_none() {
+            let lacks_intent = large.is_some_and(|keys| !keys.participants.contains(&node));
+            if node == replica.number || plan.peer(node).incarnation.is_none() || lacks_intent {
                 continue;
             }
             progress.sent(position);
@@ -63,7 +67,7 @@ impl Batch<'_> {
             let target = ReplyTarget { operation, kind: RequestKind::Prepare };
             builder.push(node, &PeerRequest::Update(request), target);
         }
-        ballot.hlc()
+        large.is_none().then(|| ballot.hlc())
     }
 
     /// Handles the responses to a round that have arrived. Ready if there was one.
@@ -82,6 +86,23 @@ impl Batch<'_> {
             return Poll::Ready(());
         }
         next
+    }
+
+    /// Sends the operations of one step of a transaction, and returns how they have ended. If `awaits_all`, that is after every
+    /// replica has responded, so that the next step does not queue up before a slow one.
+    pub(in crate::coordinator) async fn run_step(
+        coordinator: &ConsistentHashingKvStore,
+        operations: Vec<OperationState>,
+        awaits_all: bool,
+    ) -> Vec<Completion> {
+        let mut batch =
+            Batch::start(coordinator, coordinator.quorum(), operations.into(), coordinator.replica.wall.now());
+        let is_done = |operation: &OperationState| matches!(operation.progress, Progress::Done(_));
+        while !batch.operations.iter().all(is_done) || awaits_all && !batch.in_flight.is_empty() {
+            poll_fn(|context| batch.poll_round(context)).await;
+        }
+        HintCollector::finish(batch.hints.take(), &coordinator.replica, batch.in_flight.drain(..));
+        batch.operations.iter_mut().filter_map(OperationState::take_completion).collect()
     }
 
     /// Completes the prepares that have enough replies.
@@ -119,7 +140,7 @@ impl Batch<'_> {
                 write.copy_base_to(replica, now);
                 let reply = replica.accept(write.local().record, (write.ballot, write.base), now);
                 progress.answered(position, attempt, write_reply(Ok(reply)));
-            } else if let Some(incarnation) = plan.peer(node).incarnation {
+            } else if let Some(incarnation) = plan.peer(node).incarnation.filter(|_| !write.leaves_out(node)) {
                 progress.sent(position, incarnation);
                 let is_large = write.is_large_for(node);
                 builder.push_accept(

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::coordinator::update::key_write::KeyContent;
 use crate::database::Database;
 use crate::ring::Slot;
-use crate::store::{Body, Entry};
+use crate::store::{Body, Entry, LARGE_RECORD_PREFIX};
 use crate::time::UnixMs;
 use crate::value::{DecodeError, Value, delta};
 use crate::version::Version;
@@ -48,8 +48,8 @@ impl RecordedWrite<'_> {
 }
 
 /// The key of a commit record in `slot`. No other has the same `id`.
-pub(super) fn key(id: Version, slot: Slot) -> Bytes {
-    let id = id.to_text();
+pub(super) fn key(id: Version, slot: Slot, is_large: bool) -> Bytes {
+    let id = [if is_large { LARGE_RECORD_PREFIX } else { b"" }, &id.to_text()[..]].concat();
     Database::INTERNAL.qualify(&[&id[..], &slot.suffix_for(&id)].concat())
 }
 
@@ -67,7 +67,7 @@ pub(super) fn decode(mut bytes: &[u8]) -> Option<Vec<RecordedWrite<'_>>> {
 mod tests {
     use super::*;
     use crate::ring::NodeNumber;
-    use crate::store::is_commit_record;
+    use crate::store::{is_commit_record, is_large_record};
     use crate::version::{Hlc, Incarnation};
 
     fn version(hlc: u64) -> Version {
@@ -77,8 +77,9 @@ mod tests {
     #[test]
     fn a_key_is_in_the_given_slot_and_no_client_can_name_it() {
         for slot in Slot::all() {
-            let key = key(version(slot.number().into()), slot);
-            assert_eq!(Slot::of_key(&key), slot);
+            let is_large = slot.number() % 2 == 1;
+            let key = key(version(slot.number().into()), slot, is_large);
+            assert_eq!((Slot::of_key(&key), is_large_record(&key)), (slot, is_large));
             assert!(is_commit_record(&key) && !is_commit_record(&Database::DEFAULT.qualify(&key)));
         }
     }

@@ -12,17 +12,17 @@
 //! first writes the record again as it was read, or a tombstone, so that all later ones decide alike. Its second gives
 //! each key the recorded value, unless the key has a newer one. If it leaves out keys that have no quorum, its third step
 //! keeps their writes in the record, and only those.
+//!
+//! A large transaction (`proposal/large.rs`) takes these steps wherever its keys are, and sends the second one in parts.
 
-use std::future::poll_fn;
-
-use bytes::Bytes;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use super::proposal::Proposal;
 use crate::coordinator::batch::Batch;
-use crate::coordinator::batch::operation_state::{Completion, OperationState, Progress};
+use crate::coordinator::batch::operation_state::{Completion, OperationState};
 use crate::coordinator::update::key_write::KeyWrite;
 use crate::coordinator::update::transaction::TransactionWrites;
-use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, Outcome, PendingBatch, QuorumError};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
@@ -31,21 +31,23 @@ use crate::store::is_commit_record;
 /// The writes of a distributed transaction, by their steps.
 pub(super) struct DistributedWrites {
     settles: bool,
+    is_large: bool,
     records: Vec<OperationState>,
-    keys: Vec<OperationState>,
+    /// The writes of keys that replicas accept together, and those that they accept one by one.
+    groups: Vec<OperationState>,
+    single: Vec<KeyWrite>,
+    requesters: SmallVec<[NodeNumber; 4]>,
     /// The plain writes that delete the records, or shorten them.
     deletions: Vec<Operation>,
 }
 
 impl DistributedWrites {
-    /// `remainders` are the commit records that are not deleted, with what is left of them.
     pub(super) fn new(
         coordinator: &ConsistentHashingKvStore,
         TransactionWrites { ballot, writes }: TransactionWrites,
-        settles: bool,
-        remainders: &[(Bytes, Bytes)],
-        requesters: &[NodeNumber],
+        proposal: &Proposal,
     ) -> Self {
+        let (remainders, requesters) = (proposal.remainders(), proposal.requesters());
         let (records, writes): (Vec<_>, Vec<_>) = writes.into_iter().partition(|write| is_commit_record(&write.key));
         let delete = |record: &KeyWrite| {
             let value = remainders.iter().find(|(key, _)| *key == record.key).map(|(_, value)| value.clone());
@@ -56,15 +58,19 @@ impl DistributedWrites {
             }
         };
         let deletions = records.iter().filter(|record| record.local().record.value.is_some()).map(delete).collect();
-        let accept = |write| OperationState::accept(coordinator, write, requesters);
+        let records =
+            records.into_iter().map(|write| OperationState::accept(coordinator, write, &requesters)).collect();
         let accept_all =
-            |writes| OperationState::accept_all(coordinator, TransactionWrites { ballot, writes }, requesters);
+            |writes| OperationState::accept_all(coordinator, TransactionWrites { ballot, writes }, &requesters);
         // What is settled may have no commit record, and relies on replicas that accept all its writes or none.
-        let keys = match settles {
-            true => coordinator.group_by_replicas(writes, |write| write.slot).into_iter().map(accept_all).collect(),
-            false => writes.into_iter().map(accept).collect(),
-        };
-        Self { settles, records: records.into_iter().map(accept).collect(), keys, deletions }
+        let (together, mut single): (Vec<_>, Vec<_>) =
+            writes.into_iter().partition(|write| proposal.settles_together(&write.key));
+        let groups = coordinator.group_by_replicas(together, |write| write.slot).into_iter().map(accept_all).collect();
+        if let Some(participants) = proposal.large_participants() {
+            single.iter_mut().for_each(|write| write.restrict_to(participants));
+        }
+        let (settles, is_large) = (proposal.settles(), proposal.is_large());
+        Self { settles, is_large, records, groups, single, requesters, deletions }
     }
 
     /// Takes the steps. Unless the error is INDETERMINATE, nothing was written.
@@ -72,24 +78,41 @@ impl DistributedWrites {
         if self.settles && is_on(Mutation::DecisionIsNotWritten) {
             self.records.clear();
         }
-        let is_done = match accept_all(coordinator, self.records).await {
-            Ok(()) => accept_all(coordinator, self.keys).await.is_ok() && delete_all(coordinator, self.deletions).await,
+        let is_done = match accept_all(coordinator, std::mem::take(&mut self.records), self.is_large).await {
+            Ok(()) => self.write_keys(coordinator).await && delete_all(coordinator, self.deletions).await,
             Err(_) if self.settles => false,
             Err(failure) => return Err(failure),
         };
         if is_done { Ok(()) } else { Err(unfinished(coordinator)) }
     }
+
+    /// Takes the second step, and returns whether all keys are written.
+    async fn write_keys(&mut self, coordinator: &ConsistentHashingKvStore) -> bool {
+        let (mut part, mut single) = (std::mem::take(&mut self.groups), std::mem::take(&mut self.single).into_iter());
+        loop {
+            let len = match self.is_large {
+                true => coordinator.part_len(single.as_slice().iter().map(KeyWrite::sent_bytes)),
+                false => single.len(),
+            };
+            let accept = |write| OperationState::accept(coordinator, write, &self.requesters);
+            part.extend(single.by_ref().take(len).map(accept));
+            if accept_all(coordinator, std::mem::take(&mut part), self.is_large).await.is_err() {
+                return false;
+            } else if single.len() == 0 {
+                return true;
+            }
+        }
+    }
 }
 
-/// Carries out the writes of one step. The error is how one of them has failed.
-async fn accept_all(coordinator: &ConsistentHashingKvStore, writes: Vec<OperationState>) -> Result<(), Completion> {
+/// Carries out the writes of one step, or of a part of it. The error is how one of them has failed.
+async fn accept_all(
+    coordinator: &ConsistentHashingKvStore,
+    writes: Vec<OperationState>,
+    is_large: bool,
+) -> Result<(), Completion> {
     let began = Instant::now();
-    let mut batch = Batch::start(coordinator, coordinator.quorum(), writes.into(), coordinator.replica.wall.now());
-    while !batch.operations.iter().all(|write| matches!(write.progress, Progress::Done(_))) {
-        poll_fn(|context| batch.poll_round(context)).await;
-    }
-    HintCollector::finish(batch.hints.take(), &coordinator.replica, batch.in_flight.drain(..));
-    let mut completions = batch.operations.iter_mut().filter_map(OperationState::take_completion);
+    let mut completions = Batch::run_step(coordinator, writes, is_large).await.into_iter();
     match completions.find(|completion| !matches!(completion, Completion::Outcome(Outcome::Written(_)))) {
         _ if !is_durable(coordinator, began).await => Err(unfinished(coordinator)),
         failure => failure.map_or(Ok(()), Err),

@@ -62,7 +62,12 @@ struct ReplyDeadline {
 impl ReplyDeadline {
     /// Starts the time, once the proposer has accepted the updates.
     fn start(&mut self, request_timeout: Duration) {
-        self.ends_at = Instant::now() + request_timeout * REPLY_TIMEOUTS + self.script_time;
+        self.start_at(Instant::now(), request_timeout);
+    }
+
+    /// Starts it again from a moment at which the proposer was at work.
+    fn start_at(&mut self, moment: Instant, request_timeout: Duration) {
+        self.ends_at = self.ends_at.max(moment + request_timeout * REPLY_TIMEOUTS + self.script_time);
     }
 
     /// When to check next whether the proposer is reachable; `None` if the time is over.
@@ -278,6 +283,9 @@ impl UpdateEngine {
                 return result.ok();
             }
             let ReplyDeadline { proposer, incarnation, .. } = *deadline;
+            if let Some(renewed_at) = self.replica.forwarded.last_renewal(proposer) {
+                deadline.start_at(renewed_at, request_timeout);
+            }
             deadline.set_reachable(
                 peers.link_state(proposer) == LinkState::Up && peers.incarnation(proposer) == incarnation,
             );

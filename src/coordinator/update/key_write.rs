@@ -55,6 +55,8 @@ struct Delivery {
     /// Whether it gets the base first, which a revert has to restore.
     gets_base: bool,
     gets_delta: bool,
+    /// Whether it was not asked for a promise, so that it can take the write only as a hint.
+    is_left_out: bool,
 }
 
 impl KeyWrite {
@@ -77,7 +79,7 @@ impl KeyWrite {
             // A delta is refused without its base, so only a replica that is known to lack that needs it.
             let may_lack = is_lacking || delta.is_none() || node == replica.number;
             let gets_base = !is_agreed && newest.is_some() && !prepared.holders[position] && may_lack;
-            Delivery { node, gets_base, gets_delta: delta.is_some() && (gets_base || !is_lacking) }
+            Delivery { node, gets_base, gets_delta: delta.is_some() && (gets_base || !is_lacking), is_left_out: false }
         };
         let replicas: SmallVec<[Delivery; 5]> =
             replica.topology.replicas(slot).iter().enumerate().map(delivery).collect();
@@ -101,6 +103,15 @@ impl KeyWrite {
         *self.replicas.iter().find(|delivery| delivery.node == node).expect("writes go to the replicas of their key")
     }
 
+    /// Leaves out the replicas that are not among these nodes.
+    pub(super) fn restrict_to(&mut self, nodes: &[NodeNumber]) {
+        self.replicas.iter_mut().for_each(|delivery| delivery.is_left_out = !nodes.contains(&delivery.node));
+    }
+
+    pub(in crate::coordinator) fn leaves_out(&self, node: NodeNumber) -> bool {
+        self.delivery(node).is_left_out
+    }
+
     /// The value as another node gets it; `None` deletes.
     pub(in crate::coordinator) fn payload_for(&self, node: NodeNumber) -> Option<&Payload> {
         if self.delivery(node).gets_delta { self.delta.as_ref() } else { self.whole.as_ref() }
@@ -114,6 +125,13 @@ impl KeyWrite {
     pub(in crate::coordinator) fn is_large_for(&self, node: NodeNumber) -> bool {
         let base = self.base_for(node).and_then(|base| base.payload.as_ref());
         base.into_iter().chain(self.payload_for(node)).any(|payload| payload.bytes.len() >= LARGE_BULK_BYTES)
+    }
+
+    /// About how many bytes a replica is sent at most.
+    pub(super) fn sent_bytes(&self) -> usize {
+        let base = self.base_record.as_ref().and_then(|base| base.payload.as_ref());
+        let payloads = base.into_iter().chain(self.whole.as_ref().or(self.delta.as_ref()));
+        self.key.len() + payloads.map(|payload| payload.bytes.len()).sum::<usize>()
     }
 
     /// Whether the next write of the key is likely to be a delta, which must not overtake this one.

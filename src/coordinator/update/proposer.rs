@@ -105,7 +105,11 @@ impl UpdateEngine {
     /// are refused. If this node is the only replica, quick updates are carried out at once.
     fn start_proposal(&self, mut group: UpdateGroup) -> Option<Proposal> {
         let request_timeout = self.replica.config.request_timeout();
-        let is_overdue = |update: &QueuedUpdate| update.arrived_at.elapsed() >= request_timeout * REPLY_TIMEOUTS;
+        let is_long_ago = |moment: Instant| moment.elapsed() >= request_timeout * REPLY_TIMEOUTS;
+        let is_overdue = |update: &QueuedUpdate| {
+            is_long_ago(update.arrived_at)
+                && self.replica.forwarded.last_renewal(self.replica.number).is_none_or(is_long_ago)
+        };
         let is_alone = self.replica.topology.is_unreplicated();
         if group.updates.iter().any(is_overdue) {
             let updates = std::mem::take(&mut group.updates);

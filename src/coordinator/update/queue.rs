@@ -20,6 +20,10 @@ use super::{Action, Keys};
 /// The most updates of a group, and the most bytes of their arguments. A single update may have more.
 const MEMBERS_MAX: usize = 1024;
 const BYTES_MAX: usize = 1 << 20;
+/// How many keys are taken or released under the lock at a time, so that a large transaction does not stop other updates.
+const LOCKED_KEYS_MAX: usize = 4096;
+/// A table with room for more keys gives it back when they are released.
+const CAPACITY_KEPT: usize = 1 << 16;
 
 /// Updates that are proposed together, in their order. The keys are in use until [`KeyQueues::release`].
 pub(super) struct UpdateGroup {
@@ -155,6 +159,15 @@ impl KeyQueues {
     /// Takes further keys for a running group until [`Self::release`], unless another group has one of them or an update that
     /// has arrived before `arrived_at` waits for it. It never waits itself.
     pub(super) fn try_acquire(&self, keys: &[Bytes], arrived_at: Instant) -> bool {
+        let taken = keys.chunks(LOCKED_KEYS_MAX).take_while(|keys| self.try_acquire_at_once(keys, arrived_at));
+        let taken: usize = taken.map(<[Bytes]>::len).sum();
+        if taken < keys.len() {
+            self.release(&keys[..taken]);
+        }
+        taken == keys.len()
+    }
+
+    fn try_acquire_at_once(&self, keys: &[Bytes], arrived_at: Instant) -> bool {
         let state = &mut *self.0.lock();
         let is_earlier =
             |ticket: &Ticket| state.waiting.get(ticket).is_some_and(|first| first.update.arrived_at < arrived_at);
@@ -168,6 +181,10 @@ impl KeyQueues {
 
     /// Releases keys. Returns whether an update waits for one of them.
     pub(super) fn release(&self, keys: &[Bytes]) -> bool {
+        keys.chunks(LOCKED_KEYS_MAX).fold(false, |is_awaited, keys| self.release_at_once(keys) || is_awaited)
+    }
+
+    fn release_at_once(&self, keys: &[Bytes]) -> bool {
         let state = &mut *self.0.lock();
         for key in keys {
             let Some(queue) = state.keys.get_mut(key) else { continue };
@@ -176,6 +193,9 @@ impl KeyQueues {
                 Some(&ticket) => state.candidates.push(ticket),
                 None => drop(state.keys.remove(key)),
             }
+        }
+        if state.keys.capacity() > CAPACITY_KEPT && state.keys.len() < CAPACITY_KEPT / 16 {
+            state.keys.shrink_to_fit();
         }
         !state.candidates.is_empty()
     }

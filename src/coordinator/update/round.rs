@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, sleep};
 
 use super::distributed::DistributedWrites;
-use super::proposal::{AttemptResult, NextWrites, Proposal};
+use super::proposal::{AttemptResult, LargeAttempt, NextWrites, Proposal};
 use super::queued_update::{QueuedUpdate, ReplyTo};
 use super::replies::PeerReplies;
 use crate::coordinator::UpdateEngine;
@@ -54,6 +54,8 @@ struct Round<'a> {
     replies: PeerReplies,
     /// Keeps the watermark below the round, whose writes may be reverted until it ends.
     guard: Option<WatermarkGuard<'a>>,
+    /// The attempts of the proposals that are large.
+    large: Vec<(usize, LargeAttempt<'a>)>,
 }
 
 type Steps<'a> = Pin<Box<dyn Future<Output = Result<(), Completion>> + Send + 'a>>;
@@ -88,8 +90,13 @@ impl UpdateEngine {
             ready: Vec::new(),
             replies: PeerReplies::default(),
             guard: None,
+            large: Vec::new(),
         };
         let began = Instant::now();
+        round.begin_attempts();
+        if round.proposals.iter().flatten().any(Proposal::is_large) {
+            Box::pin(round.prepare_large()).await;
+        }
         round.prepare_all();
         loop {
             round.advance(began);
@@ -102,12 +109,22 @@ impl UpdateEngine {
 }
 
 impl Round<'_> {
-    /// Sends the prepares for all keys at once.
-    fn prepare_all(&mut self) {
-        self.predict_all();
-        let (mut keys, mut states) = (Vec::new(), Vec::new());
+    /// Prepares the keys of large transactions, part by part. Such a one has a thread, and so a round, of its own.
+    async fn prepare_large(&mut self) {
         for (place, proposal) in self.proposals.iter_mut().enumerate() {
-            let prepares = proposal.iter_mut().flat_map(|proposal| proposal.start_attempt(self.engine));
+            if let Some(proposal) = proposal.as_mut().filter(|proposal| proposal.is_large()) {
+                self.large.push((place, proposal.prepare_in_parts(self.engine).await));
+                self.ready.push(place);
+            }
+        }
+    }
+
+    /// Sends the prepares for the keys of all other proposals at once.
+    fn prepare_all(&mut self) {
+        let (mut keys, mut states) = (Vec::new(), Vec::new());
+        for (place, proposal) in self.proposals.iter().enumerate() {
+            let small = proposal.iter().filter(|proposal| !proposal.is_large());
+            let prepares = small.flat_map(|proposal| proposal.prepares(self.engine, 0..proposal.key_count()));
             for (key, prepare) in prepares.enumerate() {
                 keys.push((place, Some(key)));
                 states.push(prepare);
@@ -118,16 +135,18 @@ impl Round<'_> {
         }
     }
 
-    /// Finds the keys of open updates. A proposal that turns out slow, or has no update left, leaves the round.
-    fn predict_all(&mut self) {
+    /// Finds the keys of each proposal, and begins its attempt. One that turns out slow, or has no update left, leaves the round.
+    fn begin_attempts(&mut self) {
         for proposal in
-            self.proposals.iter_mut().filter_map(|proposal| proposal.take_if(|proposal| !proposal.predict(self.engine)))
+            self.proposals.iter_mut().filter_map(|slot| slot.take_if(|proposal| !proposal.find_keys(self.engine)))
         {
+            let settles = proposal.settles();
             match proposal.is_empty() {
-                true => self.engine.release_keys(&proposal.into_parts().0, false),
+                true => self.engine.release_keys(&proposal.into_parts().0, settles),
                 false => self.retries.push(self.engine, proposal),
             }
         }
+        self.proposals.iter_mut().flatten().for_each(|proposal| proposal.begin_attempt(self.engine));
     }
 
     fn send(&mut self, keys: Vec<(usize, Option<usize>)>, states: Vec<OperationState>) {
@@ -166,14 +185,7 @@ impl Round<'_> {
                         }
                     }
                     NextWrites::Distributed(writes) => {
-                        let (remainders, requesters) = (proposal.remainders(), proposal.requesters());
-                        let writes = DistributedWrites::new(
-                            &self.engine.coordinator,
-                            writes,
-                            proposal.settles(),
-                            remainders,
-                            &requesters,
-                        );
+                        let writes = DistributedWrites::new(&self.engine.coordinator, writes, proposal);
                         self.distributed.push((place, Box::pin(writes.write(&self.engine.coordinator))));
                         continue;
                     }
@@ -201,6 +213,8 @@ impl Round<'_> {
     fn finish(&mut self, place: usize) {
         let Some(mut proposal) = self.proposals[place].take() else { return };
         proposal.resolve(self.engine);
+        // Until its replies are on their way, it counts as being at work.
+        let _large: Vec<_> = self.large.extract_if(.., |(other, _)| *other == place).collect();
         let replies = match proposal.finish_attempt(self.engine) {
             AttemptResult::Retry => return self.retries.push(self.engine, proposal),
             AttemptResult::Reply(replies) => replies,

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::coordinator::UpdateEngine;
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, Release, TransactionRequest};
 use crate::ring::Slot;
-use crate::store::is_commit_record;
+use crate::store::{is_commit_record, is_large_record};
 
 impl UpdateEngine {
     /// Asks the replicas of these keys to settle them, in the order of their numbers and up to this node. Returns whether
@@ -36,7 +36,8 @@ impl UpdateEngine {
     ///
     /// Leaving any out takes all commit records, which say what the other keys are to hold. Their intents have to be two
     /// `request_timeout`s old: by then each replica that has promised a key that is left out takes its own for overdue
-    /// (`store/updates/intents.rs`). Nodes with higher numbers wait longer, so that mostly one does it.
+    /// (`store/updates/intents.rs`). Nodes with higher numbers wait longer, so that mostly one does it. A large
+    /// transaction is settled whole.
     pub(super) fn keys_to_leave_out(&self, keys: &[Bytes]) -> Option<Vec<Bytes>> {
         let replica = &*self.replica;
         let has_quorums = |keys: &[&Bytes]| replica.reaches_quorums(keys.iter().map(|key| &key[..]));
@@ -51,6 +52,7 @@ impl UpdateEngine {
         let rank = replicas.into_iter().filter(|&node| node < replica.number && self.is_linked(node)).count() as u64;
         let (age_ms, now) = (replica.config.request_timeout_ms * (4 + rank) / 2, replica.wall.now());
         let may_leave_out = !records.is_empty()
+            && !records.iter().any(|record| is_large_record(record))
             && records.iter().all(|record| replica.store.has_old_intent(record, age_ms, now))
             && replica.all_have(Release::Third);
         // Keys with the same replicas may have been written together, without the commit record.

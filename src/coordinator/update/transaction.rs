@@ -12,6 +12,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::key_write::KeyWrite;
+use crate::config::TRANSACTION_KEYS_MAX;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{PeerMessage, PeerRequest, Release, TransactionRequest};
 use crate::ring::{NodeNumber, Slot};
@@ -22,9 +23,13 @@ pub(super) const RECORDED_BYTES_MAX: usize = 64 << 20;
 /// How large its values may be in all beside a node of an older release, which needs them whole.
 pub(super) const OLDER_RELEASE_BYTES_MAX: usize = 8 << 20;
 
-/// How many keys a replicated transaction may have for each millisecond of `request_timeout`. Each of its rounds has to
-/// end within that time, and one that never does could not be settled either.
-const KEYS_PER_TIMEOUT_MS: usize = 40;
+/// How many keys a transaction may send at once for each millisecond of `request_timeout`. Each of its rounds has to end within
+/// that time, and one that never does could not be settled either. With more keys it is *large*, and travels in parts.
+const KEYS_PER_TIMEOUT_MS: usize = 25;
+/// The most keys of a part. They take a node a few milliseconds.
+const PART_KEYS_MAX: usize = 1024;
+/// A part ends with the key or write with which it has so many bytes.
+const PART_BYTES: usize = 512 << 10;
 
 /// The keys of a transaction that is being prepared.
 #[derive(Debug)]
@@ -34,6 +39,8 @@ pub(in crate::coordinator) struct TransactionKeys {
     pub(in crate::coordinator) participants: SmallVec<[NodeNumber; 5]>,
     /// Whether it settles other transactions of these keys, which their proposers have left.
     pub(in crate::coordinator) settles: bool,
+    /// Whether it is large. Then `keys` is empty, as they are sent in parts, and only `participants` are asked for promises.
+    pub(in crate::coordinator) is_large: bool,
     /// The ballot of all keys, drawn when the first of them is prepared.
     pub(in crate::coordinator) ballot: OnceLock<Version>,
 }
@@ -67,12 +74,25 @@ pub enum TransactionError {
         mib = OLDER_RELEASE_BYTES_MAX >> 20
     )]
     TooLargeForOlderRelease(String),
-    /// There are more keys than this.
+    /// It has more keys than this, and its changes are too large for that.
     #[error(
-        "ERR not done: more than {0} keys in one transaction or script; divide it, use a pipeline without MULTI, or \
-         raise transaction-keys-max and request_timeout_ms"
+        "ERR not done: a transaction or script of more than {0} keys may change {mib} MiB at most; divide it, use a pipeline \
+         without MULTI, or raise request_timeout_ms",
+        mib = RECORDED_BYTES_MAX >> 20
+    )]
+    TooLargeForItsKeys(usize),
+    /// There are more keys than `transaction_keys_max` allows, which is this.
+    #[error(
+        "ERR not done: more than {0} keys in one transaction or script; divide it, or use a pipeline without MULTI (the limit \
+         is the setting transaction-keys-max)"
     )]
     TooManyKeys(usize),
+    /// There are more keys than can be sent at once, which is the first field, and the second would allow parts.
+    #[error(
+        "ERR not done: more than {0} keys in one transaction or script; divide it, use a pipeline without MULTI, raise \
+         request_timeout_ms, or {1}"
+    )]
+    TooManyKeysAtOnce(usize, String),
     /// Nodes of an earlier release are left in the cluster.
     #[error("ERR keys of several slots can be updated at once when all nodes run this release; upgrade {0}")]
     EarlierRelease(String),
@@ -113,19 +133,59 @@ impl ConsistentHashingKvStore {
         is_supported && self.have_same_replicas(slots.iter().copied())
     }
 
-    /// How many keys rounds can update at once.
-    pub(super) fn transaction_keys_max(&self) -> usize {
+    /// How many keys a transaction can send at once.
+    pub(super) fn keys_at_once(&self) -> usize {
         let timeout_ms = usize::try_from(self.replica.config.request_timeout_ms).unwrap_or(usize::MAX);
+        timeout_ms.saturating_mul(KEYS_PER_TIMEOUT_MS)
+    }
+
+    /// Whether transactions can travel in parts, which takes a commit record.
+    fn allows_parts(&self) -> bool {
+        let quorum = self.quorum();
+        quorum.replicas > 1 && 2 * quorum.write > quorum.replicas && self.replica.all_have(Release::Third)
+    }
+
+    /// Whether a transaction of so many keys travels in parts.
+    pub(super) fn is_large(&self, keys: usize) -> bool {
+        let small_keys_max = match self.replica.limits.part_keys.load(Ordering::Relaxed) {
+            0 => self.keys_at_once(),
+            keys => keys,
+        };
+        keys > small_keys_max && self.allows_parts()
+    }
+
+    /// How many of the next items, which have these sizes, make a part.
+    pub(super) fn part_len(&self, sizes: impl Iterator<Item = usize>) -> usize {
+        let keys_max = match self.replica.limits.part_keys.load(Ordering::Relaxed) {
+            0 => PART_KEYS_MAX.min(self.keys_at_once()),
+            keys => keys,
+        };
+        let sizes_before = sizes.take(keys_max).scan(0, |sum, size| Some(std::mem::replace(sum, *sum + size)));
+        sizes_before.take_while(|&bytes| bytes < PART_BYTES).count()
+    }
+
+    /// How many keys a transaction may have.
+    pub(super) fn transaction_keys_max(&self) -> usize {
         match self.replica.limits.keys_max.load(Ordering::Relaxed) {
-            0 => timeout_ms.saturating_mul(KEYS_PER_TIMEOUT_MS),
+            0 if self.allows_parts() => usize::try_from(TRANSACTION_KEYS_MAX.max).unwrap_or(usize::MAX),
+            0 => self.keys_at_once(),
             keys => keys,
         }
     }
 
-    /// Checks that rounds can update so many keys at once.
+    /// Checks that a transaction may have so many keys.
     pub(super) fn check_key_count(&self, keys: usize) -> Result<(), TransactionError> {
         let keys_max = self.transaction_keys_max();
-        if keys > keys_max { Err(TransactionError::TooManyKeys(keys_max)) } else { Ok(()) }
+        if keys <= keys_max {
+            return Ok(());
+        } else if self.allows_parts() || self.replica.limits.keys_max.load(Ordering::Relaxed) > 0 {
+            return Err(TransactionError::TooManyKeys(keys_max));
+        }
+        let remedy = match self.replica.all_have(Release::Third) {
+            true => "make write_quorum more than half of replication_factor".to_owned(),
+            false => format!("upgrade {}", self.names_before(Release::Third)),
+        };
+        Err(TransactionError::TooManyKeysAtOnce(keys_max, remedy))
     }
 
     /// Whether the same nodes keep all these slots.
@@ -182,7 +242,7 @@ impl ConsistentHashingKvStore {
         self.tell_participants(&nodes, TransactionRequest::Announce { ballot, keys });
     }
 
-    fn tell_participants(&self, participants: &[NodeNumber], request: TransactionRequest<'_>) {
+    pub(super) fn tell_participants(&self, participants: &[NodeNumber], request: TransactionRequest<'_>) {
         let request = PeerRequest::Transaction(request);
         for &node in participants.iter().filter(|&&node| node != self.replica.number) {
             let mut message = PeerMessage::new();

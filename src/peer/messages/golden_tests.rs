@@ -520,6 +520,7 @@ fn contention_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
     let done = |result, versions| PeerRequest::Update(UpdateRequest::ForwardResult { id: 3, result, versions });
     let not_done = |reason| done(UpdateResult::NotDone { reason, message: b"ERR" }, Vec::new());
     let changed_slots = [Slot::of_key(b"k")].as_slice().into();
+    let part = TransactionRequest::Part { ballot: version(9), settles: true, before: 2, total: 5, keys: vec![b"k"] };
     vec![
         ("deferred", ask(Question::Deferred)),
         ("decide", ask(Question::Decide)),
@@ -527,6 +528,8 @@ fn contention_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("abandon", ask(Question::Abandon)),
         ("release", PeerRequest::Transaction(TransactionRequest::Release { ballot: version(9), keys: vec![b"k"] })),
         ("announce", PeerRequest::Transaction(TransactionRequest::Announce { ballot: version(9), keys: vec![b"k"] })),
+        ("part", PeerRequest::Transaction(part)),
+        ("renew", PeerRequest::Transaction(TransactionRequest::Renew { ballot: version(9) })),
         ("done", done(UpdateResult::Done { reply: b":1\r\n", changed_slots }, vec![(b"k", version(9))])),
         ("done-unknown", done(UpdateResult::Unknown { message: b"ERR" }, Vec::new())),
         ("done-unavailable", not_done(Reason::Unavailable)),

@@ -27,6 +27,25 @@ pub enum TransactionRequest<'a> {
         /// All its keys.
         keys: Vec<&'a [u8]>,
     },
+    /// Note the next keys of a large transaction: `RTXN PART ballot -|SETTLE before total key [key ..]`. The reply lists
+    /// intents, as that to [`Self::List`] does. Only for peers from the third release on.
+    Part {
+        /// The version that the transaction is going to write.
+        ballot: Version,
+        /// Whether it settles other transactions.
+        settles: bool,
+        /// How many keys the earlier parts have had.
+        before: usize,
+        /// How many keys all parts have.
+        total: usize,
+        /// The keys of this part.
+        keys: Vec<&'a [u8]>,
+    },
+    /// The sender is still at work on a large transaction: `RTXN RENEW ballot`. Only for peers from the third release on.
+    Renew {
+        /// The ballot of the transaction.
+        ballot: Version,
+    },
     /// The writes of the transaction, which a replica accepts all or not at all:
     /// `RTXN ACCEPT ballot count (key base expiry|-|DEL)* value*`. The values are last, so that large ones can be sent
     /// before the request; deletions have none.
@@ -139,6 +158,8 @@ pub struct TransactionWrite<'a> {
 const NAME: &str = "RTXN";
 
 const BEGIN: &[u8] = b"BEGIN";
+const PART: &[u8] = b"PART";
+const RENEW: &[u8] = b"RENEW";
 const ACCEPT: &[u8] = b"ACCEPT";
 const REVERT: &[u8] = b"REVERT";
 const RESOLVE: &[u8] = b"RESOLVE";
@@ -174,6 +195,16 @@ impl<'a> TransactionRequest<'a> {
                     reply::bulk(out, key);
                 }
             }
+            Self::Part { ballot, settles, before, total, keys } => {
+                begin(PART, *ballot, 3 + keys.len(), out);
+                reply::bulk(out, if *settles { SETTLES } else { NO_OPTION });
+                bulk_number(*before as u64, out);
+                bulk_number(*total as u64, out);
+                for key in keys {
+                    reply::bulk(out, key);
+                }
+            }
+            Self::Renew { ballot } => begin(RENEW, *ballot, 0, out),
             Self::Accept { ballot, writes } => {
                 let values = || writes.iter().filter_map(|write| write.record.value);
                 begin(ACCEPT, *ballot, 1 + WRITE_ARGS * writes.len() + values().count(), out);
@@ -243,6 +274,15 @@ impl<'a> TransactionRequest<'a> {
             (BEGIN, [NO_OPTION, keys @ ..]) if !keys.is_empty() => {
                 Ok(Self::Begin { ballot, settles: false, keys: keys.into() })
             }
+            (PART, [option @ (SETTLES | NO_OPTION), before, total, keys @ ..]) if !keys.is_empty() => {
+                let count = |word: &[u8]| {
+                    let count = parse_number(word).and_then(|count| usize::try_from(count).ok());
+                    count.ok_or_else(|| wrong_argument("number of keys", word))
+                };
+                let (settles, keys) = (*option == SETTLES, keys.into());
+                Ok(Self::Part { ballot, settles, before: count(before)?, total: count(total)?, keys })
+            }
+            (RENEW, []) => Ok(Self::Renew { ballot }),
             (ACCEPT, [count, rest @ ..]) => {
                 let count = parse_number(count).ok_or_else(|| wrong_argument("number of writes", count))?;
                 let heads = usize::try_from(count).ok().and_then(|count| count.checked_mul(WRITE_ARGS));

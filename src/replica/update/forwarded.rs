@@ -11,6 +11,7 @@ use bytes::Bytes;
 use fnv::{FnvBuildHasher, FnvHashMap};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
 use crate::codec::Protocol;
 use crate::peer::{PeerReply, UpdateResult};
@@ -104,6 +105,8 @@ pub struct ForwardedUpdates {
     /// This node's forwarded updates that wait for their replies, by id.
     pending: Mutex<FnvHashMap<u64, oneshot::Sender<ForwardResult>>>,
     next_id: AtomicU64,
+    /// When each proposer has last renewed a large transaction. The updates that wait for one are not overdue meanwhile.
+    renewals: Mutex<FnvHashMap<NodeNumber, Instant>>,
 }
 
 impl ForwardedUpdates {
@@ -117,7 +120,17 @@ impl ForwardedUpdates {
             arrived: Notify::new(),
             pending: Mutex::default(),
             next_id,
+            renewals: Mutex::default(),
         }
+    }
+
+    pub(super) fn note_renewal(&self, proposer: NodeNumber) {
+        self.renewals.lock().insert(proposer, Instant::now());
+    }
+
+    /// When a proposer was last known to be at work on a large transaction.
+    pub(crate) fn last_renewal(&self, proposer: NodeNumber) -> Option<Instant> {
+        self.renewals.lock().get(&proposer).copied()
     }
 
     /// Queues an update that a peer has forwarded.

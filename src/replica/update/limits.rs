@@ -14,8 +14,10 @@ const SCRIPT_MS_MIN: u64 = 1000;
 /// The limits, as the settings have them now.
 #[derive(Debug)]
 pub struct UpdateLimits {
-    /// `transaction_keys_max`; 0 if it follows from `request_timeout_ms`.
+    /// `transaction_keys_max`; 0 for as many as can be carried out.
     pub keys_max: AtomicUsize,
+    /// Unless it is 0, a transaction of more keys is large and has parts of so many. With it, simulations need only a few keys.
+    pub part_keys: AtomicUsize,
     /// `script_time_limit_ms`.
     pub script_ms: AtomicU64,
     /// `script_memory_bytes_max`.
@@ -28,6 +30,7 @@ impl Default for UpdateLimits {
     fn default() -> Self {
         Self {
             keys_max: AtomicUsize::new(0),
+            part_keys: AtomicUsize::new(0),
             script_ms: SCRIPT_TIME_LIMIT_MS_DEFAULT.into(),
             script_bytes: SCRIPT_MEMORY_BYTES_DEFAULT.into(),
             running: Mutex::default(),

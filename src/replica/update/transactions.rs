@@ -13,7 +13,7 @@ use crate::record::Record;
 use crate::replica::Replica;
 use crate::replica::requests::payloads::{ReceivedValue, UnknownValue};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{Decided, RevertResult, UpdateWrite};
+use crate::store::{Decided, IntentPart, PartResult, RevertResult, UpdateWrite, is_large_record};
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -38,12 +38,17 @@ impl Replica {
                 self.store.begin_transaction(ballot, keys.into_iter().map(Bytes::copy_from_slice), settles, now);
                 PeerReply::Ok
             }
+            TransactionRequest::Part { ballot, settles, before, total, keys } => {
+                let part = IntentPart { ballot, settles, before, total };
+                self.note_part(part, keys.into_iter().map(Bytes::copy_from_slice), now)
+            }
+            TransactionRequest::Renew { ballot } => {
+                self.renew_transaction(ballot, now);
+                PeerReply::Ok
+            }
             TransactionRequest::Accept { ballot, writes } => self.accept_received(&writes, ballot, values, now),
             TransactionRequest::Revert { ballot, keys } => self.revert_all(keys.into_iter(), ballot, now),
-            TransactionRequest::List => {
-                let intent = |(ballot, settles, keys)| Intent { ballot, settles, keys };
-                PeerReply::Intents(self.store.undecided_transactions().into_iter().map(intent).collect())
-            }
+            TransactionRequest::List => list(self.store.undecided_transactions()),
             TransactionRequest::Resolve { ballot, has_settled } => {
                 self.store.resolve_transaction(ballot, has_settled);
                 PeerReply::Ok
@@ -65,6 +70,25 @@ impl Replica {
             }
             TransactionRequest::Ask { question, version, key } => self.answer(question, key, version, now),
         }
+    }
+
+    /// Notes the next keys of a large transaction.
+    pub(crate) fn note_part(&self, part: IntentPart, keys: impl Iterator<Item = Bytes>, now: UnixMs) -> PeerReply {
+        // A catch-up may bring further intents, of which the reply has to tell.
+        if part.settles && self.syncing.count() > 0 {
+            return PeerReply::Syncing;
+        }
+        match self.store.add_intent_part(part, keys, now) {
+            PartResult::Noted(others) => list(others),
+            PartResult::Conflict(other) => PeerReply::Promised(other),
+            PartResult::OutOfOrder => PeerReply::Refused("ERR this part of a transaction is out of order".to_owned()),
+        }
+    }
+
+    /// Notes that the proposer of a large transaction is still at work.
+    pub(crate) fn renew_transaction(&self, ballot: Version, now: UnixMs) {
+        self.store.renew_transaction(ballot, now);
+        self.forwarded.note_renewal(ballot.node());
     }
 
     /// Answers a coordinator's question about one of its writes.
@@ -106,15 +130,21 @@ impl Replica {
         self.store.defers(key, version) && 2 * quorum.write > quorum.replicas && self.all_have(Release::Third)
     }
 
-    /// Whether enough replicas of each key are reachable and in sync for an update, as far as known here.
-    pub(crate) fn reaches_quorums<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
+    /// Whether enough replicas of each key are reachable and in sync for an update, as far as known here. The commit record of a
+    /// large transaction stands for all its keys, which only a node knows that has its intent and is in sync.
+    pub(crate) fn reaches_quorums<'k>(&self, mut keys: impl Iterator<Item = &'k [u8]>) -> bool {
         let needed = usize::from(self.topology.quorum.update_quorum());
-        keys.map(Slot::of_key).all(|slot| {
+        let has_quorum = |slot: Slot| {
             let counts = |&&node: &&NodeNumber| match node == self.number {
                 true => self.may_ack(slot),
                 false => self.is_linked(node) && !self.is_peer_syncing(node),
             };
             self.topology.replicas(slot).iter().filter(counts).count() >= needed
+        };
+        let have_quorums = |slots: Vec<Slot>| slots.into_iter().all(has_quorum);
+        keys.all(|key| match is_large_record(key) {
+            true => self.syncing.count() == 0 && self.store.slots_of_large_record(key).is_some_and(have_quorums),
+            false => has_quorum(Slot::of_key(key)),
         })
     }
 
@@ -176,6 +206,7 @@ impl Replica {
     /// Has the transactions settled that keep an update under `ballot` from `key` and whose proposers have left them.
     pub(in crate::replica) fn settle_conflicts(&self, key: &[u8], ballot: Version, now: UnixMs) {
         let patience_ms = self.config.request_timeout_ms / SETTLE_DIVISOR;
+        self.store.drop_incomplete_intents(self.is_abandoned(patience_ms, 0, now));
         if let Some(keys) = self.store.keys_to_settle(key, ballot, self.is_abandoned(patience_ms, 0, now)) {
             self.settle(keys, patience_ms, now);
         }
@@ -191,9 +222,16 @@ impl Replica {
         }
     }
 
+    /// Whether another node is at work on settling a large transaction with all these keys.
+    pub(crate) fn is_settled_elsewhere(&self, keys: &[Bytes]) -> bool {
+        let is_abandoned = self.is_abandoned(self.config.request_timeout_ms / SETTLE_DIVISOR, 0, self.wall.now());
+        self.store.is_settled_elsewhere(keys, self.number, is_abandoned)
+    }
+
     /// Has all transactions settled that their proposers have left.
     pub(crate) fn settle_abandoned(&self, now: UnixMs) {
         let patience_ms = self.config.request_timeout_ms;
+        self.store.drop_incomplete_intents(self.is_abandoned(patience_ms, 0, now));
         for keys in self.store.abandoned_transactions(self.is_abandoned(patience_ms, 0, now)) {
             self.settle(keys, patience_ms, now);
         }
@@ -226,4 +264,11 @@ impl Replica {
             self.check_incarnation(ballot).is_err() || now.0.abs_diff(begun_at.0) >= allowed_ms
         }
     }
+}
+
+/// The reply that lists these transactions.
+fn list(transactions: Vec<(Version, bool, Vec<Bytes>)>) -> PeerReply {
+    PeerReply::Intents(
+        transactions.into_iter().map(|(ballot, settles, keys)| Intent { ballot, settles, keys }).collect(),
+    )
 }

@@ -109,7 +109,7 @@ impl LocalKvStore {
                 Acceptance::Refused(refusal) => refusal,
             };
             if self.promises.active_ballot(key.hash, now) == Some(ballot) {
-                self.promises.raise_min_ballot(write.slot, ballot);
+                self.promises.raise_min_ballot(write.slot, key.hash, ballot);
             }
             self.promises.remove(key.hash, ballot);
             refusal
@@ -222,7 +222,7 @@ impl LocalKvStore {
             self.observers().note_base(key.bytes, write.base, ballot);
             self.awaited_keys.note_change(key.bytes);
         } else if self.promises.active_ballot(key.hash, context.now) == Some(ballot) {
-            self.promises.raise_min_ballot(write.slot, ballot);
+            self.promises.raise_min_ballot(write.slot, key.hash, ballot);
         }
         self.promises.remove(key.hash, ballot);
         accepted

@@ -108,11 +108,11 @@ impl LocalKvStore {
 
     /// Ends a reservation without a write. The ballot of a write that may be `left` on another replica is not forgotten.
     pub(crate) fn release(&self, slot: Slot, key: &[u8], left: Option<Version>) {
-        let _table = self.slots[slot.as_usize()].lock();
+        let (hash, _table) = (self.hashed(key).hash, self.slots[slot.as_usize()].lock());
         if let Some(ballot) = left {
-            self.promises.raise_min_ballot(slot, ballot);
+            self.promises.raise_min_ballot(slot, hash, ballot);
         }
-        self.promises.reservations.remove(self.hashed(key).hash);
+        self.promises.reservations.remove(hash);
     }
 
     /// Stores the write of another node's update, as one that may be reverted, if the key holds `base` and no other
@@ -165,7 +165,7 @@ impl LocalKvStore {
         }
         match table.pending.can_add_abort_marker(key.hash, ballot, context) {
             true => table.pending.add_abort_marker(key.hash, ballot, context),
-            false => self.promises.raise_min_ballot(slot, ballot),
+            false => self.promises.raise_min_ballot(slot, key.hash, ballot),
         }
         false
     }

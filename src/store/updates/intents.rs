@@ -31,6 +31,8 @@
 //! *released* from its intents. The keys that are left may then be behind a transaction that has taken effect, so no
 //! record of them is given away once such an intent is *overdue*.
 //!
+//! The intent of a large transaction arrives in parts: see `large_intents.rs`.
+//!
 //! There are no more intents than transactions that their proposers have in flight, and those that are about to be
 //! settled. An attempt to settle that gets its promises and then misses its acks leaves one more; the next one waits for it
 //! to be abandoned.
@@ -43,6 +45,7 @@ use fnv::{FnvHashMap, FnvHashSet};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
+use super::large_intents::{Large, is_large_record};
 use crate::database::Database;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
@@ -58,28 +61,36 @@ use crate::version::Version;
 pub(in crate::store) struct Intents {
     /// How many there are, so that without transactions nothing is locked.
     count: AtomicUsize,
-    lists: Mutex<IntentLists>,
+    /// How many of them are large.
+    pub(super) large_count: AtomicUsize,
+    pub(super) lists: Mutex<IntentLists>,
 }
 
 #[derive(Default)]
-struct IntentLists {
-    by_ballot: FnvHashMap<Version, Intent>,
+pub(super) struct IntentLists {
+    pub(super) by_ballot: FnvHashMap<Version, Intent>,
     /// By the hash of the key, the ballots of all intents that have it.
-    by_key: FnvHashMap<u64, SmallVec<[Version; 1]>>,
+    pub(super) by_key: FnvHashMap<u64, SmallVec<[Version; 1]>>,
+    large_count: usize,
 }
 
-struct Intent {
-    /// The keys, each with its hash, in the order of these.
-    keys: Vec<(u64, Bytes)>,
+/// An index of keys that is larger than this is freed when the last intent has ended.
+const INDEX_CAPACITY_KEPT: usize = 1 << 16;
+
+pub(super) struct Intent {
+    /// The keys, each with its hash; once all are here, in the order of these.
+    pub(super) keys: Vec<(u64, Bytes)>,
+    /// Set if the transaction is large.
+    pub(super) large: Option<Box<Large>>,
     /// Whether the transaction settles others.
-    settles: bool,
+    pub(super) settles: bool,
     begun_at: UnixMs,
     /// Whether it is from the disk or another replica, and so may have begun at any time before.
     is_restored: bool,
     /// Whether a commit record is among its keys.
     is_distributed: bool,
     /// The transaction that was in its way when it began. Then it gets no promise here, and is in nobody's way.
-    refused_for: Option<Version>,
+    pub(super) refused_for: Option<Version>,
     /// Whether it covers the intents that it has met. Each of its keys asks, and an answer takes a look at all of theirs.
     covered: RefCell<FnvHashMap<Version, bool>>,
     /// The sets of intents in its way whose keys were returned to be settled, which for the same reason happens once.
@@ -87,23 +98,69 @@ struct Intent {
 }
 
 impl Intent {
-    fn has(&self, hash: u64) -> bool {
+    /// The intent of a transaction that begins now.
+    pub(super) fn new(keys: Vec<(u64, Bytes)>, large: Option<Box<Large>>, settles: bool, now: UnixMs) -> Self {
+        let is_distributed = keys.iter().any(|(_, key)| is_commit_record(key));
+        let (covered, reported) = Default::default();
+        let (begun_at, is_restored, refused_for) = (now, false, None);
+        Self { keys, large, settles, begun_at, is_restored, is_distributed, refused_for, covered, reported }
+    }
+
+    /// Whether all its keys have arrived.
+    pub(super) fn is_complete(&self) -> bool {
+        self.large.as_ref().is_none_or(|large| large.is_complete())
+    }
+
+    /// Whether `is_abandoned` names it, by ballot, beginning and number of keys.
+    pub(super) fn is_left(&self, ballot: Version, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) -> bool {
+        let (since, keys) = match &self.large {
+            Some(large) => large.time_and_keys(self.keys.len()),
+            None => (self.begun_at, self.keys.len()),
+        };
+        is_abandoned(ballot, since, keys)
+    }
+
+    pub(super) fn all_keys(&self) -> Vec<Bytes> {
+        self.keys.iter().map(|(_, key)| key.clone()).collect()
+    }
+
+    /// The keys by which it is to be settled. A few stand for all those of a large transaction.
+    fn keys_to_settle(&self) -> Vec<Bytes> {
+        self.large.as_ref().map_or_else(|| self.all_keys(), |large| large.names.clone())
+    }
+
+    /// The keys that a transaction which settles others has to add in order to override this one.
+    fn keys_to_add(&self, settling: Option<&Self>) -> Vec<Bytes> {
+        let Some(settling) = settling.filter(|_| self.large.is_some()) else { return self.keys_to_settle() };
+        let lacking: Vec<&Bytes> =
+            self.keys.iter().filter(|(hash, _)| !settling.has(*hash)).map(|(_, key)| key).collect();
+        match lacking.iter().any(|key| is_large_record(key)) {
+            true => self.keys_to_settle(),
+            false => lacking.into_iter().cloned().collect(),
+        }
+    }
+
+    pub(super) fn has(&self, hash: u64) -> bool {
         self.keys.binary_search_by_key(&hash, |(known, _)| *known).is_ok()
     }
 
     /// Whether it may have been settled for other keys, which happens after two `request_timeout`s at the earliest.
     fn is_overdue(&self, request_timeout_ms: u64, now: UnixMs) -> bool {
-        self.is_distributed && (self.is_restored || now.0.abs_diff(self.begun_at.0) >= request_timeout_ms)
+        self.is_distributed
+            && self.large.is_none()
+            && (self.is_restored || now.0.abs_diff(self.begun_at.0) >= request_timeout_ms)
     }
 
     /// Whether this transaction may override `other`.
     fn covers(&self, other: &Self) -> bool {
-        self.settles && other.keys.iter().all(|(hash, _)| self.has(*hash))
+        self.settles && self.is_complete() && other.is_complete() && other.keys.iter().all(|(hash, _)| self.has(*hash))
     }
 
     /// The same, remembered by the ballot of `other`.
     fn covers_cached(&self, ballot: Version, other: &Self) -> bool {
-        *self.covered.borrow_mut().entry(ballot).or_insert_with(|| self.covers(other))
+        self.is_complete()
+            && other.is_complete()
+            && *self.covered.borrow_mut().entry(ballot).or_insert_with(|| self.covers(other))
     }
 }
 
@@ -120,7 +177,7 @@ impl IntentLists {
     }
 
     /// The other intents of a key that the transaction under `ballot` may not override, if it is one.
-    fn blocking(&self, hash: u64, ballot: Version) -> impl Iterator<Item = (Version, &Intent)> {
+    pub(super) fn blocking(&self, hash: u64, ballot: Version) -> impl Iterator<Item = (Version, &Intent)> {
         let own = self.by_ballot.get(&ballot);
         let others = self.by_key.get(&hash).into_iter().flatten().filter(move |&&other| other != ballot);
         others.filter_map(|other| Some((*other, self.by_ballot.get(other)?))).filter(move |(other, intent)| {
@@ -132,15 +189,37 @@ impl IntentLists {
     /// interrupt these.
     fn needs_settling(&self, ballot: Version, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) -> bool {
         let intent = &self.by_ballot[&ballot];
-        let is_left = |ballot, intent: &Intent| is_abandoned(ballot, intent.begun_at, intent.keys.len());
+        let is_left = |ballot, intent: &Intent| intent.is_left(ballot, &is_abandoned);
         let others = intent.keys.first().and_then(|(hash, _)| self.by_key.get(hash)).into_iter().flatten();
         let mut later = others.filter(|&&other| other > ballot).filter_map(|other| self.by_ballot.get_key_value(other));
-        is_left(ballot, intent)
+        intent.is_complete()
+            && is_left(ballot, intent)
             && later.all(|(&later, other)| is_left(later, other) || !other.covers_cached(ballot, intent))
     }
 
-    fn remove(&mut self, ballot: Version) -> Option<Intent> {
+    /// Notes that the transaction under `ballot` has the keys with these hashes.
+    pub(super) fn index(&mut self, ballot: Version, keys: &[(u64, Bytes)]) {
+        for (hash, _) in keys {
+            let ballots = self.by_key.entry(*hash).or_default();
+            if !ballots.contains(&ballot) {
+                ballots.push(ballot);
+            }
+        }
+    }
+
+    pub(super) fn insert(&mut self, ballot: Version, intent: Intent) {
+        self.index(ballot, &intent.keys);
+        self.large_count += usize::from(intent.large.is_some());
+        self.by_ballot.insert(ballot, intent);
+    }
+
+    pub(super) fn remove(&mut self, ballot: Version) -> Option<Intent> {
         let intent = self.by_ballot.remove(&ballot)?;
+        self.large_count -= usize::from(intent.large.is_some());
+        if self.by_ballot.is_empty() && self.by_key.capacity() > INDEX_CAPACITY_KEPT {
+            self.by_key = FnvHashMap::default();
+            return Some(intent);
+        }
         for (hash, _) in &intent.keys {
             if let Some(ballots) = self.by_key.get_mut(hash) {
                 ballots.retain(|known| *known != ballot);
@@ -160,10 +239,11 @@ impl Intents {
         self.count.load(Ordering::Acquire) > 0
     }
 
-    fn change<T>(&self, act: impl FnOnce(&mut IntentLists) -> T) -> T {
+    pub(super) fn change<T>(&self, act: impl FnOnce(&mut IntentLists) -> T) -> T {
         let mut lists = self.lists.lock();
         let result = act(&mut lists);
         self.count.store(lists.by_ballot.len(), Ordering::Release);
+        self.large_count.store(lists.large_count, Ordering::Release);
         result
     }
 
@@ -218,26 +298,22 @@ impl LocalKvStore {
                 Some(known) => known.refused_for,
                 None => keys.iter().find_map(|(hash, _)| Some(lists.blocking(*hash, ballot).next()?.0)),
             };
-            let is_distributed = keys.iter().any(|(_, key)| is_commit_record(key));
-            let (covered, reported) = Default::default();
-            let intent =
-                Intent { keys, settles, begun_at: now, is_restored, is_distributed, refused_for, covered, reported };
+            let large = Large::of_all(&keys, now);
+            let intent = Intent { is_restored, refused_for, ..Intent::new(keys, large, settles, now) };
             self.insert_intent(lists, ballot, intent);
         });
     }
 
     fn insert_intent(&self, lists: &mut IntentLists, ballot: Version, intent: Intent) {
-        for (hash, _) in &intent.keys {
-            let ballots = lists.by_key.entry(*hash).or_default();
-            if !ballots.contains(&ballot) {
-                ballots.push(ballot);
-            }
-        }
+        self.log_intent(ballot, &intent);
+        lists.insert(ballot, intent);
+    }
+
+    pub(super) fn log_intent(&self, ballot: Version, intent: &Intent) {
         if let Some(journal) = self.journal() {
             let keys = intent.keys.iter().map(|(_, key)| &key[..]).collect();
             journal.append(&Entry::Intent { ballot, settles: intent.settles, keys });
         }
-        lists.by_ballot.insert(ballot, intent);
     }
 
     /// Whether any transaction may be undecided here.
@@ -328,30 +404,30 @@ impl LocalKvStore {
             return None;
         }
         let lists = self.intents.lists.lock();
-        let own = lists.by_ballot.get(&ballot).filter(|own| own.settles);
+        let own = lists.by_ballot.get(&ballot).filter(|own| own.settles && own.is_complete());
         let abandoned = lists.blocking(self.hashed(key).hash, ballot);
         // Two that settle others would keep each other from it.
         let abandoned: Vec<_> = abandoned
-            .filter(|(other, intent)| own.is_some() && intent.settles || lists.needs_settling(*other, &is_abandoned))
+            .filter(|(other, intent)| {
+                own.is_some() && intent.settles && intent.is_complete() || lists.needs_settling(*other, &is_abandoned)
+            })
             .collect();
         let is_new =
             |asking: &Intent| asking.reported.borrow_mut().insert(abandoned.iter().map(|(other, _)| *other).collect());
         if abandoned.is_empty() || !lists.by_ballot.get(&ballot).is_none_or(is_new) {
             return None;
         }
-        let mut keys: Vec<Bytes> =
-            abandoned.iter().flat_map(|(_, intent)| &intent.keys).map(|(_, key)| key.clone()).collect();
         // A transaction that settles others has met one that has more keys: both are settled together.
-        keys.extend(own.into_iter().flat_map(|own| &own.keys).map(|(_, key)| key.clone()));
-        Some(keys)
+        let added = abandoned.iter().flat_map(|(_, intent)| intent.keys_to_add(own));
+        Some(added.chain(own.into_iter().flat_map(Intent::keys_to_settle)).collect())
     }
 
     /// All transactions that may not be decided: the ballot, whether it settles others, and the keys.
     #[must_use]
     pub fn undecided_transactions(&self) -> Vec<(Version, bool, Vec<Bytes>)> {
         let lists = self.intents.lists.lock();
-        let keys = |intent: &Intent| intent.keys.iter().map(|(_, key)| key.clone()).collect();
-        lists.by_ballot.iter().map(|(ballot, intent)| (*ballot, intent.settles, keys(intent))).collect()
+        let complete = lists.by_ballot.iter().filter(|(_, intent)| intent.is_complete());
+        complete.map(|(ballot, intent)| (*ballot, intent.settles, intent.all_keys())).collect()
     }
 
     /// The keys of all transactions that `is_abandoned` names, by ballot, beginning and number of keys.
@@ -362,7 +438,7 @@ impl LocalKvStore {
         }
         let lists = self.intents.lists.lock();
         let abandoned = lists.by_ballot.iter().filter(|(ballot, _)| lists.needs_settling(**ballot, &is_abandoned));
-        abandoned.map(|(_, intent)| intent.keys.iter().map(|(_, key)| key.clone()).collect()).collect()
+        abandoned.map(|(_, intent)| intent.keys_to_settle()).collect()
     }
 
     /// As [`Self::read`], for a caller that may copy the record to other nodes.

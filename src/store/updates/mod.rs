@@ -5,6 +5,8 @@ mod conditional;
 pub(super) mod edit;
 pub(super) mod further_slots;
 pub(super) mod intents;
+pub(super) mod large_intents;
+mod min_ballots;
 mod peek;
 pub(super) mod promise;
 mod reservations;

@@ -53,6 +53,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use fnv::FnvHashMap;
 use parking_lot::Mutex;
 
+use super::min_ballots::MinBallots;
 use super::reservations::Reservations;
 use crate::mutation::{Mutation, is_on};
 use crate::prefetch::prefetch;
@@ -68,6 +69,8 @@ use crate::version::{Hlc, Incarnation, Version};
 const SHARDS: usize = 64;
 /// Promises per shard: more than the largest transaction needs. Beyond that the oldest end early.
 const SHARD_PROMISES_MAX: usize = 20_480;
+/// A shard that has room for more promises than this gives it back once they have ended.
+const SHARD_CAPACITY_KEPT: usize = 2048;
 /// How many promises are evicted at once, because an eviction looks at all of them.
 const EVICTION_BATCH: usize = SHARD_PROMISES_MAX / 8;
 /// A promise is recent, and respected by tentative prepares, for this fraction of its timeout.
@@ -81,11 +84,17 @@ pub(in crate::store) struct Promise {
     slot: Slot,
     made_at: UnixMs,
     timeout_ms: u64,
+    /// Whether it is for a large transaction. Then it outlasts its timeout, until a sweep finds that transaction ended.
+    is_held: bool,
 }
 
 impl Promise {
-    /// Whether the promise is active at `now`. If the clock was set back, that does not extend it for hours.
     fn is_active(&self, now: UnixMs) -> bool {
+        self.is_held || self.is_within_timeout(now)
+    }
+
+    /// If the clock was set back, that does not extend the promise for hours.
+    fn is_within_timeout(&self, now: UnixMs) -> bool {
         now.0.abs_diff(self.made_at.0) < self.timeout_ms
     }
 }
@@ -98,8 +107,7 @@ pub(in crate::store) struct Promises {
     pub(in crate::store) reservations: Reservations,
     /// By slot, the time of the largest ballot ever promised.
     max_promised: Box<[AtomicU64]>,
-    /// By slot, the time of the largest ballot whose update may have failed.
-    min_ballots: Box<[AtomicU64]>,
+    pub(super) min_ballots: MinBallots,
     /// The minimum ballot of all slots: what an earlier incarnation of this node may have promised.
     global_min_ballot: AtomicU64,
     /// No promise and no minimum ballot is above this.
@@ -108,13 +116,12 @@ pub(in crate::store) struct Promises {
 
 impl Promises {
     pub(in crate::store) fn new() -> Self {
-        let by_slot = || (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect();
         Self {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
             count: AtomicUsize::new(0),
             reservations: Reservations::default(),
-            max_promised: by_slot(),
-            min_ballots: by_slot(),
+            max_promised: (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect(),
+            min_ballots: MinBallots::new(),
             global_min_ballot: AtomicU64::new(0),
             max_ballot: AtomicU64::new(0),
         }
@@ -128,7 +135,7 @@ impl Promises {
             false => self
                 .key_min_ballot(slot, hash, now)
                 .max(self.reservations.ballot(hash))
-                .max(min_ballot(&self.global_min_ballot))
+                .max(min_ballot(Hlc(self.global_min_ballot.load(Ordering::Acquire))))
                 .filter(|&limit| version < limit),
         }
     }
@@ -138,7 +145,7 @@ impl Promises {
         if let Some(promise) =
             self.active(hash, now).filter(|promise| promise.ballot.node() == ballot.node() && promise.ballot < ballot)
         {
-            self.raise_min_ballot(promise.slot, promise.ballot);
+            self.raise_min_ballot(promise.slot, hash, promise.ballot);
             self.remove(hash, promise.ballot);
         }
     }
@@ -152,7 +159,7 @@ impl Promises {
                     return false;
                 }
                 // A clock that is set back would make it active again.
-                self.raise_min_ballot(slot, promise.ballot);
+                self.raise_min_ballot(slot, hash, promise.ballot);
                 self.remove(hash, promise.ballot);
             }
         }
@@ -173,13 +180,13 @@ impl Promises {
         }
         // A promise that the sweep has removed is in `min_ballots` by then.
         let promised = self.shard(hash).lock().get(&hash).map(|promise| promise.ballot);
-        promised.max(min_ballot(&self.min_ballots[slot.as_usize()]))
+        promised.max(min_ballot(self.min_ballots.get(slot, hash)))
     }
 
-    /// Refuses, from now on, new writes in a slot that are not above `ballot`.
-    pub(in crate::store) fn raise_min_ballot(&self, slot: Slot, ballot: Version) {
+    /// Refuses, from now on, new writes of a key that are not above `ballot`, and mostly those of its whole slot.
+    pub(in crate::store) fn raise_min_ballot(&self, slot: Slot, hash: u64, ballot: Version) {
         self.raise_max_promised(slot, ballot);
-        self.min_ballots[slot.as_usize()].fetch_max(ballot.hlc().0, Ordering::AcqRel);
+        self.min_ballots.raise(slot, hash, ballot.hlc());
     }
 
     pub(super) fn raise_max_promised(&self, slot: Slot, ballot: Version) {
@@ -245,7 +252,7 @@ impl Promises {
     fn insert(&self, hash: u64, promise: Promise, now: UnixMs) {
         let mut shard = self.shard(hash).lock();
         if shard.len() >= SHARD_PROMISES_MAX && !shard.contains_key(&hash) {
-            self.expire(&mut shard, now);
+            self.retain(&mut shard, |promise| promise.is_active(now));
             if shard.len() >= SHARD_PROMISES_MAX {
                 self.evict_oldest(&mut shard);
             }
@@ -264,15 +271,13 @@ impl Promises {
         }
     }
 
-    /// Turns promises that have timed out into minimum ballots.
-    pub(in crate::store) fn sweep(&self, now: UnixMs) {
+    /// Turns promises that have timed out into minimum ballots, except those of the `large` transactions.
+    pub(in crate::store) fn sweep(&self, large: &[Version], now: UnixMs) {
+        self.min_ballots.keep_by_key(!large.is_empty());
         if self.count.load(Ordering::Relaxed) > 0 {
-            self.shards.iter().for_each(|shard| self.expire(&mut shard.lock(), now));
+            let is_kept = |promise: &Promise| promise.is_within_timeout(now) || large.contains(&promise.ballot);
+            self.shards.iter().for_each(|shard| self.retain(&mut shard.lock(), is_kept));
         }
-    }
-
-    fn expire(&self, shard: &mut FnvHashMap<u64, Promise>, now: UnixMs) {
-        self.retain(shard, |promise| promise.is_active(now));
     }
 
     /// Ends the oldest promises. An update that is still under way begins again. Most promises of that age were not
@@ -288,14 +293,17 @@ impl Promises {
     /// Turns all other promises into minimum ballots.
     fn retain(&self, shard: &mut FnvHashMap<u64, Promise>, is_kept: impl Fn(&Promise) -> bool) {
         let before = shard.len();
-        shard.retain(|_, promise| {
+        shard.retain(|&hash, promise| {
             let is_kept = is_kept(promise);
             if !is_kept {
-                self.raise_min_ballot(promise.slot, promise.ballot);
+                self.raise_min_ballot(promise.slot, hash, promise.ballot);
             }
             is_kept
         });
         self.count.fetch_sub(before - shard.len(), Ordering::Relaxed);
+        if shard.capacity() > SHARD_CAPACITY_KEPT.max(4 * shard.len()) {
+            shard.shrink_to(SHARD_CAPACITY_KEPT / 2);
+        }
     }
 
     fn shard(&self, hash: u64) -> &Mutex<FnvHashMap<u64, Promise>> {
@@ -304,11 +312,8 @@ impl Promises {
 }
 
 /// The smallest version above this time; `None` if it is 0.
-fn min_ballot(time: &AtomicU64) -> Option<Version> {
-    match time.load(Ordering::Acquire) {
-        0 => None,
-        time => Some(Version::new(Hlc(time).next(), NodeNumber(0), Incarnation::default())),
-    }
+fn min_ballot(time: Hlc) -> Option<Version> {
+    (time > Hlc::default()).then(|| Version::new(time.next(), NodeNumber(0), Incarnation::default()))
 }
 
 impl SlotTable {
@@ -355,7 +360,8 @@ impl LocalKvStore {
             return PrepareResult::Conflict(transaction);
         }
         let newest = table.version_of(key);
-        let promise = Promise { ballot, newest, slot, made_at: now, timeout_ms: self.commit_rules.commit_timeout_ms() };
+        let (timeout_ms, is_held) = (self.commit_rules.commit_timeout_ms(), self.intents.is_large(ballot));
+        let promise = Promise { ballot, newest, slot, made_at: now, timeout_ms, is_held };
         self.promises.insert(key.hash, promise, now);
         // The record is about to change, so it is withheld. The promise lets this replica accept what the others decide.
         if let Some(reserved) = self.promises.reservations.ballot(key.hash) {

@@ -34,7 +34,7 @@ impl LocalKvStore {
                 table.pending.undo_of(key.bytes, version).inspect(|below| below.mark_observed());
                 return Decided::Kept;
             }
-            self.promises.raise_min_ballot(slot, version);
+            self.promises.raise_min_ballot(slot, key.hash, version);
             Decided::Refused
         })
     }

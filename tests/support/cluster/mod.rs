@@ -10,6 +10,7 @@ mod setup;
 pub(crate) mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -86,6 +87,7 @@ pub(crate) struct TestCluster {
     release: Release,
     fast_paths: FastPaths,
     anti_entropy: Option<Duration>,
+    part_keys: &'static [usize],
     nodes: Mutex<Vec<Option<ClusterNode>>>,
     disks: Vec<Arc<disks::TestDisk>>,
     appendfsync: AppendFsync,
@@ -114,6 +116,7 @@ impl TestCluster {
         let release = if self.is_old_release(node) { Release::First } else { self.release };
         let replica =
             replica.with_hint_bytes_max(self.hint_bytes_max).with_release(release).with_fast_paths(self.fast_paths);
+        replica.limits.part_keys.store(self.part_keys[node % self.part_keys.len()], Ordering::Relaxed);
         let local = Arc::new(self.disks[node].open(replica, self.state_at_start(node), self.appendfsync));
         let replica = &local.replica;
         let options = LinkOptions::new(self.config.request_timeout(), replica.wall.clone());

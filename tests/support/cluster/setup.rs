@@ -32,6 +32,8 @@ pub(crate) struct Setup {
     pub(crate) anti_entropy: Option<Duration>,
     /// When the nodes sync their logs; `None` if they have no disks.
     pub(crate) disks: Option<AppendFsync>,
+    /// Above how many keys the transactions of each node are large; the list is repeated. 0 is as in a real cluster.
+    pub(crate) part_keys: &'static [usize],
 }
 
 impl Setup {
@@ -62,6 +64,7 @@ impl Setup {
             fast_paths: FastPaths::ALL,
             anti_entropy,
             disks: None,
+            part_keys: &[0],
         }
     }
 
@@ -133,6 +136,7 @@ impl Setup {
             release: self.release,
             fast_paths: self.fast_paths,
             anti_entropy: self.anti_entropy,
+            part_keys: self.part_keys,
             nodes: Mutex::new(nodes),
         })
     }

@@ -56,14 +56,14 @@ impl Proposal {
 
 impl ProposalKey {
     /// Before an attempt: decides whether the value cache is used, and so what the replicas may leave out.
-    pub(super) fn plan_cache(&mut self, engine: &UpdateEngine, is_in_transaction: bool) {
+    pub(super) fn plan_cache(&mut self, engine: &UpdateEngine, fills_cache: bool) {
         (self.uses_cache, self.options.is_cached, self.to_cache) = (false, false, None);
         let is_kept_here = engine.replica.topology.is_fully_replicated() || engine.coordinator.is_replica(self.slot);
         if is_kept_here || !self.options.needs_value || self.is_commit_record() {
             return;
         }
         let cached = engine.replica.value_cache.get(&self.name);
-        self.uses_cache = is_in_transaction || cached.is_some() || self.misses > 0;
+        self.uses_cache = fills_cache || cached.is_some() || self.misses > 0;
         // A large collection is left out anyway, and then its summary tells how much a miss has to fetch.
         let is_sent = |value: ValueRef<'_>| value.byte_len() > LONG_BYTES && Summary::of(value).is_none();
         self.options.is_cached = !self.options.needs_tree

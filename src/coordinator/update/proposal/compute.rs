@@ -38,13 +38,13 @@ enum Values {
 impl Proposal {
     /// Before the first attempt of a group with open updates, and the first of a slow one: computes it on this node's own copies,
     /// and takes the keys that it needs according to these. So no promise runs out while it is computed. False: no attempt follows here, because it is slow or no update is left.
-    pub(in crate::coordinator::update) fn predict(&mut self, engine: &UpdateEngine) -> bool {
+    pub(super) fn predict(&mut self, engine: &UpdateEngine) -> bool {
         let has_copy = |key: &ProposalKey| {
             engine.coordinator.is_replica(key.slot) || engine.replica.value_cache.get(&key.name).is_some()
         };
         let has_copies = || self.keys.iter().all(has_copy);
         let is_wanted = match self.is_slow {
-            true => self.computed.is_none() && !self.settles && (self.slow_rereads > 0 || has_copies()),
+            true => self.computed.is_none() && (self.slow_rereads > 0 || has_copies()),
             false => self.attempts == 0 && self.has_open_update(),
         };
         if !is_wanted {
@@ -69,8 +69,8 @@ impl Proposal {
             .take()
             .filter(|_| self.has_open_update() || is_slow)
             .filter(|workspace| self.confirms(workspace, engine.replica.wall.now()));
-        // The value cache has its values now, so it is computed before the next attempt.
-        if is_slow && confirmed.is_none() && self.slow_rereads < SLOW_REREADS_MAX {
+        // The value cache has its values now, so it is computed before the next attempt. The promises of a large one last.
+        if is_slow && confirmed.is_none() && !self.is_large() && self.slow_rereads < SLOW_REREADS_MAX {
             self.slow_rereads += 1;
             return self.end_attempt();
         }
@@ -89,8 +89,10 @@ impl Proposal {
         }
         for (name, changed) in workspace.changes() {
             let position = self.position_of(name).expect("it has all keys");
-            if let ProposalKey { state: KeyState::Seen { content, .. }, is_changed, .. } = &mut self.keys[position] {
-                (*content, *is_changed) = (changed.clone(), true);
+            if let ProposalKey { state: KeyState::Seen { content, .. }, is_changed, is_settled_alone, .. } =
+                &mut self.keys[position]
+            {
+                (*content, *is_changed) = (changed.clone(), !*is_settled_alone);
             }
         }
         self.computed = Some(workspace);

@@ -22,6 +22,9 @@ use crate::version::{Hlc, Version};
 pub(super) const PAUSE_DIVISOR_FIRST: u32 = 1000;
 const PAUSE_DIVISOR_MIN: u32 = 20;
 
+/// A large transaction gets so many attempts, however long they take.
+const LARGE_ATTEMPTS_MIN: usize = 8;
+
 /// By how many readings of the clock a ballot is ahead after plain writes have overtaken one.
 const LEAD_READINGS: u64 = 1024;
 /// How far it is ahead at most after they have overtaken several, as a fraction of `request_timeout`.
@@ -113,7 +116,7 @@ impl Proposal {
         // A prepare that only needs force is repeated even if that is late: once for each key.
         let (above, request_timeout) = (self.conflicting_ballot(), engine.replica.config.request_timeout());
         let timeout = if above.is_some() { request_timeout } else { 2 * request_timeout };
-        if self.began.elapsed() >= timeout {
+        if self.began.elapsed() >= timeout && !(self.is_large() && self.attempts < LARGE_ATTEMPTS_MIN) {
             // Only an intent stays in the way under one ballot.
             let is_intent =
                 |&above: &Version| Some(above) == self.last_conflict || engine.replica.store.is_transaction(above);

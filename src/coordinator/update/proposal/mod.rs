@@ -3,6 +3,7 @@
 mod cached;
 mod compute;
 mod conclusion;
+mod large;
 mod recording;
 mod transaction;
 
@@ -29,8 +30,12 @@ use crate::time::UnixMs;
 use crate::version::Version;
 
 pub(super) use conclusion::AttemptResult;
+pub(super) use large::LargeAttempt;
 
 use conclusion::PAUSE_DIVISOR_FIRST;
+
+/// A proposal of more keys runs on a thread that serves no clients.
+const QUICK_KEYS_MAX: usize = 10_000;
 
 /// Updates that are proposed together, and their progress.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
@@ -54,8 +59,12 @@ pub(super) struct Proposal {
     /// Set if the keys are prepared under one ballot and written together.
     transaction: Option<Arc<TransactionKeys>>,
     settles: bool,
-    /// Whether the keys have different replicas.
+    /// If it settles: the keys that it was asked to, in order. Those of large transactions are not among them.
+    requested: Vec<Bytes>,
+    /// Whether it has a commit record, because the keys have different replicas or are too many.
     is_distributed: bool,
+    /// The key of that record.
+    own_record: Option<Bytes>,
     /// Whether the current attempt only writes a base again, and the updates follow in the next one.
     is_preliminary: bool,
     /// The keys that it does not settle, as they have no quorum, in order; and what stays of commit records for them.
@@ -83,6 +92,7 @@ struct Overtaken {
     is_recent: bool,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 struct ProposalKey {
     name: Bytes,
     slot: Slot,
@@ -91,6 +101,9 @@ struct ProposalKey {
     /// Whether the updates have changed the key, so that it has to be written.
     is_changed: bool,
     rewrite: Rewrite,
+    /// In a large transaction: whether other writes were in its way in an earlier attempt, and whether it is settled by itself.
+    is_contended: bool,
+    is_settled_alone: bool,
     /// The version with which the current attempt leaves it.
     version: Version,
     /// How many attempts have found a long value that this node does not have.
@@ -163,6 +176,7 @@ impl Proposal {
         };
         Self {
             settles,
+            requested: if settles { keys.to_vec() } else { Vec::new() },
             keys: keys.into_iter().map(key).collect(),
             updates,
             computed: None,
@@ -175,6 +189,7 @@ impl Proposal {
             times: TimeReadings::default(),
             transaction: None,
             is_distributed: false,
+            own_record: None,
             is_preliminary: false,
             left_out: Vec::new(),
             remainders: Vec::new(),
@@ -189,9 +204,9 @@ impl Proposal {
         }
     }
 
-    /// Its keys and updates.
+    /// The keys that it has been given, and its updates.
     pub(super) fn into_parts(self) -> (SmallVec<[Bytes; 1]>, SmallVec<[QueuedUpdate; 1]>) {
-        (self.names(), self.updates)
+        (if self.settles { self.requested.into() } else { self.names() }, self.updates)
     }
 
     /// Its keys, also those that are left out, in order.
@@ -210,6 +225,10 @@ impl Proposal {
     /// Whether all its updates have left it.
     pub(super) fn is_empty(&self) -> bool {
         self.updates.is_empty()
+    }
+
+    pub(super) fn key_count(&self) -> usize {
+        self.keys.len()
     }
 
     /// Whether it has only one key.
@@ -240,28 +259,56 @@ impl Proposal {
         self.pause
     }
 
-    /// Starts an attempt. Returns an operation for each key, which prepares it.
-    pub(super) fn start_attempt(&mut self, engine: &UpdateEngine) -> impl Iterator<Item = OperationState> {
+    /// Before an attempt: finds out which keys it needs. False: no attempt follows here, because it is slow or no update is left.
+    pub(super) fn find_keys(&mut self, engine: &UpdateEngine) -> bool {
+        let goes_on = if self.settles { self.choose_keys_to_settle(engine) } else { self.predict(engine) };
+        goes_on && !self.needs_slow_thread(self.keys.len())
+    }
+
+    /// Makes it slow if it has too many keys for a thread that serves clients. Returns whether it has become slow now.
+    fn needs_slow_thread(&mut self, keys: usize) -> bool {
+        let is_needed = !self.is_slow && keys > QUICK_KEYS_MAX;
+        if is_needed {
+            (self.is_slow, self.began) = (true, Instant::now());
+        }
+        is_needed
+    }
+
+    /// Begins an attempt, whose keys are to be prepared next.
+    pub(super) fn begin_attempt(&mut self, engine: &UpdateEngine) {
         self.attempts += 1;
         self.begin_transaction(engine);
         self.get_ahead_of_writes(engine);
         self.awaited = self.keys.len();
-        let (transaction, requesters) = (&self.transaction, self.requesters());
         let has_left_write = self.updates.iter().any(|update| update.has_left_write);
         let awaits_holders = self.is_distributed && !self.settles;
-        self.keys.iter_mut().map(move |key| {
+        // The keys of a large transaction would only push all others out of the cache.
+        let fills_cache = self.transaction.is_some() && !self.is_large();
+        for key in &mut self.keys {
             (key.state, key.is_changed, key.version) = (KeyState::Unknown, false, Version::default());
             if has_left_write {
                 key.rewrite = Rewrite::Always;
             }
             key.options.awaits_holders = awaits_holders;
-            key.plan_cache(engine, transaction.is_some());
+            key.plan_cache(engine, fills_cache);
+        }
+    }
+
+    /// The operations that prepare the keys at these positions.
+    pub(super) fn prepares(
+        &self,
+        engine: &UpdateEngine,
+        positions: impl Iterator<Item = usize>,
+    ) -> impl Iterator<Item = OperationState> {
+        let requesters = self.requesters();
+        positions.map(move |position| {
+            let (key, transaction) = (&self.keys[position], self.transaction.clone());
             OperationState::prepare(
                 &engine.coordinator,
                 key.slot,
                 key.name.clone(),
                 key.options,
-                transaction.clone(),
+                transaction,
                 &requesters,
             )
         })
@@ -398,6 +445,8 @@ impl ProposalKey {
             options,
             is_changed: false,
             rewrite,
+            is_contended: false,
+            is_settled_alone: false,
             version,
             misses: 0,
             uses_cache: false,
@@ -419,7 +468,8 @@ impl ProposalKey {
     /// Whether the key has to be written or is that of a transaction, but its newest record is above the ballot.
     fn is_above_ballot(&self, needed: usize, is_transaction: bool) -> bool {
         let KeyState::Seen { prepared, .. } = &self.state else { return false };
-        (is_transaction || self.must_be_written(prepared, needed)) && prepared.base() > prepared.ballot
+        (is_transaction && !self.is_settled_alone || self.must_be_written(prepared, needed))
+            && prepared.base() > prepared.ballot
     }
 
     /// Whether the record has to go to other replicas, but its value was not requested: a long one is missing.

@@ -63,10 +63,16 @@ impl Proposal {
     /// Before a distributed transaction is computed: if too few replicas show one of its long values, the attempt only writes
     /// that one again. Returns whether it does.
     pub(super) fn rewrite_base_first(&mut self, engine: &UpdateEngine, needed: usize) -> bool {
-        let is_unsafe = |key: &ProposalKey| matches!(&key.state, KeyState::Seen { prepared, .. } if prepared.holder_count() < needed && base_bytes(prepared) >= LONG_BYTES);
+        let has_rare_base = |key: &ProposalKey| match &key.state {
+            KeyState::Seen { prepared, .. } => prepared.holder_count() < needed && base_bytes(prepared) >= LONG_BYTES,
+            _ => false,
+        };
         let has_deltas = self.is_distributed && !self.settles && engine.replica.all_have(Release::Third);
-        let Some(first) =
-            self.keys.iter().position(is_unsafe).filter(|_| has_deltas && !is_on(Mutation::RecordedBaseHasNoQuorum))
+        let Some(first) = self
+            .keys
+            .iter()
+            .position(has_rare_base)
+            .filter(|_| has_deltas && !is_on(Mutation::RecordedBaseHasNoQuorum))
         else {
             return false;
         };
@@ -90,7 +96,11 @@ impl Proposal {
             }
             _ => None,
         });
-        if engine.coordinator.have_same_replicas(written.clone().map(|(key, ..)| key.slot)) {
+        let needs_record = match self.is_large() {
+            true => written.clone().next().is_some(),
+            false => !engine.coordinator.have_same_replicas(written.clone().map(|(key, ..)| key.slot)),
+        };
+        if !needs_record {
             self.keys[place].state = KeyState::Done;
             return true;
         }
@@ -104,7 +114,11 @@ impl Proposal {
         });
         let bytes: usize = sizes.sum();
         if bytes > RECORDED_BYTES_MAX {
-            self.refuse(engine, &TransactionError::TooLarge);
+            let error = match self.is_large() {
+                true => TransactionError::TooLargeForItsKeys(engine.coordinator.keys_at_once()),
+                false => TransactionError::TooLarge,
+            };
+            self.refuse(engine, &error);
             return false;
         } else if bytes >= LARGE_BULK_BYTES && !self.is_slow {
             self.repeat_slowly();
@@ -204,7 +218,7 @@ impl ProposalKey {
             _ => content.0.clone(),
         };
         match write.content(base.as_ref()) {
-            Ok(recorded) => *content = recorded,
+            Ok(recorded) => (*content, self.is_changed) = (recorded, true),
             Err(error) => {
                 tracing::error!(%error, "a commit record is damaged, so its transaction may take effect in part");
             }

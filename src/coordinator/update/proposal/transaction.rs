@@ -15,7 +15,7 @@ use crate::coordinator::{QuorumError, Traits, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::Release;
 use crate::ring::{NodeNumber, Slot};
-use crate::store::is_commit_record;
+use crate::store::{is_commit_record, is_large_record};
 use crate::version::Version;
 
 /// Updates go to the proposer that is in their way once their pause has grown to this fraction of `request_timeout`.
@@ -38,48 +38,74 @@ impl Proposal {
             self.transaction = None;
             return;
         }
-        if self.settles {
-            self.choose_keys_to_settle(engine);
+        let is_large = match self.settles {
+            true => self.keys.iter().any(|key| is_large_record(&key.name)),
+            false => engine.coordinator.is_large(self.keys.len() - usize::from(self.own_record.is_some())),
+        };
+        // The commit record of a large transaction stands for the keys of one attempt.
+        if let Some(record) = self.own_record.take_if(|record| is_large || is_large_record(record)) {
+            self.keys.retain(|key| key.name != record);
         }
-        self.is_distributed =
-            !self.left_out.is_empty() || !engine.coordinator.have_same_replicas(self.keys.iter().map(|key| key.slot));
-        if self.is_distributed && !self.settles && !self.keys.iter().any(ProposalKey::is_commit_record) {
-            let neighbour =
-                self.keys.iter().find(|key| engine.coordinator.is_replica(key.slot)).unwrap_or(&self.keys[0]);
+        let slots = || self.keys.iter().map(|key| key.slot);
+        self.is_distributed = is_large || !self.left_out.is_empty() || !engine.coordinator.have_same_replicas(slots());
+        if self.is_distributed && !self.settles && self.own_record.is_none() {
+            let neighbour = slots().find(|&slot| engine.coordinator.is_replica(slot)).unwrap_or(self.keys[0].slot);
             let id = Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation());
-            self.add_key(commit_record::key(id, neighbour.slot));
+            let record = self.own_record.insert(commit_record::key(id, neighbour, is_large)).clone();
+            self.add_keys(vec![record]);
         }
         // A node that keeps none of the keys may have an intent all the same: as its proposer, or from a catch-up.
-        let participants = match self.settles {
+        let mut participants = match self.settles {
             true => replica.topology.numbers().collect(),
             false => engine.coordinator.replicas_of(self.keys.iter().map(|key| key.slot)),
         };
+        if is_large {
+            let is_syncing = |node| node != replica.number && replica.is_peer_syncing(node);
+            participants.retain(|&mut node| engine.is_linked(node) && !(self.settles && is_syncing(node)));
+        }
         self.transaction = Some(Arc::new(TransactionKeys {
-            keys: self.names().into_iter().collect(),
+            keys: if is_large { SmallVec::new() } else { self.names().into_iter().collect() },
             participants,
             settles: self.settles,
+            is_large,
             ballot: OnceLock::new(),
         }));
     }
 
-    /// Takes in the keys that have to be settled with these, and leaves out those that have no quorum, if it may.
-    fn choose_keys_to_settle(&mut self, engine: &UpdateEngine) {
-        let names = engine.settling.next_attempt(self.names().into_vec());
-        self.left_out = engine.keys_to_leave_out(&names).unwrap_or_default();
-        for name in names {
-            self.add_key(name);
+    /// Takes in the keys that have to be settled with these, and leaves out those that have no quorum, if it may. False: it is
+    /// slow, or has ended because another node is settling a large transaction among them, or has done so.
+    pub(super) fn choose_keys_to_settle(&mut self, engine: &UpdateEngine) -> bool {
+        self.requested = engine.settling.next_attempt(std::mem::take(&mut self.requested));
+        self.left_out = engine.keys_to_leave_out(&self.requested).unwrap_or_default();
+        let records = self.requested.iter().filter(|key| is_large_record(key));
+        if self.needs_slow_thread(records.map(|record| engine.replica.store.key_count_of_large_record(record)).sum()) {
+            return false;
         }
+        let expand = |key: &Bytes| match is_large_record(key) {
+            true => engine.replica.store.keys_of_large_record(key),
+            false => Some(vec![key.clone()]),
+        };
+        // Attempts in parts take so long that two nodes would interrupt each other for ever.
+        let wanted = (!engine.replica.is_settled_elsewhere(&self.requested)).then_some(&self.requested);
+        let Some(names) = wanted.and_then(|keys| keys.iter().map(expand).collect::<Option<Vec<_>>>()) else {
+            self.updates.clear();
+            return false;
+        };
+        self.add_keys(names.into_iter().flatten().collect());
         self.keys.retain(|key| self.left_out.binary_search(&key.name).is_err());
         self.updates[0].command.keys = self.keys.iter().map(|key| key.name.clone()).collect();
+        true
     }
 
-    fn add_key(&mut self, name: Bytes) {
-        if let Err(place) = self.keys.binary_search_by(|key| key.name.cmp(&name)) {
-            let PrepareOptions { force, needs_value, .. } = self.keys[0].options;
-            let (slot, options) =
-                (Slot::of_key(&name), PrepareOptions { force, needs_value, ..PrepareOptions::TENTATIVE });
-            self.keys.insert(place, ProposalKey::new(slot, name, options));
-        }
+    fn add_keys(&mut self, mut names: Vec<Bytes>) {
+        names.retain(|name| self.position_of(name).is_none());
+        names.sort_unstable();
+        names.dedup();
+        let PrepareOptions { force, needs_value, .. } = self.keys[0].options;
+        let options = PrepareOptions { force, needs_value, ..PrepareOptions::TENTATIVE };
+        self.keys.extend(names.into_iter().map(|name| ProposalKey::new(Slot::of_key(&name), name, options)));
+        // This sort merges two sorted runs in one pass.
+        self.keys.sort_by(|one, other| one.name.cmp(&other.name));
     }
 
     /// Ends the attempt if its writes are accepted together, but too few replicas are known to have promised them all. Each
@@ -152,6 +178,10 @@ impl Proposal {
         match self.keys.iter().any(is_undecided) && !is_on(Mutation::IntentIsForgotten) {
             // The replicas ask again after a while. At once, it would most likely fail in the same way.
             true if self.settles => {}
+            true if keys.is_large => {
+                let first = self.keys.iter().find(|key| !key.is_commit_record()).map(|key| &key.name);
+                engine.replica.forwarded.refresh(self.own_record.iter().chain(first).cloned().collect());
+            }
             true => engine.replica.forwarded.refresh(keys.keys.to_vec()),
             false if self.is_done() && !self.left_out.is_empty() => {
                 let settled = self.keys.iter().filter(|key| !key.is_commit_record()).map(|key| &key.name[..]);
@@ -163,9 +193,8 @@ impl Proposal {
 
     /// Whether the values may show a part of a transaction that is to be settled and has no commit record.
     pub(super) fn may_show_part(&self, engine: &UpdateEngine, needed: usize) -> bool {
-        let groups = engine
-            .coordinator
-            .group_by_replicas(self.keys.iter().filter(|key| !key.is_commit_record()), |key| key.slot);
+        let together = self.keys.iter().filter(|key| !key.is_commit_record() && !key.is_settled_alone);
+        let groups = engine.coordinator.group_by_replicas(together, |key| key.slot);
         groups.iter().any(|keys| may_be_part_of_transaction(keys, engine, needed))
     }
 }

@@ -1,0 +1,213 @@
+//! The intents of large transactions, whose keys arrive in parts (`coordinator/update/proposal/large.rs`).
+//!
+//! * Until its last part has come, an intent is *incomplete*. It keeps others from the keys that it has, but its transaction writes
+//!   nothing before this replica has confirmed all parts. So it is not logged, listed or settled, and a replica simply drops it if
+//!   its proposer falls silent.
+//! * A large transaction may take long, so its proposer *renews* it. It is abandoned when that has stopped.
+//! * Each attempt has a commit record whose key says that it is large. That key stands for all the others when nodes ask each other
+//!   to settle it: an intent that has it also has all keys of that attempt.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::intents::{Intent, Intents, is_commit_record};
+use crate::database;
+use crate::ring::{NodeNumber, Slot};
+use crate::store::{LocalKvStore, ascending_slots};
+use crate::time::UnixMs;
+use crate::version::Version;
+
+/// What the name of a large transaction's commit record begins with. The others begin with a digit.
+pub const LARGE_RECORD_PREFIX: &[u8] = b"large:";
+
+/// After its last renewal, a large transaction has as much time as one of so many keys has after its beginning.
+const COUNTED_KEYS_MAX: usize = 16_000;
+
+/// Whether this is the key of a large transaction's commit record.
+#[must_use]
+pub fn is_large_record(key: &[u8]) -> bool {
+    is_commit_record(key) && database::name_of(key).starts_with(LARGE_RECORD_PREFIX)
+}
+
+/// Where some keys of a large transaction belong.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct IntentPart {
+    /// The version that the transaction is going to write.
+    pub ballot: Version,
+    /// Whether it settles other transactions.
+    pub settles: bool,
+    /// How many of its keys were in the parts before this one.
+    pub before: usize,
+    /// How many keys it has in all.
+    pub total: usize,
+}
+
+/// What has become of a part.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum PartResult {
+    /// Its keys are noted. After the last part of a settling transaction, these are the transactions that have keys in common
+    /// with it and are not large: each with its ballot, whether it settles others, and its keys.
+    Noted(Vec<(Version, bool, Vec<Bytes>)>),
+    /// The transaction with this ballot has one of the keys, so this one gets no promise here.
+    Conflict(Version),
+    /// The parts before it are not here, or it has come before.
+    OutOfOrder,
+}
+
+/// What only the intent of a large transaction has.
+pub(super) struct Large {
+    /// How many of its keys have not arrived.
+    missing: usize,
+    renewed_at: UnixMs,
+    /// Once all have: the keys that stand for them, which are its large commit records and the first other key; and their slots.
+    pub(super) names: Vec<Bytes>,
+    slots: Vec<Slot>,
+}
+
+impl Large {
+    /// That of a transaction with exactly these keys, if it is large.
+    pub(super) fn of_all(keys: &[(u64, Bytes)], now: UnixMs) -> Option<Box<Self>> {
+        keys.iter().any(|(_, key)| is_large_record(key)).then(|| Box::new(Self::complete(keys, now)))
+    }
+
+    fn complete(keys: &[(u64, Bytes)], now: UnixMs) -> Self {
+        let keys = || keys.iter().map(|(_, key)| key);
+        let first_other = keys().filter(|key| !is_large_record(key)).min();
+        let names = keys().filter(|key| is_large_record(key)).chain(first_other).cloned().collect();
+        let slots = ascending_slots(keys().map(|key| Slot::of_key(key))).to_vec();
+        Self { missing: 0, renewed_at: now, names, slots }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.missing == 0
+    }
+
+    /// The beginning and the number of keys that decide when it is abandoned.
+    pub(super) fn time_and_keys(&self, keys: usize) -> (UnixMs, usize) {
+        (self.renewed_at, (keys + self.missing).min(COUNTED_KEYS_MAX))
+    }
+}
+
+impl Intents {
+    /// Whether a large transaction has begun under this ballot.
+    #[inline]
+    pub(super) fn is_large(&self, ballot: Version) -> bool {
+        self.large_count.load(Ordering::Acquire) > 0
+            && self.lists.lock().by_ballot.get(&ballot).is_some_and(|intent| intent.large.is_some())
+    }
+
+    /// The ballots of all large transactions.
+    pub(in crate::store) fn large_ballots(&self) -> Vec<Version> {
+        if self.large_count.load(Ordering::Acquire) == 0 {
+            return Vec::new();
+        }
+        let lists = self.lists.lock();
+        lists.by_ballot.iter().filter(|(_, intent)| intent.large.is_some()).map(|(ballot, _)| *ballot).collect()
+    }
+
+    /// What `f` makes of each complete intent that has this commit record, and of its part for large transactions.
+    fn map_with_record<T>(&self, hash: u64, f: impl Fn(&Intent, &Large) -> T) -> Vec<T> {
+        let lists = self.lists.lock();
+        let intents = lists.by_key.get(&hash).into_iter().flatten().map(|ballot| &lists.by_ballot[ballot]);
+        intents
+            .filter(|intent| intent.is_complete())
+            .filter_map(|intent| Some(f(intent, intent.large.as_ref()?)))
+            .collect()
+    }
+}
+
+impl LocalKvStore {
+    /// Notes the next keys of a large transaction, before anything is promised for them.
+    pub fn add_intent_part(&self, part: IntentPart, keys: impl Iterator<Item = Bytes>, now: UnixMs) -> PartResult {
+        let IntentPart { ballot, settles, before, total } = part;
+        let keys: Vec<(u64, Bytes)> = keys.map(|key| (self.hashed(&key).hash, key)).collect();
+        let Some(missing) = total.checked_sub(before.saturating_add(keys.len())) else { return PartResult::OutOfOrder };
+        self.promises.min_ballots.keep_by_key(true);
+        self.transaction_slots.note(keys.iter().map(|(_, key)| Slot::of_key(key)), now);
+        self.intents.change(|lists| {
+            let arriving = Large { missing, renewed_at: now, names: Vec::new(), slots: Vec::new() };
+            match lists.by_ballot.get(&ballot) {
+                None if before == 0 => {}
+                Some(known) if !known.is_complete() && known.keys.len() == before => {}
+                _ => return PartResult::OutOfOrder,
+            }
+            let in_the_way = |(hash, _): &(u64, Bytes)| Some(lists.blocking(*hash, ballot).next()?.0);
+            let conflict = if settles { None } else { keys.iter().find_map(in_the_way) };
+            if before == 0 {
+                lists.insert(ballot, Intent::new(keys, Some(Box::new(arriving)), settles, now));
+            } else {
+                lists.index(ballot, &keys);
+                let intent = lists.by_ballot.get_mut(&ballot).expect("it was looked up");
+                intent.keys.extend(keys);
+                intent.large = Some(Box::new(arriving));
+            }
+            let intent = lists.by_ballot.get_mut(&ballot).expect("it was added");
+            intent.refused_for = intent.refused_for.or(conflict);
+            if missing == 0 {
+                intent.large = Some(Box::new(Large::complete(&intent.keys, now)));
+                intent.keys.sort_unstable();
+                self.log_intent(ballot, intent);
+            }
+            let intent = &lists.by_ballot[&ballot];
+            let is_met = |other: &Intent| other.large.is_none() && other.keys.iter().any(|(hash, _)| intent.has(*hash));
+            let met = lists.by_ballot.iter().filter(|(_, other)| settles && missing == 0 && is_met(other));
+            let met = met.map(|(ballot, other)| (*ballot, other.settles, other.all_keys()));
+            intent.refused_for.map_or_else(|| PartResult::Noted(met.collect()), PartResult::Conflict)
+        })
+    }
+
+    /// Notes that the proposer of a large transaction is still at work.
+    pub fn renew_transaction(&self, ballot: Version, now: UnixMs) {
+        if let Some(Intent { large: Some(large), .. }) = self.intents.lists.lock().by_ballot.get_mut(&ballot) {
+            large.renewed_at = now;
+        }
+    }
+
+    /// Forgets the incomplete intents that `is_abandoned` names, by ballot, beginning and number of keys.
+    pub fn drop_incomplete_intents(&self, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) {
+        for ballot in self.intents.large_ballots() {
+            self.intents.change(|lists| {
+                let is_dropped = |intent: &Intent| !intent.is_complete() && intent.is_left(ballot, &is_abandoned);
+                lists.by_ballot.get(&ballot).is_some_and(is_dropped).then(|| lists.remove(ballot))
+            });
+        }
+    }
+
+    /// Whether another node than this one is settling a large transaction with all these keys, and `is_abandoned` does not name it.
+    #[must_use]
+    pub fn is_settled_elsewhere(
+        &self,
+        keys: &[Bytes],
+        here: NodeNumber,
+        is_abandoned: impl Fn(Version, UnixMs, usize) -> bool,
+    ) -> bool {
+        let lists = self.intents.lists.lock();
+        let has =
+            |ballot, key: &Bytes| lists.by_key.get(&self.hashed(key).hash).is_some_and(|all| all.contains(ballot));
+        lists.by_ballot.iter().any(|(ballot, intent)| {
+            let is_settling = intent.settles && intent.large.is_some() && !intent.is_left(*ballot, &is_abandoned);
+            is_settling && ballot.node() != here && keys.iter().all(|key| has(ballot, key))
+        })
+    }
+
+    /// The keys that the commit record of a large transaction stands for; `None` if its intent is not here.
+    #[must_use]
+    pub fn keys_of_large_record(&self, record: &[u8]) -> Option<Vec<Bytes>> {
+        let keys = self.intents.map_with_record(self.hashed(record).hash, |intent, _| intent.all_keys());
+        (!keys.is_empty()).then(|| keys.into_iter().flatten().collect())
+    }
+
+    /// How many keys that returns.
+    #[must_use]
+    pub fn key_count_of_large_record(&self, record: &[u8]) -> usize {
+        self.intents.map_with_record(self.hashed(record).hash, |intent, _| intent.keys.len()).into_iter().sum()
+    }
+
+    /// The slots of these keys.
+    #[must_use]
+    pub fn slots_of_large_record(&self, record: &[u8]) -> Option<Vec<Slot>> {
+        let slots = self.intents.map_with_record(self.hashed(record).hash, |_, large| large.slots.clone());
+        (!slots.is_empty()).then(|| slots.concat())
+    }
+}
