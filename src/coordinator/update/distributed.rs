@@ -67,7 +67,9 @@ impl DistributedWrites {
             writes.into_iter().partition(|write| proposal.settles_together(&write.key));
         let groups = coordinator.group_by_replicas(together, |write| write.slot).into_iter().map(accept_all).collect();
         if let Some(participants) = proposal.large_participants() {
-            single.iter_mut().for_each(|write| write.restrict_to(participants));
+            for write in &mut single {
+                write.restrict_to(participants);
+            }
         }
         let (settles, is_large) = (proposal.settles(), proposal.is_large());
         Self { settles, is_large, records, groups, single, requesters, deletions }

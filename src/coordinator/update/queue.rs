@@ -181,7 +181,11 @@ impl KeyQueues {
 
     /// Releases keys. Returns whether an update waits for one of them.
     pub(super) fn release(&self, keys: &[Bytes]) -> bool {
-        keys.chunks(LOCKED_KEYS_MAX).fold(false, |is_awaited, keys| self.release_at_once(keys) || is_awaited)
+        let mut is_awaited = false;
+        for keys in keys.chunks(LOCKED_KEYS_MAX) {
+            is_awaited |= self.release_at_once(keys);
+        }
+        is_awaited
     }
 
     fn release_at_once(&self, keys: &[Bytes]) -> bool {

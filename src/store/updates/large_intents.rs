@@ -67,8 +67,12 @@ pub(super) struct Large {
 
 impl Large {
     /// That of a transaction with exactly these keys, if it is large.
-    pub(super) fn of_all(keys: &[(u64, Bytes)], now: UnixMs) -> Option<Box<Self>> {
-        keys.iter().any(|(_, key)| is_large_record(key)).then(|| Box::new(Self::complete(keys, now)))
+    pub(super) fn of_all(keys: &[(u64, Bytes)], now: UnixMs) -> Option<Self> {
+        keys.iter().any(|(_, key)| is_large_record(key)).then(|| Self::complete(keys, now))
+    }
+
+    fn arriving(missing: usize, now: UnixMs) -> Self {
+        Self { missing, renewed_at: now, names: Vec::new(), slots: Vec::new() }
     }
 
     fn complete(keys: &[(u64, Bytes)], now: UnixMs) -> Self {
@@ -126,26 +130,22 @@ impl LocalKvStore {
         self.promises.min_ballots.keep_by_key(true);
         self.transaction_slots.note(keys.iter().map(|(_, key)| Slot::of_key(key)), now);
         self.intents.change(|lists| {
-            let arriving = Large { missing, renewed_at: now, names: Vec::new(), slots: Vec::new() };
             match lists.by_ballot.get(&ballot) {
-                None if before == 0 => {}
+                None if before == 0 => {
+                    lists.insert(ballot, Intent::new(Vec::new(), Some(Large::arriving(total, now)), settles, now));
+                }
                 Some(known) if !known.is_complete() && known.keys.len() == before => {}
                 _ => return PartResult::OutOfOrder,
             }
             let in_the_way = |(hash, _): &(u64, Bytes)| Some(lists.blocking(*hash, ballot).next()?.0);
             let conflict = if settles { None } else { keys.iter().find_map(in_the_way) };
-            if before == 0 {
-                lists.insert(ballot, Intent::new(keys, Some(Box::new(arriving)), settles, now));
-            } else {
-                lists.index(ballot, &keys);
-                let intent = lists.by_ballot.get_mut(&ballot).expect("it was looked up");
-                intent.keys.extend(keys);
-                intent.large = Some(Box::new(arriving));
-            }
-            let intent = lists.by_ballot.get_mut(&ballot).expect("it was added");
+            lists.index(ballot, &keys);
+            let Some(intent) = lists.by_ballot.get_mut(&ballot) else { unreachable!("it was found or added") };
+            intent.keys.extend(keys);
+            intent.large = Some(Large::arriving(missing, now));
             intent.refused_for = intent.refused_for.or(conflict);
             if missing == 0 {
-                intent.large = Some(Box::new(Large::complete(&intent.keys, now)));
+                intent.large = Some(Large::complete(&intent.keys, now));
                 intent.keys.sort_unstable();
                 self.log_intent(ballot, intent);
             }

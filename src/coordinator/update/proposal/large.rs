@@ -97,7 +97,9 @@ impl Proposal {
             let sent = self.send_part(coordinator, participants, part, &positions);
             let may_succeed = self.prepare_part(engine, &positions, ballot).await;
             if let Err(in_the_way) = sent.confirm(ballot).await {
-                positions.iter().for_each(|&position| self.keys[position].is_contended = true);
+                for position in positions {
+                    self.keys[position].is_contended = true;
+                }
                 return Err(in_the_way);
             } else if !may_succeed {
                 break;

@@ -60,8 +60,12 @@ impl Proposal {
             false => engine.coordinator.replicas_of(self.keys.iter().map(|key| key.slot)),
         };
         if is_large {
-            let is_syncing = |node| node != replica.number && replica.is_peer_syncing(node);
-            participants.retain(|&mut node| engine.is_linked(node) && !(self.settles && is_syncing(node)));
+            let takes_part = |node| {
+                engine.is_linked(node)
+                    && replica.peer_has(node, Release::Third)
+                    && !(self.settles && replica.is_peer_syncing(node))
+            };
+            participants.retain(|&mut node| node == replica.number || takes_part(node));
         }
         self.transaction = Some(Arc::new(TransactionKeys {
             keys: if is_large { SmallVec::new() } else { self.names().into_iter().collect() },
