@@ -11,7 +11,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::intents::{Intent, Intents, is_commit_record};
+use super::intent_lists::Intent;
+use super::intents::{Intents, is_commit_record};
 use crate::database;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{LocalKvStore, ascending_slots};

@@ -4,6 +4,7 @@ pub(super) mod accept;
 mod conditional;
 pub(super) mod edit;
 pub(super) mod further_slots;
+mod intent_lists;
 pub(super) mod intents;
 pub(super) mod large_intents;
 mod min_ballots;

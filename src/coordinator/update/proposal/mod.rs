@@ -3,6 +3,7 @@
 mod cached;
 mod compute;
 mod conclusion;
+mod key;
 mod large;
 mod recording;
 mod transaction;
@@ -19,12 +20,11 @@ use super::queued_update::{Company, QueuedUpdate, ReplyTo};
 use super::time_readings::TimeReadings;
 use super::workspace::Workspace;
 use crate::coordinator::batch::operation_state::{Completion, OperationState};
-use crate::coordinator::update::key_write::{KeyContent, KeyWrite};
-use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
+use crate::coordinator::update::key_write::KeyWrite;
+use crate::coordinator::update::prepare::PrepareOptions;
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
-use crate::coordinator::{Action, Outcome, QuorumError, Traits, Update, UpdateEngine};
+use crate::coordinator::{Action, Traits, Update, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::ReadValue;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -33,6 +33,7 @@ pub(super) use conclusion::AttemptResult;
 pub(super) use large::LargeAttempt;
 
 use conclusion::PAUSE_DIVISOR_FIRST;
+use key::{KeyState, ProposalKey, Rewrite};
 
 /// A proposal of more keys runs on a thread that serves no clients.
 const QUICK_KEYS_MAX: usize = 10_000;
@@ -90,56 +91,6 @@ struct Overtaken {
     count: u32,
     /// Whether the last attempt is one of them.
     is_recent: bool,
-}
-
-#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-struct ProposalKey {
-    name: Bytes,
-    slot: Slot,
-    state: KeyState,
-    options: PrepareOptions,
-    /// Whether the updates have changed the key, so that it has to be written.
-    is_changed: bool,
-    rewrite: Rewrite,
-    /// In a large transaction: whether other writes were in its way in an earlier attempt, and whether it is settled by itself.
-    is_contended: bool,
-    is_settled_alone: bool,
-    /// The version with which the current attempt leaves it.
-    version: Version,
-    /// How many attempts have found a long value that this node does not have.
-    misses: u8,
-    /// Whether this node does not keep the key, and has its value in the value cache.
-    uses_cache: bool,
-    /// The version that is fetched before the next attempt, and what the cache gets if the current one succeeds.
-    to_fetch: Option<Version>,
-    to_cache: Option<KeyContent>,
-}
-
-/// When a key is written although it has not changed and enough replicas have it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Rewrite {
-    Never,
-    /// A replica has asked for the value.
-    IfLacking,
-    /// An abandoned write has to be covered.
-    Always,
-}
-
-/// The progress of a key in the current attempt.
-enum KeyState {
-    /// The key was not read yet.
-    Unknown,
-    /// The key was read. `content` is its value after the updates that were computed so far.
-    Seen { prepared: PreparedKey, content: KeyContent },
-    /// The result is on its quorum, or the key needed no write.
-    Done,
-    /// Nothing was done, because of this larger version or ballot.
-    Conflict(Version),
-    /// Nothing was done, because replicas withheld a record that may still be reverted: the next prepare needs force,
-    /// after a pause if a version is contested.
-    Unstable { contested: Option<Version> },
-    /// The updates of it have failed.
-    Failed(QuorumError),
 }
 
 /// The write of one key, with its position in the proposal.
@@ -432,71 +383,5 @@ impl Proposal {
     /// Whether all keys of the attempt are written or needed no write.
     fn is_done(&self) -> bool {
         self.keys.iter().all(|key| matches!(key.state, KeyState::Done))
-    }
-}
-
-impl ProposalKey {
-    fn new(slot: Slot, name: Bytes, options: PrepareOptions) -> Self {
-        let (state, rewrite, version) = (KeyState::Unknown, Rewrite::Never, Version::default());
-        Self {
-            name,
-            slot,
-            state,
-            options,
-            is_changed: false,
-            rewrite,
-            is_contended: false,
-            is_settled_alone: false,
-            version,
-            misses: 0,
-            uses_cache: false,
-            to_fetch: None,
-            to_cache: None,
-        }
-    }
-
-    /// Whether the key has changed, too few replicas have its record, or it is to be written again.
-    fn must_be_written(&self, prepared: &PreparedKey, needed: usize) -> bool {
-        let is_rewritten = match self.rewrite {
-            Rewrite::Never => false,
-            Rewrite::IfLacking => prepared.lacking.contains(&true),
-            Rewrite::Always => true,
-        };
-        self.is_changed || prepared.holder_count() < needed || is_rewritten
-    }
-
-    /// Whether the key has to be written or is that of a transaction, but its newest record is above the ballot.
-    fn is_above_ballot(&self, needed: usize, is_transaction: bool) -> bool {
-        let KeyState::Seen { prepared, .. } = &self.state else { return false };
-        (is_transaction && !self.is_settled_alone || self.must_be_written(prepared, needed))
-            && prepared.base() > prepared.ballot
-    }
-
-    /// Whether the record has to go to other replicas, but its value was not requested: a long one is missing.
-    fn lacks_value(&self, needed: usize) -> bool {
-        let KeyState::Seen { prepared, .. } = &self.state else { return false };
-        let value = prepared.newest.as_ref().and_then(|newest| newest.value.as_ref());
-        !self.options.needs_value
-            && prepared.holder_count() < needed
-            && value.is_some_and(|value| value.byte_len() == 0)
-    }
-}
-
-impl From<Completion> for KeyState {
-    fn from(completion: Completion) -> Self {
-        match completion {
-            Completion::Prepared(prepared) => {
-                let newest = prepared.newest.as_ref();
-                let content = newest
-                    .map(|found| (found.value.as_ref().and_then(ReadValue::whole).cloned(), found.expires_at))
-                    .unwrap_or_default();
-                Self::Seen { prepared, content }
-            }
-            Completion::Outcome(Outcome::Written(_)) => Self::Done,
-            Completion::Conflict(above) | Completion::Abandoned(above) => Self::Conflict(above),
-            Completion::Unstable { contested } => Self::Unstable { contested },
-            Completion::Outcome(Outcome::Failed(error)) => Self::Failed(error),
-            Completion::Outcome(Outcome::Read(_)) => unreachable!("a write ends as a write"),
-        }
     }
 }

@@ -1,0 +1,128 @@
+//! One key of a proposal: what the replicas have shown of it, and whether it has to be written.
+
+use bytes::Bytes;
+
+use crate::coordinator::batch::operation_state::Completion;
+use crate::coordinator::update::key_write::KeyContent;
+use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
+use crate::coordinator::{Outcome, QuorumError};
+use crate::peer::ReadValue;
+use crate::ring::Slot;
+use crate::version::Version;
+
+/// A key of a proposal.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
+pub(super) struct ProposalKey {
+    pub(super) name: Bytes,
+    pub(super) slot: Slot,
+    pub(super) state: KeyState,
+    pub(super) options: PrepareOptions,
+    /// Whether the updates have changed the key, so that it has to be written.
+    pub(super) is_changed: bool,
+    pub(super) rewrite: Rewrite,
+    /// In a large transaction: whether other writes were in its way in an earlier attempt, and whether it is settled by itself.
+    pub(super) is_contended: bool,
+    pub(super) is_settled_alone: bool,
+    /// The version with which the current attempt leaves it.
+    pub(super) version: Version,
+    /// How many attempts have found a long value that this node does not have.
+    pub(super) misses: u8,
+    /// Whether this node does not keep the key, and has its value in the value cache.
+    pub(super) uses_cache: bool,
+    /// The version that is fetched before the next attempt, and what the cache gets if the current one succeeds.
+    pub(super) to_fetch: Option<Version>,
+    pub(super) to_cache: Option<KeyContent>,
+}
+
+/// When a key is written although it has not changed and enough replicas have it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rewrite {
+    Never,
+    /// A replica has asked for the value.
+    IfLacking,
+    /// An abandoned write has to be covered.
+    Always,
+}
+
+/// The progress of a key in the current attempt.
+pub(super) enum KeyState {
+    /// The key was not read yet.
+    Unknown,
+    /// The key was read. `content` is its value after the updates that were computed so far.
+    Seen { prepared: PreparedKey, content: KeyContent },
+    /// The result is on its quorum, or the key needed no write.
+    Done,
+    /// Nothing was done, because of this larger version or ballot.
+    Conflict(Version),
+    /// Nothing was done, because replicas withheld a record that may still be reverted: the next prepare needs force,
+    /// after a pause if a version is contested.
+    Unstable { contested: Option<Version> },
+    /// The updates of it have failed.
+    Failed(QuorumError),
+}
+
+impl ProposalKey {
+    pub(super) fn new(slot: Slot, name: Bytes, options: PrepareOptions) -> Self {
+        let (state, rewrite, version) = (KeyState::Unknown, Rewrite::Never, Version::default());
+        Self {
+            name,
+            slot,
+            state,
+            options,
+            is_changed: false,
+            rewrite,
+            is_contended: false,
+            is_settled_alone: false,
+            version,
+            misses: 0,
+            uses_cache: false,
+            to_fetch: None,
+            to_cache: None,
+        }
+    }
+
+    /// Whether the key has changed, too few replicas have its record, or it is to be written again.
+    pub(super) fn must_be_written(&self, prepared: &PreparedKey, needed: usize) -> bool {
+        let is_rewritten = match self.rewrite {
+            Rewrite::Never => false,
+            Rewrite::IfLacking => prepared.lacking.contains(&true),
+            Rewrite::Always => true,
+        };
+        self.is_changed || prepared.holder_count() < needed || is_rewritten
+    }
+
+    /// Whether the key has to be written or is that of a transaction, but its newest record is above the ballot.
+    pub(super) fn is_above_ballot(&self, needed: usize, is_transaction: bool) -> bool {
+        let KeyState::Seen { prepared, .. } = &self.state else { return false };
+        (is_transaction && !self.is_settled_alone || self.must_be_written(prepared, needed))
+            && prepared.base() > prepared.ballot
+    }
+
+    /// Whether the record has to go to other replicas, but its value was not requested: a long one is missing.
+    pub(super) fn lacks_value(&self, needed: usize) -> bool {
+        let KeyState::Seen { prepared, .. } = &self.state else { return false };
+        let value = prepared.newest.as_ref().and_then(|newest| newest.value.as_ref());
+        !self.options.needs_value
+            && prepared.holder_count() < needed
+            && value.is_some_and(|value| value.byte_len() == 0)
+    }
+}
+
+impl From<Completion> for KeyState {
+    fn from(completion: Completion) -> Self {
+        match completion {
+            Completion::Prepared(prepared) => {
+                let newest = prepared.newest.as_ref();
+                let content = newest
+                    .map(|found| (found.value.as_ref().and_then(ReadValue::whole).cloned(), found.expires_at))
+                    .unwrap_or_default();
+                Self::Seen { prepared, content }
+            }
+            Completion::Outcome(Outcome::Written(_)) => Self::Done,
+            Completion::Conflict(above) | Completion::Abandoned(above) => Self::Conflict(above),
+            Completion::Unstable { contested } => Self::Unstable { contested },
+            Completion::Outcome(Outcome::Failed(error)) => Self::Failed(error),
+            Completion::Outcome(Outcome::Read(_)) => unreachable!("a write ends as a write"),
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The tables of intents: which transactions have a key, and which of them override which. `intents.rs` has the rules.
+
+use std::cell::RefCell;
+
+use bytes::Bytes;
+use fnv::{FnvHashMap, FnvHashSet};
+use smallvec::SmallVec;
+
+use super::intents::is_commit_record;
+use super::large_intents::{Large, is_large_record};
+use crate::time::UnixMs;
+use crate::version::Version;
+
+/// The intents of a node, by ballot and by key.
+#[derive(Default)]
+pub(super) struct IntentLists {
+    pub(super) by_ballot: FnvHashMap<Version, Intent>,
+    /// By the hash of the key, the ballots of all intents that have it.
+    pub(super) by_key: FnvHashMap<u64, SmallVec<[Version; 1]>>,
+    pub(super) large_count: usize,
+}
+
+/// An index of keys that is larger than this is freed when the last intent has ended.
+const INDEX_CAPACITY_KEPT: usize = 1 << 16;
+
+/// The keys of one transaction.
+pub(super) struct Intent {
+    /// The keys, each with its hash; once all are here, in the order of these.
+    pub(super) keys: Vec<(u64, Bytes)>,
+    /// Set if the transaction is large.
+    pub(super) large: Option<Large>,
+    /// Whether the transaction settles others.
+    pub(super) settles: bool,
+    pub(super) begun_at: UnixMs,
+    /// Whether it is from the disk or another replica, and so may have begun at any time before.
+    pub(super) is_restored: bool,
+    /// Whether a commit record is among its keys.
+    pub(super) is_distributed: bool,
+    /// The transaction that was in its way when it began. Then it gets no promise here, and is in nobody's way.
+    pub(super) refused_for: Option<Version>,
+    /// Whether it covers the intents that it has met. Each of its keys asks, and an answer takes a look at all of theirs.
+    pub(super) covered: RefCell<FnvHashMap<Version, bool>>,
+    /// The sets of intents in its way whose keys were returned to be settled, which for the same reason happens once.
+    pub(super) reported: RefCell<FnvHashSet<Vec<Version>>>,
+}
+
+impl Intent {
+    /// The intent of a transaction that begins now.
+    pub(super) fn new(keys: Vec<(u64, Bytes)>, large: Option<Large>, settles: bool, now: UnixMs) -> Self {
+        let is_distributed = keys.iter().any(|(_, key)| is_commit_record(key));
+        let (covered, reported) = Default::default();
+        let (begun_at, is_restored, refused_for) = (now, false, None);
+        Self { keys, large, settles, begun_at, is_restored, is_distributed, refused_for, covered, reported }
+    }
+
+    /// Whether all its keys have arrived.
+    pub(super) fn is_complete(&self) -> bool {
+        self.large.as_ref().is_none_or(Large::is_complete)
+    }
+
+    /// Whether `is_abandoned` names it, by ballot, beginning and number of keys.
+    pub(super) fn is_left(&self, ballot: Version, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) -> bool {
+        let (since, keys) = match &self.large {
+            Some(large) => large.time_and_keys(self.keys.len()),
+            None => (self.begun_at, self.keys.len()),
+        };
+        is_abandoned(ballot, since, keys)
+    }
+
+    pub(super) fn all_keys(&self) -> Vec<Bytes> {
+        self.keys.iter().map(|(_, key)| key.clone()).collect()
+    }
+
+    /// The keys by which it is to be settled. A few stand for all those of a large transaction.
+    pub(super) fn keys_to_settle(&self) -> Vec<Bytes> {
+        self.large.as_ref().map_or_else(|| self.all_keys(), |large| large.names.clone())
+    }
+
+    /// The keys that a transaction which settles others has to add in order to override this one.
+    pub(super) fn keys_to_add(&self, settling: Option<&Self>) -> Vec<Bytes> {
+        let Some(settling) = settling.filter(|_| self.large.is_some()) else { return self.keys_to_settle() };
+        let lacking: Vec<&Bytes> =
+            self.keys.iter().filter(|(hash, _)| !settling.has(*hash)).map(|(_, key)| key).collect();
+        match lacking.iter().any(|key| is_large_record(key)) {
+            true => self.keys_to_settle(),
+            false => lacking.into_iter().cloned().collect(),
+        }
+    }
+
+    pub(super) fn has(&self, hash: u64) -> bool {
+        self.keys.binary_search_by_key(&hash, |(known, _)| *known).is_ok()
+    }
+
+    /// Whether it may have been settled for other keys, which happens after two `request_timeout`s at the earliest.
+    pub(super) fn is_overdue(&self, request_timeout_ms: u64, now: UnixMs) -> bool {
+        self.is_distributed
+            && self.large.is_none()
+            && (self.is_restored || now.0.abs_diff(self.begun_at.0) >= request_timeout_ms)
+    }
+
+    /// Whether this transaction may override `other`.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        self.settles && self.is_complete() && other.is_complete() && other.keys.iter().all(|(hash, _)| self.has(*hash))
+    }
+
+    /// The same, remembered by the ballot of `other`.
+    fn covers_cached(&self, ballot: Version, other: &Self) -> bool {
+        self.is_complete()
+            && other.is_complete()
+            && *self.covered.borrow_mut().entry(ballot).or_insert_with(|| self.covers(other))
+    }
+}
+
+impl IntentLists {
+    /// The intents of a key that may have got promises here.
+    pub(super) fn standing(&self, hash: u64) -> impl Iterator<Item = (Version, &Intent)> {
+        self.blocking(hash, Version::default())
+    }
+
+    /// The other intents of a key that the transaction under `ballot` may not override, if it is one.
+    pub(super) fn blocking(&self, hash: u64, ballot: Version) -> impl Iterator<Item = (Version, &Intent)> {
+        let own = self.by_ballot.get(&ballot);
+        let others = self.by_key.get(&hash).into_iter().flatten().filter(move |&&other| other != ballot);
+        others.filter_map(|other| Some((*other, self.by_ballot.get(other)?))).filter(move |(other, intent)| {
+            intent.refused_for.is_none() && !own.is_some_and(|own| own.covers_cached(*other, intent))
+        })
+    }
+
+    /// Whether a transaction is abandoned, and so are all that have begun to settle it. A further one would only
+    /// interrupt these.
+    pub(super) fn needs_settling(
+        &self,
+        ballot: Version,
+        is_abandoned: impl Fn(Version, UnixMs, usize) -> bool,
+    ) -> bool {
+        let intent = &self.by_ballot[&ballot];
+        let is_left = |ballot, intent: &Intent| intent.is_left(ballot, &is_abandoned);
+        let others = intent.keys.first().and_then(|(hash, _)| self.by_key.get(hash)).into_iter().flatten();
+        let mut later = others.filter(|&&other| other > ballot).filter_map(|other| self.by_ballot.get_key_value(other));
+        intent.is_complete()
+            && is_left(ballot, intent)
+            && later.all(|(&later, other)| is_left(later, other) || !other.covers_cached(ballot, intent))
+    }
+
+    /// Notes that the transaction under `ballot` has the keys with these hashes.
+    pub(super) fn index(&mut self, ballot: Version, keys: &[(u64, Bytes)]) {
+        for (hash, _) in keys {
+            let ballots = self.by_key.entry(*hash).or_default();
+            if !ballots.contains(&ballot) {
+                ballots.push(ballot);
+            }
+        }
+    }
+
+    pub(super) fn insert(&mut self, ballot: Version, intent: Intent) {
+        self.index(ballot, &intent.keys);
+        self.large_count += usize::from(intent.large.is_some());
+        self.by_ballot.insert(ballot, intent);
+    }
+
+    pub(super) fn remove(&mut self, ballot: Version) -> Option<Intent> {
+        let intent = self.by_ballot.remove(&ballot)?;
+        self.large_count -= usize::from(intent.large.is_some());
+        if self.by_ballot.is_empty() && self.by_key.capacity() > INDEX_CAPACITY_KEPT {
+            self.by_key = FnvHashMap::default();
+            return Some(intent);
+        }
+        for (hash, _) in &intent.keys {
+            if let Some(ballots) = self.by_key.get_mut(hash) {
+                ballots.retain(|known| *known != ballot);
+                if ballots.is_empty() {
+                    self.by_key.remove(hash);
+                }
+            }
+        }
+        Some(intent)
+    }
+}
