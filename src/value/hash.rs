@@ -76,19 +76,26 @@ impl<'a> Hash<'a> {
 
     /// The value to store, or `None` if the hash is empty.
     #[must_use]
+    #[inline]
     pub fn into_value(mut self) -> Option<Value> {
-        if let Some(has_expiries) = self.expiries().map(|tree| !tree.is_empty()) {
-            if self.is_empty() {
-                return None;
-            }
-            if let Storage::Trees(trees) = &mut self.storage
-                && !has_expiries
-                && trees.get(BY_MEMBER).byte_len() <= RESENT_BYTES_MAX
-            {
-                trees.resize(EXPIRIES);
-            }
+        if self.expiries().is_some() && !self.tidy_expiries() {
+            return None;
         }
         self.storage.into_value()
+    }
+
+    /// Drops the tree of expiries if it is not needed any more. Returns whether a field is left.
+    #[cold]
+    fn tidy_expiries(&mut self) -> bool {
+        let (has_expiries, has_fields) = (self.expiries().is_some_and(|tree| !tree.is_empty()), !self.is_empty());
+        if let Storage::Trees(trees) = &mut self.storage
+            && has_fields
+            && !has_expiries
+            && trees.get(BY_MEMBER).byte_len() <= RESENT_BYTES_MAX
+        {
+            trees.resize(EXPIRIES);
+        }
+        has_fields
     }
 
     /// The number of fields that have not expired.
@@ -156,9 +163,16 @@ impl<'a> Hash<'a> {
     }
 
     /// Sets the value of `field`, which does not expire afterwards. Returns whether the field is new.
+    #[inline]
     pub fn insert(&mut self, field: &[u8], value: &[u8]) -> bool {
-        let had_expired = self.set_expiry(field, None).is_some_and(|at| at <= self.now);
+        let had_expired = self.expiries().is_some() && self.clear_expiry(field);
         self.put(field, value) || had_expired
+    }
+
+    /// Returns whether the field had expired.
+    #[cold]
+    fn clear_expiry(&mut self, field: &[u8]) -> bool {
+        self.set_expiry(field, None).is_some_and(|at| at <= self.now)
     }
 
     /// Sets the value of `field`, which keeps its expiry unless that has passed.
@@ -192,6 +206,13 @@ impl<'a> Hash<'a> {
     /// Removes up to `count_max` expired fields, the earliest first.
     #[inline]
     pub fn remove_expired(&mut self, count_max: usize) {
+        if self.expiries().is_some() {
+            self.remove_first_expired(count_max);
+        }
+    }
+
+    #[cold]
+    fn remove_first_expired(&mut self, count_max: usize) {
         if let count @ 1.. = self.expired_len().min(count_max) {
             for field in field_expiries::take_first(self.expiries_mut(), count) {
                 members::remove(&mut self.storage, &field);

@@ -260,7 +260,7 @@ impl UpdateEngine {
     /// How many keys the updates of a group may name. The rest of what a transaction may have is for further keys.
     fn group_keys_max(&self) -> usize {
         let has_transactions = self.replica.all_have(Release::Second);
-        if has_transactions { GROUP_KEYS_MAX.min(self.coordinator.transaction_keys_max() / 4).max(1) } else { 1 }
+        if has_transactions { GROUP_KEYS_MAX.min(self.coordinator.small_transaction_keys_max() / 4).max(1) } else { 1 }
     }
 
     /// Releases keys, so that the next updates of them can start.

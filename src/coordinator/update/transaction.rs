@@ -164,18 +164,23 @@ impl ConsistentHashingKvStore {
         sizes_before.take_while(|&bytes| bytes < PART_BYTES).count()
     }
 
-    /// How many keys a transaction may have.
-    pub(super) fn transaction_keys_max(&self) -> usize {
+    /// How many keys a transaction may have without parts.
+    pub(super) fn small_transaction_keys_max(&self) -> usize {
         match self.replica.limits.keys_max.load(Ordering::Relaxed) {
-            0 if self.allows_parts() => usize::try_from(TRANSACTION_KEYS_MAX.max).unwrap_or(usize::MAX),
             0 => self.keys_at_once(),
-            keys => keys,
+            keys => keys.min(self.keys_at_once()),
         }
     }
 
     /// Checks that a transaction may have so many keys.
     pub(super) fn check_key_count(&self, keys: usize) -> Result<(), TransactionError> {
-        let keys_max = self.transaction_keys_max();
+        let keys_max = match self.replica.limits.keys_max.load(Ordering::Relaxed) {
+            0 if keys > self.keys_at_once() && self.allows_parts() => {
+                usize::try_from(TRANSACTION_KEYS_MAX.max).unwrap_or(usize::MAX)
+            }
+            0 => self.keys_at_once(),
+            keys_max => keys_max,
+        };
         if keys <= keys_max {
             return Ok(());
         } else if self.allows_parts() || self.replica.limits.keys_max.load(Ordering::Relaxed) > 0 {

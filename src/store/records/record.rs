@@ -337,8 +337,14 @@ impl StoredRecord {
 
     /// The expiry of the key, if it has one. A tombstone has none.
     #[must_use]
+    #[inline]
     pub fn expires_at(&self) -> Option<UnixMs> {
         let due_at = self.due_at()?;
+        if self.has_flag(COLLECTION) { self.expiry_of_collection(due_at) } else { Some(due_at) }
+    }
+
+    #[inline(never)]
+    fn expiry_of_collection(&self, due_at: UnixMs) -> Option<UnixMs> {
         self.key_times().map_or(Some(due_at), |times| times.expires_at)
     }
 

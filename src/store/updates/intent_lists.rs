@@ -28,7 +28,7 @@ pub(super) struct Intent {
     /// The keys, each with its hash; once all are here, in the order of these.
     pub(super) keys: Vec<(u64, Bytes)>,
     /// Set if the transaction is large.
-    pub(super) large: Option<Large>,
+    pub(super) large: Option<Box<Large>>,
     /// Whether the transaction settles others.
     pub(super) settles: bool,
     pub(super) begun_at: UnixMs,
@@ -46,7 +46,7 @@ pub(super) struct Intent {
 
 impl Intent {
     /// The intent of a transaction that begins now.
-    pub(super) fn new(keys: Vec<(u64, Bytes)>, large: Option<Large>, settles: bool, now: UnixMs) -> Self {
+    pub(super) fn new(keys: Vec<(u64, Bytes)>, large: Option<Box<Large>>, settles: bool, now: UnixMs) -> Self {
         let is_distributed = keys.iter().any(|(_, key)| is_commit_record(key));
         let (covered, reported) = Default::default();
         let (begun_at, is_restored, refused_for) = (now, false, None);
@@ -55,7 +55,7 @@ impl Intent {
 
     /// Whether all its keys have arrived.
     pub(super) fn is_complete(&self) -> bool {
-        self.large.as_ref().is_none_or(Large::is_complete)
+        self.large.as_deref().is_none_or(Large::is_complete)
     }
 
     /// Whether `is_abandoned` names it, by ballot, beginning and number of keys.

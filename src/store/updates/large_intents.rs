@@ -68,8 +68,8 @@ pub(super) struct Large {
 
 impl Large {
     /// That of a transaction with exactly these keys, if it is large.
-    pub(super) fn of_all(keys: &[(u64, Bytes)], now: UnixMs) -> Option<Self> {
-        keys.iter().any(|(_, key)| is_large_record(key)).then(|| Self::complete(keys, now))
+    pub(super) fn of_all(keys: &[(u64, Bytes)], now: UnixMs) -> Option<Box<Self>> {
+        keys.iter().any(|(_, key)| is_large_record(key)).then(|| Self::complete(keys, now).into())
     }
 
     fn arriving(missing: usize, now: UnixMs) -> Self {
@@ -133,7 +133,10 @@ impl LocalKvStore {
         self.intents.change(|lists| {
             match lists.by_ballot.get(&ballot) {
                 None if before == 0 => {
-                    lists.insert(ballot, Intent::new(Vec::new(), Some(Large::arriving(total, now)), settles, now));
+                    lists.insert(
+                        ballot,
+                        Intent::new(Vec::new(), Some(Large::arriving(total, now).into()), settles, now),
+                    );
                 }
                 Some(known) if !known.is_complete() && known.keys.len() == before => {}
                 _ => return PartResult::OutOfOrder,
@@ -143,10 +146,10 @@ impl LocalKvStore {
             lists.index(ballot, &keys);
             let Some(intent) = lists.by_ballot.get_mut(&ballot) else { unreachable!("it was found or added") };
             intent.keys.extend(keys);
-            intent.large = Some(Large::arriving(missing, now));
+            intent.large = Some(Large::arriving(missing, now).into());
             intent.refused_for = intent.refused_for.or(conflict);
             if missing == 0 {
-                intent.large = Some(Large::complete(&intent.keys, now));
+                intent.large = Some(Large::complete(&intent.keys, now).into());
                 intent.keys.sort_unstable();
                 self.log_intent(ballot, intent);
             }

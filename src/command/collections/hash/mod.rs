@@ -15,10 +15,12 @@ use crate::command::catalog::spec::KeyEvent;
 use crate::command::errors::CommandError;
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
+use crate::config::EventClasses;
 use crate::handler::UpdateContext;
 use crate::value::{Hash, Value};
 
 /// The hash of the command's key, which is empty if the key is missing.
+#[inline]
 fn open<'a>(context: &UpdateContext<'a>) -> Result<Hash<'a>, CommandError> {
     Ok(Hash::open(context.current[0].map(|current| current.value))?.at(context.now))
 }
@@ -34,6 +36,7 @@ fn open_whole<'a>(context: &mut UpdateContext<'a>) -> Result<Hash<'a>, CommandEr
 }
 
 /// As [`open`], for the commands that may change it [in place](super::in_place).
+#[inline]
 fn edit<'a>(context: &mut UpdateContext<'a>) -> Result<Hash<'a>, CommandError> {
     context.in_place.take().map_or_else(|| open(context), |trees| Ok(Hash::in_place(trees)?.at(context.now)))
 }
@@ -50,10 +53,15 @@ fn store(context: &mut UpdateContext<'_>, mut hash: Hash<'_>) {
 fn store_as_it_is(context: &mut UpdateContext<'_>, hash: Hash<'_>) {
     let value = hash.into_value();
     if let Some(classes) = context.events {
-        let expired_in = |value| Hash::open(value).map_or(0, |hash| hash.at(context.now).expired_len());
-        if expired_in(value.as_ref().map(Value::as_ref)) < expired_in(context.current[0].map(|current| current.value)) {
-            KeyEvent::FIELDS_EXPIRED.add_messages(context.keys[0], classes, &mut context.messages);
-        }
+        tell_of_expired_fields(context, value.as_ref(), classes);
     }
     context.store(0, value);
+}
+
+#[cold]
+fn tell_of_expired_fields(context: &mut UpdateContext<'_>, new: Option<&Value>, classes: EventClasses) {
+    let expired_in = |value| Hash::open(value).map_or(0, |hash| hash.at(context.now).expired_len());
+    if expired_in(new.map(Value::as_ref)) < expired_in(context.current[0].map(|current| current.value)) {
+        KeyEvent::FIELDS_EXPIRED.add_messages(context.keys[0], classes, &mut context.messages);
+    }
 }
