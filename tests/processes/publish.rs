@@ -136,3 +136,18 @@ fn messages_of_transactions_have_the_order_of_their_writes_and_count_all_subscri
         }
     }
 }
+
+#[test]
+fn a_message_to_the_publisher_itself_comes_after_the_reply_of_its_transaction() {
+    let cluster = Cluster::start(&Layout::of(1));
+    let mut client = cluster.node(0).client();
+    client.send("HELLO 3\r\nSUBSCRIBE c\r\nMULTI\r\nPUBLISH c own\r\nPING\r\nEXEC\r\n");
+    let (mut stream, mut received) = (client.stream(), Vec::new());
+    while !received.ends_with(b"own\r\n") {
+        let mut byte = [0];
+        std::io::Read::read_exact(&mut stream, &mut byte).unwrap();
+        received.extend(byte);
+    }
+    let received = String::from_utf8_lossy(&received).replace("\r\n", " ");
+    assert!(received.ends_with("+QUEUED *2 :1 +PONG >3 $7 message $1 c $3 own "), "{received}");
+}

@@ -75,6 +75,8 @@ pub(crate) struct UpdateOrder {
 pub struct RequestBatch {
     /// Whether the node refused some writes or published events when the batch began, so that each command is checked.
     pub(crate) checks_writes: bool,
+    /// Whether its reply becomes an element of the reply to EXEC, among which no message may stand.
+    pub(crate) is_within_exec: bool,
     /// Replies that are known during dispatch; after [`Self::finish`], all replies.
     pub(crate) out: Vec<u8>,
     /// Large values that belong between the bytes of `out`, in order, and their total size.

@@ -133,7 +133,9 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
     }
     let (channel, payload) = (context.request.arg(1), context.request.arg(2));
     let pending = context.server.coordinator.start_publish(Message { is_sharded, channel, payload });
-    write_messages(context);
+    if !context.batch.is_within_exec {
+        write_messages(context);
+    }
     match pending.known_count() {
         Some(count) => drop(context.integer(count.cast_signed())),
         None => context.batch.push_publish(pending, context.state.protocol),

@@ -159,6 +159,7 @@ async fn serve_alone(
         return reply::encoded_error(&CommandError::MonitorInTransaction);
     }
     let (mut batch, mut resume_at) = (RequestBatch::default(), 0);
+    batch.is_within_exec = true;
     // A message waits for the updates before it.
     batch.recent_updates = std::mem::take(&mut session_batch.recent_updates);
     let deferred = loop {
