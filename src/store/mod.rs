@@ -57,7 +57,7 @@ pub use updates::accept::UpdateWrite;
 pub use updates::edit::{KeyEditor, SlotEditor, SlotsEditor, ascending_slots};
 pub use updates::further_slots::{FurtherSlots, LockingReader, NotLocked};
 pub use updates::intents::is_commit_record;
-pub use updates::large_intents::{IntentPart, LARGE_RECORD_PREFIX, PartResult, is_large_record};
+pub use updates::large_intents::{IntentPart, LARGE_RECORD_PREFIX, LargeIntents, PartResult, is_large_record};
 pub use updates::value_cache::ValueCache;
 
 use records::external::build_record;

@@ -188,7 +188,7 @@ async fn replicas_that_have_dropped_the_first_parts_do_not_count() {
     keys.write_until(async {
         cluster.sleep_ms(18).await;
         for node in [1, 2] {
-            cluster.node(node).replica().store.drop_incomplete_intents(|_, _, _| true);
+            cluster.node(node).replica().store.large_intents().drop_incomplete(|_, _, _| true);
         }
         cluster.wait_until("a key is written", |_| cluster.value_at(2, "k00").unwrap() == "new").await;
     })

@@ -78,7 +78,7 @@ impl Replica {
         if part.settles && self.syncing.count() > 0 {
             return PeerReply::Syncing;
         }
-        match self.store.add_intent_part(part, keys, now) {
+        match self.store.large_intents().add_part(part, keys, now) {
             PartResult::Noted(others) => list(others),
             PartResult::Conflict(other) => PeerReply::Promised(other),
             PartResult::OutOfOrder => PeerReply::Refused("ERR this part of a transaction is out of order".to_owned()),
@@ -87,7 +87,7 @@ impl Replica {
 
     /// Notes that the proposer of a large transaction is still at work.
     pub(crate) fn renew_transaction(&self, ballot: Version, now: UnixMs) {
-        self.store.renew_transaction(ballot, now);
+        self.store.large_intents().renew(ballot, now);
         self.forwarded.note_renewal(ballot.node());
     }
 
@@ -143,7 +143,7 @@ impl Replica {
         };
         let have_quorums = |slots: Vec<Slot>| slots.into_iter().all(has_quorum);
         keys.all(|key| match is_large_record(key) {
-            true => self.syncing.count() == 0 && self.store.slots_of_large_record(key).is_some_and(have_quorums),
+            true => self.syncing.count() == 0 && self.store.large_intents().slots_of(key).is_some_and(have_quorums),
             false => has_quorum(Slot::of_key(key)),
         })
     }
@@ -206,7 +206,7 @@ impl Replica {
     /// Has the transactions settled that keep an update under `ballot` from `key` and whose proposers have left them.
     pub(in crate::replica) fn settle_conflicts(&self, key: &[u8], ballot: Version, now: UnixMs) {
         let patience_ms = self.config.request_timeout_ms / SETTLE_DIVISOR;
-        self.store.drop_incomplete_intents(self.is_abandoned(patience_ms, 0, now));
+        self.store.large_intents().drop_incomplete(self.is_abandoned(patience_ms, 0, now));
         if let Some(keys) = self.store.keys_to_settle(key, ballot, self.is_abandoned(patience_ms, 0, now)) {
             self.settle(keys, patience_ms, now);
         }
@@ -225,13 +225,13 @@ impl Replica {
     /// Whether another node is at work on settling a large transaction with all these keys.
     pub(crate) fn is_settled_elsewhere(&self, keys: &[Bytes]) -> bool {
         let is_abandoned = self.is_abandoned(self.config.request_timeout_ms / SETTLE_DIVISOR, 0, self.wall.now());
-        self.store.is_settled_elsewhere(keys, self.number, is_abandoned)
+        self.store.large_intents().is_settled_elsewhere(keys, self.number, is_abandoned)
     }
 
     /// Has all transactions settled that their proposers have left.
     pub(crate) fn settle_abandoned(&self, now: UnixMs) {
         let patience_ms = self.config.request_timeout_ms;
-        self.store.drop_incomplete_intents(self.is_abandoned(patience_ms, 0, now));
+        self.store.large_intents().drop_incomplete(self.is_abandoned(patience_ms, 0, now));
         for keys in self.store.abandoned_transactions(self.is_abandoned(patience_ms, 0, now)) {
             self.settle(keys, patience_ms, now);
         }

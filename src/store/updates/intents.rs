@@ -44,7 +44,7 @@ use fnv::FnvHashSet;
 use parking_lot::Mutex;
 
 use super::intent_lists::{Intent, IntentLists};
-use super::large_intents::Large;
+use super::large_intents::{Large, LargeIntents};
 use crate::database::Database;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
@@ -153,6 +153,12 @@ impl LocalKvStore {
             let keys = intent.keys.iter().map(|(_, key)| &key[..]).collect();
             journal.append(&Entry::Intent { ballot, settles: intent.settles, keys });
         }
+    }
+
+    /// What only large transactions need.
+    #[must_use]
+    pub fn large_intents(&self) -> LargeIntents<'_> {
+        LargeIntents(self)
     }
 
     /// Whether any transaction may be undecided here.

@@ -122,15 +122,19 @@ impl Intents {
     }
 }
 
-impl LocalKvStore {
+/// What a store knows of large transactions.
+#[derive(Clone, Copy)]
+pub struct LargeIntents<'a>(pub(super) &'a LocalKvStore);
+
+impl LargeIntents<'_> {
     /// Notes the next keys of a large transaction, before anything is promised for them.
-    pub fn add_intent_part(&self, part: IntentPart, keys: impl Iterator<Item = Bytes>, now: UnixMs) -> PartResult {
+    pub fn add_part(self, part: IntentPart, keys: impl Iterator<Item = Bytes>, now: UnixMs) -> PartResult {
         let IntentPart { ballot, settles, before, total } = part;
-        let keys: Vec<(u64, Bytes)> = keys.map(|key| (self.hashed(&key).hash, key)).collect();
+        let keys: Vec<(u64, Bytes)> = keys.map(|key| (self.0.hashed(&key).hash, key)).collect();
         let Some(missing) = total.checked_sub(before.saturating_add(keys.len())) else { return PartResult::OutOfOrder };
-        self.promises.min_ballots.keep_by_key(true);
-        self.transaction_slots.note(keys.iter().map(|(_, key)| Slot::of_key(key)), now);
-        self.intents.change(|lists| {
+        self.0.promises.min_ballots.keep_by_key(true);
+        self.0.transaction_slots.note(keys.iter().map(|(_, key)| Slot::of_key(key)), now);
+        self.0.intents.change(|lists| {
             match lists.by_ballot.get(&ballot) {
                 None if before == 0 => {
                     lists.insert(
@@ -151,7 +155,7 @@ impl LocalKvStore {
             if missing == 0 {
                 intent.large = Some(Large::complete(&intent.keys, now).into());
                 intent.keys.sort_unstable();
-                self.log_intent(ballot, intent);
+                self.0.log_intent(ballot, intent);
             }
             let intent = &lists.by_ballot[&ballot];
             let is_met = |other: &Intent| other.large.is_none() && other.keys.iter().any(|(hash, _)| intent.has(*hash));
@@ -162,16 +166,16 @@ impl LocalKvStore {
     }
 
     /// Notes that the proposer of a large transaction is still at work.
-    pub fn renew_transaction(&self, ballot: Version, now: UnixMs) {
-        if let Some(Intent { large: Some(large), .. }) = self.intents.lists.lock().by_ballot.get_mut(&ballot) {
+    pub fn renew(self, ballot: Version, now: UnixMs) {
+        if let Some(Intent { large: Some(large), .. }) = self.0.intents.lists.lock().by_ballot.get_mut(&ballot) {
             large.renewed_at = now;
         }
     }
 
     /// Forgets the incomplete intents that `is_abandoned` names, by ballot, beginning and number of keys.
-    pub fn drop_incomplete_intents(&self, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) {
-        for ballot in self.intents.large_ballots() {
-            self.intents.change(|lists| {
+    pub fn drop_incomplete(self, is_abandoned: impl Fn(Version, UnixMs, usize) -> bool) {
+        for ballot in self.0.intents.large_ballots() {
+            self.0.intents.change(|lists| {
                 let is_dropped = |intent: &Intent| !intent.is_complete() && intent.is_left(ballot, &is_abandoned);
                 lists.by_ballot.get(&ballot).is_some_and(is_dropped).then(|| lists.remove(ballot))
             });
@@ -181,14 +185,14 @@ impl LocalKvStore {
     /// Whether another node than this one is settling a large transaction with all these keys, and `is_abandoned` does not name it.
     #[must_use]
     pub fn is_settled_elsewhere(
-        &self,
+        self,
         keys: &[Bytes],
         here: NodeNumber,
         is_abandoned: impl Fn(Version, UnixMs, usize) -> bool,
     ) -> bool {
-        let lists = self.intents.lists.lock();
+        let lists = self.0.intents.lists.lock();
         let has =
-            |ballot, key: &Bytes| lists.by_key.get(&self.hashed(key).hash).is_some_and(|all| all.contains(ballot));
+            |ballot, key: &Bytes| lists.by_key.get(&self.0.hashed(key).hash).is_some_and(|all| all.contains(ballot));
         lists.by_ballot.iter().any(|(ballot, intent)| {
             let is_settling = intent.settles && intent.large.is_some() && !intent.is_left(*ballot, &is_abandoned);
             is_settling && ballot.node() != here && keys.iter().all(|key| has(ballot, key))
@@ -197,21 +201,21 @@ impl LocalKvStore {
 
     /// The keys that the commit record of a large transaction stands for; `None` if its intent is not here.
     #[must_use]
-    pub fn keys_of_large_record(&self, record: &[u8]) -> Option<Vec<Bytes>> {
-        let keys = self.intents.map_with_record(self.hashed(record).hash, |intent, _| intent.all_keys());
+    pub fn keys_of(self, record: &[u8]) -> Option<Vec<Bytes>> {
+        let keys = self.0.intents.map_with_record(self.0.hashed(record).hash, |intent, _| intent.all_keys());
         (!keys.is_empty()).then(|| keys.into_iter().flatten().collect())
     }
 
     /// How many keys that returns.
     #[must_use]
-    pub fn key_count_of_large_record(&self, record: &[u8]) -> usize {
-        self.intents.map_with_record(self.hashed(record).hash, |intent, _| intent.keys.len()).into_iter().sum()
+    pub fn key_count_of(self, record: &[u8]) -> usize {
+        self.0.intents.map_with_record(self.0.hashed(record).hash, |intent, _| intent.keys.len()).into_iter().sum()
     }
 
     /// The slots of these keys.
     #[must_use]
-    pub fn slots_of_large_record(&self, record: &[u8]) -> Option<Vec<Slot>> {
-        let slots = self.intents.map_with_record(self.hashed(record).hash, |_, large| large.slots.clone());
+    pub fn slots_of(self, record: &[u8]) -> Option<Vec<Slot>> {
+        let slots = self.0.intents.map_with_record(self.0.hashed(record).hash, |_, large| large.slots.clone());
         (!slots.is_empty()).then(|| slots.concat())
     }
 }

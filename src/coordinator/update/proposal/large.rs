@@ -35,70 +35,58 @@ pub(in crate::coordinator::update) struct LargeAttempt<'a> {
     _renewals: AbortOnDropHandle<()>,
 }
 
+/// Sends the parts of one attempt.
+struct PartSender<'a> {
+    proposal: &'a mut Proposal,
+    engine: &'a UpdateEngine,
+    participants: &'a [NodeNumber],
+    ballot: Version,
+}
+
 /// A part that this node has noted, and that is on its way to the others.
 struct SentPart {
     own_reply: PeerReply,
     exchanges: SmallVec<[Exchange; 4]>,
 }
 
-impl Proposal {
-    /// Whether the current attempt is a large transaction.
-    pub(in crate::coordinator::update) fn is_large(&self) -> bool {
-        self.large_participants().is_some()
-    }
-
-    /// The nodes that take part in it, if it is.
-    pub(in crate::coordinator::update) fn large_participants(&self) -> Option<&[NodeNumber]> {
-        self.transaction.as_ref().filter(|keys| keys.is_large).map(|keys| &keys.participants[..])
-    }
-
-    /// Whether it settles a key that has to be written in one step with others.
-    pub(in crate::coordinator::update) fn settles_together(&self, name: &Bytes) -> bool {
-        self.settles && self.position_of(name).is_some_and(|position| !self.keys[position].is_settled_alone)
-    }
-
-    /// Draws the ballot, and prepares all keys. If a part is not confirmed, the attempt ends with a conflict.
-    pub(in crate::coordinator::update) async fn prepare_in_parts<'a>(
-        &mut self,
-        engine: &'a UpdateEngine,
-    ) -> LargeAttempt<'a> {
-        let transaction = self.transaction.clone().expect("a large proposal is a transaction");
-        let (ballot, guard) = engine.coordinator.draw_ballot();
+impl<'a> LargeAttempt<'a> {
+    /// Draws the ballot, and prepares all keys of a proposal. If a part is not confirmed, the attempt ends with a conflict.
+    pub(in crate::coordinator::update) async fn prepare(proposal: &mut Proposal, engine: &'a UpdateEngine) -> Self {
+        let transaction = proposal.transaction.clone().expect("a large proposal is a transaction");
+        let (ballot, guard) = draw_ballot(&engine.coordinator);
         let ballot = *transaction.ballot.get_or_init(|| ballot);
         let renewals = AbortOnDropHandle::new(tokio::spawn(renew(Arc::clone(&engine.coordinator), ballot)));
-        let sent = match self.settles {
-            true => self.send_settling_parts(engine, &transaction.participants, ballot).await,
-            false => self.send_parts(engine, &transaction.participants, ballot).await,
+        let mut sender = PartSender { proposal, engine, participants: &transaction.participants, ballot };
+        let sent = match transaction.settles {
+            true => sender.send_settling_parts().await,
+            false => sender.send_parts().await,
         };
         if let Err(in_the_way) = sent {
-            self.keys[0].state = KeyState::Conflict(in_the_way);
+            proposal.keys[0].state = KeyState::Conflict(in_the_way);
         }
         // Otherwise each attempt might find further keys that need force.
-        if self.keys.iter().any(|key| key.options.force) {
-            self.keys.iter_mut().for_each(|key| key.options.force = true);
+        if proposal.keys.iter().any(|key| key.options.force) {
+            proposal.keys.iter_mut().for_each(|key| key.options.force = true);
         }
-        self.awaited = 0;
-        LargeAttempt { _guard: guard, _renewals: renewals }
+        proposal.awaited = 0;
+        Self { _guard: guard, _renewals: renewals }
     }
+}
 
+impl PartSender<'_> {
     /// Has the keys noted and prepared. The error is the ballot in the way: that of another transaction, or its own if a replica
     /// is lost.
-    async fn send_parts(
-        &mut self,
-        engine: &UpdateEngine,
-        participants: &[NodeNumber],
-        ballot: Version,
-    ) -> Result<(), Version> {
-        let (coordinator, total) = (&*engine.coordinator, self.keys.len());
+    async fn send_parts(&mut self) -> Result<(), Version> {
+        let (ballot, total) = (self.ballot, self.proposal.keys.len());
         let mut part = IntentPart { ballot, settles: false, before: 0, total };
         // The keys that others write come first, before the ballot has grown old.
         let (urgent, others) = self.partition_keys(|key| key.is_contended || key.is_commit_record());
-        for positions in self.parts_of(coordinator, [urgent, others].concat()) {
-            let sent = self.send_part(coordinator, participants, part, &positions);
-            let may_succeed = self.prepare_part(engine, &positions, ballot).await;
+        for positions in self.parts_of([urgent, others].concat()) {
+            let sent = self.send_part(part, &positions);
+            let may_succeed = self.prepare_part(&positions).await;
             if let Err(in_the_way) = sent.confirm(ballot).await {
                 for position in positions {
-                    self.keys[position].is_contended = true;
+                    self.proposal.keys[position].is_contended = true;
                 }
                 return Err(in_the_way);
             } else if !may_succeed {
@@ -110,30 +98,25 @@ impl Proposal {
     }
 
     /// The same for a transaction that settles others. It gets promises beside their intents only once it has all their keys.
-    async fn send_settling_parts(
-        &mut self,
-        engine: &UpdateEngine,
-        participants: &[NodeNumber],
-        ballot: Version,
-    ) -> Result<(), Version> {
-        let (coordinator, total, mut together) = (&*engine.coordinator, self.keys.len(), Vec::new());
+    async fn send_settling_parts(&mut self) -> Result<(), Version> {
+        let (ballot, total, mut together) = (self.ballot, self.proposal.keys.len(), Vec::new());
         let mut part = IntentPart { ballot, settles: true, before: 0, total };
         let (records, others) = self.partition_keys(ProposalKey::is_commit_record);
-        for positions in self.parts_of(coordinator, [records, others].concat()) {
-            together.extend(self.send_part(coordinator, participants, part, &positions).confirm(ballot).await?);
+        for positions in self.parts_of([records, others].concat()) {
+            together.extend(self.send_part(part, &positions).confirm(ballot).await?);
             part.before += positions.len();
         }
         together.sort_unstable();
-        for key in &mut self.keys {
+        for key in &mut self.proposal.keys {
             let is_together = together.binary_search(&key.name).is_ok() && !is_on(Mutation::SmallIsSettledInParts);
             key.is_settled_alone = !is_together && !key.is_commit_record();
         }
         // What is written together needs the promises of the same replicas, so it is prepared in one message.
         let (alone, at_once) = self.partition_keys(|key| key.is_settled_alone);
         let (urgent, others): (Vec<_>, Vec<_>) =
-            alone.into_iter().partition(|&position| self.keys[position].is_contended);
-        for positions in std::iter::once(at_once).chain(self.parts_of(coordinator, [urgent, others].concat())) {
-            if !self.prepare_part(engine, &positions, ballot).await {
+            alone.into_iter().partition(|&position| self.proposal.keys[position].is_contended);
+        for positions in std::iter::once(at_once).chain(self.parts_of([urgent, others].concat())) {
+            if !self.prepare_part(&positions).await {
                 break;
             }
         }
@@ -142,49 +125,47 @@ impl Proposal {
 
     /// The positions of the keys for which `is_first` holds, and those of the others.
     fn partition_keys(&self, is_first: impl Fn(&ProposalKey) -> bool) -> (Vec<usize>, Vec<usize>) {
-        (0..self.keys.len()).partition(|&position| is_first(&self.keys[position]))
+        (0..self.proposal.keys.len()).partition(|&position| is_first(&self.proposal.keys[position]))
     }
 
     /// Divides the positions of keys into parts.
-    fn parts_of(&self, coordinator: &ConsistentHashingKvStore, positions: Vec<usize>) -> Vec<Vec<usize>> {
+    fn parts_of(&self, positions: Vec<usize>) -> Vec<Vec<usize>> {
         let (mut parts, mut left) = (Vec::new(), positions.into_iter());
         while left.len() > 0 {
-            let len = coordinator.part_len(left.as_slice().iter().map(|&position| self.keys[position].name.len()));
+            let len = self
+                .engine
+                .coordinator
+                .part_len(left.as_slice().iter().map(|&position| self.proposal.keys[position].name.len()));
             parts.push(left.by_ref().take(len).collect());
         }
         parts
     }
 
     /// Prepares the keys at these positions. False if one of them has no quorum.
-    async fn prepare_part(&mut self, engine: &UpdateEngine, positions: &[usize], ballot: Version) -> bool {
-        let prepares = self.prepares(engine, positions.iter().copied()).collect();
-        for (&position, completion) in positions.iter().zip(Batch::run_step(&engine.coordinator, prepares, true).await)
+    async fn prepare_part(&mut self, positions: &[usize]) -> bool {
+        let prepares = self.proposal.prepares(self.engine, positions.iter().copied()).collect();
+        for (&position, completion) in
+            positions.iter().zip(Batch::run_step(&self.engine.coordinator, prepares, true).await)
         {
-            self.complete(Some(position), completion);
-            let key = &mut self.keys[position];
-            key.is_contended |= !matches!(&key.state, KeyState::Seen { prepared, .. } if prepared.base() < ballot);
+            self.proposal.complete(Some(position), completion);
+            let key = &mut self.proposal.keys[position];
+            key.is_contended |= !matches!(&key.state, KeyState::Seen { prepared, .. } if prepared.base() < self.ballot);
         }
-        !positions.iter().any(|&position| matches!(self.keys[position].state, KeyState::Failed(_)))
+        !positions.iter().any(|&position| matches!(self.proposal.keys[position].state, KeyState::Failed(_)))
     }
 
     /// Has the participants note the keys at these positions.
-    fn send_part(
-        &self,
-        coordinator: &ConsistentHashingKvStore,
-        participants: &[NodeNumber],
-        part: IntentPart,
-        positions: &[usize],
-    ) -> SentPart {
-        let (replica, IntentPart { ballot, settles, before, total }) = (&coordinator.replica, part);
-        let names = || positions.iter().map(|&position| &self.keys[position].name);
+    fn send_part(&self, part: IntentPart, positions: &[usize]) -> SentPart {
+        let (replica, IntentPart { ballot, settles, before, total }) = (&self.engine.replica, part);
+        let names = || positions.iter().map(|&position| &self.proposal.keys[position].name);
         let keys = names().map(|name| &name[..]).collect();
         let request = PeerRequest::Transaction(TransactionRequest::Part { ballot, settles, before, total, keys });
         let send = |&node: &NodeNumber| {
             let mut message = PeerMessage::new();
             message.push(&request);
-            coordinator.peers.exchange(node, message)
+            self.engine.coordinator.peers.exchange(node, message)
         };
-        let exchanges = participants.iter().filter(|&&node| node != replica.number).map(send).collect();
+        let exchanges = self.participants.iter().filter(|&&node| node != replica.number).map(send).collect();
         SentPart { own_reply: replica.note_part(part, names().cloned(), replica.wall.now()), exchanges }
     }
 }
@@ -206,15 +187,13 @@ impl SentPart {
     }
 }
 
-impl ConsistentHashingKvStore {
-    /// A new ballot, and the guard that keeps the watermark below it.
-    fn draw_ballot(&self) -> (Version, WatermarkGuard<'_>) {
-        let (replica, now) = (&self.replica, self.replica.wall.now());
-        let mut in_flight = self.stamp_lock.lock();
-        let time = replica.clock.tick(now);
-        let batch = in_flight.begin(time, time);
-        (Version::new(time, replica.number, replica.incarnation()), WatermarkGuard::new(self, batch, now))
-    }
+/// A new ballot, and the guard that keeps the watermark below it.
+fn draw_ballot(coordinator: &ConsistentHashingKvStore) -> (Version, WatermarkGuard<'_>) {
+    let (replica, now) = (&coordinator.replica, coordinator.replica.wall.now());
+    let mut in_flight = coordinator.stamp_lock.lock();
+    let time = replica.clock.tick(now);
+    let batch = in_flight.begin(time, time);
+    (Version::new(time, replica.number, replica.incarnation()), WatermarkGuard::new(coordinator, batch, now))
 }
 
 /// Tells all nodes again and again that the transaction under `ballot` goes on: its replicas, and those whose clients wait for it.

@@ -76,17 +76,33 @@ impl Proposal {
         }));
     }
 
+    /// Whether the current attempt is a large transaction.
+    pub(in crate::coordinator::update) fn is_large(&self) -> bool {
+        self.large_participants().is_some()
+    }
+
+    /// The nodes that take part in it, if it is.
+    pub(in crate::coordinator::update) fn large_participants(&self) -> Option<&[NodeNumber]> {
+        self.transaction.as_ref().filter(|keys| keys.is_large).map(|keys| &keys.participants[..])
+    }
+
+    /// Whether it settles a key that has to be written in one step with others.
+    pub(in crate::coordinator::update) fn settles_together(&self, name: &Bytes) -> bool {
+        self.settles && self.position_of(name).is_some_and(|position| !self.keys[position].is_settled_alone)
+    }
+
     /// Takes in the keys that have to be settled with these, and leaves out those that have no quorum, if it may. False: it is
     /// slow, or has ended because another node is settling a large transaction among them, or has done so.
     pub(super) fn choose_keys_to_settle(&mut self, engine: &UpdateEngine) -> bool {
         self.requested = engine.settling.next_attempt(std::mem::take(&mut self.requested));
         self.left_out = engine.keys_to_leave_out(&self.requested).unwrap_or_default();
         let records = self.requested.iter().filter(|key| is_large_record(key));
-        if self.needs_slow_thread(records.map(|record| engine.replica.store.key_count_of_large_record(record)).sum()) {
+        if self.needs_slow_thread(records.map(|record| engine.replica.store.large_intents().key_count_of(record)).sum())
+        {
             return false;
         }
         let expand = |key: &Bytes| match is_large_record(key) {
-            true => engine.replica.store.keys_of_large_record(key),
+            true => engine.replica.store.large_intents().keys_of(key),
             false => Some(vec![key.clone()]),
         };
         // Attempts in parts take so long that two nodes would interrupt each other for ever.
