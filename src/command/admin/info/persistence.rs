@@ -58,11 +58,12 @@ impl Report<'_> {
     }
 }
 
-/// Estimated seconds until the node has caught up, at the mean rate since it `began`; -1, as in Redis, at 0 percent.
-fn eta_seconds(began: UnixMs, percent: usize, now: UnixMs) -> i64 {
+/// Estimated seconds until the node has caught up, at the mean rate since it `began`. As in Redis, it is 1 if there is no
+/// estimate yet. It is never less, because ioredis waits for that long before it asks again.
+fn eta_seconds(began: UnixMs, percent: usize, now: UnixMs) -> u64 {
     let elapsed_ms = now.0.saturating_sub(began.0);
     let rest_ms = elapsed_ms.saturating_mul(100_usize.saturating_sub(percent) as u64).checked_div(percent as u64);
-    rest_ms.and_then(|ms| i64::try_from(ms.div_ceil(1000)).ok()).unwrap_or(-1)
+    rest_ms.unwrap_or(0).div_ceil(1000).max(1)
 }
 
 #[cfg(test)]
@@ -73,13 +74,13 @@ mod tests {
     #[test]
     fn the_remaining_time_follows_from_the_rate_so_far() {
         let eta = |percent, elapsed_ms: u64| eta_seconds(UnixMs(5_000), percent, UnixMs(5_000 + elapsed_ms));
-        assert_eq!([eta(0, 9_000), eta(50, 9_000), eta(99, 9_000), eta(25, 1)], [-1, 9, 1, 1]);
+        assert_eq!([eta(0, 9_000), eta(50, 9_000), eta(99, 9_000), eta(25, 1), eta(25, 0)], [1, 9, 1, 1, 1]);
     }
 
     #[test]
     fn a_node_that_has_not_caught_up_is_loading() {
         let waiting = TestBench::three_nodes().ask("INFO persistence");
-        for line in ["loading:1", "loading_loaded_perc:0.00", "loading_eta_seconds:-1"] {
+        for line in ["loading:1", "loading_loaded_perc:0.00", "loading_eta_seconds:1"] {
             assert!(waiting.contains(&format!("\r\n{line}\r\n")), "{line} in {waiting}");
         }
     }
