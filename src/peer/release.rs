@@ -37,6 +37,7 @@
 //! | functions | they are refused, and it is sent no libraries | `command/scripting/functions` |
 //! | deltas of a string in several steps | one edit reaches from the first change to the last | `coordinator/update/key_write.rs` |
 //! | deltas in commit records | a distributed transaction sends its values whole, up to 8 MiB | `coordinator/update/proposal/recording.rs` |
+//! | transactions in parts | a transaction has at most the keys that fit into one message | `coordinator/update/transaction.rs` |
 //! | announcements of proposed keys | it sends their single updates to a replica | `coordinator/update/proposal/cached.rs` |
 //! | reports of changed keys | CLIENT TRACKING is refused unless all nodes keep all keys | `command/client/remote_tracking.rs` |
 //! | Sentinel mode and ROLE | it is never named as the master | `sentinel/monitor.rs` |

@@ -1,8 +1,8 @@
 //! The requests of transactions: updates that write several keys in one step.
 //!
 //! Each key is prepared like that of any other update. What differs is that every replica notes the keys before it
-//! promises anything, and accepts or reverts the writes of all keys at once. All these requests are one command, `RTXN`,
-//! and are sent only to peers from the second release on.
+//! promises anything, and accepts or reverts the writes of all keys at once. A large transaction has its keys noted in parts,
+//! and writes them one by one. All these requests are one command, `RTXN`, and are sent only to peers from the second release on.
 
 use bytes::Bytes;
 
