@@ -90,6 +90,24 @@ async fn msetnx_in_one_slot_takes_more_keys_than_a_transaction() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn msetnx_may_change_more_than_a_large_transaction_only_in_one_slot() {
+    let cluster = three().with(|config| config.request_timeout_ms = 40).start().await;
+    let value = "v".repeat(70_000);
+    let msetnx = |prefix: &str| {
+        let pairs: Vec<String> = (0..1001).map(|key| format!("{prefix}{key} {value}")).collect();
+        format!("MSETNX {}", pairs.join(" "))
+    };
+    let refusal = format!("{:?}", cluster.update(0, &msetnx("apart")).await);
+    assert!(refusal.contains("may change 64 MiB at most"), "{refusal}");
+    assert_eq!(cluster.update(1, "INCR apart0").await, ClientReply::value(":1"));
+
+    assert_eq!(cluster.update(0, &msetnx("{t}")).await, ClientReply::value(":1"));
+    for key in ["{t}0", "{t}1000"] {
+        assert_eq!(cluster.update(1, &format!("APPEND {key} v")).await, ClientReply::value(":70001"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_transaction_that_cannot_travel_in_parts_is_refused_with_the_remedy_and_locks_no_key() {
     let keys: Vec<String> = (0..1001).map(|key| key.to_string()).collect();
     for (setup, remedy) in

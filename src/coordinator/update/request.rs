@@ -60,7 +60,7 @@ bitflags! {
         /// Its coordinator is its proposer, unless another update is in the way. Then it depends on no single other node,
         /// like a plain write. Not for keys that many clients update at the same time.
         const PROPOSE_LOCALLY = 1 << 2;
-        /// Its keys share a slot, and may be written one by one if they are too many for a transaction.
+        /// Its keys share a slot, and may be written one by one if they are too many or too large for a transaction.
         const DIVISIBLE = 1 << 3;
         /// It may change the trees of its only key where they are.
         const IN_PLACE = 1 << 4;

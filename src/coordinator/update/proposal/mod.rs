@@ -64,6 +64,8 @@ pub(super) struct Proposal {
     requested: Vec<Bytes>,
     /// Whether it has a commit record, because the keys have different replicas or are too many.
     is_distributed: bool,
+    /// Whether its changes are too large for such a record, and its command lets the keys be written one by one.
+    is_too_large_to_record: bool,
     /// The key of that record.
     own_record: Option<Bytes>,
     /// Whether the current attempt only writes a base again, and the updates follow in the next one.
@@ -140,6 +142,7 @@ impl Proposal {
             times: TimeReadings::default(),
             transaction: None,
             is_distributed: false,
+            is_too_large_to_record: false,
             own_record: None,
             is_preliminary: false,
             left_out: Vec::new(),

@@ -113,7 +113,11 @@ impl Proposal {
             None => key.name.len() + value.as_ref().map_or(0, |value| value.as_ref().byte_len()),
         });
         let bytes: usize = sizes.sum();
-        if bytes > RECORDED_BYTES_MAX {
+        if bytes > RECORDED_BYTES_MAX && self.is_divisible() {
+            self.is_too_large_to_record = true;
+            self.repeat_slowly();
+            return false;
+        } else if bytes > RECORDED_BYTES_MAX {
             let error = match self.is_large() {
                 true => TransactionError::TooLargeForItsKeys(engine.coordinator.keys_at_once()),
                 false => TransactionError::TooLarge,

@@ -29,12 +29,16 @@ impl Proposal {
     /// Makes the next attempt a transaction, if it has several keys.
     pub(super) fn begin_transaction(&mut self, engine: &UpdateEngine) {
         let replica = &engine.replica;
-        // With nodes of an earlier release, keys of one slot are written one by one.
         let is_divided = || {
-            engine.coordinator.check_key_count(self.keys.len()).is_err()
-                && self.updates[0].command.traits.contains(Traits::DIVISIBLE)
+            self.is_too_large_to_record
+                || engine.coordinator.check_key_count(self.keys.len()).is_err() && self.is_divisible()
         };
+        // With nodes of an earlier release, keys of one slot are written one by one.
         if self.keys.len() == 1 || is_divided() || !replica.all_have(Release::Second) {
+            if let Some(record) = self.own_record.take_if(|_| self.is_too_large_to_record) {
+                self.keys.retain(|key| key.name != record);
+                self.is_distributed = false;
+            }
             self.transaction = None;
             return;
         }
@@ -74,6 +78,11 @@ impl Proposal {
             is_large,
             ballot: OnceLock::new(),
         }));
+    }
+
+    /// Whether its keys may be written one by one if they cannot be a transaction.
+    pub(super) fn is_divisible(&self) -> bool {
+        self.updates.iter().all(|update| update.command.traits.contains(Traits::DIVISIBLE))
     }
 
     /// Whether the current attempt is a large transaction.
