@@ -20,7 +20,7 @@ done
 
 cd "$ROOT"
 # The release profile with debug assertions, and without LTO, so that it links quickly.
-export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS=true
+export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS=true
 cargo test --quiet --release --test simulation --no-run
 
 say "sim.sh: seeds $first to $((first + seeds - 1))"

@@ -116,7 +116,7 @@ impl Lookahead {
 
     /// Has the store prefetch what the next requests need, but only for so many that the data is still cached when they
     /// run.
-    #[inline]
+    #[inline(never)]
     fn prefetch(&mut self, store: &LocalKvStore) {
         let next = (self.next..self.batch.len()).take(PREFETCH_KEYS_MAX);
         let mut keys = next.filter_map(|index| self.batch.get(index)).map(|request| first_argument(&request));

@@ -197,6 +197,7 @@ impl LocalKvStore {
     /// # Panics
     ///
     /// If `clock` returns a version that is not above the one it got.
+    #[inline]
     pub fn stamp_and_write(
         &self,
         slot: Slot,
@@ -383,6 +384,7 @@ impl LocalKvStore {
         }
     }
 
+    #[inline]
     fn hashed<'a>(&self, key: &'a [u8]) -> HashedKey<'a> {
         HashedKey { hash: writes::commit::hash(&self.hash_state, key), bytes: key }
     }

@@ -14,6 +14,7 @@ pub(super) enum Storage<'a> {
 
 impl<'a> Storage<'a> {
     /// Opens a value of the same kind as `empty`, which stands in for a missing one.
+    #[inline]
     pub(super) fn open(value: Option<ValueRef<'a>>, empty: &'static [u8]) -> Result<Self, WrongType> {
         match value {
             None => Ok(Self::Flat(Flat::open(empty))),

@@ -164,6 +164,7 @@ impl StoredRecord {
 
     /// Keeps the block for the next record of this size that the thread creates, unless it has other owners. Random
     /// overwrites free one block here and one there, and an allocator has to search for each of them.
+    #[inline]
     pub(in crate::store) fn recycle(mut self) {
         let is_spare = self.0.slice.len() <= SPARE_BYTES_MAX
             && self.external_value().is_none()
@@ -226,6 +227,7 @@ impl StoredRecord {
 
     /// As [`Self::overwrite`], for an update that keeps the expiry: with a string or a flat collection of the same
     /// length, or with the trees that the record has. The version is drawn only if all that holds.
+    #[inline]
     pub(in crate::store) fn rewrite(
         &mut self,
         value: NewValue<'_>,
@@ -330,6 +332,7 @@ impl StoredRecord {
 
     /// The stamp of the write.
     #[must_use]
+    #[inline]
     pub fn version(&self) -> Version {
         let RecordHeader { hlc, writer, .. } = self.header();
         Version::of_writer(*hlc, WRITER_IDS.get(*writer).unwrap_or_else(|| self.writer_in_block()))

@@ -63,6 +63,7 @@ impl<'a> LockedSlot<'a> {
 impl LocalKvStore {
     /// Lets `act` read and write keys of `slot` under its lock. Only for keys with a single replica: writes are
     /// committed at once.
+    #[inline]
     pub fn edit<T>(&self, slot: Slot, now: UnixMs, act: impl FnOnce(&mut SlotEditor<'_>) -> T) -> T {
         self.change(slot, now, |table, context| {
             table.extras.prefetch();

@@ -60,6 +60,7 @@ pub(super) struct UndoLog {
 }
 
 impl UndoLog {
+    #[inline]
     pub(in crate::store) fn push(&mut self, entry: UndoEntry) {
         self.bytes += entry_bytes(entry.undo.as_ref());
         self.entries.push_back(entry);
