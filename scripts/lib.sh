@@ -184,12 +184,17 @@ require_to_build() {
     require_tool make make
 }
 
-# Prints the path of the release binary.
-release_binary() {
+# Prints the directory in which cargo builds.
+target_directory() {
     local target
     target=$(cd "$ROOT" && cargo metadata --no-deps --format-version 1 --locked \
         | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
-    printf '%s/release/ringkv' "${target:-$ROOT/target}"
+    printf '%s' "${target:-$ROOT/target}"
+}
+
+# Prints the path of the release binary.
+release_binary() {
+    printf '%s/release/ringkv' "$(target_directory)"
 }
 
 # Sets BIN to RINGKV_BIN if that is set, otherwise to a fresh release build.

@@ -9,14 +9,15 @@
 # While a node of the first release is left, updates may fail in two ways: with INDETERMINATE, or reverted because another proposer
 # updated the same key. The script prints how often that happened.
 #
-# Usage: scripts/upgrade.sh [COMMIT...] [--help]
+# Usage: scripts/upgrade.sh [COMMIT...] [--build-only] [--help]
 #
-#   COMMIT   the earlier release, as a git revision (default: 58a3128, 6f0afff, and the newest tag before this commit)
-#   --help   this text
+#   COMMIT        the earlier release, as a git revision (default: 58a3128, 6f0afff, and the newest tag before this commit)
+#   --build-only  only build the earlier releases
+#   --help        this text
 #
 # Environment: RINGKV_BIN names the binary to upgrade to (default: the release build).
 #
-# The earlier release is built once, in target/upgrade, with little optimisation.
+# The earlier release is built once, with little optimisation, and kept in target/upgrade.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -30,7 +31,7 @@ REQUEST_TIMEOUT_MS=3000
 # Time limit for the upgrade and downgrade of one cluster.
 UPGRADE_SECONDS_MAX=600
 
-COMMITS=()
+COMMITS=() BUILD_ONLY=''
 # The binary of the earlier release that is tested now.
 EARLIER=''
 
@@ -39,7 +40,7 @@ parse_arguments() {
         COMMITS+=("$1")
         shift
     done
-    read_options -- "$@"
+    read_options --build-only:BUILD_ONLY -- "$@"
 }
 
 # Sets the default COMMITS: the first two releases, and the newest tag before this commit if there is one.
@@ -71,11 +72,15 @@ build_earlier() {
         say "building $1 in $dir, once"
         rm -rf "$dir/source"
         mkdir "$dir/source"
-        git -C "$ROOT" archive "$commit" | tar -x -C "$dir/source"
-        run_interruptible env -C "$dir/source" CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
-            CARGO_PROFILE_RELEASE_DEBUG=0 CARGO_PROFILE_RELEASE_OPT_LEVEL=1 \
-            cargo build --release --locked --bin ringkv --target-dir "$dir/build" 6>&- || die "$1 could not be built, see above"
-        cp "$dir/build/release/ringkv" "$EARLIER.new"
+        # With the commit's own time on its files, cargo could take the build of another commit for up to date.
+        # Its .cargo only tunes the allocator, which would then be built again, for it and for the tests.
+        git -C "$ROOT" archive "$commit" | tar -x --touch --exclude=.cargo -C "$dir/source"
+        # The profile and the build directory are those of the tests, so the dependencies that they have in common are built once.
+        run_interruptible env -C "$dir/source" CARGO_BUILD_BUILD_DIR="$(target_directory)" \
+            cargo build --locked --bin ringkv --target-dir "$dir/build" --config 'profile.dev.lto="off"' \
+            --config=profile.dev.package.ringkv.{debug,debug-assertions,overflow-checks,incremental}=false 6>&- \
+            || die "$1 could not be built, see above"
+        cp "$dir/build/debug/ringkv" "$EARLIER.new"
         mv "$EARLIER.new" "$EARLIER"
         rm -rf "$dir/source"
         say "built $1 in $((SECONDS - begin)) s"
@@ -116,6 +121,10 @@ main() {
     require_tool git git
     require_tool python3 python3
     choose_commits
+    if [[ -n $BUILD_ONLY ]]; then
+        for commit in "${COMMITS[@]}"; do build_earlier "$commit"; done
+        return
+    fi
     find_or_build_binary
     TEMP=$(mktemp -d)
     for commit in "${COMMITS[@]}"; do upgrade "$commit"; done
