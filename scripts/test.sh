@@ -65,8 +65,15 @@ check_style() {
 }
 
 run_rust_tests() {
+    stage 'test build' cargo test --locked --no-run
     stage tests cargo test --locked
     test_rdb_samples
+}
+
+# Begins the release build in the background, where it gets only the processor time that the other stages leave. Its output is not
+# needed: the stage 'release build' waits for it, and then runs the same command, which shows any error.
+start_release_build() {
+    chrt --idle 0 timeout "$STAGE_SECONDS_MAX" cargo build --release --locked </dev/null &>/dev/null &
 }
 
 run_quick_stages() {
@@ -80,12 +87,13 @@ run_all_stages() {
     require_redis_py
     require_node_clients
     require_tool haproxy haproxy
+    require_tool chrt util-linux
+    start_release_build
     check_style
     stage documentation env RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked
-    # Most of the release build uses one core, so the tests are built beside it.
-    # shellcheck disable=SC2016
-    stage builds bash -c 'cargo build --release --locked & cargo test --locked --no-run; tests=$?; wait $! && exit $tests'
     run_rust_tests
+    stage 'earlier releases' "$ROOT/scripts/upgrade.sh" --build-only
+    stage 'release build' cargo build --release --locked
     RINGKV_BIN=$(release_binary)
     export RINGKV_BIN
     stage smoke "$ROOT/scripts/smoke.sh"
