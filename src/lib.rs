@@ -48,6 +48,7 @@ mod sentinel;
 pub mod server;
 pub mod session;
 pub mod store;
+mod task;
 pub mod time;
 pub mod tls;
 pub mod topology;

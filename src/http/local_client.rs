@@ -15,6 +15,7 @@ use super::response::HttpError;
 use super::{BODY_BYTES_MAX, Endpoints, READ_TIMEOUT, Service};
 use crate::codec::{DecodeLimits, ProtocolError, ReplyDecoder, ReplyFrame, reply};
 use crate::session::{self, Admission};
+use crate::task;
 
 /// The client's end of a session, which ends when this is dropped.
 pub(super) struct LocalClient {
@@ -33,7 +34,12 @@ impl LocalClient {
         let now = server.replica.wall.now();
         // The permits are the limit, so a node that has reached `maxclients` can still be monitored.
         let client = server.clients.connect(remote.to_string(), local.to_string(), now, usize::MAX, &service.stop);
-        service.tasks.spawn(session::serve(Arc::clone(server), client.ok_or_else(busy)?, socket, Admission::Open));
+        service.tasks.spawn(task::boxed(session::serve(
+            Arc::clone(server),
+            client.ok_or_else(busy)?,
+            socket,
+            Admission::Open,
+        )));
         Ok(Self { stream, _permit: permit })
     }
 

@@ -34,6 +34,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::command::{KillToken, Server};
 use crate::config::{HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX};
+use crate::task;
 
 /// The bytes after which a request whose headers have not ended is refused.
 const HEAD_BYTES_MAX: usize = 32 << 10;
@@ -122,11 +123,11 @@ impl Service {
     fn spawn(self: &Arc<Self>, socket: TcpStream) -> OpenConnection {
         let is_busy = Arc::new(AtomicBool::new(false));
         let (service, flag) = (Arc::clone(self), Arc::clone(&is_busy));
-        let task = self.tasks.spawn(async move {
+        let task = self.tasks.spawn(task::boxed(async move {
             if let Err(error) = service.serve_socket(socket, &flag).await {
                 tracing::debug!(%error, "HTTP connection lost");
             }
-        });
+        }));
         OpenConnection { task, is_busy }
     }
 

@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::command::{KillToken, RuntimeConfig, Server, Statistics};
 use crate::session::{self, Admission, MAX_CLIENTS_REPLY, PROTECTED_MODE_REPLY};
+use crate::task;
 
 use incident::Incident;
 use peer_candidates::{NewConnection, PeerCandidates};
@@ -146,7 +147,12 @@ impl Acceptor {
         match clients.connect(address.clone(), address, replica.wall.now(), runtime_config.max_clients(), &self.stop) {
             Some(client) => {
                 client.update_info(|client_info| client_info.is_on_unix_socket = true);
-                self.sessions.spawn(session::serve(Arc::clone(&self.server), client, socket, Admission::Open));
+                self.sessions.spawn(task::boxed(session::serve(
+                    Arc::clone(&self.server),
+                    client,
+                    socket,
+                    Admission::Open,
+                )));
             }
             None => {
                 Statistics::add(&statistics.rejected_connections, 1);
@@ -163,8 +169,10 @@ impl Acceptor {
             Some(client) => {
                 let (server, socket) = (Arc::clone(&self.server), connection.socket);
                 match connection.tls {
-                    None => self.sessions.spawn(session::serve(server, client, socket, admission)),
-                    Some(tls) => self.sessions.spawn(session::serve_tls(server, client, socket, admission, tls)),
+                    None => self.sessions.spawn(task::boxed(session::serve(server, client, socket, admission))),
+                    Some(tls) => {
+                        self.sessions.spawn(task::boxed(session::serve_tls(server, client, socket, admission, tls)))
+                    }
                 };
             }
             None => self.reject(connection),
@@ -176,10 +184,10 @@ impl Acceptor {
         Statistics::add(&self.server.statistics.rejected_connections, 1);
         if let Some(tls) = tls {
             if let Ok(permit) = Arc::clone(&self.tls_refusals).try_acquire_owned() {
-                self.sessions.spawn(async move {
+                self.sessions.spawn(task::boxed(async move {
                     session::refuse_tls(&tls, socket, refusal).await;
                     drop(permit);
-                });
+                }));
             }
             return;
         }

@@ -41,6 +41,7 @@ use crate::peer::{LinkOptions, LocalNode, RespCommunicator};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::script::ScriptCache;
+use crate::task;
 use crate::time::WallClock;
 use crate::tls::{Tls, TlsError};
 use crate::topology::TopologyFile;
@@ -120,7 +121,7 @@ pub fn run(options: ServeOptions) -> Result<(), ServeError> {
     let result = runtime.block_on(async {
         // The handlers come first: a signal that arrives during the start stops the node in order, too.
         let stop = StopSignals::new()?;
-        tokio::spawn(IgnoredSignals::new()?.log());
+        tokio::spawn(task::boxed(IgnoredSignals::new()?.log()));
         let supervisor = Supervisor::new(options.server.supervised);
         let node = RunningNode::start(options).await?;
         tokio::select! {
@@ -234,10 +235,15 @@ impl RunningNode {
         peers.start(&node.tasks, &node.stop_tasks);
         node.start_tasks(listeners);
         node.spawn_background(announcer.run());
-        node.sessions.spawn(sentinel_port.serve(node.stop_sessions.clone()));
+        node.sessions.spawn(task::boxed(sentinel_port.serve(node.stop_sessions.clone())));
         if let Some(listener) = http_listener {
             let server = Arc::clone(&node.server);
-            node.sessions.spawn(http::serve(server, listener, node.sessions.clone(), node.stop_sessions.clone()));
+            node.sessions.spawn(task::boxed(http::serve(
+                server,
+                listener,
+                node.sessions.clone(),
+                node.stop_sessions.clone(),
+            )));
         }
         Ok(node)
     }
@@ -249,7 +255,7 @@ impl RunningNode {
         self.spawn_background(incoming.serve());
         let server = Arc::clone(&self.server);
         let stop = self.stop_sessions.clone();
-        self.sessions.spawn(accept::run(server, listeners, self.sessions.clone(), stop));
+        self.sessions.spawn(task::boxed(accept::run(server, listeners, self.sessions.clone(), stop)));
         let coordinator = &self.server.coordinator;
 
         self.spawn_background(janitor::run(Arc::clone(&coordinator.node)));
@@ -279,13 +285,16 @@ impl RunningNode {
 
     /// Runs `work` until the node stops. A panic is logged, since it would go unnoticed for long.
     fn spawn_background(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.supervise(AbortOnDropHandle::new(tokio::spawn(task::boxed(work))));
+    }
+
+    fn supervise(&self, work: AbortOnDropHandle<()>) {
         let stop = self.stop_tasks.clone();
-        let work = AbortOnDropHandle::new(tokio::spawn(work));
-        self.tasks.spawn(async move {
+        self.tasks.spawn(task::boxed(async move {
             if let Some(Err(error)) = stop.run_until_cancelled(work).await {
                 tracing::error!(%error, "background work has ended, which is a bug; restart this node");
             }
-        });
+        }));
     }
 
     /// Stops the node: it accepts no more connections, lets running commands finish, sends their replies and the last

@@ -17,6 +17,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Session;
 use crate::coordinator::SpeculativeRetry;
+use crate::task;
 
 thread_local! {
     /// The worker of this thread, if sessions may leave it.
@@ -101,7 +102,7 @@ impl IncomingSessions {
     /// Serves the sessions that arrive, on the current thread, until no other worker can send any more.
     pub async fn serve(mut self) {
         while let Some((session, _counted)) = self.queue.recv().await {
-            self.sessions.spawn(session.resume());
+            self.sessions.spawn(task::boxed(session.resume()));
         }
     }
 }

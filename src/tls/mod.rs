@@ -21,6 +21,7 @@ use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::rustls::{ConnectionCommon, ServerConfig};
 
 use crate::config::{TlsAuthClients, TlsConfig};
+use crate::task;
 use trust::ClientVerifier;
 
 pub use connector::{BlockingStream, ClientOptions, ClientStream, Connector};
@@ -113,7 +114,7 @@ impl Tls {
         loop {
             tokio::time::sleep(RENEWAL_INTERVAL).await;
             let tls = Arc::clone(&self);
-            if let Err(error) = tokio::task::spawn_blocking(move || tls.renew()).await {
+            if let Err(error) = task::spawn_blocking(move || tls.renew()).await {
                 tracing::error!(%error, "cannot check the TLS files for changes");
             }
         }

@@ -21,6 +21,7 @@ use super::{DEFAULT_USER, file};
 use crate::command::errors::CommandError;
 use crate::config::{ClusterConfig, Secret, UserConfig};
 use crate::peer::UserDirectory;
+use crate::task;
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -293,7 +294,7 @@ impl Users {
             }
             Ok(())
         };
-        tokio::task::spawn_blocking(write).await?
+        task::spawn_blocking(write).await?
     }
 }
 

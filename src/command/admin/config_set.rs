@@ -16,6 +16,7 @@ use crate::config::{
     AppendFsync, ClientView, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
     SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes,
 };
+use crate::task;
 use crate::value::limits::{self, Limit};
 
 use super::runtime_config::RuntimeChange;
@@ -104,7 +105,7 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
             sent.await;
         }
         if let Some(change) = change_memory
-            && tokio::task::spawn_blocking(change).await.is_err()
+            && task::spawn_blocking(change).await.is_err()
         {
             return "-ERR the memory settings were not changed; the log says why\r\n";
         }

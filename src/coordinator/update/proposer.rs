@@ -22,6 +22,7 @@ use crate::coordinator::{QuorumError, TransactionError};
 use crate::peer::{Reason, Release, UpdateResult};
 use crate::replica::{ForwardResult, ForwardedUpdate};
 use crate::ring::NodeNumber;
+use crate::task;
 
 /// The most keys that the updates of a group name.
 const GROUP_KEYS_MAX: usize = 1024;
@@ -29,7 +30,7 @@ const GROUP_KEYS_MAX: usize = 1024;
 /// Carries out the updates of which this node is the proposer, until the future is dropped.
 pub(super) async fn run(engine: Arc<UpdateEngine>) {
     let (mut tasks, retries) = (JoinSet::new(), Retries::default());
-    tasks.spawn(resend_replies(Arc::clone(&engine)));
+    tasks.spawn(task::boxed(resend_replies(Arc::clone(&engine))));
     loop {
         let (forwarded, to_refresh) = (engine.replica.forwarded.drain(), engine.replica.forwarded.drain_refreshes());
         engine.update_for_peers(forwarded.into_iter().filter_map(|call| engine.parse_forwarded(call)).collect());
@@ -39,9 +40,9 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             let (engine, retries) = (Arc::clone(&engine), retries.clone());
             // Keys that cannot be settled here must not join those that can, and keep them from it.
             if engine.keys_to_leave_out(&keys).is_none() {
-                tasks.spawn(async move { _ = engine.hand_over_settling(&keys).await });
+                tasks.spawn(task::boxed(async move { _ = engine.hand_over_settling(&keys).await }));
             } else if engine.settling.begin(&keys) {
-                tasks.spawn(async move { engine.settle(keys, &retries).await });
+                tasks.spawn(task::boxed(async move { engine.settle(keys, &retries).await }));
             }
         }
         let started = groups.into_iter().filter_map(|group| engine.start_proposal(group)).collect();
@@ -50,13 +51,13 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             let mut proposals: Vec<Proposal> = proposals;
             for mut proposal in proposals.extract_if(.., |proposal| proposal.has_values_to_fetch()) {
                 let (engine, retries) = (Arc::clone(&engine), retries.clone());
-                tasks.spawn(async move {
+                tasks.spawn(task::boxed(async move {
                     proposal.fetch_values(&engine).await;
                     retries.push(&engine, proposal);
-                });
+                }));
             }
             for proposal in proposals.extract_if(.., |proposal| proposal.is_slow) {
-                tasks.spawn(slow::propose(Arc::clone(&engine), proposal, retries.clone()));
+                tasks.spawn(task::boxed(slow::propose(Arc::clone(&engine), proposal, retries.clone())));
             }
             if !proposals.is_empty() {
                 let (engine, retries) = (Arc::clone(&engine), retries.clone());
@@ -64,15 +65,15 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             }
         }
         for (key, proposer) in engine.replica.forwarded.begin_repairs() {
-            tasks.spawn(repair::request(Arc::clone(&engine), key, proposer));
+            tasks.spawn(task::boxed(repair::request(Arc::clone(&engine), key, proposer)));
         }
         for (hold, to, replies) in std::mem::take(&mut *engine.held.lock()) {
             let engine = Arc::clone(&engine);
-            tasks.spawn(async move {
+            tasks.spawn(task::boxed(async move {
                 if hold.await {
                     engine.replies.send(&*engine.coordinator.peers, to, replies);
                 }
-            });
+            }));
         }
         tokio::select! {
             () = engine.replica.forwarded.arrived.notified() => {}

@@ -13,6 +13,7 @@ use super::proposal::Proposal;
 use super::round::Retries;
 use super::run::RunResult;
 use crate::coordinator::UpdateEngine;
+use crate::task;
 
 /// The slow updates that a process runs at a time. Each may take the memory of a script; further ones wait.
 static THREADS: Semaphore = Semaphore::const_new(8);
@@ -20,7 +21,7 @@ static THREADS: Semaphore = Semaphore::const_new(8);
 /// Does `work` on a thread that serves no clients.
 pub async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let _permit = THREADS.acquire().await;
-    match tokio::task::spawn_blocking(work).await {
+    match task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         // The runtime is stopping, and drops this task next.

@@ -13,6 +13,7 @@ use crate::coordinator::batch::in_flight_messages::InFlightMessage;
 use crate::peer::Exchange;
 use crate::replica::{MissedWrites, Replica};
 use crate::ring::NodeNumber;
+use crate::task;
 use crate::version::Version;
 
 /// The writes of one batch that replicas have missed so far.
@@ -48,7 +49,7 @@ impl HintCollector {
         let mut collector = collector.map_or_else(Self::default, |boxed| *boxed);
         for message in in_flight {
             if !collector.excluded.is_empty() && message.reply_map.has_writes() {
-                tokio::spawn(store_hints_later(Arc::clone(replica), message, collector.excluded.clone()));
+                tokio::spawn(task::boxed(store_hints_later(Arc::clone(replica), message, collector.excluded.clone())));
             } else {
                 collector.detach(message.to, message.exchange);
             }

@@ -19,6 +19,7 @@ use crate::node::repair::tombstone_gc::in_flight_ms;
 use crate::node::repair::{anti_entropy, catch_up};
 use crate::peer::NodeCommunicator;
 use crate::replica::{Replica, hints};
+use crate::task;
 use crate::topology::{ClusterState, MemberState, TopologyFile};
 use crate::version::Hlc;
 
@@ -62,7 +63,7 @@ impl Installer<'_> {
         if restored.epoch > 0 {
             self.peers.set_members(self.replica.number, self.replica.topology.members());
             self.save(&restored, &self.replica.config).await;
-            self.copying.spawn(copying::run(Arc::clone(self.local), Arc::clone(self.peers), restored));
+            self.copying.spawn(task::boxed(copying::run(Arc::clone(self.local), Arc::clone(self.peers), restored)));
         }
         loop {
             tokio::select! {
@@ -76,9 +77,9 @@ impl Installer<'_> {
 
     fn start_repairs(&mut self) {
         let (local, peers) = (|| Arc::clone(self.local), || Arc::clone(self.peers));
-        self.repairs.spawn(catch_up::run(local(), peers()));
-        self.repairs.spawn(hints::run(Arc::clone(self.replica), peers()));
-        self.repairs.spawn(anti_entropy::run(local(), peers(), self.anti_entropy_interval));
+        self.repairs.spawn(task::boxed(catch_up::run(local(), peers())));
+        self.repairs.spawn(task::boxed(hints::run(Arc::clone(self.replica), peers())));
+        self.repairs.spawn(task::boxed(anti_entropy::run(local(), peers(), self.anti_entropy_interval)));
     }
 
     async fn install(&mut self, next: Arc<ClusterState>) {
@@ -128,7 +129,11 @@ impl Installer<'_> {
             feeds::close_feeds(self.local);
         }
         if is_new_work {
-            self.copying.spawn(copying::run(Arc::clone(self.local), Arc::clone(self.peers), Arc::clone(&next)));
+            self.copying.spawn(task::boxed(copying::run(
+                Arc::clone(self.local),
+                Arc::clone(self.peers),
+                Arc::clone(&next),
+            )));
         }
         self.announce(&next, is_announcing).await;
         if is_new_topology {
@@ -165,7 +170,7 @@ impl Installer<'_> {
         let Some(directory) = self.directory.map(Path::to_owned) else { return };
         let file = TopologyFile::new(self.replica.config.first(), self.replica.number, state.clone())
             .with_secret(config.secret.clone());
-        let saved = tokio::task::spawn_blocking(move || file.save(&directory)).await;
+        let saved = task::spawn_blocking(move || file.save(&directory)).await;
         if let Err(error) = saved.unwrap_or_else(|panic| Err(panic.into())) {
             tracing::error!(%error, "cannot save the topology; after a restart this node has to learn it from the others");
         }

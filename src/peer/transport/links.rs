@@ -16,6 +16,7 @@ use crate::peer::{
     PeerResponse,
 };
 use crate::ring::NodeNumber;
+use crate::task;
 use crate::topology::{Member, Versioned};
 use crate::version::Incarnation;
 
@@ -86,7 +87,7 @@ impl LinkTasks {
     fn spawn(&mut self, link: Arc<impl PeerLink>) {
         let cancel = self.cancel_all.child_token();
         self.cancel_one.insert(link.status_cell().peer(), cancel.clone());
-        self.tracker.spawn(async move { link.run(cancel).await });
+        self.tracker.spawn(task::boxed(async move { link.run(cancel).await }));
     }
 }
 

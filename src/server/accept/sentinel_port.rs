@@ -13,6 +13,7 @@ use crate::command::{KillToken, RuntimeConfig, Server};
 use crate::sentinel::{self, Monitor};
 use crate::server::ServeError;
 use crate::session::MAX_CLIENTS_REPLY;
+use crate::task;
 
 /// The Sentinel side of a node. One without the port has it too, since it may be the master.
 pub(in crate::server) struct SentinelPort {
@@ -52,7 +53,7 @@ impl SentinelPort {
             }
             match accepted {
                 Ok((socket, _)) if connections.len() >= connections_max => refuse(&socket, MAX_CLIENTS_REPLY),
-                Ok((socket, _)) => drop(connections.spawn(self.connection(socket, id))),
+                Ok((socket, _)) => drop(connections.spawn(task::boxed(self.connection(socket, id)))),
                 Err(error) if is_connection_error(&error) => tracing::debug!(%error, "a Sentinel connection was lost"),
                 Err(error) => {
                     if shortage.record(Instant::now()) {

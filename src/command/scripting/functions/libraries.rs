@@ -16,6 +16,7 @@ use super::table::{Edit, FoundFunction, LibraryTable};
 use crate::command::errors::CommandError;
 use crate::fsync::replace_file;
 use crate::script::Library;
+use crate::task;
 use crate::version::Version;
 
 const FILE_NAME: &str = "functions";
@@ -139,7 +140,7 @@ impl Libraries {
             }
             Ok(())
         };
-        tokio::task::spawn_blocking(write).await?
+        task::spawn_blocking(write).await?
     }
 
     fn is_saved(&self) -> bool {

@@ -24,6 +24,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::ring::NodeNumber;
 use crate::store::IntentPart;
+use crate::task;
 use crate::version::Version;
 
 /// How often a large transaction is renewed in each `request_timeout`.
@@ -55,7 +56,8 @@ impl<'a> LargeAttempt<'a> {
         let transaction = proposal.transaction.clone().expect("a large proposal is a transaction");
         let (ballot, guard) = draw_ballot(&engine.coordinator);
         let ballot = *transaction.ballot.get_or_init(|| ballot);
-        let renewals = AbortOnDropHandle::new(tokio::spawn(renew(Arc::clone(&engine.coordinator), ballot)));
+        let renewals =
+            AbortOnDropHandle::new(tokio::spawn(task::boxed(renew(Arc::clone(&engine.coordinator), ballot))));
         let mut sender = PartSender { proposal, engine, participants: &transaction.participants, ballot };
         let sent = match transaction.settles {
             true => sender.send_settling_parts().await,
