@@ -47,6 +47,7 @@ pub mod script;
 mod sentinel;
 pub mod server;
 pub mod session;
+mod sort;
 pub mod store;
 mod task;
 pub mod time;

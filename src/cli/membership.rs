@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::Secret;
 use crate::node::membership::CANCELLED;
+use crate::sort;
 use crate::topology::Setting;
 
 use super::connection::{Access, Reply, Request, send_request};
@@ -181,7 +182,7 @@ pub(super) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Res
 /// The addresses of the members that reply, the seeds first; the seeds if there are none.
 pub(super) async fn members(seeds: Vec<String>, access: &Access) -> Vec<String> {
     let mut found: Vec<String> = survey(&seeds, access, SURVEY_TIMEOUT).await.reports.into_keys().collect();
-    found.sort_by_key(|address| !seeds.contains(address));
+    sort::by_key(&mut found, |address| !seeds.contains(address));
     if found.is_empty() { seeds } else { found }
 }
 

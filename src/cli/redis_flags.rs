@@ -14,6 +14,7 @@ use super::Cli;
 use super::arguments::Directives;
 use super::redis_conf::{self, bind_address};
 use crate::config::parse_memory;
+use crate::sort;
 
 /// The programs whose name a compose file may have before the arguments.
 const PROGRAMS: [&str; 2] = ["redis-server", "valkey-server"];
@@ -65,7 +66,7 @@ impl CommandLine {
             }
         }
         // A flag that lacks its value comes last, where it takes no other word for one.
-        flags.sort_by_key(|(_, value)| value.is_none());
+        sort::by_key(&mut flags, |(_, value)| value.is_none());
         line.words.extend(flags.into_iter().filter_map(|(name, value)| flag_word(&name, value)));
         line.words.extend(rest.cloned());
         line

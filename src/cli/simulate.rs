@@ -14,6 +14,7 @@ use clap::builder::RangedU64ValueParser;
 use crate::codec::{Protocol, reply};
 use crate::config::{ClusterConfig, NODES_MAX, VIRTUAL_NODES};
 use crate::ring::{HashRing, NodeId, NodeNumber, SLOT_COUNT, Share, Slot};
+use crate::sort;
 
 /// The cluster sizes that a range `FROM..TO` goes through, besides its ends.
 const STEPS: [u16; 9] = [3, 5, 10, 20, 50, 100, 200, 500, 1000];
@@ -132,7 +133,7 @@ fn sizes(text: &str) -> Result<Sizes, String> {
     }
     let between = STEPS.into_iter().filter(|step| (from..=to).contains(step));
     let mut sizes: Vec<u16> = [from, to].into_iter().chain(between).collect();
-    sizes.sort_unstable();
+    sort::ascending(&mut sizes);
     sizes.dedup();
     Ok(Sizes(sizes))
 }
@@ -147,7 +148,7 @@ fn figures(size: u16, ring_params: (u32, u16)) -> RingStatistics {
 fn measured(size: u16, (virtual_nodes, factor): (u32, u16), name: impl Fn(u16) -> String) -> RingStatistics {
     let build = |numbers: &[u16]| {
         let mut ids: Vec<NodeId> = numbers.iter().map(|&number| NodeId::from(name(number).as_str())).collect();
-        ids.sort_unstable();
+        sort::ascending(&mut ids);
         let begun = Instant::now();
         let ring = HashRing::new(&ids, virtual_nodes, factor);
         (ids, ring, begun.elapsed())

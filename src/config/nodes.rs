@@ -8,6 +8,7 @@ use super::numeric_setting::{NODES_MAX, SENTINEL_PORT, TLS_PORT};
 use super::raw::{Document, RawNode, Table};
 use super::{ConfigError, NodeConfig, NodePorts, address, parse_http_address};
 use crate::ring::NodeId;
+use crate::sort;
 
 /// The content of the `[[nodes]]` tables.
 pub(super) struct NodeTables {
@@ -42,7 +43,7 @@ impl Document<'_> {
         };
         let mut nodes = raw.into_iter().map(|node| parser.parse_node(node)).collect::<Result<Vec<_>, _>>()?;
         parser.check_self_connections(&nodes)?;
-        nodes.sort_by(|a, b| a.id.cmp(&b.id));
+        sort::by(&mut nodes, |a, b| a.id.cmp(&b.id));
         Ok(NodeTables { nodes, ports: parser.ports, zones: parser.zones })
     }
 }

@@ -11,6 +11,7 @@ use super::header::{FileName, Header, Identity, LogEnd, Origin};
 use super::{Directory, OpenError};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
+use crate::sort;
 use crate::store::{Entry, LocalKvStore, Replay};
 use crate::time::UnixMs;
 use crate::topology::ClusterId;
@@ -63,7 +64,7 @@ pub(super) fn load(
     now: UnixMs,
 ) -> Result<Loaded, OpenError> {
     let mut names: Vec<FileName> = directory.list()?.iter().filter_map(|name| FileName::parse(name)).collect();
-    names.sort_unstable();
+    sort::ascending(&mut names);
     let last_number = names.iter().map(|name| name.number()).max().unwrap_or_default();
     let (replay, loaded) = (Replay::new(store, now), Loaded { last_number, ..Loaded::default() });
     let mut loader = Loader { directory, identity, replay, loaded, has_gap: false, stated_log_bytes: None };

@@ -3,12 +3,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::sort;
+
 /// Warns if there are files of Redis in `dir`, the directory of a node without keys. The nodes of a cluster.toml each
 /// have a directory named `node` below the configured one, so that is searched, too.
 pub(crate) fn warn_of_redis_files(dir: &Path, node: &str) {
     let configured = dir.parent().filter(|_| dir.ends_with(node));
     let mut paths: Vec<PathBuf> = configured.into_iter().chain([dir]).flat_map(entries).collect();
-    paths.sort();
+    sort::ascending(&mut paths);
     if let Some(path) = paths.iter().find(|path| has_extension(path, "rdb")) {
         let path = path.display();
         tracing::warn!(

@@ -13,6 +13,7 @@ use super::Survey;
 use super::node_report::{NodeReport, NodeState, ReportedClock, sanitize};
 use super::ring::{Ring, count_slots, ring};
 use crate::ring::SLOT_COUNT;
+use crate::sort;
 
 /// What is said of a node whose writes must not be merged with those of the cluster.
 pub(crate) const SEPARATE: &str = "has taken writes as a cluster of its own and is kept out (stop its clients, save those \
@@ -233,7 +234,7 @@ fn row(survey: &Survey, reports: &[&NodeReport], ring: Option<&Ring>, index: usi
 /// The state of `id` by majority.
 fn majority(reports: &[&NodeReport], id: &str) -> NodeState {
     let mut votes: Vec<NodeState> = reports.iter().filter_map(|report| report.view_of(id)).collect();
-    votes.sort_unstable();
+    sort::ascending(&mut votes);
     let own = reports.iter().find(|report| report.id == id).map(|report| report.own_state());
     let (lower, upper) = (votes[(votes.len() - 1) / 2], votes[votes.len() / 2]);
     match (if lower == upper { upper } else { own.unwrap_or(upper) }, own) {
@@ -244,7 +245,7 @@ fn majority(reports: &[&NodeReport], id: &str) -> NodeState {
 }
 
 fn median(mut values: Vec<i64>) -> Option<i64> {
-    values.sort_unstable();
+    sort::ascending(&mut values);
     values.get(values.len() / 2).copied()
 }
 

@@ -4,6 +4,7 @@
 
 use super::layout::Layout;
 use super::{NodeNumber, SLOT_COUNT};
+use crate::sort;
 
 /// The zones of a ring, by index. Nodes without one are in the same.
 pub(super) struct Zones {
@@ -16,7 +17,7 @@ pub(super) struct Zones {
 impl Zones {
     pub(super) fn new(layout: &Layout) -> Self {
         let mut names: Vec<_> = layout.nodes.iter().map(|node| &node.zone).collect();
-        names.sort_unstable();
+        sort::ascending(&mut names);
         names.dedup();
         let mut zones = Self { of_node: vec![0; layout.number_limit()], sizes: vec![0; names.len()] };
         for node in &layout.nodes {

@@ -9,6 +9,7 @@ use crate::cli::connection::{Access, Refusal, Reply, Request, send_request};
 use crate::config::NODES_MAX;
 use crate::health::Survey;
 use crate::health::node_report::{NodeReport, sanitize};
+use crate::sort;
 
 const INFO: &[&[u8]] = &[b"INFO", b"ring", b"convergence", b"persistence", b"memory"];
 
@@ -37,7 +38,7 @@ impl Survey {
     fn discovered(&self) -> Vec<String> {
         let mut known: Vec<&String> =
             self.reports.values().flat_map(|report| report.peers.values()).map(|peer| &peer.address).collect();
-        known.sort_unstable();
+        sort::ascending(&mut known);
         known.dedup();
         let heard: Vec<&str> = self.reports.values().map(|report| report.id.as_str()).collect();
         // A node may be reached by another address than the one that the others use.

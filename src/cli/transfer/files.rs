@@ -10,6 +10,7 @@ use super::progress::Warnings;
 use super::{describe_key, failure};
 use crate::cli::Failure;
 use crate::rdb::{Entry, Item, Reader};
+use crate::sort;
 
 /// The length of the mark that `redis-cli --rdb -` leaves behind a file.
 const END_MARK_BYTES: usize = 40;
@@ -170,7 +171,7 @@ fn beside(path: &Path) -> Vec<PathBuf> {
 
 fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut entries = fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    entries.sort();
+    sort::ascending(&mut entries);
     Ok(entries)
 }
 

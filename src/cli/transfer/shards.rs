@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::cli::connection::Reply;
+use crate::sort;
 
 pub(super) const SLOTS_HAVE_MOVED: &str = "the Redis Cluster has moved slots during the import, so keys may be missing. \
                                            Wait until it has finished, empty the cluster, and import again.";
@@ -41,9 +42,9 @@ pub(super) fn parse_shards(reply: &Reply, asked: &str) -> Option<Vec<Shard>> {
     }
     let mut shards: Vec<Shard> = shards.into_values().collect();
     for shard in &mut shards {
-        shard.slots.sort_unstable();
+        sort::ascending(&mut shard.slots);
     }
-    shards.sort_by_key(|shard| shard.slots[0]);
+    sort::by_key(&mut shards, |shard| shard.slots[0]);
     Some(shards)
 }
 

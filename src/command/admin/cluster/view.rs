@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use crate::codec::{Protocol, reply};
 use crate::ring::{NodeNumber, PreferenceList, SLOT_COUNT, Slot};
+use crate::sort;
 
 /// State of a node as this node sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,7 +65,7 @@ impl ClusterView {
         let mut ranges: Vec<(u16, u16, Vec<NodeNumber>)> = Vec::new();
         for (first, last, list) in ring {
             let mut nodes = list.to_vec();
-            nodes.sort_by_key(is_failed);
+            sort::by_key(&mut nodes, is_failed);
             match ranges.last_mut() {
                 Some((_, end, same)) if *same == nodes => *end = last.number(),
                 _ => ranges.push((first.number(), last.number(), nodes)),

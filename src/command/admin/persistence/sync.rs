@@ -17,6 +17,7 @@ use crate::database::{Database, name_of};
 use crate::peer::{ReadRecord, ReadValue};
 use crate::rdb;
 use crate::ring::Slot;
+use crate::sort;
 use crate::time::UnixMs;
 use crate::value::Value;
 use crate::version::Version;
@@ -102,7 +103,7 @@ impl RdbStream {
             let page = coordinator.scan_page(range, LISTED_KEYS).await.map_err(io::Error::other)?;
             (self.listed, self.unlisted) = (page.keys, page.next.map(|next| range.from(next)));
             self.listed.retain(|(key, _)| Database::of(key) != Database::INTERNAL);
-            self.listed.sort_by_key(|(key, _)| Database::of(key).number());
+            sort::by_key(&mut self.listed, |(key, _)| Database::of(key).number());
         }
         let found = self.read_some(coordinator).await.map_err(io::Error::other)?;
         let bytes: usize = found.iter().map(|(_, _, value)| value.as_ref().byte_len()).sum();

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use super::offer::{Change, Content, Offer};
 use crate::command::errors::CommandError;
 use crate::script::{Library, LibraryFunction};
+use crate::sort;
 use crate::version::Version;
 
 /// The size of all libraries. A node that lacks them gets them in one message.
@@ -189,7 +190,7 @@ impl LibraryTable {
     fn index_functions(&mut self) {
         let libraries = self.changes.values().filter_map(|(version, library)| Some((*version, library.as_ref()?)));
         let mut libraries: Vec<_> = libraries.collect();
-        libraries.sort_by_key(|(version, _)| *version);
+        sort::by_key(&mut libraries, |(version, _)| *version);
         self.functions.clear();
         for (version, library) in libraries {
             let origin = (Bytes::from(library.name.clone()), version);

@@ -11,6 +11,7 @@ use crate::node::Node;
 use crate::peer::{ListedRecord, PeerMessage, PeerReply, PeerRequest, PeerResponse, ReadRecord, ReadValue, Release};
 use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
+use crate::sort;
 use crate::store::{CopyResult, NewValue};
 use crate::time::UnixMs;
 use crate::value::Value;
@@ -32,7 +33,7 @@ impl Fetcher {
 
     /// Fetches records in as many requests as their sizes need; `None` if the peer stopped replying.
     pub(super) async fn fetch_all(&mut self, source: Source, mut wanted: Vec<ListedRecord>) -> Option<MergedPage> {
-        wanted.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        sort::by(&mut wanted, |one, other| one.key.cmp(&other.key));
         let mut merged = MergedPage { lacking: wanted.len(), is_complete: true };
         let mut rest = wanted.as_slice();
         while !rest.is_empty() {
