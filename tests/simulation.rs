@@ -58,6 +58,9 @@ mod tombstone_scenarios;
 
 use std::sync::LazyLock;
 
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
+
 use runner::SeedResult;
 
 /// Seeds of an ordinary test run.
@@ -111,7 +114,9 @@ fn promises_hold_under_random_faults() {
 
 /// Prints the whole history of one seed, whether or not it fails, and what `RUST_LOG` asks for of the nodes' logs.
 fn replay(seed: u64) {
-    tracing_subscriber::fmt().with_env_filter(tracing_subscriber::EnvFilter::from_default_env()).without_time().init();
+    let filter: Targets =
+        std::env::var("RUST_LOG").as_deref().unwrap_or("error").parse().expect("a filter in RUST_LOG");
+    tracing_subscriber::registry().with(tracing_subscriber::fmt::layer().without_time()).with(filter).init();
     prepare(requested_themes());
     let result = runner::run(seed);
     runner::print(&result.history);

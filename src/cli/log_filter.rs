@@ -5,7 +5,7 @@
 
 use std::str::FromStr;
 
-use tracing_subscriber::filter::{EnvFilter, LevelFilter};
+use tracing_subscriber::filter::{LevelFilter, Targets};
 
 /// Redis' levels that `tracing` does not have, and the closest ones that it has.
 const LEVELS_OF_REDIS: [(&str, &str); 4] =
@@ -25,10 +25,32 @@ pub fn log_filter(text: &str) -> Result<String, String> {
         return Err(format!("there is no level '{}'; {ADVICE}", parts.join(",")));
     }
     let plain = parts.into_iter().map(directive).collect::<Result<Vec<String>, String>>()?.join(",");
-    match EnvFilter::builder().parse(&plain) {
-        Ok(_) => Ok(plain),
-        Err(error) => Err(format!("{error}; {ADVICE}")),
+    log_targets(&plain).map(|_| plain)
+}
+
+/// The events that a result of [`log_filter`] lets through.
+///
+/// The syntax is that of `EnvFilter`. That type needs a regular expression engine, which is slow to build, only to select
+/// spans, and ringkv has none.
+pub(crate) fn log_targets(filter: &str) -> Result<Targets, String> {
+    let mut directives = vec!["off".to_owned()];
+    for part in filter.split(',').filter(|part| !part.is_empty()) {
+        let invalid = || format!("invalid filter directive '{part}'; {ADVICE}");
+        let Some((module, rest)) = part.split_once('[') else {
+            directives.push(part.strip_suffix('=').unwrap_or(part).to_owned());
+            continue;
+        };
+        let (selector, level) = rest.rsplit_once(']').ok_or_else(invalid)?;
+        let level = match level {
+            "" | "=" => "trace",
+            _ => level.strip_prefix('=').ok_or_else(invalid)?,
+        };
+        // The name of a field selects events. The name of a span or the value of a field selects only spans.
+        if selector.starts_with('{') && !selector.contains('=') {
+            directives.push(format!("{module}[{selector}]={level}"));
+        }
     }
+    directives.join(",").parse().map_err(|error| format!("{error}; {ADVICE}"))
 }
 
 /// Whether `text` sets levels only for modules of other programs: all programs in Rust may read `RUST_LOG`.
@@ -97,6 +119,23 @@ mod tests {
             "info,[{field}]",
         ] {
             assert_eq!(log_filter(text).as_deref(), Ok(text));
+        }
+    }
+
+    #[test]
+    fn directives_select_events_by_module_and_field() {
+        for (filter, expected) in [
+            ("info,ringkv::peer=debug", "info,ringkv::peer=debug"),
+            ("ringkv::peer", "off,ringkv::peer=trace"),
+            ("ringkv::peer=", "off,ringkv::peer=trace"),
+            ("warn,[{peer}]", "warn,[{peer}]=trace"),
+            ("warn,ringkv[{peer}]=debug", "warn,ringkv[{peer}]=debug"),
+            ("warn,ringkv[span]=debug,[span{field=1}],[{field=[a-z]}]=info", "warn"),
+        ] {
+            assert_eq!(log_targets(filter), Ok(expected.parse().unwrap()), "{filter}");
+        }
+        for invalid in ["ringkv[span", "ringkv[span]debug", "ringkv[{peer]", "ringkv=info=debug"] {
+            assert!(log_filter(invalid).unwrap_err().contains(ADVICE), "{invalid}");
         }
     }
 

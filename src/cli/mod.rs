@@ -36,6 +36,7 @@ use output::{FAILURE, Failure, USAGE_ERROR, print, write_final};
 
 pub use arguments::{Cli, Command, Directives, ServeArguments};
 pub use join::{JoinArguments, JoinedNode};
+pub(crate) use log_filter::log_targets;
 pub use log_filter::{is_foreign_log_filter, log_filter};
 pub use membership::{ChangeArguments, LeaveArguments, RecoverArguments, SetArguments};
 pub use ring::RingSource;

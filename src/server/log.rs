@@ -12,10 +12,11 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::panic::{self, PanicHookInfo};
 
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 use super::ServeError;
-use crate::cli::{is_foreign_log_filter, log_filter};
+use crate::cli::{is_foreign_log_filter, log_filter, log_targets};
 
 use output::Output;
 
@@ -35,14 +36,12 @@ const NO_COLOR: &str = "NO_COLOR";
 /// [`ServeError::LogFilter`] if the filter cannot be understood.
 pub(super) fn start(filter: Option<&str>) -> Result<FlushAtEnd, ServeError> {
     let is_not_blank = |text: &&str| !text.trim().is_empty();
-    let from_environment = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|text| !is_foreign_log_filter(text));
+    let from_environment = std::env::var("RUST_LOG").ok().filter(|text| !is_foreign_log_filter(text));
     let given = filter.filter(is_not_blank).or(from_environment.as_deref().filter(is_not_blank));
     let chosen = given.unwrap_or(DEFAULT_FILTER);
     let refused = |reason| ServeError::LogFilter { filter: chosen.to_owned(), reason };
     let directives = log_filter(chosen).map_err(refused)?;
-    let filter = EnvFilter::builder()
-        .parse(format!("{LOST_LINES_FILTER},{directives}"))
-        .map_err(|error| refused(error.to_string()))?;
+    let filter = log_targets(&format!("{LOST_LINES_FILTER},{directives}")).map_err(refused)?;
 
     let stderr = io::stderr();
     let has_colors = stderr.is_terminal() && std::env::var_os(NO_COLOR).is_none_or(|value| value.is_empty());
@@ -50,9 +49,9 @@ pub(super) fn start(filter: Option<&str>) -> Result<FlushAtEnd, ServeError> {
     // error.
     let output = Output::start(stderr.as_fd().try_clone_to_owned()?, has_colors)?;
     let lines = output.clone();
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(move || lines.clone());
+    let log = tracing_subscriber::fmt::layer().with_writer(move || lines.clone()).with_ansi(has_colors);
     // A program that embeds the server may have set up its own log: that one stays.
-    if log.with_ansi(has_colors).log_internal_errors(false).try_init().is_ok() {
+    if tracing_subscriber::registry().with(log.log_internal_errors(false)).with(filter).try_init().is_ok() {
         panic::set_hook(Box::new(log_panic));
     }
     Ok(FlushAtEnd(output))
