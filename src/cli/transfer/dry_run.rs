@@ -22,12 +22,12 @@ pub(super) fn run(arguments: &ImportArguments, target: &Target, warnings: &Warni
         findings.add(&item)
     };
     match &arguments.path {
-        Some(path) => Files::find(path, warnings)?.for_each_item(visit)?,
+        Some(path) => Files::find(path, warnings)?.for_each_item(&mut visit)?,
         None => {
             for mut source in Sources::find(arguments, target.retry_period, warnings)?.servers {
                 match if arguments.scan { None } else { source.request_snapshot()? } {
                     Some(snapshot) => drop(snapshot.read(&mut visit)?),
-                    None => source.scan(|item, _| visit(item))?,
+                    None => source.scan(&mut |item, _| visit(item))?,
                 }
             }
         }

@@ -63,7 +63,7 @@ pub(in crate::cli) fn export(arguments: &ExportArguments, config: Option<&Path>)
         return Err(Failure::usage_error("ringkv: export writes a binary file; add `> dump.rdb`".to_owned()));
     }
     let target = arguments.rdb_version.map_or(Target::AnyServer, Target::Version);
-    let summary = write_file(&mut connect(&arguments.cluster, config)?, target, io::stdout().lock())?;
+    let summary = write_file(&mut connect(&arguments.cluster, config)?, target, &mut io::stdout().lock())?;
     progress::note(format!("Exported {summary}").trim_end());
     Ok(())
 }
@@ -85,7 +85,7 @@ pub(in crate::cli) fn backup(arguments: &BackupArguments, config: Option<&Path>)
     }
     let file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial).map_err(unwritable)?;
-    let summary = write_file(&mut cluster, Target::Backup, &file).inspect_err(|_| {
+    let summary = write_file(&mut cluster, Target::Backup, &mut &file).inspect_err(|_| {
         if let Err(error) = fs::remove_file(&partial) {
             progress::note(format!("cannot remove {}: {error}", partial.display()));
         }
@@ -108,7 +108,7 @@ fn connect(arguments: &ClusterArguments, config: Option<&Path>) -> Result<Client
     Ok(cluster)
 }
 
-fn write_file(cluster: &mut Client, target: Target, sink: impl Write) -> Result<Summary, Failure> {
+fn write_file(cluster: &mut Client, target: Target, sink: &mut dyn Write) -> Result<Summary, Failure> {
     let unwritable = |error: io::Error| failure(format!("cannot write the file: {error}"));
     let sink = BufWriter::with_capacity(BUFFER_BYTES, sink);
     let now = WallClock::System.now();
@@ -123,7 +123,7 @@ fn write_file(cluster: &mut Client, target: Target, sink: impl Write) -> Result<
     let scan = Scan::new(cluster, &warnings)?;
     let (total, mut done, mut lost_libraries) = (scan.total(), 0, 0);
     let (mut hashes, mut streams) = (Losses::default(), Losses::default());
-    scan.read_cluster(|item| {
+    scan.read_cluster(&mut |item| {
         let (database, key, expires_at, value) = match item {
             Item::Entry(Entry { database, key, expires_at, content: Decoded { value: Some(value), unsupported } })
                 if unsupported.is_empty() =>

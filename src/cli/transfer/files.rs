@@ -60,7 +60,7 @@ impl<'a> Files<'a> {
     }
 
     /// Visits all items. A file is known to be sound only after its last one.
-    pub(super) fn for_each_item(&self, mut visit: impl FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
+    pub(super) fn for_each_item(&self, visit: &mut dyn FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
         let mut sample = KeySample::default();
         for (index, path) in self.paths.iter().enumerate() {
             let mut file = BufReader::new(File::open(path).map_err(|error| unusable(path, error))?);

@@ -47,7 +47,7 @@ fn from_files(files: &Files<'_>, arguments: &ImportArguments, target: &Target) -
 /// Reads the files before anything is written, since their checksums come last. Returns the number of keys.
 fn check(files: &Files<'_>, databases: u64, skips_unsupported: bool) -> Result<u64, Failure> {
     let (mut progress, mut omissions, mut count) = (Progress::new(), Omissions::default(), 0);
-    files.for_each_item(|item| {
+    files.for_each_item(&mut |item| {
         omissions.inspect(&item, databases);
         count += u64::from(matches!(item, Item::Entry(_)));
         progress.show(|| format!("Checking: {}", keys(count)));
@@ -58,7 +58,7 @@ fn check(files: &Files<'_>, databases: u64, skips_unsupported: bool) -> Result<u
 
 fn load(files: &Files<'_>, loader: &mut Loader, skipped: u64, total: u64) -> Result<(), Failure> {
     let (mut progress, mut to_skip) = (Progress::new(), skipped);
-    files.for_each_item(|item| {
+    files.for_each_item(&mut |item| {
         let done = skipped + loader.done();
         progress.show(|| format!("Importing {} {} done", bar(done, total), keys(done)));
         if to_skip > 0 && matches!(item, Item::Entry(_)) {

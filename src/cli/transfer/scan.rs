@@ -127,9 +127,9 @@ impl<'a> Scan<'a> {
 
     /// Visits the keys of a ringkv cluster, which its node sends as one file. That costs the nodes one pass, whereas SCAN
     /// costs them one for each database. SCAN reads the rest if the node refuses or fails, since it can be continued.
-    pub(super) fn read_cluster(mut self, mut visit: impl FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
+    pub(super) fn read_cluster(mut self, visit: &mut dyn FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
         let outcome = match Snapshot::of_ringkv(self.server.endpoint()) {
-            Ok(snapshot) => snapshot.read(|item| match &item {
+            Ok(snapshot) => snapshot.read(&mut |item| match &item {
                 Item::Library(source) if !self.is_new_library(source) => Ok(()),
                 Item::Entry(entry) if !self.is_new(entry.database, &entry.key) => Ok(()),
                 _ => visit(item),
@@ -148,7 +148,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Visits the keys of any server, with SCAN and DUMP.
-    pub(super) fn read_server(mut self, mut visit: impl FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
+    pub(super) fn read_server(mut self, visit: &mut dyn FnMut(Item) -> Result<(), Failure>) -> Result<(), Failure> {
         for source in libraries::read(self.server, self.warnings)? {
             if self.is_new_library(&source) {
                 visit(Item::Library(source))?;
@@ -241,7 +241,7 @@ fn dump_keys(
     database: u64,
     mut keys: Vec<Vec<u8>>,
     query: ExpiryQuery,
-    visit: &mut impl FnMut(&Dumped<'_>) -> Result<(), Failure>,
+    visit: &mut dyn FnMut(&Dumped<'_>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     for attempt in 1..=ATTEMPTS_MAX {
         let request =

@@ -224,7 +224,7 @@ impl Job {
         };
         let read = match snapshot {
             Some(snapshot) => snapshot.read(|item| add(item, 0)).map(Some),
-            None => source.scan(add).map(|()| None),
+            None => source.scan(&mut add).map(|()| None),
         };
         match read.and_then(|link| loader.flush().map(|()| link)) {
             Ok(link) => Ok((loader, link)),

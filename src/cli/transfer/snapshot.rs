@@ -55,7 +55,7 @@ impl Snapshot {
     /// Visits its items. Returns the connection, and the database that is selected in the replication stream after it.
     pub(super) fn read(
         mut self,
-        mut visit: impl FnMut(Item) -> Result<(), Failure>,
+        visit: &mut dyn FnMut(Item) -> Result<(), Failure>,
     ) -> Result<(Connection, u64), SnapshotError> {
         let input = self.connection.input();
         let mut reader = Reader::new(&mut *input)?;

@@ -167,17 +167,17 @@ impl Source {
     }
 
     /// Visits all that the server holds once, without replication. `visit` also gets the approximate number of keys.
-    pub(super) fn scan(&mut self, mut visit: impl FnMut(Item, u64) -> Result<(), Failure>) -> Result<(), Failure> {
+    pub(super) fn scan(&mut self, visit: &mut dyn FnMut(Item, u64) -> Result<(), Failure>) -> Result<(), Failure> {
         if self.is_ringkv() {
             let scan = Scan::new(&mut self.client, &self.warnings)?;
             let total = scan.total();
-            return scan.read_cluster(|item| visit(item, total));
+            return scan.read_cluster(&mut |item| visit(item, total));
         }
         self.warn_of_modules()?;
         let changes_before = self.unsaved_changes()?;
         let scan = Scan::new(&mut self.client, &self.warnings)?;
         let total = scan.total();
-        scan.read_server(|item| visit(item, total))?;
+        scan.read_server(&mut |item| visit(item, total))?;
         // A save without writes sets the number to 0.
         if self.unsaved_changes()?.is_some_and(|changes| changes > 0 && Some(changes) != changes_before) {
             Warnings::last(format!("{} has taken writes during the copy, which may be missing", self.client.address()));

@@ -63,10 +63,10 @@ impl FullSync {
     /// Reads the snapshot, and returns the link on which the writes after it follow.
     pub(in crate::cli::transfer) fn read(
         self,
-        visit: impl FnMut(Item) -> Result<(), Failure>,
+        mut visit: impl FnMut(Item) -> Result<(), Failure>,
     ) -> Result<Link, Failure> {
         let Self { endpoint, retry_period, snapshot, replication_id, offset } = self;
-        let (connection, database) = snapshot.read(visit).map_err(|error| match error {
+        let (connection, database) = snapshot.read(&mut visit).map_err(|error| match error {
             SnapshotError::Interrupted(reason) => {
                 failure(format!("cannot read the snapshot: {reason}; the log of the source may say why"))
             }
