@@ -54,4 +54,5 @@ pub mod time;
 pub mod tls;
 pub mod topology;
 pub mod value;
+pub mod vec_map;
 pub mod version;

@@ -49,14 +49,14 @@ impl LoadedConfig {
     pub fn set_tls_port(&mut self, node: NodeNumber, port: u16) {
         self.server.tls_port = (port > 0).then_some(port);
         let id = self.cluster.nodes[node.as_usize()].id.clone();
-        self.cluster.ports.entry(id).or_default().tls_port = self.server.tls_port;
+        self.cluster.ports.get_or_insert_default(id).tls_port = self.server.tls_port;
         self.apply_default_tls_port();
     }
 
     fn apply_default_tls_port(&mut self) {
         let Some(port) = self.server.tls_port else { return };
         for node in &self.cluster.nodes {
-            self.cluster.ports.entry(node.id.clone()).or_default().tls_port.get_or_insert(port);
+            self.cluster.ports.get_or_insert_default(node.id.clone()).tls_port.get_or_insert(port);
         }
     }
 

@@ -22,11 +22,12 @@ mod tls;
 mod users;
 mod values;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
+use crate::vec_map::VecMap;
 
 pub use choices::{AppendFsync, ClientView, MaxmemoryPolicy, Supervised, TlsAuthClients};
 pub use consistency::Consistency;
@@ -90,9 +91,9 @@ pub struct ClusterConfig {
     /// The nodes, 1 to 1024, sorted by id: a node's place in this list is its [`NodeNumber`].
     pub nodes: Vec<NodeConfig>,
     /// The further ports of the nodes that have any.
-    pub ports: BTreeMap<NodeId, NodePorts>,
+    pub ports: VecMap<NodeId, NodePorts>,
     /// The zone of each node, or of none. The replicas of a slot lie in as many zones as there are.
-    pub zones: BTreeMap<NodeId, String>,
+    pub zones: VecMap<NodeId, String>,
     /// How many bytes a node copies in a second when members change. Nodes may differ in it. 32 MiB by default.
     pub move_rate: u64,
     /// What a node does at its `maxmemory`. It is not among [`Self::peer_settings`], so it can be changed node by node.
@@ -302,8 +303,8 @@ impl ClusterConfig {
             read_repair_chance: defaults::READ_REPAIR_CHANCE,
             secret: None,
             nodes: vec![node],
-            ports: BTreeMap::new(),
-            zones: BTreeMap::new(),
+            ports: VecMap::new(),
+            zones: VecMap::new(),
             move_rate: defaults::MOVE_RATE,
             maxmemory_policy: MaxmemoryPolicy::default(),
             users: Vec::new(),

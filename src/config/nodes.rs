@@ -1,6 +1,6 @@
 //! Parses the nodes of cluster.toml, and reports mistakes in one of them and conflicts between two.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use toml::{Spanned, Value};
 
@@ -9,13 +9,14 @@ use super::raw::{Document, RawNode, Table};
 use super::{ConfigError, NodeConfig, NodePorts, address, parse_http_address};
 use crate::ring::NodeId;
 use crate::sort;
+use crate::vec_map::VecMap;
 
 /// The content of the `[[nodes]]` tables.
 pub(super) struct NodeTables {
     /// Sorted by id.
     pub(super) nodes: Vec<NodeConfig>,
-    pub(super) ports: BTreeMap<NodeId, NodePorts>,
-    pub(super) zones: BTreeMap<NodeId, String>,
+    pub(super) ports: VecMap<NodeId, NodePorts>,
+    pub(super) zones: VecMap<NodeId, String>,
 }
 
 impl Document<'_> {
@@ -37,9 +38,9 @@ impl Document<'_> {
             ids: HashMap::new(),
             addresses: HashMap::new(),
             wildcards: Vec::new(),
-            ports: BTreeMap::new(),
+            ports: VecMap::new(),
             has_zones: raw.iter().any(|node| node.get_ref().0.zone.is_some()),
-            zones: BTreeMap::new(),
+            zones: VecMap::new(),
         };
         let mut nodes = raw.into_iter().map(|node| parser.parse_node(node)).collect::<Result<Vec<_>, _>>()?;
         parser.check_self_connections(&nodes)?;
@@ -58,10 +59,10 @@ struct NodeParser<'a> {
     addresses: HashMap<String, (NodeId, usize)>,
     /// Those that stand for all addresses of a machine.
     wildcards: Vec<(NodeId, Spanned<String>)>,
-    ports: BTreeMap<NodeId, NodePorts>,
+    ports: VecMap<NodeId, NodePorts>,
     /// Whether any node has a zone. Then all need one.
     has_zones: bool,
-    zones: BTreeMap<NodeId, String>,
+    zones: VecMap<NodeId, String>,
 }
 
 impl NodeParser<'_> {

@@ -15,6 +15,7 @@ use crate::sort;
 use crate::store::{Entry, LocalKvStore, Replay};
 use crate::time::UnixMs;
 use crate::topology::ClusterId;
+use crate::vec_map::VecMap;
 use crate::version::{Incarnation, LogPosition, Version};
 
 /// What a directory held besides the contents of the store.
@@ -28,7 +29,7 @@ pub(crate) struct Loaded {
     /// The earliest [`Origin::Began`] of any file.
     pub(crate) began: Option<UnixMs>,
     /// How far each node had come. After damage there is only this node's own position, the last one before a gap.
-    pub(crate) positions: BTreeMap<NodeNumber, LogPosition>,
+    pub(crate) positions: VecMap<NodeNumber, LogPosition>,
     /// What is damaged or missing.
     pub(crate) damage: Vec<String>,
     /// The files that were loaded.
@@ -215,7 +216,7 @@ impl Loader<'_> {
                         self.loaded.incarnation = self.loaded.incarnation.max(position.incarnation);
                     }
                     if !is_own || is_valid && !self.has_gap {
-                        let known = self.loaded.positions.entry(node).or_default();
+                        let known = self.loaded.positions.get_or_insert_default(node);
                         *known = position.max(*known);
                     }
                 }

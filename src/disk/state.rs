@@ -4,7 +4,6 @@
 //! is every change; otherwise only reverts and flushes, which a power cut must not undo. If the disk fails first, the
 //! reply is never sent. From then on nothing is held, and the node counts for no write.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -22,6 +21,7 @@ use crate::peer::ReplyHold;
 use crate::ring::NodeNumber;
 use crate::store::{Entry, Journal};
 use crate::time::UnixMs;
+use crate::vec_map::VecMap;
 use crate::version::LogPosition;
 
 /// From this much unwritten data on, replies wait for the disk, so that clients write no faster than it does.
@@ -100,7 +100,7 @@ pub(super) struct Shared {
     /// The sequence number up to which a sync is wanted at once.
     pub(super) wanted: u64,
     /// How far this node's files have come, and the positions of peers that they hold.
-    pub(super) positions: BTreeMap<NodeNumber, LogPosition>,
+    pub(super) positions: VecMap<NodeNumber, LogPosition>,
     /// Whether the files have to be set aside before any is removed.
     pub(super) must_set_aside: bool,
     /// Whether the node saves when it stops, if SHUTDOWN has said so.

@@ -10,13 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use node_report::NodeReport;
 
+use crate::vec_map::VecMap;
+
 /// The exit code of `ringkv status` if some keys have no quorum, or if no node replies.
 pub(crate) const UNAVAILABLE: u8 = 2;
 
 /// Reports and errors of the nodes, by address.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
-    pub(crate) reports: BTreeMap<String, NodeReport>,
+    pub(crate) reports: VecMap<String, NodeReport>,
     /// Why a node did not answer.
     pub(crate) errors: BTreeMap<String, String>,
     /// The addresses among `errors` at which a node refuses this client for good, as for a wrong password.

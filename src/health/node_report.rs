@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use super::placement::Placement;
+use crate::vec_map::VecMap;
 
 /// State of a node, from good to bad.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -67,7 +68,7 @@ pub(crate) struct NodeReport {
     /// The members that are kept out because they have taken writes as a cluster of their own. It may be among them.
     pub(crate) separate_nodes: Vec<String>,
     /// The other nodes by their ids.
-    pub(crate) peers: BTreeMap<String, PeerView>,
+    pub(crate) peers: VecMap<String, PeerView>,
 }
 
 /// What a node reports of its clock.
@@ -187,8 +188,8 @@ impl NodeReport {
     }
 }
 
-fn peers(fields: &BTreeMap<&str, &str>) -> BTreeMap<String, PeerView> {
-    let mut peers = BTreeMap::new();
+fn peers(fields: &BTreeMap<&str, &str>) -> VecMap<String, PeerView> {
+    let mut peers = VecMap::new();
     for position in 0.. {
         let name = format!("peer{position}");
         let Some(line) = fields.get(name.as_str()) else { break };

@@ -1,11 +1,12 @@
 //! The ring of a running cluster, computed again from what a node reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::node_report::NodeReport;
 use super::placement::Placement;
 use crate::config::{NODES_MAX, VIRTUAL_NODES};
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
+use crate::vec_map::VecMap;
 
 /// The ranges of slots that have the same replicas: how many slots, and the rows of the replicas.
 pub(super) type Ring = Vec<(u16, Vec<usize>)>;
@@ -29,7 +30,7 @@ pub(crate) fn reported_ring(report: &NodeReport, ids: &BTreeSet<&str>) -> Option
 /// The [`reported_ring`], with a row for each of `ids` in their order.
 pub(super) fn ring(report: &NodeReport, ids: &BTreeSet<&str>) -> Option<Ring> {
     let (ring, Placement { numbers, .. }) = reported_ring(report, ids)?;
-    let rows: BTreeMap<NodeNumber, usize> =
+    let rows: VecMap<NodeNumber, usize> =
         ids.iter().zip(0..).filter_map(|(&id, row)| Some((*numbers.get(id)?, row))).collect();
     let rows_of = |nodes: &[NodeNumber]| nodes.iter().filter_map(|node| rows.get(node).copied()).collect();
     Some(ring.ranges().map(|(first, last, list)| (last.number() - first.number() + 1, rows_of(&list))).collect())

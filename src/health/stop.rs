@@ -39,8 +39,10 @@ mod tests {
     fn awaited([second, third]: [&str; 2], own_lines: &str, second_lines: &str) -> String {
         let own = NodeReport::parse(&(info(1, &[(2, second), (3, third)]) + own_lines)).unwrap();
         let other = NodeReport::parse(&(info(2, &[]) + second_lines)).unwrap();
-        let survey =
-            Survey { reports: [("1".to_owned(), own.clone()), ("2".to_owned(), other)].into(), ..Survey::default() };
+        let survey = Survey {
+            reports: [("1".to_owned(), own.clone()), ("2".to_owned(), other)].into_iter().collect(),
+            ..Survey::default()
+        };
         awaited_before_stop(&own, &survey).join(",")
     }
 

@@ -7,13 +7,14 @@
 //! * A node that replies, but reaches too few others, is `noquorum`: it refuses its own clients, whatever others do.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::Survey;
 use super::node_report::{NodeReport, NodeState, ReportedClock, sanitize};
 use super::ring::{Ring, count_slots, ring};
 use crate::ring::SLOT_COUNT;
 use crate::sort;
+use crate::vec_map::VecMap;
 
 /// What is said of a node whose writes must not be merged with those of the cluster.
 pub(crate) const SEPARATE: &str = "has taken writes as a cluster of its own and is kept out (stop its clients, save those \
@@ -194,10 +195,10 @@ fn damage_warning(reports: &[&NodeReport]) -> Option<String> {
 
 /// A node evicts on all replicas, so its policy overrides `noeviction` at the others.
 fn policy_warning(reports: &[&NodeReport]) -> Option<String> {
-    let mut nodes_by_policy = BTreeMap::<&str, Vec<&str>>::new();
+    let mut nodes_by_policy = VecMap::<&str, Vec<&str>>::new();
     for report in reports {
         if let Some(policy) = &report.maxmemory_policy {
-            nodes_by_policy.entry(policy).or_default().push(&report.id);
+            nodes_by_policy.get_or_insert_default(policy).push(&report.id);
         }
     }
     let groups: Vec<String> =

@@ -3,7 +3,7 @@
 //! The other nodes are asked for their INFO over the links, so they need no HTTP port and no password leaves this node.
 //! States and verdict are those of `ringkv status`.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use crate::health::node_report::NodeReport;
 use crate::health::verdict::{Assessment, Row, assess};
 use crate::node::membership::Proposer;
 use crate::peer::{PeerMessage, PeerReply};
+use crate::vec_map::VecMap;
 
 use super::Service;
 use super::info::Fields;
@@ -113,7 +114,7 @@ async fn ask_peers(server: &Server, own_info: &str) -> Vec<Result<String, String
 
 fn describe(server: &Server, infos: &[Result<String, String>]) -> Result<Value, HttpError> {
     let replica = &server.replica;
-    let (mut survey, mut fields) = (Survey::default(), BTreeMap::new());
+    let (mut survey, mut fields) = (Survey::default(), VecMap::new());
     let topology = &*replica.topology;
     for (node, info) in topology.members().iter().map(|member| &member.node).zip(infos) {
         let address = node.announced().to_owned();

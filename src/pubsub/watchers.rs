@@ -3,7 +3,7 @@
 //! A watcher has a lease, which it renews. Each lease has a number of its own, and ends early if the watcher may have missed a
 //! change. So a watcher that gets the same number again knows that it has been told of everything.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::ring::NodeNumber;
+use crate::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// The memory of the keys that wait to be sent. Beyond it, watchers are told that everything has changed.
@@ -37,13 +38,13 @@ pub struct Watchers {
     /// Notified when there is something for [`Self::take`].
     pub has_changes: Notify,
     /// The other way: this node's leases at its peers, as long as it has tracking clients.
-    pub(crate) own_leases: Mutex<BTreeMap<NodeNumber, Lease>>,
+    pub(crate) own_leases: Mutex<VecMap<NodeNumber, Lease>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// The number of each lease, and when it ends.
-    leases: BTreeMap<NodeNumber, (u64, Instant)>,
+    leases: VecMap<NodeNumber, (u64, Instant)>,
     last_number: u64,
     changed: Option<Changed>,
     changed_bytes: usize,
@@ -54,7 +55,7 @@ impl Watchers {
     pub(crate) fn renew(&self, node: NodeNumber, until: Instant, is_watched: impl FnOnce(bool)) -> u64 {
         let State { leases, last_number, .. } = &mut *self.state.lock();
         *last_number += 1;
-        let (number, ends_at) = leases.entry(node).or_insert((*last_number, until));
+        let (number, ends_at) = leases.get_or_insert_with(node, || (*last_number, until));
         *ends_at = until;
         is_watched(true);
         *number

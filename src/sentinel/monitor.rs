@@ -4,7 +4,7 @@
 //! takes part while a peer has one, so a cluster without any sends nothing. Nodes of earlier releases are
 //! sent nothing either, and are never the master: they lack ROLE, which clients ask of a master.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,6 +20,7 @@ use crate::command::{ReportExchange, Server, not_ready_reason};
 use crate::peer::{LinkState, PeerReply, PeerResponse, Release};
 use crate::ring::NodeNumber;
 use crate::topology::{Member, Role};
+use crate::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// How often in each `request_timeout` the peers are asked for their reports.
@@ -224,7 +225,7 @@ impl ReportExchange for Monitor {
 #[derive(Default)]
 struct ReportSender {
     /// Which process of each peer was sent which version.
-    sent: BTreeMap<NodeNumber, (Incarnation, (u64, u64))>,
+    sent: VecMap<NodeNumber, (Incarnation, (u64, u64))>,
     /// Each ends within `request_timeout`.
     exchanges: JoinSet<(NodeNumber, PeerResponse)>,
 }

@@ -3,7 +3,7 @@
 //! The request `RSENTINEL json` carries the sender's report, and its reply that of the receiver. So a node learns of a
 //! peer also when only one of their two links works.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +11,7 @@ use super::choice::Opinion;
 use crate::codec::reply;
 use crate::peer::PeerMessage;
 use crate::ring::NodeNumber;
+use crate::vec_map::VecMap;
 
 /// One node's report. Fields that later releases add are ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -50,7 +51,7 @@ impl Report {
 #[derive(Debug, Default)]
 pub(super) struct PeerReports {
     /// The last one of each member, also of those that are down.
-    last: BTreeMap<NodeNumber, Report>,
+    last: VecMap<NodeNumber, Report>,
     /// The peers that have reported, or failed to, since their links came up.
     heard: BTreeSet<NodeNumber>,
 }
@@ -79,7 +80,7 @@ impl PeerReports {
         self.heard.contains(&node)
     }
 
-    pub(super) fn last(&self) -> &BTreeMap<NodeNumber, Report> {
+    pub(super) fn last(&self) -> &VecMap<NodeNumber, Report> {
         &self.last
     }
 

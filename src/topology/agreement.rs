@@ -10,12 +10,11 @@
 //! The second kind does without members that are *excused*: unreachable, and removed by an operator. A majority has to
 //! vote all the same, but members that an operator has declared dead are not counted.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, MemberState, Role};
 use crate::ring::NodeNumber;
+use crate::vec_map::VecMap;
 
 /// Orders the attempts to decide one epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
@@ -33,7 +32,7 @@ pub struct Acceptor {
 }
 
 /// The replies to one request, each with the incarnation of its process.
-pub type Votes<'a> = BTreeMap<NodeNumber, (u64, &'a Acceptor)>;
+pub type Votes<'a> = VecMap<NodeNumber, (u64, &'a Acceptor)>;
 
 impl Acceptor {
     /// Draws and promises a ballot for this acceptor's own process.
@@ -111,7 +110,7 @@ mod tests {
         acceptor: Acceptor,
         /// Its ballot, and its value in the second phase.
         asking: Option<Request>,
-        votes: BTreeMap<NodeNumber, (u64, Acceptor)>,
+        votes: VecMap<NodeNumber, (u64, Acceptor)>,
         learned: Option<u64>,
     }
 
@@ -157,7 +156,7 @@ mod tests {
 
     impl Process {
         fn ask(&mut self, node: NodeNumber, request: Request, requests: &mut Vec<Request>) {
-            self.votes = [(node, (self.incarnation, self.acceptor.clone()))].into();
+            self.votes = VecMap::from_iter([(node, (self.incarnation, self.acceptor.clone()))]);
             self.asking = Some(request.clone());
             requests.push(request);
         }

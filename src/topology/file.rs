@@ -13,6 +13,7 @@ use super::{ClusterState, Settings};
 use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret};
 use crate::fsync::sync_directory;
 use crate::ring::NodeNumber;
+use crate::vec_map::VecMap;
 
 /// The name of the file in a node's directory.
 const FILE: &str = "topology.json";
@@ -96,7 +97,7 @@ impl TopologyFile {
         ClusterConfig {
             name: initial.name.clone(),
             nodes: initial.nodes.iter().zip(0..).map(node).collect(),
-            ports: [].into(),
+            ports: VecMap::new(),
             replication_factor: initial.replication_factor,
             write_quorum: initial.write_quorum,
             read_quorum: initial.read_quorum,

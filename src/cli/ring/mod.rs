@@ -5,7 +5,6 @@
 
 mod text;
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
@@ -20,6 +19,7 @@ use crate::health::node_report::{NodeReport, sanitize};
 use crate::health::ring::reported_ring;
 use crate::ring::HashRing;
 use crate::topology::TopologyFile;
+use crate::vec_map::VecMap;
 use text::NamedRing;
 
 /// How long to wait for each node.
@@ -114,7 +114,7 @@ fn of_directories(config: &LoadedConfig) -> Option<(NamedRing, String)> {
         (saved.is_of(&config.cluster, node) && saved.state.epoch > 0).then_some((saved.state, directory))
     });
     let (state, directory) = saved.max_by_key(|(state, _)| state.epoch)?;
-    let names: BTreeMap<_, _> = state.members.iter().map(|member| (member.number(), member.name.clone())).collect();
+    let names: VecMap<_, _> = state.members.iter().map(|member| (member.number(), member.name.clone())).collect();
     let ring = NamedRing { ring: HashRing::of(&state.layout()), virtual_nodes: state.settings.virtual_nodes, names };
     Some((ring, directory.display().to_string()))
 }

@@ -1,15 +1,14 @@
 //! The text of `ringkv ring`.
 
-use std::collections::BTreeMap;
-
 use crate::config::ClusterConfig;
 use crate::ring::{HashRing, NodeNumber, SLOT_COUNT, Share, Slot};
+use crate::vec_map::VecMap;
 
 /// A ring, and the names of the members.
 pub(super) struct NamedRing {
     pub(super) ring: HashRing,
     pub(super) virtual_nodes: u32,
-    pub(super) names: BTreeMap<NodeNumber, String>,
+    pub(super) names: VecMap<NodeNumber, String>,
 }
 
 impl NamedRing {

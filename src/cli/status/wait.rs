@@ -6,7 +6,7 @@
 //! node that was just told to stop may reply once more. Differing slots do not matter: under load some always differ
 //! for a moment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -20,6 +20,7 @@ use crate::cli::connection::Access;
 use crate::health::Survey;
 use crate::health::node_report::{NodeReport, NodeState};
 use crate::health::verdict::SEPARATE;
+use crate::vec_map::VecMap;
 
 /// Default limit of the wait, in which some gigabytes can be copied.
 const DEFAULT_SECONDS: u64 = 300;
@@ -132,10 +133,10 @@ fn not_ready(limit: Duration, reasons: &NotReadyReasons) -> String {
 struct ReadySince {
     since: Instant,
     /// The incarnation of each node, which changes when the node restarts.
-    incarnations: BTreeMap<String, Option<u64>>,
+    incarnations: VecMap<String, Option<u64>>,
 }
 
-fn incarnations(survey: &Survey) -> BTreeMap<String, Option<u64>> {
+fn incarnations(survey: &Survey) -> VecMap<String, Option<u64>> {
     survey.reports.values().map(|report| (report.id.clone(), report.incarnation)).collect()
 }
 
@@ -154,7 +155,7 @@ impl std::fmt::Display for NotReadyReason {
 }
 
 /// The reasons why the cluster is not ready, by node, or by address if no node replies.
-type NotReadyReasons = BTreeMap<String, NotReadyReason>;
+type NotReadyReasons = VecMap<String, NotReadyReason>;
 
 impl NotReadyReason {
     fn new(text: impl Into<String>, progress: String) -> Self {

@@ -11,7 +11,7 @@ fn all(more: [&str; 3]) -> Vec<String> {
     (1..=3).zip(peers).zip(more).map(one).collect()
 }
 
-fn found(replies: &[String]) -> BTreeMap<String, String> {
+fn found(replies: &[String]) -> VecMap<String, String> {
     let mut survey = Survey::default();
     for text in replies {
         let report = NodeReport::parse(text).unwrap();
@@ -25,16 +25,16 @@ fn found(replies: &[String]) -> BTreeMap<String, String> {
     reasons_in(&survey).into_iter().map(|(node, reason)| (node, reason.to_string())).collect()
 }
 
-fn only(node: &str, text: &str) -> BTreeMap<String, String> {
-    BTreeMap::from([(node.to_owned(), text.to_owned())])
+fn only(node: &str, text: &str) -> VecMap<String, String> {
+    VecMap::from_iter([(node.to_owned(), text.to_owned())])
 }
 
 #[test]
 fn nodes_that_all_count_for_each_other_are_ready() {
-    assert_eq!(found(&all([""; 3])), BTreeMap::new());
+    assert_eq!(found(&all([""; 3])), VecMap::new());
     // Under load some slots always differ for a moment.
     let differing = "peer0_convergence:id=node-2,slots_differing=9,hints=0,hint_bytes=0\r\n";
-    assert_eq!(found(&all([differing, "", ""])), BTreeMap::new());
+    assert_eq!(found(&all([differing, "", ""])), VecMap::new());
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_reason_is_reported_when_it_changes_and_progress_at_intervals() {
     let begin = Instant::now();
     let mut report = |second, text: &str, progress: &str| {
         let reason = NotReadyReason { text: text.to_owned(), progress: progress.to_owned() };
-        reporter.changes(&BTreeMap::from([("a".to_owned(), reason)]), begin + Duration::from_secs(second))
+        reporter.changes(&VecMap::from_iter([("a".to_owned(), reason)]), begin + Duration::from_secs(second))
     };
     assert_eq!(report(0, "is behind", ", 1 %"), "waits for a: is behind, 1 %\n");
     assert_eq!(report(1, "is behind", ", 2 %"), "");

@@ -1,6 +1,5 @@
 //! Tells whether the cluster has evicted keys during an import. Only the node that evicts a key counts it, so all are asked.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::client::Target;
@@ -10,19 +9,20 @@ use super::summary::keys;
 use crate::cli::Failure;
 use crate::cli::connection::{Request, send_request};
 use crate::cli::status::survey;
+use crate::vec_map::VecMap;
 
 /// How long a node may take to reply.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many keys each node has evicted, by its address. `None` for a node that does not tell.
-pub(super) struct EvictionCounts(BTreeMap<String, Option<u64>>);
+pub(super) struct EvictionCounts(VecMap<String, Option<u64>>);
 
 impl EvictionCounts {
     pub(super) fn of(target: &Target) -> Result<Self, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failure)?;
         Ok(runtime.block_on(async {
             let survey = survey(&target.addresses, &target.access, TIMEOUT).await;
-            let mut counts: BTreeMap<_, _> = survey.errors.into_keys().map(|address| (address, None)).collect();
+            let mut counts: VecMap<_, _> = survey.errors.into_keys().map(|address| (address, None)).collect();
             for address in survey.reports.into_keys() {
                 counts.insert(address.clone(), evicted_keys(&address, target).await);
             }

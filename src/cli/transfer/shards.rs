@@ -3,10 +3,9 @@
 //! CLUSTER SLOTS has the addresses that are meant for clients. Only CLUSTER NODES shows slots that are being moved, whose
 //! keys an import could miss at both of their masters.
 
-use std::collections::BTreeMap;
-
 use crate::cli::connection::Reply;
 use crate::sort;
+use crate::vec_map::VecMap;
 
 pub(super) const SLOTS_HAVE_MOVED: &str = "the Redis Cluster has moved slots during the import, so keys may be missing. \
                                            Wait until it has finished, empty the cluster, and import again.";
@@ -25,7 +24,7 @@ pub(super) struct Shard {
 /// The shards in a reply to CLUSTER SLOTS from the node at `asked`.
 pub(super) fn parse_shards(reply: &Reply, asked: &str) -> Option<Vec<Shard>> {
     let Reply::Array(ranges) = reply else { return None };
-    let mut shards = BTreeMap::new();
+    let mut shards = VecMap::new();
     for range in ranges {
         let Reply::Array(range) = range else { return None };
         let [Reply::Integer(first), Reply::Integer(last), Reply::Array(master), ..] = &range[..] else { return None };
@@ -37,7 +36,7 @@ pub(super) fn parse_shards(reply: &Reply, asked: &str) -> Option<Vec<Shard>> {
             host => format!("{host}:{port}"),
         };
         let id = id.text()?;
-        let shard = shards.entry(id).or_insert(Shard { master_id: id.to_owned(), address, slots: Vec::new() });
+        let shard = shards.get_or_insert_with(id, || Shard { master_id: id.to_owned(), address, slots: Vec::new() });
         shard.slots.push((*first, *last));
     }
     let mut shards: Vec<Shard> = shards.into_values().collect();

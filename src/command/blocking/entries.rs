@@ -2,7 +2,6 @@
 //!
 //! A client that waits has no timer and sends nothing. One task renews the entries of all clients, many in a message.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use tokio::time::timeout;
 use crate::command::server::Server;
 use crate::peer::Release;
 use crate::ring::{NodeNumber, Slot};
+use crate::vec_map::VecMap;
 
 use super::clients::Wait;
 use super::messages::{WaitMessage, send, send_renewals};
@@ -57,7 +57,7 @@ pub(super) async fn keep_renewed(server: &Server) {
 /// Renews the entries of these clients, and moves those whose queue is at another node now.
 fn renew(server: &Server, waits: &[Arc<Wait>]) {
     let replica = &server.replica;
-    let mut by_node = BTreeMap::<NodeNumber, Vec<(WaiterId, Bytes)>>::new();
+    let mut by_node = VecMap::<NodeNumber, Vec<(WaiterId, Bytes)>>::new();
     for wait in waits {
         let mut entries = wait.entries.lock();
         if !entries.are_renewed {
@@ -69,7 +69,7 @@ fn renew(server: &Server, waits: &[Arc<Wait>]) {
                 Some(same)
                     if *node == Some(same) && (same == replica.number || replica.peer_has(same, Release::Third)) =>
                 {
-                    by_node.entry(same).or_default().push((wait.id, key.clone()));
+                    by_node.get_or_insert_default(same).push((wait.id, key.clone()));
                 }
                 first => place(server, wait, position, node, first),
             }

@@ -5,12 +5,11 @@
 //! set of maps, and our frame type has no sets of maps, so they are an array. (In RESP2 there is no difference, and
 //! clients read both as a list.) Commands between nodes are hidden.
 
-use std::collections::BTreeMap;
-
 use redis_protocol::resp3::types::BytesFrame;
 
 use crate::command::errors::CommandError;
 use crate::glob::{Case, Glob};
+use crate::vec_map::VecMap;
 
 use super::frame::{array, bulk, bulk_copy, integer, map, set, simple};
 use super::spec::{Argument, ArgumentKind, CommandSpec, KeySearch, KeySpec};
@@ -41,7 +40,7 @@ pub fn docs(names: &[&[u8]]) -> BytesFrame {
         return map(table::visible().map(|spec| (spec.name, docs_entry(spec))));
     }
     // However often a name is repeated, its entry is made once.
-    let specs: BTreeMap<_, _> =
+    let specs: VecMap<_, _> =
         names.iter().filter_map(|name| table::find_visible(name)).map(|spec| (spec.name, spec)).collect();
     map(specs.into_iter().map(|(name, spec)| (name, docs_entry(spec))))
 }

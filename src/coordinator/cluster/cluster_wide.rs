@@ -1,13 +1,12 @@
 //! Operations on the whole cluster instead of one key: counting all keys and flushing them.
 
-use std::collections::BTreeMap;
-
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::database::Database;
 use crate::flush::FlushMarker;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Exchange, LinkState, PeerMessage, PeerReply, PeerRequest, Release};
 use crate::ring::{NodeNumber, Slot};
+use crate::vec_map::VecMap;
 use crate::version::{Hlc, Version};
 
 /// How often a count is tried, because nodes may fail in the middle of it.
@@ -188,8 +187,8 @@ impl ConsistentHashingKvStore {
         &self,
         request: &PeerRequest<'_>,
         nodes: &[NodeNumber],
-    ) -> BTreeMap<NodeNumber, Option<PeerReply>> {
-        let mut replies = BTreeMap::new();
+    ) -> VecMap<NodeNumber, Option<PeerReply>> {
+        let mut replies = VecMap::new();
         for (node, exchange) in self.send_to_each(request, nodes) {
             replies.insert(node, exchange.await.replies.into_iter().next());
         }

@@ -1,14 +1,15 @@
 //! Writes the text format of Prometheus, in which the samples of a metric stand together below its description.
 
-use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
+
+use crate::vec_map::VecMap;
 
 /// Names and values of labels.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
 /// The text of each metric, by name.
 #[derive(Default)]
-pub(super) struct Exposition(BTreeMap<&'static str, String>);
+pub(super) struct Exposition(VecMap<&'static str, String>);
 
 impl Exposition {
     /// Adds a sample of a counter, if the name ends in `_total`, or of a gauge.
@@ -41,7 +42,7 @@ impl Exposition {
     }
 
     fn metric(&mut self, name: &'static str, help: &str, kind: &str) -> &mut String {
-        self.0.entry(name).or_insert_with(|| format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"))
+        self.0.get_or_insert_with(name, || format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"))
     }
 }
 

@@ -3,7 +3,7 @@
 //! Each process of a peer is told once, when the link to it is up. While a link is down, this node tries every place at
 //! which that could be mended: the peer's address if this node has moved, its configured one if the peer has, and the seeds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use crate::node::Node;
 use crate::peer::{Announcement, LinkOptions, LinkState, NodeCommunicator, Release, ask_at};
 use crate::ring::NodeNumber;
 use crate::topology::{AddressBook, AddressFile};
+use crate::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// The least time between two rounds. In it, the links of a node that has just started come up.
@@ -35,11 +36,11 @@ pub struct Announcer {
     /// What was last written there.
     saved: Option<AddressFile>,
     /// The process of each peer that has been told.
-    told: BTreeMap<NodeNumber, Incarnation>,
+    told: VecMap<NodeNumber, Incarnation>,
     /// The announcements in flight. One at an address that swallows packets must not hold up the others.
     calls: JoinSet<Call>,
     /// When each address may be tried again; `None` while a call to it is in flight.
-    next_calls: BTreeMap<String, Option<Instant>>,
+    next_calls: VecMap<String, Option<Instant>>,
     /// The warnings that were logged.
     warnings: BTreeSet<String>,
 }
@@ -116,9 +117,9 @@ impl Announcer {
     }
 
     /// The addresses that have to be told, each with the process there if that is known.
-    fn due(&self) -> BTreeMap<String, Option<(NodeNumber, Incarnation)>> {
+    fn due(&self) -> VecMap<String, Option<(NodeNumber, Incarnation)>> {
         let (replica, book, uses_tls) = (&self.local.replica, self.local.addresses.book(), self.options.tls.is_some());
-        let (earlier, mut due): (Vec<_>, _) = (replica.nodes_before(Release::Third).collect(), BTreeMap::new());
+        let (earlier, mut due): (Vec<_>, _) = (replica.nodes_before(Release::Third).collect(), VecMap::new());
         for member in replica.topology.members().iter().filter(|member| member.number != replica.number) {
             let (peer, address) = (member.number, member.address(uses_tls).to_owned());
             if earlier.contains(&peer) {
@@ -132,7 +133,7 @@ impl Announcer {
             let configured = book.moved(peer).and_then(|_| self.configured_address(peer));
             let present = book.moved(replica.number).map(|_| address);
             for address in present.into_iter().chain(configured).chain(self.seeds.iter().cloned()) {
-                due.entry(address).or_default();
+                due.get_or_insert_default(address);
             }
         }
         due

@@ -6,6 +6,7 @@ use crate::node::Memory;
 use crate::replica::Replica;
 use crate::ring::{HashRing, NodeNumber, Slot};
 use crate::topology::ClusterState;
+use crate::vec_map::VecMap;
 
 /// What one node knows of the memory that a change takes, in bytes: what it holds itself, and its part of what others get.
 pub(super) type Forecast = BTreeMap<NodeNumber, u64>;
@@ -32,8 +33,8 @@ pub(super) fn forecast(replica: &Replica, next: &ClusterState) -> Forecast {
 /// The error for the client, with the figures of each node that would get too much.
 pub(super) fn check(
     next: &ClusterState,
-    limits: &BTreeMap<NodeNumber, u64>,
-    forecasts: &BTreeMap<NodeNumber, Forecast>,
+    limits: &VecMap<NodeNumber, u64>,
+    forecasts: &VecMap<NodeNumber, Forecast>,
 ) -> Result<(), String> {
     let excess = |(node, &limit): (&NodeNumber, &u64)| {
         let held = forecasts.get(node).and_then(|own| own.get(node)).copied().unwrap_or(0);

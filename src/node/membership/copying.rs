@@ -1,7 +1,6 @@
 //! A next replica's part in a change: it copies its slots from all their registered replicas, and follows their writes
 //! until the switch. Afterwards each node drops the slots that it does not keep.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::GcPolicy;
 use crate::topology::ClusterState;
+use crate::vec_map::VecMap;
 use crate::version::{DigestKind, Incarnation, Version};
 
 /// How often a feed with nothing left is asked again, as a fraction of `request_timeout`.
@@ -125,9 +125,9 @@ fn slots_left(sources: &[Source]) -> usize {
 
 fn sources(replica: &Replica, state: &ClusterState) -> Vec<Source> {
     let (now, next) = (&*replica.topology, state.switched(0).topology(&replica.config));
-    let mut slots = BTreeMap::<NodeNumber, Vec<Slot>>::new();
+    let mut slots = VecMap::<NodeNumber, Vec<Slot>>::new();
     for slot in Slot::all().filter(|&slot| now.must_copy(&next, replica.number, slot)) {
-        now.replicas(slot).iter().for_each(|&node| slots.entry(node).or_default().push(slot));
+        now.replicas(slot).iter().for_each(|&node| slots.get_or_insert_default(node).push(slot));
     }
     slots.remove(&replica.number);
     let source = |(node, slots): (_, Vec<_>)| {

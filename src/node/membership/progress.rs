@@ -1,7 +1,5 @@
 //! How far a change has come, and what it waits for.
 
-use std::collections::BTreeMap;
-
 use super::capacity::amount;
 use super::messages::Status;
 use super::pace::Speed;
@@ -9,9 +7,10 @@ use super::stage::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::topology::{ClusterState, MemberState, Role, Settings, Topology};
+use crate::vec_map::VecMap;
 
 /// The replies of the members that have installed the same epoch.
-pub(super) type Statuses = BTreeMap<NodeNumber, Status>;
+pub(super) type Statuses = VecMap<NodeNumber, Status>;
 
 /// The members that have to reach `stage` and have not, each with what it does instead. One that `is_up` has no status
 /// while it is in another epoch, as right after a decision.

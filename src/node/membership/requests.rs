@@ -1,6 +1,5 @@
 //! Serves the requests of operators: checks them, has them decided, and says how far they have come.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use super::state::to_json;
 use crate::peer::Release;
 use crate::ring::Overrides;
 use crate::topology::{ChangeOptions, ChangeRequest, ClusterState, Quorum};
+use crate::vec_map::VecMap;
 
 /// How long a request is tried, in `request_timeout`s.
 const REQUEST_TIMEOUTS: u32 = 3;
@@ -121,7 +121,7 @@ impl Proposer<'_> {
         request: &ChangeRequest,
         statuses: &Statuses,
     ) -> Result<(), String> {
-        let mut limits: BTreeMap<_, _> = statuses.iter().map(|(&node, status)| (node, status.maxmemory)).collect();
+        let mut limits: VecMap<_, _> = statuses.iter().map(|(&node, status)| (node, status.maxmemory)).collect();
         if let ChangeRequest::Join(new) = request {
             limits.extend(next.named(&new.name).map(|member| (member.number(), new.maxmemory)));
         }

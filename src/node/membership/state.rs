@@ -1,6 +1,5 @@
 //! What a node knows of its cluster's epochs, and the fence that follows from it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,6 +14,7 @@ use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::store::Feed;
 use crate::topology::ClusterState;
+use crate::vec_map::VecMap;
 
 /// What a node knows of its cluster's epochs.
 pub struct Membership {
@@ -166,7 +166,7 @@ impl Membership {
     /// Notes that a process of `peer` has installed `state`.
     pub(in crate::node) fn learn(&self, peer: NodeNumber, incarnation: u64, state: &ClusterState) {
         self.change_view(|view| {
-            let known = view.peers.entry(peer).or_default();
+            let known = view.peers.get_or_insert_default(peer);
             *known = PeerEpoch { incarnation, epoch: state.epoch, switched_at: state.switched_at }.max(*known);
             view.offer(state);
         });
@@ -210,7 +210,7 @@ pub(in crate::node) fn other_epoch() -> PeerReply {
 }
 
 /// The feeds by reader.
-pub(super) type Feeds = BTreeMap<NodeNumber, OpenFeed>;
+pub(super) type Feeds = VecMap<NodeNumber, OpenFeed>;
 
 pub(super) struct OpenFeed {
     pub(super) feed: Feed,

@@ -4,7 +4,6 @@
 //! a registered process has that placement or is paused. Any other one may have missed a pause: it does nothing while a
 //! change is under way, and afterwards only with the same placement.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -14,6 +13,7 @@ use super::stage::Stage;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::topology::{Acceptor, ClusterState};
+use crate::vec_map::VecMap;
 
 /// A node and its incarnation.
 type Process = (NodeNumber, u64);
@@ -31,7 +31,7 @@ pub(super) struct View {
     pub(super) state: Arc<ClusterState>,
     /// A later one, which is decided and waits to be installed.
     pub(super) offered: Option<Arc<ClusterState>>,
-    pub(super) peers: BTreeMap<NodeNumber, PeerEpoch>,
+    pub(super) peers: VecMap<NodeNumber, PeerEpoch>,
     /// This process's vote on the next epoch.
     pub(super) acceptor: Acceptor,
     /// Since when it has been paused for a switch. Only the next epoch ends that.
@@ -52,7 +52,7 @@ impl View {
         Self {
             state: Arc::new(state),
             offered: None,
-            peers: BTreeMap::new(),
+            peers: VecMap::new(),
             acceptor: Acceptor::default(),
             paused_at: None,
             is_finishing: false,

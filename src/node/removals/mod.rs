@@ -3,7 +3,6 @@
 mod tombstones;
 mod witness;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use crate::node::Node;
 use crate::peer::{Health, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, Release, RemovalRequest, RemovedKey};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
+use crate::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// Keys in one request, and their bytes unless a single key has more.
@@ -128,11 +128,11 @@ impl Removals<'_> {
     }
 
     /// For each node, the positions within `range` of the keys that it keeps.
-    fn by_replica(self, keys: &[RemovedKey<'_>], range: Range<usize>) -> BTreeMap<NodeNumber, Vec<usize>> {
-        let mut by_replica = BTreeMap::<_, Vec<_>>::new();
+    fn by_replica(self, keys: &[RemovedKey<'_>], range: Range<usize>) -> VecMap<NodeNumber, Vec<usize>> {
+        let mut by_replica = VecMap::<_, Vec<_>>::new();
         for position in range {
             for &node in self.node.replica.topology.replicas(Slot::of_key(keys[position].key)).as_slice() {
-                by_replica.entry(node).or_default().push(position);
+                by_replica.get_or_insert_default(node).push(position);
             }
         }
         by_replica

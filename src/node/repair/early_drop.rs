@@ -12,7 +12,6 @@
 //! A replica that restarts before step 3 has ended may have fetched an older value, so then nothing is dropped.
 //! `docs/internals/repair.md` goes through all ways by which a value could return.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +27,7 @@ use crate::peer::{
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::StoredRecord;
+use crate::vec_map::VecMap;
 use crate::version::{Incarnation, LogPosition};
 
 /// A batch takes no further slot once its tombstones have so many bytes, and about as many of one slot.
@@ -45,7 +45,7 @@ const AGE_DIVISOR: u32 = 10;
 const DRAIN_TIMEOUTS: u32 = 3;
 
 /// The process of each replica that has confirmed tombstones.
-type Holders = BTreeMap<NodeNumber, Incarnation>;
+type Holders = VecMap<NodeNumber, Incarnation>;
 
 /// Finds tombstones and proves them useless.
 pub(super) struct EarlyDrop {
@@ -214,7 +214,7 @@ impl EarlyDrop {
         }
         let mut states = vec![Holding::Held; keys.len()];
         for reply in replies {
-            if *holders.entry(reply.node).or_insert(reply.incarnation) != reply.incarnation {
+            if *holders.get_or_insert_with(reply.node, || reply.incarnation) != reply.incarnation {
                 return None;
             }
             let state = &mut states[reply.position];
@@ -243,7 +243,9 @@ impl EarlyDrop {
             }
             for reply in replies {
                 match reply.reply {
-                    _ if *processes.entry(reply.node).or_insert(reply.incarnation) != reply.incarnation => return None,
+                    _ if *processes.get_or_insert_with(reply.node, || reply.incarnation) != reply.incarnation => {
+                        return None;
+                    }
                     PeerReply::Ok => {}
                     PeerReply::Integer(generation) => {
                         requests.push((reply.node, RemovalRequest::Drained { generation }));

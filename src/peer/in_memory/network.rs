@@ -1,6 +1,6 @@
 //! The network between the nodes: which nodes run, which can reach each other, and which faults happen.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use tokio::sync::futures::Notified;
 use crate::peer::LocalNode;
 use crate::peer::transport::backoff::Rng;
 use crate::ring::NodeNumber;
+use crate::vec_map::VecMap;
 
 /// How unreliable every link is. `drop`, `duplicate` and `reorder` are probabilities from 0 to 1, drawn for each
 /// message and direction.
@@ -42,11 +43,11 @@ struct SimNetwork {
 }
 
 struct NetworkState {
-    nodes: BTreeMap<NodeNumber, Endpoint>,
+    nodes: VecMap<NodeNumber, Endpoint>,
     /// Directions in which nothing is delivered.
     cuts: BTreeSet<(NodeNumber, NodeNumber)>,
     /// Delays that are not zero.
-    delays: BTreeMap<(NodeNumber, NodeNumber), Duration>,
+    delays: VecMap<(NodeNumber, NodeNumber), Duration>,
     faults: FaultRates,
     rng: Rng,
 }
@@ -77,9 +78,9 @@ impl InMemoryNetwork {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let state = NetworkState {
-            nodes: BTreeMap::new(),
+            nodes: VecMap::new(),
             cuts: BTreeSet::new(),
-            delays: BTreeMap::new(),
+            delays: VecMap::new(),
             faults: FaultRates::default(),
             rng: Rng::new(seed),
         };
@@ -89,7 +90,7 @@ impl InMemoryNetwork {
     /// Starts `node` as the process of `index`, in place of the one that ran there, whose links break.
     pub(super) fn join(&self, index: NodeNumber, node: Arc<dyn LocalNode>) -> ProcessId {
         self.change(|state| {
-            let endpoint = state.nodes.entry(index).or_default();
+            let endpoint = state.nodes.get_or_insert_default(index);
             let process_id = endpoint.process_id + 1;
             *endpoint = Endpoint { node: Some(node), process_id, frozen: false };
             process_id
@@ -194,7 +195,7 @@ impl InMemoryNetwork {
     }
 
     fn change_endpoint(&self, node: NodeNumber, change: impl FnOnce(&mut Endpoint)) {
-        self.change(|state| change(state.nodes.entry(node).or_default()));
+        self.change(|state| change(state.nodes.get_or_insert_default(node)));
     }
 }
 

@@ -1,6 +1,5 @@
 //! All links of one node, over TCP or in memory. Each call goes to the link to the peer that it names.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use crate::peer::{
 use crate::ring::NodeNumber;
 use crate::task;
 use crate::topology::{Member, Versioned};
+use crate::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// From this size on, queued bytes attract no further requests: spreading these over the replicas is then worth more
@@ -80,7 +80,7 @@ pub struct PeerLinks<L> {
 struct LinkTasks {
     tracker: TaskTracker,
     cancel_all: CancellationToken,
-    cancel_one: BTreeMap<NodeNumber, CancellationToken>,
+    cancel_one: VecMap<NodeNumber, CancellationToken>,
 }
 
 impl LinkTasks {

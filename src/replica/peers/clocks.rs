@@ -10,7 +10,6 @@
 //! fall back to its wrong clock because the others restart, one by one or at once. If the machine's clock cannot be
 //! right at all, the node keeps the time that was last agreed on.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::ring::NodeNumber;
 use crate::time::{AgreedClock, LastClockStep, UnixMs, WallClock, majority_time};
+use crate::vec_map::VecMap;
 
 /// The year 2020, before ringkv existed. A clock that shows less started in 1970 with its machine and was never set.
 const EARLIEST: UnixMs = UnixMs(1_577_836_800_000);
@@ -79,7 +79,7 @@ pub(in crate::replica) struct Clocks {
 #[derive(Default)]
 pub(in crate::replica) struct Measurements {
     /// By node, with the time of the measurement. Clocks that were not measured lately or cannot be right are left out.
-    pub(in crate::replica) peers: BTreeMap<NodeNumber, (UnixMs, Instant)>,
+    pub(in crate::replica) peers: VecMap<NodeNumber, (UnixMs, Instant)>,
     /// The time that most clocks last agreed on.
     agreed_time: Option<UnixMs>,
     /// The machine's clock minus the agreed time, in milliseconds.
