@@ -21,4 +21,4 @@ SECONDS_MAX=3600
 cd "$ROOT"
 cargo test --quiet --features mutations --test simulation --no-run
 export RINGKV_SIM_SEEDS=$seeds RUST_BACKTRACE=0
-timeout "$SECONDS_MAX" cargo test --quiet --features mutations --test simulation every_mutation
+timeout "$SECONDS_MAX" cargo test --quiet --features mutations --test simulation every_mutation -- --ignored

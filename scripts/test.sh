@@ -59,8 +59,6 @@ test_rdb_samples() {
 check_style() {
     stage format cargo fmt --check
     stage lints cargo clippy --all-targets --locked -- -D warnings
-    # The feature changes only the library and the simulation; tests/tidy.rs checks that.
-    stage 'lints of broken rules' cargo clippy --lib --test simulation --features mutations --locked -- -D warnings
     stage 'lints of scripts' "$ROOT/scripts/lint.sh"
 }
 

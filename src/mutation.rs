@@ -5,6 +5,8 @@
 //! nothing. With it, a thread turns on one mutation at a time for everything that runs on it, which suffices because
 //! each simulated cluster runs on one thread. `scripts/mutations.sh` shows that each one is caught.
 
+use std::cell::Cell;
+
 /// A rule left out, or replaced by a more obvious but wrong one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mutation {
@@ -263,35 +265,25 @@ impl Mutation {
     ];
 }
 
-/// Whether this rule is broken on the current thread.
-#[cfg(not(feature = "mutations"))]
-#[inline]
-#[must_use]
-pub const fn is_on(_mutation: Mutation) -> bool {
-    false
+/// Whether this build can break rules. Without the feature the compiler removes every check, but the lints still see the code.
+const ARE_BUILT: bool = cfg!(feature = "mutations");
+
+thread_local! {
+    static PRESENT: Cell<Option<Mutation>> = const { Cell::new(None) };
 }
 
-#[cfg(feature = "mutations")]
-pub use switched::{is_on, set};
+/// Breaks this rule, and no other, on the current thread.
+///
+/// # Panics
+/// If a rule is to be broken in a build without the feature `mutations`.
+pub fn set(mutation: Option<Mutation>) {
+    assert!(ARE_BUILT || mutation.is_none(), "to break a rule, build with --features mutations");
+    PRESENT.set(mutation);
+}
 
-#[cfg(feature = "mutations")]
-mod switched {
-    use std::cell::Cell;
-
-    use super::Mutation;
-
-    thread_local! {
-        static PRESENT: Cell<Option<Mutation>> = const { Cell::new(None) };
-    }
-
-    /// Breaks this rule, and no other, on the current thread.
-    pub fn set(mutation: Option<Mutation>) {
-        PRESENT.set(mutation);
-    }
-
-    /// Whether this rule is broken on the current thread.
-    #[must_use]
-    pub fn is_on(mutation: Mutation) -> bool {
-        PRESENT.get() == Some(mutation)
-    }
+/// Whether this rule is broken on the current thread.
+#[inline]
+#[must_use]
+pub fn is_on(mutation: Mutation) -> bool {
+    ARE_BUILT && PRESENT.get() == Some(mutation)
 }

@@ -31,7 +31,6 @@ mod jobs;
 mod large_transaction_scenarios;
 #[path = "simulation/member_scenarios.rs"]
 mod member_scenarios;
-#[cfg(feature = "mutations")]
 #[path = "simulation/mutations.rs"]
 mod mutations;
 #[path = "harness/ports.rs"]
@@ -83,7 +82,6 @@ fn requested_themes() -> &'static [&'static str] {
 /// Applies these themes and the mutation of the environment to this thread.
 fn prepare(themes: &'static [&'static str]) {
     theme::select_themes(themes);
-    #[cfg(feature = "mutations")]
     mutations::set_from_environment();
 }
 

@@ -179,16 +179,12 @@ fn the_wall_clock_is_read_in_one_file() {
     assert_none(&elsewhere.map(|source| source.path.display().to_string()).collect::<Vec<_>>());
 }
 
-/// With that feature, the gate lints only these.
+/// The gate lints without that feature, and sees all code only if `cfg!` is the only way to ask for it.
 #[test]
-fn only_the_library_and_the_simulation_depend_on_the_feature_for_mutations() {
-    let is_linted = |source: &SourceFile| {
-        let path = source.path.strip_prefix(root()).unwrap().with_extension("");
-        path == Path::new("src/mutation") || path.starts_with("tests/simulation")
-    };
+fn the_feature_for_mutations_hides_no_code() {
+    let hides_code = |source: &SourceFile| source.text.replace("cfg!(feature", "").contains("feature = \"mutations\"");
     let all = ["src", "tests", "examples", "bench"].into_iter().flat_map(sources);
-    let others = all.filter(|source| source.text.contains("feature = \"mutations\"") && !is_linted(source));
-    assert_none(&others.map(|source| source.path.display().to_string()).collect::<Vec<_>>());
+    assert_none(&all.filter(hides_code).map(|source| source.path.display().to_string()).collect::<Vec<_>>());
 }
 
 #[test]

@@ -114,6 +114,7 @@ fn requested_mutation() -> Option<Mutation> {
 }
 
 #[test]
+#[ignore = "needs the feature for mutations: run scripts/mutations.sh"]
 fn every_mutation_is_caught_and_nothing_else() {
     let seeds = env_number("RINGKV_SIM_SEEDS").unwrap_or(SEEDS);
     let mutations = requested_mutation().map_or(Mutation::ALL.to_vec(), |mutation| vec![mutation]);

@@ -33,7 +33,6 @@ pub(crate) struct SeedResult {
 
 impl SeedResult {
     /// The check that failed, in a few words.
-    #[cfg_attr(not(feature = "mutations"), allow(dead_code, reason = "for the table of mutations"))]
     pub(crate) fn failed_check(&self) -> &str {
         let words = self.verdict.as_ref().err().map_or("", String::as_str);
         words.split_once(":\n").map_or(words, |(check, _)| check)
