@@ -48,6 +48,7 @@ pub use shebang::ScriptFlags;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use crate::codec::Protocol;
 
@@ -142,11 +143,17 @@ pub fn flags(source: &[u8]) -> Result<ScriptFlags, String> {
     shebang::parse(source).map(|(flags, _)| flags)
 }
 
-/// Compiles a script without running it. The errors of a text that takes the compiler too long show only in its first run.
+/// Compiles a script without running it, on a thread that serves clients. The errors of a text that takes the compiler too long show
+/// only in its first run.
 ///
 /// # Errors
 ///
 /// The text of Redis' error reply, with its code.
 pub fn check(source: &[u8]) -> Result<ScriptFlags, String> {
-    vm::with_vm(|vm| vm.check(source))
+    check_within(source, compiled::COMPILER_TIME_MIN)
+}
+
+/// As [`check`], on a thread that can give the compiler more `time`.
+pub(crate) fn check_within(source: &[u8], time: Duration) -> Result<ScriptFlags, String> {
+    vm::with_vm(|vm| vm.check(source, time))
 }

@@ -126,8 +126,8 @@ impl Vm {
         self.worn_out || self.lua.used_memory() > IDLE_MEMORY_BYTES_MAX
     }
 
-    pub(super) fn check(&mut self, source: &[u8]) -> Result<ScriptFlags, String> {
-        match self.compiled.get(&self.lua, source, COMPILER_TIME_MIN) {
+    pub(super) fn check(&mut self, source: &[u8], time: Duration) -> Result<ScriptFlags, String> {
+        match self.compiled.get(&self.lua, source, time) {
             Ok(_) | Err(CompileError::TimedOut) => shebang::parse(source).map(|(flags, _)| flags),
             Err(CompileError::Invalid(text)) => Err(text),
         }

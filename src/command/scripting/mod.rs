@@ -15,6 +15,7 @@ pub(super) mod specs;
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -55,6 +56,8 @@ const fn running_request(protocol: Protocol) -> &'static [&'static [u8]] {
 
 /// A text of this length is compiled in about a millisecond.
 const QUICK_SOURCE_BYTES: usize = 64 << 10;
+/// How long SCRIPT LOAD compiles a longer text. It is ample, so that a busy machine does not make it miss a syntax error.
+const LOAD_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A change of the script caches of all nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -112,7 +115,7 @@ impl Context<'_> {
         }
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             infallible(async move {
-                match off_thread(move || script::check(&source).map(|_| source)).await {
+                match off_thread(move || script::check_within(&source, LOAD_TIME_MAX).map(|_| source)).await {
                     Ok(source) => {
                         server.scripts.insert(&source);
                         change_caches(server, CacheChange::Add(source), &mut batch.out).await;
