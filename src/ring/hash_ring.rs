@@ -44,8 +44,8 @@ pub struct HashRing {
     /// The length of every preference list.
     replicas: usize,
     node_count: u16,
-    /// One more than the largest number of a node.
-    number_limit: usize,
+    /// By the number of the node.
+    shares: Vec<Share>,
     fingerprint: RingFingerprint,
 }
 
@@ -73,17 +73,18 @@ impl HashRing {
         let mut lists = preference_lists(&positions, layout);
         layout.apply_overrides(&mut lists);
         Self {
+            shares: shares(&lists, layout),
             lists,
             positions,
             replicas: layout.replicas(),
             node_count: u16::try_from(layout.nodes.len()).expect("a node number has 16 bits"),
-            number_limit: layout.number_limit(),
             fingerprint: RingFingerprint::of(layout),
         }
     }
 
     /// The nodes that keep `slot`.
     #[must_use]
+    #[inline]
     pub fn preference_list(&self, slot: Slot) -> PreferenceList<'_> {
         let start = slot.as_usize() * self.replicas;
         PreferenceList::new(&self.lists[start..start + self.replicas])
@@ -121,14 +122,7 @@ impl HashRing {
     /// How many slots each node keeps, by node index.
     #[must_use]
     pub fn shares(&self) -> Vec<Share> {
-        let mut shares = vec![Share::default(); self.number_limit];
-        for list in self.lists.chunks_exact(self.replicas) {
-            shares[list[0].as_usize()].primary_slots += 1;
-            for node in &list[1..] {
-                shares[node.as_usize()].replica_slots += 1;
-            }
-        }
-        shares
+        self.shares.clone()
     }
 
     /// How many bytes the positions and the preference lists take.
@@ -142,6 +136,17 @@ impl HashRing {
     pub fn fingerprint(&self) -> RingFingerprint {
         self.fingerprint
     }
+}
+
+fn shares(lists: &[NodeNumber], layout: &Layout) -> Vec<Share> {
+    let mut shares = vec![Share::default(); layout.number_limit()];
+    for list in lists.chunks_exact(layout.replicas()) {
+        shares[list[0].as_usize()].primary_slots += 1;
+        for node in &list[1..] {
+            shares[node.as_usize()].replica_slots += 1;
+        }
+    }
+    shares
 }
 
 /// All positions of all nodes, clockwise.

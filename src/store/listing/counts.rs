@@ -63,6 +63,9 @@ impl LocalKvStore {
         };
         for slot in self.slots.iter() {
             let table = slot.lock();
+            if table.records.len() == 0 && table.pending.is_empty() {
+                continue;
+            }
             counts.keys += table.records.len();
             counts.tombstones += table.records.len() - table.stats.live as usize;
             counts.live_keys += table.stats.live as usize;
