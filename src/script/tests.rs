@@ -230,7 +230,7 @@ fn memory_is_bounded() {
         "return redis.call('large')",
         "return #cmsgpack.unpack('\\221\\0\\160\\0\\0' .. ('\\1'):rep(160 * 2^16))",
         "return #cjson.decode('[' .. ('{},'):rep(2e6) .. '1]')",
-        "local t, s = {}, ('x'):rep(1000) for i = 1, 1e5 do t[i] = false end for i = 1, 1e5 do t[i] = redis.call('echo', s, i) end",
+        "local t, s = {}, ('x'):rep(1e4) for i = 1, 1e5 do t[i] = false end for i = 1, 1e5 do t[i] = redis.call('echo', s, i) end",
         "return table.concat({('x'):rep(3e7), ('x'):rep(3e7), ('x'):rep(3e7)})",
     ] {
         let reply = reply(source);

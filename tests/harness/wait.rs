@@ -5,17 +5,19 @@ use std::time::{Duration, Instant};
 
 /// How long a test waits for what normally takes no time: the machine may be slow, and busy with other tests.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The pauses grow with the wait, since most looks are an INFO, which takes processor time from the other tests.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// The first `Some` that `look` yields, unless there is none within `timeout`.
 pub(crate) fn poll_for<T>(timeout: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + timeout;
+    let began = Instant::now();
     loop {
         let found = look();
-        if found.is_some() || Instant::now() >= deadline {
+        if found.is_some() || began.elapsed() >= timeout {
             return found;
         }
-        thread::sleep(POLL_INTERVAL);
+        thread::sleep((began.elapsed() / 4).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
     }
 }
 
