@@ -3,7 +3,7 @@
 //! The rule from key to slot is Redis' own to the bit, so that a client that knows Redis Cluster can go straight to a
 //! node that holds the key.
 
-use super::crc16::{Crc16, crc16};
+use super::crc16::crc16;
 
 /// How many slots there are: the number that every cluster-aware Redis client knows.
 pub const SLOT_COUNT: u16 = 16384;
@@ -18,6 +18,7 @@ impl Slot {
 
     /// The slot with this number, if there is one.
     #[must_use]
+    #[inline]
     pub fn new(number: u16) -> Option<Self> {
         (number < SLOT_COUNT).then_some(Self(number))
     }
@@ -40,22 +41,6 @@ impl Slot {
     #[must_use]
     #[inline]
     pub fn of_key(key: &[u8]) -> Self {
-        // Few keys have a tag, so the checksum of the whole key is computed while looking for a brace.
-        let (blocks, rest) = key.as_chunks();
-        let (mut crc, mut may_have_tag) = (Crc16::default(), false);
-        for block in blocks {
-            may_have_tag |= has_brace(*block);
-            crc.add_block(*block);
-        }
-        for &byte in rest {
-            may_have_tag |= byte == b'{';
-            crc.add_byte(byte);
-        }
-        if may_have_tag { Self::of_tag(key) } else { Self(crc.sum() % SLOT_COUNT) }
-    }
-
-    #[inline(never)]
-    fn of_tag(key: &[u8]) -> Self {
         Self(crc16(hashed_part(key)) % SLOT_COUNT)
     }
 
@@ -66,6 +51,7 @@ impl Slot {
 
     /// The slot's number.
     #[must_use]
+    #[inline]
     pub fn number(self) -> u16 {
         self.0
     }
@@ -78,22 +64,33 @@ impl Slot {
     }
 }
 
-/// Whether one of eight bytes is a `{`.
+/// The position of the first `wanted` byte. It looks at eight bytes at a time, which is quicker than `memchr` for keys of usual length.
 #[inline]
-fn has_brace(bytes: [u8; 8]) -> bool {
-    const BRACES: u64 = u64::from_ne_bytes([b'{'; 8]);
+fn find(wanted: u8, bytes: &[u8]) -> Option<usize> {
     const LOWEST: u64 = u64::from_ne_bytes([0x01; 8]);
     const HIGHEST: u64 = u64::from_ne_bytes([0x80; 8]);
-    let other = u64::from_ne_bytes(bytes) ^ BRACES;
-    // A byte that is zero now sets its highest bit when it borrows; that bit was not set before.
-    other.wrapping_sub(LOWEST) & !other & HIGHEST != 0
+    let find_in_block = |block: &[u8; 8]| {
+        let difference = u64::from_le_bytes(*block) ^ u64::from_ne_bytes([wanted; 8]);
+        // A byte that is zero sets its highest bit when it borrows. The borrow may mark later bytes too, but no earlier one.
+        let marks = difference.wrapping_sub(LOWEST) & !difference & HIGHEST;
+        (marks != 0).then(|| marks.trailing_zeros() as usize / 8)
+    };
+    let Some(last) = bytes.last_chunk() else { return bytes.iter().position(|&byte| byte == wanted) };
+    // The last block may overlap the one before it.
+    for (number, block) in bytes[..bytes.len() - 1].as_chunks().0.iter().enumerate() {
+        if let Some(at) = find_in_block(block) {
+            return Some(8 * number + at);
+        }
+    }
+    find_in_block(last).map(|at| bytes.len() - 8 + at)
 }
 
 /// What lies between the first `{` and the first `}` after it; the whole key if there is no such pair or nothing in it.
+#[inline]
 fn hashed_part(key: &[u8]) -> &[u8] {
-    let Some(open) = memchr::memchr(b'{', key) else { return key };
+    let Some(open) = find(b'{', key) else { return key };
     let tagged = &key[open + 1..];
-    match memchr::memchr(b'}', tagged) {
+    match find(b'}', tagged) {
         None | Some(0) => key,
         Some(close) => &tagged[..close],
     }
@@ -136,8 +133,16 @@ mod tests {
                 assert_eq!(Slot::of_key(key.as_bytes()), Slot::of_key(b"tag"), "{key}");
             }
         }
-        let without: Vec<u8> = (0..=u8::MAX).filter(|&byte| byte != b'{').collect();
-        assert!(without.windows(8).all(|bytes| !has_brace(bytes.try_into().unwrap())));
+    }
+
+    #[test]
+    fn the_first_brace_is_found_among_any_bytes() {
+        for (other, len) in (0..=u8::MAX).flat_map(|other| (0..26).map(move |len| (other, len))) {
+            for brace in 0..=len {
+                let bytes: Vec<u8> = (0..len).map(|at| if at == brace { b'{' } else { other }).collect();
+                assert_eq!(find(b'{', &bytes), memchr::memchr(b'{', &bytes), "{bytes:?}");
+            }
+        }
     }
 
     #[test]
