@@ -54,6 +54,9 @@ impl Context<'_> {
     fn serve_command(&mut self, spec: &CommandSpec, handler: Handler) -> Result<Flow, CommandError> {
         let (server, request, protocol) = (self.server, self.request, self.state.protocol);
         require_release(&server.replica, spec, request.args())?;
+        if spec.writes_one_key() && !server.coordinator.is_only_replica(self.slot) {
+            return Ok(self.join_batch_with_single_key(spec));
+        }
         let args: SmallVec<[&[u8]; 8]> = request.args().collect();
         if spec.writes_one_key() && self.update_single_key(spec, &args) {
             return Ok(Flow::Next);
@@ -92,13 +95,20 @@ impl Context<'_> {
         })
     }
 
-    /// Carries out an update of one key at once, by a shorter way, if this node is the only replica and has no events to
+    /// Adds an update of one key that has other replicas to the batch, without searching its arguments for keys.
+    #[inline]
+    fn join_batch_with_single_key(&mut self, spec: &CommandSpec) -> Flow {
+        let slot = self.slot;
+        let route = route(Kind::Update, Place::Cluster, self.batch.earlier(|| Some([slot])));
+        self.join_batch(self.to_update(spec, slot, &[1]), route)
+    }
+
+    /// Carries out an update of one key of which this node is the only replica at once, by a shorter way, if it has no events to
     /// publish. False: nothing has happened.
     #[inline]
     fn update_single_key(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
         let slot = self.slot;
-        if !self.server.coordinator.is_only_replica(slot)
-            || self.batch.checks_writes
+        if self.batch.checks_writes
             || route(Kind::Update, Place::Here, self.batch.earlier(|| Some([slot]))) != Route::Now
         {
             return false;

@@ -40,8 +40,8 @@ impl LocalKvStore {
             prefetch(self.slots[slot.as_usize()].address());
             prefetch(std::ptr::from_ref(self.max_hlcs.of(slot)).cast());
         }
-        let started: SmallVec<[_; PREFETCH_KEYS_MAX]> =
-            keys.map(|(slot, key)| self.start_prefetch(slot, key)).collect();
+        let mut started = SmallVec::<[_; PREFETCH_KEYS_MAX]>::new();
+        keys.for_each(|(slot, key)| started.push(self.start_prefetch(slot, key)));
         for &key in &started {
             self.finish_prefetch(key);
         }

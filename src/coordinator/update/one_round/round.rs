@@ -183,6 +183,7 @@ impl<'a> Round<'a> {
         let (mut plan, mut stamps) = (ReplicaPlan::new(&engine.coordinator), None::<(Hlc, Hlc)>);
         // The peer that checks bases: the same one for all keys, as far as it is their replica.
         let mut checker = None;
+        let mut entry = Vec::with_capacity(ENTRY_BYTES);
         let mut stamp_lock = engine.coordinator.stamp_lock.lock();
         for (place, key) in self.keys.iter_mut().enumerate() {
             let is_sent = engine.coordinator.is_replica(key.slot)
@@ -192,7 +193,8 @@ impl<'a> Round<'a> {
             if let Some(last) = key.ballot.map(Version::hlc) {
                 stamps = Some((stamps.map_or(last, |(first, _)| first), last));
             }
-            let request = computed.request(&key.name, key.ballot);
+            entry.clear();
+            computed.request(&key.name, key.ballot).encode(&mut entry);
             // Where all slots have the same replicas, looking them up would only miss the cache.
             let slot = if engine.replica.topology.is_fully_replicated() { Slot::FIRST } else { key.slot };
             let others = plan.replicas(slot).iter().copied().filter(|&node| node != engine.replica.number);
@@ -218,7 +220,7 @@ impl<'a> Round<'a> {
                 }
                 peer.votes.push((place, vote));
                 if peer.incarnation.is_some() {
-                    request.encode(&mut peer.entries);
+                    peer.entries.extend_from_slice(&entry);
                     key.votes[vote] = Vote::Awaited;
                 }
             }
