@@ -17,6 +17,8 @@ use super::queue::is_message;
 
 /// The clock is read after so many commands, each of which takes about a millisecond at most.
 const COMMANDS_PER_TIME_CHECK: usize = 8;
+/// Room for a reply such as OK or a number. Most commands of transactions have one.
+const SHORT_REPLY_BYTES: usize = 8;
 /// Up to so many keys are compared with each other rather than hashed.
 const FEW_KEYS: usize = 8;
 
@@ -66,6 +68,7 @@ pub(in crate::command) fn apply(
         return Ok(());
     }
     let reply_at = update.out.len();
+    update.out.reserve((1 + transaction.steps.len()) * SHORT_REPLY_BYTES);
     reply::array(update.out, transaction.steps.len());
     for (done, step) in transaction.steps().enumerate() {
         if done > 0 && done.is_multiple_of(COMMANDS_PER_TIME_CHECK) {

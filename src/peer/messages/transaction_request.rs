@@ -177,6 +177,8 @@ const DELETES: &[u8] = b"DEL";
 
 /// How many arguments each write has before the values.
 const WRITE_ARGS: usize = 3;
+/// Room for the write of a short key and value, so that a message seldom has to grow.
+const SHORT_WRITE_BYTES: usize = 128;
 
 impl<'a> TransactionRequest<'a> {
     /// Appends the request as an array of bulk strings to `out`.
@@ -207,6 +209,7 @@ impl<'a> TransactionRequest<'a> {
             Self::Renew { ballot } => begin(RENEW, *ballot, 0, out),
             Self::Accept { ballot, writes } => {
                 let values = || writes.iter().filter_map(|write| write.record.value);
+                out.reserve((1 + writes.len()) * SHORT_WRITE_BYTES);
                 begin(ACCEPT, *ballot, 1 + WRITE_ARGS * writes.len() + values().count(), out);
                 bulk_number(writes.len() as u64, out);
                 for TransactionWrite { record: Record { key, value, expires_at }, base } in writes {
