@@ -70,6 +70,7 @@ impl MarkerSet {
 
     /// Whether `marker` removes nothing that these do not.
     #[must_use]
+    #[inline]
     pub fn includes(&self, marker: FlushMarker) -> bool {
         marker.version <= marker.database.map_or(self.all, |database| self.of_database(database))
     }

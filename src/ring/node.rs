@@ -35,6 +35,7 @@ pub struct NodeNumber(pub u16);
 impl NodeNumber {
     /// The number as an index into a list with an entry for each number.
     #[must_use]
+    #[inline]
     pub fn as_usize(self) -> usize {
         usize::from(self.0)
     }

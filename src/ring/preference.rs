@@ -10,6 +10,7 @@ pub struct PreferenceList<'ring>(&'ring [NodeNumber]);
 
 impl<'ring> PreferenceList<'ring> {
     /// The list of `nodes`, which must be distinct and at least one.
+    #[inline]
     pub(super) fn new(nodes: &'ring [NodeNumber]) -> Self {
         debug_assert!(!nodes.is_empty());
         Self(nodes)
@@ -17,12 +18,14 @@ impl<'ring> PreferenceList<'ring> {
 
     /// The first node. It is no leader: it is merely the node to which clients are told to send their requests.
     #[must_use]
+    #[inline]
     pub fn primary(self) -> NodeNumber {
         self.0[0]
     }
 
     /// Whether `node` keeps the slot.
     #[must_use]
+    #[inline]
     pub fn contains(self, node: NodeNumber) -> bool {
         self.0.contains(&node)
     }

@@ -86,7 +86,8 @@ fn find(wanted: u8, bytes: &[u8]) -> Option<usize> {
 }
 
 /// What lies between the first `{` and the first `}` after it; the whole key if there is no such pair or nothing in it.
-#[inline]
+#[inline(always)]
+#[allow(clippy::inline_always, reason = "each request calls it, and it does little for a key without a tag")]
 fn hashed_part(key: &[u8]) -> &[u8] {
     let Some(open) = find(b'{', key) else { return key };
     let tagged = &key[open + 1..];

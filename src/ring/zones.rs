@@ -41,6 +41,7 @@ impl Zones {
     }
 
     /// Whether `node` may be added to `list`: it is new there, and no zone with nodes left has fewer in it.
+    #[inline]
     pub(super) fn admits(&self, list: &[NodeNumber], node: NodeNumber) -> bool {
         let listed = |zone| list.iter().filter(|&&other| self.of(other) == zone).count();
         let own = listed(self.of(node));

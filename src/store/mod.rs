@@ -178,6 +178,7 @@ impl LocalKvStore {
 
     /// Calls `f` with what a key holds at `now`, under the slot's lock: `f` should be quick, or clone the record. The
     /// record counts as read, so it can no longer be reverted.
+    #[inline]
     pub fn read<T>(&self, slot: Slot, key: &[u8], now: UnixMs, f: impl FnOnce(Lookup<'_>) -> T) -> T {
         let key = self.hashed(key);
         f(self.slots[slot.as_usize()].lock().look_up(key, now))

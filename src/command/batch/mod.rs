@@ -211,12 +211,14 @@ impl RequestBatch {
     }
 
     /// Adds a reply that is made from the outcomes of the last `operations` operations queued.
+    #[inline]
     pub(crate) fn push_reply(&mut self, operations: usize, kind: ReplyKind, protocol: Protocol) {
         self.push_counted_reply(operations, 0, kind, protocol);
     }
 
     /// As [`RequestBatch::push_reply`], for a reply that counts keys, `counted` of them already. This count must not be
     /// added to [`RequestBatch::multi_key`] yet, because the replies before this one are not made yet.
+    #[inline]
     pub(crate) fn push_counted_reply(&mut self, operations: usize, counted: i64, kind: ReplyKind, protocol: Protocol) {
         let command = self.timer.current().id;
         let updates = self.updates.len() - self.assigned_updates;

@@ -54,6 +54,7 @@ impl Batch<'_> {
     }
 
     /// Stamps a counted write and stores it here if this node is a replica. Called under the stamp lock.
+    #[inline]
     pub(super) fn stamp_counted(&mut self, operation: usize, now: UnixMs) -> Option<Hlc> {
         let (coordinator, replica) = (self.coordinator, &self.coordinator.replica);
         let OperationState { slot, key, progress } = &mut self.operations[operation];

@@ -286,6 +286,7 @@ impl Update {
     }
 
     /// Calls `act` with the borrowed form of this update.
+    #[inline]
     pub fn with_ref<T>(&self, act: impl FnOnce(&UpdateRef<'_>) -> T) -> T {
         let (slot, action, protocol) = (self.slot, Some(&self.action), self.protocol);
         with_slices(&self.keys, |keys| {

@@ -78,6 +78,7 @@ impl Digest {
 
     /// The digest of the slots of both digests.
     #[must_use]
+    #[inline]
     pub fn plus(self, other: Self) -> Self {
         Self { sum: self.sum.wrapping_add(other.sum), state: self.state.max(other.state) }
     }

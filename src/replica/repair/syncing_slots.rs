@@ -98,6 +98,7 @@ impl SyncingSlots {
     }
 
     /// Whether `slot` is still syncing and so counts for nothing.
+    #[inline]
     pub fn contains(&self, slot: Slot) -> bool {
         self.count() > 0
             && self.words[slot.as_usize() / WORD_BITS].load(Ordering::Acquire) >> (slot.as_usize() % WORD_BITS) & 1 == 1

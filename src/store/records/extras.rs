@@ -58,6 +58,7 @@ impl Extras {
         &mut self.0.get_or_insert_default().min_versions
     }
 
+    #[inline]
     pub(in crate::store) fn counts(&self) -> ExtraCounts {
         self.0.as_ref().map(|extras| extras.counts).unwrap_or_default()
     }

@@ -71,6 +71,7 @@ impl LocalKvStore {
 
     /// Prefetches what a watermark purges in these slots, and the records that are freed with it: the next ones will be
     /// written there.
+    #[inline]
     pub(in crate::store) fn prefetch_pending(&self, slots: &[Slot]) {
         for slot in slots {
             prefetch(self.slots[slot.as_usize()].address());

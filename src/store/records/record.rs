@@ -200,6 +200,7 @@ impl StoredRecord {
     /// Overwrites the record in place with another write of the same key, `version` instead of `before`. The new value
     /// must be as long as the present one, and expire if and only if that does. False, and nothing has changed, if that
     /// is not so, the record has other owners, or the block has no room for the writer ID.
+    #[inline]
     pub(in crate::store) fn overwrite(&mut self, content: Record<'_>, before: Version, version: Version) -> bool {
         let Some(value) = content.value else { return false };
         let BlockHeader::Inline(header) = &self.0.header.header else { return false };

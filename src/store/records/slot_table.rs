@@ -104,6 +104,7 @@ impl SlotTable {
     }
 
     /// Whether the slot has applied this marker, or a larger one.
+    #[inline]
     pub(in crate::store) fn has_applied(&self, marker: FlushMarker) -> bool {
         let applied = self.extras.min_versions();
         applied.map_or(marker.version == Version::default(), |versions| versions.flush_markers.includes(marker))

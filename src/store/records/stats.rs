@@ -32,7 +32,8 @@ impl Default for SlotStats {
 
 impl SlotStats {
     /// Adds a record, and returns whether it has a value. `version` is its version, which the caller already has.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always, reason = "each write calls it, and it does little for a plain string")]
     pub(in crate::store) fn add(&mut self, record: &StoredRecord, version: Version, extras: &mut Extras) -> bool {
         if !record.is_plain() && !extras.count(record, 1) {
             return false;

@@ -27,6 +27,7 @@ struct Lists {
 }
 
 impl Lists {
+    #[inline]
     fn is_empty(&self) -> bool {
         self.undo_log.len() + self.abort_markers.len() == 0
     }
@@ -43,6 +44,7 @@ thread_local! {
 }
 
 /// Keeps empty lists for the next slot that needs some.
+#[inline]
 fn recycle_lists(mut lists: Box<Lists>) {
     lists.undo_log.rewind();
     lists.undo_log.shrink();
@@ -57,6 +59,7 @@ fn recycle_lists(mut lists: Box<Lists>) {
 
 /// The lists that were in use last, or new ones. Those that follow are prefetched.
 #[expect(clippy::unnecessary_box_returns, reason = "the boxes go from slot to slot")]
+#[inline]
 fn spare_lists() -> Box<Lists> {
     SPARES.with_borrow_mut(|spares| {
         if let [.., later, _, soon, _, _] = &spares[..] {
@@ -95,11 +98,13 @@ impl PendingWrites {
     }
 
     /// The lists. If there are none, takes those that were in use last.
+    #[inline]
     fn lists(&mut self) -> &mut Lists {
         self.0.get_or_insert_with(spare_lists)
     }
 
     /// Logs a new record and the one that it replaced, if a revert may concern either.
+    #[inline]
     pub(in crate::store) fn log(
         &mut self,
         hash: u64,
@@ -271,6 +276,7 @@ impl PendingWrites {
     /// Removes committed entries and expired markers, and leaves lists that are empty then to the next slot that needs
     /// some: they are still in the cache, unlike those that this slot would find at its next write. Returns how many
     /// bytes were freed.
+    #[inline]
     pub(in crate::store) fn purge_and_recycle(&mut self, context: &SlotContext<'_>) -> usize {
         let before = self.bytes();
         self.purge(context);

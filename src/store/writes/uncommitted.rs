@@ -42,6 +42,7 @@ impl UncommittedIndex {
 
     /// Removes the writes of `node` below its watermark and passes their slots to `visit`, many at a time. If there are
     /// fewer than `at_least`, they wait for a later watermark.
+    #[inline]
     pub(in crate::store) fn drain_committed(
         &self,
         node: NodeNumber,

@@ -67,6 +67,7 @@ impl UndoLog {
     }
 
     /// Removes committed and timed-out entries from the front, until one is neither.
+    #[inline]
     pub(super) fn purge_committed(&mut self, context: &SlotContext<'_>) {
         loop {
             if let Some(entry) = self.entries.pop_front_if(|entry| context.is_committed(entry.version)) {
@@ -90,7 +91,8 @@ impl UndoLog {
     }
 
     /// Frees the record below a removed entry: a committed record supersedes it.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always, reason = "the entry is not copied for the call")]
     fn release(&mut self, entry: UndoEntry) {
         self.bytes -= entry_bytes(entry.undo.as_ref());
         if let Some(below) = entry.undo {
@@ -99,6 +101,7 @@ impl UndoLog {
     }
 
     /// Makes an empty log begin at the start of its memory again, so that it keeps using one cache line.
+    #[inline]
     pub(super) fn rewind(&mut self) {
         debug_assert!(self.entries.is_empty());
         self.entries.clear();
