@@ -83,19 +83,26 @@ fn read_array(buffer: &[u8], start: usize, limits: &DecodeLimits, spans: &mut Ve
 /// Reads a header of this kind with a number of up to five digits: the number, and where the header ends.
 #[inline]
 fn header(buffer: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
-    let word = *buffer.get(at..)?.first_chunk::<8>()?;
-    match word {
-        [first, one, b'\r', b'\n', ..] if first == kind => Some((digit(one)?, at + 4)),
-        [first, ten, one, b'\r', b'\n', ..] if first == kind => Some((leading_digit(ten)? * 10 + digit(one)?, at + 5)),
-        [first, leading, ..] if first == kind => long_header(word, leading_digit(leading)?, at),
-        _ => None,
+    let bytes = buffer.get(at..at + 8)?.first_chunk::<8>()?;
+    // The difference from a header of zeros, with its first digit as the lowest byte. A digit leaves its value there, and any
+    // other wrong byte makes the number large.
+    let difference = |zeros: [u8; 8], len: u32| {
+        ((u64::from_le_bytes(*bytes) ^ u64::from_le_bytes(zeros)) & ((1 << (8 * len)) - 1)).rotate_right(8)
+    };
+    if let one @ 0..=9 = difference([kind, b'0', b'\r', b'\n', 0, 0, 0, 0], 4) {
+        return Some((usize::try_from(one).ok()?, at + 4));
     }
+    let digits = difference([kind, b'0', b'0', b'\r', b'\n', 0, 0, 0], 5);
+    if let (ten @ 1..=9, one @ 0..=9) = (digits & 0xFF, digits >> 8) {
+        return Some((usize::try_from(ten * 10 + one).ok()?, at + 5));
+    }
+    long_header(*bytes, kind, at)
 }
 
-/// The same for numbers of three to five digits, of which the first is `leading`.
+/// The same for numbers of three to five digits.
 #[inline(never)]
-fn long_header(word: [u8; 8], leading: usize, at: usize) -> Option<(usize, usize)> {
-    let mut number = leading;
+fn long_header(word: [u8; 8], kind: u8, at: usize) -> Option<(usize, usize)> {
+    let mut number = leading_digit(word[1]).filter(|_| word[0] == kind)?;
     for index in 2..=5 {
         number = number * 10 + digit(word[index])?;
         if word[index + 1..=index + 2] == *b"\r\n" {
@@ -126,6 +133,21 @@ mod tests {
         let end = read(buffer.as_bytes(), 0, &DecodeLimits::default(), &mut spans);
         assert!(end.is_some() || spans.is_empty());
         Some((end?, spans.iter().map(|span| std::str::from_utf8(span.of(buffer.as_bytes())).unwrap()).collect()))
+    }
+
+    #[test]
+    fn a_header_with_any_changed_byte_is_read_only_if_it_is_still_one() {
+        for text in [b"$0\r\n\r\n\r\n", b"$7\r\nabcd", b"$10\r\nabc", b"$99\r\n123", b"$123\r\nab", b"$12345\r\n"] {
+            for (position, byte) in (0..8).flat_map(|position| (0..=u8::MAX).map(move |byte| (position, byte))) {
+                let mut word = *text;
+                word[position] = byte;
+                let digits = word[1..].iter().take_while(|byte| byte.is_ascii_digit());
+                let number = digits.fold(0, |number, digit| 10 * number + usize::from(digit - b'0'));
+                let written = format!("${number}\r\n");
+                let expected = word.starts_with(written.as_bytes()).then_some((number, written.len()));
+                assert_eq!(header(&word, 0, b'$'), expected, "{}", word.escape_ascii());
+            }
+        }
     }
 
     #[test]
