@@ -26,7 +26,7 @@ REDIS_SECONDS_MAX=20
 # Attempts to start a server: another process may take a port between the check and the start.
 START_TRIES=5
 # How long a release build takes from scratch.
-FIRST_BUILD_MINUTES=6
+FIRST_BUILD_MINUTES=4
 # The script's temporary directory; clean_up removes it.
 TEMP=''
 
