@@ -17,7 +17,7 @@
 #
 # Environment: RINGKV_BIN names the binary to upgrade to (default: the release build).
 #
-# The earlier release is built once, with little optimisation, and kept in target/upgrade.
+# The earlier release is built once, without optimisation of its own code, and kept in target/upgrade.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -78,8 +78,8 @@ build_earlier() {
         # The profile and the build directory are those of the tests, so the dependencies that they have in common are built once.
         run_interruptible env -C "$dir/source" CARGO_BUILD_BUILD_DIR="$(target_directory)" \
             cargo build --locked --bin ringkv --target-dir "$dir/build" --config 'profile.dev.lto="off"' \
-            --config=profile.dev.package.ringkv.{debug,debug-assertions,overflow-checks,incremental}=false 6>&- \
-            || die "$1 could not be built, see above"
+            --config=profile.dev.package.ringkv.{debug,debug-assertions,overflow-checks,incremental}=false \
+            --config=profile.dev.package.ringkv.opt-level=0 6>&- || die "$1 could not be built, see above"
         cp "$dir/build/debug/ringkv" "$EARLIER.new"
         mv "$EARLIER.new" "$EARLIER"
         rm -rf "$dir/source"
