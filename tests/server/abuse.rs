@@ -115,6 +115,8 @@ fn a_million_arguments_are_served_in_linear_time_and_let_others_through() {
     });
     while !done.load(Ordering::Acquire) {
         assert_serves(measured.node());
+        // These requests count as the node's time, too, and must not be most of it.
+        thread::sleep(Duration::from_millis(1));
     }
     let (reply, mut client) = sender.join().unwrap();
     assert_eq!(reply, Reply::ok());
