@@ -8,7 +8,8 @@
 #
 # Usage: scripts/test.sh [--quick] [--help]
 #
-#   --quick  only format, lints and the Rust tests: no documentation, no release build, and none of the stages that need one
+#   --quick  only format, lints and the Rust tests: no documentation, no release build, and none of the stages that need one. The
+#            random tests run a tenth of their seeds, and the tests of faults a quarter of their time.
 #
 # Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm, openssl, haproxy,
 # chromium and valgrind. As root on Debian, the script installs missing tools. Elsewhere it names the first missing tool and fails before the
@@ -24,7 +25,10 @@ STAGE_SECONDS_MAX=3000
 # Without a backtrace, the message of a failed assertion is easier to find.
 export RUST_BACKTRACE=0
 
-QUICK='' STAGE=''
+# The test that runs the seeds of the simulation. It reads no real clock, so it may get its processor time whenever there is some.
+SEEDS_TEST=promises_hold_under_random_faults
+
+QUICK='' STAGE='' SEEDS_PID=''
 TIMES=()
 
 # stage NAME COMMAND...: prints a heading, runs COMMAND, and prints how long it took. Exits with an error if COMMAND fails.
@@ -34,10 +38,20 @@ stage() {
     shift
     printf '\n==== %s: %s\n' "$STAGE" "$*"
     run_interruptible timeout "$STAGE_SECONDS_MAX" "$@" || status=$?
-    TIMES+=("$(printf '%5d s  %s' $((SECONDS - begin)) "$STAGE")")
-    if ((status == 124)); then die "$STAGE took longer than $STAGE_SECONDS_MAX s and was ended"; fi
-    ((status == 0)) || die "$STAGE failed (exit code $status), see above"
-    printf '==== %s: passed in %d s\n' "$STAGE" $((SECONDS - begin))
+    end_stage "$status" $((SECONDS - begin))
+}
+
+# end_stage STATUS TIME: notes how many seconds the present stage took. Exits with an error unless STATUS is 0.
+end_stage() {
+    TIMES+=("$(printf '%5d s  %s' "$2" "$STAGE")")
+    if (($1 == 124)); then die "$STAGE took longer than $STAGE_SECONDS_MAX s and was ended"; fi
+    (($1 == 0)) || die "$STAGE failed (exit code $1), see above"
+    printf '==== %s: passed in %d s\n' "$STAGE" "$2"
+}
+
+# in_idle_time LOG COMMAND...: starts COMMAND in the background, where it gets only the processor time that the stages leave.
+in_idle_time() {
+    chrt --idle 0 timeout "$STAGE_SECONDS_MAX" "${@:2}" </dev/null &>"$1" &
 }
 
 require_components() {
@@ -62,21 +76,35 @@ check_style() {
     stage 'lints of scripts' "$ROOT/scripts/lint.sh"
 }
 
+# Runs all Rust tests but the seeds of the simulation.
 run_rust_tests() {
-    stage 'test build' cargo test --locked --no-run
-    stage tests cargo test --locked
+    stage tests cargo test --locked -- --skip "$SEEDS_TEST"
     test_rdb_samples
 }
 
-# Begins the release build in the background, where it gets only the processor time that the other stages leave. Its output is not
-# needed: the stage 'release build' waits for it, and then runs the same command, which shows any error.
-start_release_build() {
-    chrt --idle 0 timeout "$STAGE_SECONDS_MAX" cargo build --release --locked </dev/null &>/dev/null &
+start_seeds() {
+    in_idle_time "$TEMP/seeds.log" cargo test --locked --test simulation "$SEEDS_TEST"
+    SEEDS_PID=$!
+}
+
+# The stage that waits for the seeds and shows their result.
+await_seeds() {
+    local status=0 begin=$SECONDS
+    STAGE='seeds of the simulation'
+    printf '\n==== %s: they have been running in the background\n' "$STAGE"
+    wait "$SEEDS_PID" || status=$?
+    cat "$TEMP/seeds.log"
+    end_stage "$status" $((SECONDS - begin))
 }
 
 run_quick_stages() {
+    export RINGKV_SIM_SEEDS=${RINGKV_SIM_SEEDS:-40} RINGKV_CONFORMANCE_SEEDS=${RINGKV_CONFORMANCE_SEEDS:-30}
+    export RINGKV_FAULT_SECONDS=${RINGKV_FAULT_SECONDS:-15}
     check_style
+    stage 'test build' cargo test --locked --no-run
+    start_seeds
     run_rust_tests
+    await_seeds
     printf '\n==== the quick stages passed; the gate is scripts/test.sh without --quick\n'
 }
 
@@ -85,21 +113,26 @@ run_all_stages() {
     require_redis_py
     require_node_clients
     require_tool haproxy haproxy
-    require_tool chrt util-linux
-    start_release_build
+    # One build of everything is quicker this way, and so are its tests. --quick keeps the incremental build of `cargo test`.
+    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
+    # The stage 'release build' waits for this build, and then runs the same command, which shows any error.
+    in_idle_time /dev/null cargo build --release --locked
     check_style
     stage documentation env RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked
+    stage 'test build' cargo test --locked --no-run
     run_rust_tests
     stage 'earlier releases' "$ROOT/scripts/upgrade.sh" --build-only
     stage 'release build' cargo build --release --locked
     RINGKV_BIN=$(release_binary)
     export RINGKV_BIN
+    start_seeds
     stage smoke "$ROOT/scripts/smoke.sh"
     stage upgrade "$ROOT/scripts/upgrade.sh"
     stage clients "$ROOT/scripts/clients.sh"
     stage 'job queue' "$ROOT/scripts/job_queue_faults.sh"
     stage growth "$ROOT/scripts/job_queue_growth.sh"
     stage dashboard "$ROOT/scripts/dashboard.sh"
+    await_seeds
     stage budget "$ROOT/scripts/budget.sh"
     printf '\n==== all stages passed\n'
 }
@@ -111,6 +144,8 @@ main() {
     require_components
     require_redis
     require_tool openssl openssl
+    require_tool chrt util-linux
+    TEMP=$(mktemp -d)
     if [[ -n $QUICK ]]; then run_quick_stages; else run_all_stages; fi
     printf '%s\n' "${TIMES[@]}"
 }
