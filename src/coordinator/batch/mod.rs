@@ -236,11 +236,17 @@ impl<'a> Batch<'a> {
         drop(self.guard.take());
         HintCollector::finish(self.hints.take(), &self.coordinator.replica, self.in_flight.drain(..));
         if self.is_counted {
-            return self.operations.iter_mut().map(OperationState::take_outcome).collect();
+            return self.take_outcomes();
         }
         self.complete_superseded();
-        let outcomes = self.operations.iter_mut().map(OperationState::take_outcome).collect();
+        let outcomes = self.take_outcomes();
         self.reread_undecided(outcomes).await
+    }
+
+    fn take_outcomes(&mut self) -> Outcomes {
+        let outcomes = self.operations.iter_mut().map(OperationState::take_outcome);
+        // A `Vec` is filled in place, without a check of its capacity for each outcome.
+        if outcomes.len() > 1 { Outcomes::from_vec(outcomes.collect()) } else { outcomes.collect() }
     }
 
     pub(super) fn handle_response(

@@ -104,7 +104,8 @@ impl PendingWrites {
     }
 
     /// Logs a new record and the one that it replaced, if a revert may concern either.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always, reason = "the entry is made where it stays, and not copied for the call")]
     pub(in crate::store) fn log(
         &mut self,
         hash: u64,
