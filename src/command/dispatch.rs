@@ -102,11 +102,14 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
 /// As [`dispatch`], with keys in place of the names in the request; `None` if these are the same.
 fn dispatch_qualified(spec: &'static CommandSpec, context: &mut Context<'_>) -> Option<Flow> {
     let Context { server, client, slot, resume_at, now, .. } = *context;
-    if context.batch.is_qualified {
+    // A long command takes many batches, and to examine all its names in each of them would take quadratic time.
+    if context.batch.is_qualified || resume_at > 0 && context.state.names_are_keys {
         return None;
     }
     let begun = context.batch.qualified.take().map(|requests| *requests);
-    let qualified = begun.or_else(|| context.state.qualify(spec, context.request))?;
+    let qualified = begun.or_else(|| context.state.qualify(spec, context.request));
+    context.state.names_are_keys = qualified.is_none();
+    let qualified = qualified?;
     context.batch.is_qualified = true;
     let invocation = Invocation { request: &qualified.first(), slot, resume_at };
     let flow = dispatch(server, client, context.state, invocation, now, context.batch);

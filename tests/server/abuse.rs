@@ -96,6 +96,22 @@ fn nothing_is_allocated_ahead_of_what_a_client_has_sent() {
 }
 
 #[test]
+fn a_command_of_many_batches_stays_in_its_database() {
+    const PAIRS: i64 = 20_000;
+    let measured = MeasuredNode::new();
+    let mut client = measured.client();
+    for (database, keys) in [("0", PAIRS), ("1", PAIRS), ("0", 2 * PAIRS)] {
+        let mut words = vec!["MSET".to_owned()];
+        words.extend((0..PAIRS).flat_map(|number| [format!("{database} {keys} {number}"), "value".to_owned()]));
+        assert_eq!(client.ask(&["SELECT", database]), Reply::ok());
+        client.ask(&["DEL", "other"]);
+        client.send(command(&words));
+        assert_eq!(client.reply(), Reply::ok());
+        assert_eq!(client.ask(&["DBSIZE"]), Reply::Integer(keys));
+    }
+}
+
+#[test]
 fn a_million_arguments_are_served_in_linear_time_and_let_others_through() {
     const PAIRS: usize = 500_000;
     let measured = MeasuredNode::new();
@@ -121,7 +137,7 @@ fn a_million_arguments_are_served_in_linear_time_and_let_others_through() {
     let (reply, mut client) = sender.join().unwrap();
     assert_eq!(reply, Reply::ok());
     let took = measured.node().processor_time().saturating_sub(before);
-    assert!(took < Duration::from_secs(10), "MSET and the clients beside it took {took:?}");
+    assert!(took < Duration::from_secs(5), "MSET and the clients beside it took {took:?}");
     assert_eq!(client.ask(&["DEL", "other"]), Reply::Integer(1));
     assert_eq!(client.ask(&["DBSIZE"]), Reply::Integer(500_000));
 

@@ -38,6 +38,8 @@ pub struct SessionState {
     pub database: Database,
     /// False if the names in the current batch are known to be their own keys.
     pub(crate) may_qualify: bool,
+    /// Whether the names in the request that was examined last are its keys already.
+    pub(crate) names_are_keys: bool,
     /// The user that the connection acts for.
     pub(crate) login: Login,
     /// The commands since MULTI, until EXEC or DISCARD.
@@ -75,6 +77,7 @@ impl SessionState {
             sync_options: SyncOptions::default(),
             database: Database::DEFAULT,
             may_qualify: true,
+            names_are_keys: false,
             authenticated: login.is_authenticated(),
             login,
             transaction: None,
