@@ -27,6 +27,8 @@ export RUST_BACKTRACE=0
 
 # The test that runs the seeds of the simulation. It reads no real clock, so it may get its processor time whenever there is some.
 SEEDS_TEST=promises_hold_under_random_faults
+# The modules of tests that take all processors.
+UNDER_LOAD=(counting:: faults:: life:: processes::)
 
 QUICK='' STAGE='' SEEDS_PID=''
 TIMES=()
@@ -76,12 +78,6 @@ check_style() {
     stage 'lints of scripts' "$ROOT/scripts/lint.sh"
 }
 
-# Runs all Rust tests but the seeds of the simulation.
-run_rust_tests() {
-    stage tests cargo test --locked -- --skip "$SEEDS_TEST"
-    test_rdb_samples
-}
-
 start_seeds() {
     in_idle_time "$TEMP/seeds.log" cargo test --locked --test simulation "$SEEDS_TEST"
     SEEDS_PID=$!
@@ -103,7 +99,10 @@ run_quick_stages() {
     check_style
     stage 'test build' cargo test --locked --no-run
     start_seeds
-    run_rust_tests
+    # Most tests of real nodes spend much of their time waiting, so two of them can share a core.
+    stage tests cargo test --locked -- --test-threads $((2 * $(nproc))) --skip "$SEEDS_TEST" "${UNDER_LOAD[@]/#/--skip=}"
+    stage 'tests under load' cargo test --locked -- "${UNDER_LOAD[@]}"
+    test_rdb_samples
     await_seeds
     printf '\n==== the quick stages passed; the gate is scripts/test.sh without --quick\n'
 }
@@ -120,7 +119,8 @@ run_all_stages() {
     check_style
     stage documentation env RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked
     stage 'test build' cargo test --locked --no-run
-    run_rust_tests
+    stage tests cargo test --locked -- --skip "$SEEDS_TEST"
+    test_rdb_samples
     stage 'earlier releases' "$ROOT/scripts/upgrade.sh" --build-only
     stage 'release build' cargo build --release --locked
     RINGKV_BIN=$(release_binary)
