@@ -92,7 +92,7 @@ impl Exchange {
     }
 
     /// An exchange of which nothing was sent.
-    pub(super) fn unsent(fault: LinkFault, message: PeerMessage) -> Self {
+    pub(crate) fn unsent(fault: LinkFault, message: PeerMessage) -> Self {
         debug_assert!(!fault.was_sent());
         let unacked = message.returns_unacked().then(|| message.into_unacked());
         Self::done(PeerResponse::new(Incarnation::default(), Vec::new(), Some(fault)).with_unacked(unacked))

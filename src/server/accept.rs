@@ -44,26 +44,32 @@ const DISCARDS_MAX: usize = 16;
 /// How many clients of the TLS port are told at a time that they are rejected. Further ones are only closed.
 const TLS_REFUSALS_MAX: usize = 8;
 
-/// Accepts connections until `stop`.
-pub(super) async fn run(server: Arc<Server>, listeners: Listeners, sessions: TaskTracker, stop: KillToken) {
+/// Accepts connections until `stop`. Their sessions go on until `stop_sessions`.
+pub(super) async fn run(
+    server: Arc<Server>,
+    listeners: Listeners,
+    sessions: TaskTracker,
+    stop: KillToken,
+    stop_sessions: KillToken,
+) {
     let peers = server.coordinator.replica.topology.members().len() - 1;
     let peer_candidates = PeerCandidates::new(peers);
     let mut acceptor = Acceptor {
         server,
         sessions,
-        stop,
+        stop_sessions,
         peer_candidates,
         keepalive_incident: Incident::default(),
         tls_refusals: Arc::new(Semaphore::new(TLS_REFUSALS_MAX)),
     };
-    acceptor.run(listeners).await;
+    acceptor.run(listeners, &stop).await;
 }
 
 /// Decides about new connections.
 struct Acceptor {
     server: Arc<Server>,
     sessions: TaskTracker,
-    stop: KillToken,
+    stop_sessions: KillToken,
     peer_candidates: PeerCandidates,
     /// Connections whose keepalive could not be set.
     keepalive_incident: Incident,
@@ -76,9 +82,9 @@ impl Acceptor {
         self.server.coordinator.replica.topology.members().len() - 1
     }
 
-    async fn run(&mut self, mut listeners: Listeners) {
+    async fn run(&mut self, mut listeners: Listeners, stop: &KillToken) {
         let mut shortage = Incident::default();
-        let (stop, unix_socket) = (self.stop.clone(), listeners.unix_socket.take());
+        let unix_socket = listeners.unix_socket.take();
         loop {
             let over_at = shortage.ends_at();
             let accepted = tokio::select! {
@@ -144,7 +150,13 @@ impl Acceptor {
         let Server { runtime_config, clients, statistics, settings, replica, .. } = &*self.server;
         Statistics::add(&statistics.connections, 1);
         let address = format!("{}:0", settings.unixsocket.clone().unwrap_or_default().display());
-        match clients.connect(address.clone(), address, replica.wall.now(), runtime_config.max_clients(), &self.stop) {
+        match clients.connect(
+            address.clone(),
+            address,
+            replica.wall.now(),
+            runtime_config.max_clients(),
+            &self.stop_sessions,
+        ) {
             Some(client) => {
                 client.update_info(|client_info| client_info.is_on_unix_socket = true);
                 self.sessions.spawn(task::boxed(session::serve(
@@ -165,7 +177,7 @@ impl Acceptor {
     fn serve(&self, connection: NewConnection, max: usize, admission: Admission) {
         let (theirs, ours) = (connection.remote_addr.to_string(), connection.local_addr.to_string());
         let now = self.server.coordinator.replica.wall.now();
-        match self.server.clients.connect(theirs, ours, now, max, &self.stop) {
+        match self.server.clients.connect(theirs, ours, now, max, &self.stop_sessions) {
             Some(client) => {
                 let (server, socket) = (Arc::clone(&self.server), connection.socket);
                 match connection.tls {

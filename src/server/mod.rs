@@ -8,6 +8,7 @@ mod own_address;
 mod rates;
 mod rebalance;
 mod signals;
+mod stop;
 mod supervisor;
 #[cfg(test)]
 mod tests;
@@ -18,7 +19,7 @@ use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -50,14 +51,6 @@ use accept::{Listeners, SentinelPort};
 use signals::{IgnoredSignals, StopSignals};
 use supervisor::Supervisor;
 use workers::Workers;
-
-/// How long running commands may take to finish after the node was told to stop, and then its tasks.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long a node that stops waits for its peers to answer what it has sent them.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often it checks whether they have.
-const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Why the node could not start or had to stop.
 #[derive(Debug, thiserror::Error)]
@@ -146,6 +139,8 @@ pub struct RunningNode {
     pub address: SocketAddr,
     /// The listener and the sessions. They end first, since running commands still need the links.
     sessions: TaskTracker,
+    /// Closes all ports, and the connections to those of HTTP and Sentinel.
+    stop_listeners: KillToken,
     stop_sessions: KillToken,
     /// The links and background work, which end last.
     tasks: TaskTracker,
@@ -227,6 +222,7 @@ impl RunningNode {
             server,
             address,
             sessions: TaskTracker::new(),
+            stop_listeners: KillToken::default(),
             stop_sessions: KillToken::default(),
             tasks: TaskTracker::new(),
             stop_tasks: CancellationToken::new(),
@@ -235,14 +231,14 @@ impl RunningNode {
         peers.start(&node.tasks, &node.stop_tasks);
         node.start_tasks(listeners);
         node.spawn_background(announcer.run());
-        node.sessions.spawn(task::boxed(sentinel_port.serve(node.stop_sessions.clone())));
+        node.sessions.spawn(task::boxed(sentinel_port.serve(node.stop_listeners.clone())));
         if let Some(listener) = http_listener {
             let server = Arc::clone(&node.server);
             node.sessions.spawn(task::boxed(http::serve(
                 server,
                 listener,
                 node.sessions.clone(),
-                node.stop_sessions.clone(),
+                node.stop_listeners.clone(),
             )));
         }
         Ok(node)
@@ -254,8 +250,8 @@ impl RunningNode {
         self.spawn_background(replicate_functions(Arc::clone(&self.server)));
         self.spawn_background(incoming.serve());
         let server = Arc::clone(&self.server);
-        let stop = self.stop_sessions.clone();
-        self.sessions.spawn(task::boxed(accept::run(server, listeners, self.sessions.clone(), stop)));
+        let (stop, stop_sessions) = (self.stop_listeners.clone(), self.stop_sessions.clone());
+        self.sessions.spawn(task::boxed(accept::run(server, listeners, self.sessions.clone(), stop, stop_sessions)));
         let coordinator = &self.server.coordinator;
 
         self.spawn_background(janitor::run(Arc::clone(&coordinator.node)));
@@ -295,37 +291,6 @@ impl RunningNode {
                 tracing::error!(%error, "background work has ended, which is a bug; restart this node");
             }
         }));
-    }
-
-    /// Stops the node: it accepts no more connections, lets running commands finish, sends their replies and the last
-    /// copies of their writes, then ends every task.
-    ///
-    /// Returns the error if its data could not be saved.
-    pub async fn stop(self) -> Option<ServeError> {
-        self.stop_sessions.kill();
-        join_tasks(&self.sessions, "sessions").await;
-        if tokio::time::timeout(DRAIN_TIMEOUT, self.drain_links()).await.is_err() {
-            tracing::warn!("not all peers answered in time");
-        }
-        self.stop_tasks.cancel();
-        join_tasks(&self.tasks, "tasks").await;
-        let error = match self.disk_thread {
-            Some(thread) => thread.stop().await.err(),
-            None => None,
-        };
-        tracing::info!("stopped");
-        error.map(ServeError::NotSaved)
-    }
-
-    /// Returns when the reachable peers have answered all requests: a write is acknowledged before its last copies have
-    /// arrived.
-    async fn drain_links(&self) {
-        let (peers, nodes) = (&self.server.coordinator.peers, self.server.coordinator.replica.topology.numbers());
-        for node in nodes {
-            while peers.status(node).is_some_and(|link| link.requests_in_flight > 0) {
-                tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
-            }
-        }
     }
 }
 
@@ -370,14 +335,6 @@ fn configure_slow_log(Server { settings, metrics, .. }: &Server) {
     }
     if let Some(commands) = settings.slowlog_max_len {
         metrics.slow_log.set_len_max(commands);
-    }
-}
-
-/// Waits for the tasks of `tracker`, which were told to end.
-async fn join_tasks(tracker: &TaskTracker, what: &str) {
-    tracker.close();
-    if tokio::time::timeout(STOP_TIMEOUT, tracker.wait()).await.is_err() {
-        tracing::warn!(what, left = tracker.len(), "not all ended in time");
     }
 }
 

@@ -168,6 +168,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RDone, "rdone", -3, "Returns the reply of an update that was carried out.")
         .flags(INTERNAL.union(Flags::FAST))
         .arguments(&[UPDATE_ID, Argument::string("detail").optional().multiple(), Argument::string("reply")]),
+    command(CommandId::RStop, "rstop", 2, "Announces that the sender stops, and takes no further updates.")
+        .flags(INTERNAL.union(Flags::FAST))
+        .arguments(&[Argument::integer("incarnation")]),
 ];
 
 const fn command(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {

@@ -15,7 +15,7 @@ use super::{Update, UpdateEngine, older_releases};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::QuorumError;
 use crate::peer::{
-    LinkFault, LinkState, PeerMessage, PeerReply, PeerRequest, Reason, Release, UpdateRequest, UpdateResult,
+    Exchange, LinkFault, LinkState, PeerMessage, PeerReply, PeerRequest, Reason, Release, UpdateRequest, UpdateResult,
 };
 use crate::replica::{ForwardResult, PendingForward};
 use crate::ring::{NodeNumber, Slot};
@@ -169,8 +169,7 @@ impl UpdateEngine {
             });
         }
         self.enqueue_updates(own);
-        let peers = &self.coordinator.peers;
-        let send = |(to, message, _)| (self.reply_deadline(to), peers.exchange(to, message));
+        let send = |(to, message, _)| (self.reply_deadline(to), self.send_to_proposer(to, message));
         let (mut deadlines, exchanges): (Vec<_>, Vec<_>) = messages.into_iter().map(send).unzip();
         let mut responses = Vec::with_capacity(exchanges.len());
         for exchange in exchanges {
@@ -219,7 +218,7 @@ impl UpdateEngine {
         messages: &mut Messages,
     ) -> Sent<'_> {
         self.coordinator.count_forwarded(update.slot);
-        let (pending, result) = self.replica.forwarded.begin();
+        let (pending, result) = self.replica.forwarded.begin(proposer);
         let message = messages.iter().position(|(to, ..)| *to == proposer).unwrap_or_else(|| {
             messages.push((proposer, PeerMessage::new(), 0));
             messages.len() - 1
@@ -230,6 +229,15 @@ impl UpdateEngine {
         push_update(requests, pending.id, update, is_open);
         *count += 1;
         Sent { position, peer: Some((message, *count - 1, pending)), result }
+    }
+
+    /// Sends forwarded updates. A proposer that has announced its stop counts as down, so they go to the next one.
+    pub(super) fn send_to_proposer(&self, proposer: NodeNumber, message: PeerMessage) -> Exchange {
+        let peers = &self.coordinator.peers;
+        match self.replica.forwarded.is_stopping(proposer, peers.incarnation(proposer)) {
+            true => Exchange::unsent(LinkFault::Down, message),
+            false => peers.exchange(proposer, message),
+        }
     }
 
     /// The first replica of a slot that is reachable and in sync and has not refused. If the slot `is_shared` with others

@@ -51,6 +51,7 @@ mod round;
 mod run;
 mod settling;
 mod slow;
+mod stopping;
 mod time_readings;
 pub(super) mod transaction;
 mod words;
@@ -113,6 +114,11 @@ impl UpdateEngine {
     /// Proposes updates, until the future is dropped.
     pub async fn run(self: Arc<Self>) {
         proposer::run(self).await;
+    }
+
+    /// Has the peers forward no further updates to this node, and returns when they have the results of the earlier ones.
+    pub async fn finish_forwarded(&self) {
+        stopping::announce(&self.replica, &*self.coordinator.peers).await;
     }
 
     /// Carries out updates, each of which names a key, and returns their results in order. Updates of one key take effect

@@ -31,11 +31,11 @@ pub(super) async fn wait_for_local_copies(engine: &UpdateEngine, updates: &[Upda
 /// next delta or anti-entropy starts another one.
 pub(super) async fn request(engine: Arc<UpdateEngine>, key: Bytes, proposer: NodeNumber) {
     let replica = &engine.replica;
-    let (pending, done) = replica.forwarded.begin();
+    let (pending, done) = replica.forwarded.begin(proposer);
     let (update, mut message) = (Update::repair(key.clone()), PeerMessage::new());
     push_update(&mut message, pending.id, &update, false);
-    let is_accepted = proposer != replica.number
-        && engine.coordinator.peers.exchange(proposer, message).await.replies == [PeerReply::Ok];
+    let is_accepted =
+        proposer != replica.number && engine.send_to_proposer(proposer, message).await.replies == [PeerReply::Ok];
     let reply = match is_accepted {
         true => timeout(replica.config.request_timeout() * REPLY_TIMEOUTS, done).await.ok().and_then(Result::ok),
         false => engine.forward(&[update]).await.pop().map(ForwardResult::Result),

@@ -200,7 +200,9 @@ fn is_independent_of_placement(request: &PeerRequest<'_>) -> bool {
             | PeerRequest::Heartbeat
             | PeerRequest::Publish(_)
             | PeerRequest::Subscriptions(_)
-            | PeerRequest::Update(UpdateRequest::ForwardReply { .. } | UpdateRequest::ForwardResult { .. })
+            | PeerRequest::Update(
+                UpdateRequest::ForwardReply { .. } | UpdateRequest::ForwardResult { .. } | UpdateRequest::Stop(_)
+            )
     )
 }
 

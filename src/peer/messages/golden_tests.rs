@@ -496,7 +496,7 @@ fn every_command_is_in_a_golden_file() {
     for name in super::wire::NAMES {
         let is_in = |golden: &str| golden.contains(&format!("\\n{name}\\r"));
         assert!(
-            [PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB, MEMBERSHIP, ONE_ROUND, REMOVALS].into_iter().any(is_in),
+            [PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB, MEMBERSHIP, ONE_ROUND, REMOVALS, CONTENTION].into_iter().any(is_in),
             "{name}"
         );
     }
@@ -538,6 +538,7 @@ fn contention_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("done-large", not_done(Reason::TooLarge)),
         ("done-divide", not_done(Reason::TooMuchAtOnce)),
         ("done-refused", not_done(Reason::Refused)),
+        ("stop", PeerRequest::Update(UpdateRequest::Stop(Incarnation::new(7)))),
     ]
 }
 

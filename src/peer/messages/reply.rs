@@ -97,7 +97,7 @@ pub enum PeerReply {
     /// Names with their numbers of subscribers: an array of `SUBS`, then each name and its number. To RSUBS.
     Subscribers(Vec<SubscriberCount>),
     /// A number: live keys to RCOUNT, subscribers to RPUBLISH, the hybrid clock's bits to RCLOCK, the wall clock's
-    /// milliseconds to RBEAT. From 2^63 on it is negative on the wire.
+    /// milliseconds to RBEAT, awaited results to RSTOP. From 2^63 on it is negative on the wire.
     Integer(u64),
     /// Text: a bulk string. To RMEMBER, and to INFO, which the dashboard sends over the links.
     Text(Bytes),

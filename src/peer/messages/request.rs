@@ -184,7 +184,7 @@ pub enum PeerRequest<'a> {
 }
 
 /// The commands of [`UpdateRequest`].
-const UPDATE_NAMES: [&str; 6] = ["RCAS", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE"];
+const UPDATE_NAMES: [&str; 7] = ["RCAS", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE", "RSTOP"];
 /// The longest of [`NAMES`].
 const NAME_BYTES_MAX: usize = 8;
 /// Follows the marker of a committed flush.

@@ -8,11 +8,12 @@ use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
 use crate::record::Record;
-use crate::version::Version;
+use crate::version::{Incarnation, Version};
 
 use super::update_result::UpdateResult;
 use super::wire::{
-    ParseError, WHOLE, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,
+    ParseError, WHOLE, bulk_number, bulk_version, parse_incarnation, parse_number, parse_version, wrong_argument,
+    wrong_arguments,
 };
 use crate::peer::{ConditionalWrite, Payload, WireRecord};
 
@@ -102,6 +103,9 @@ pub enum UpdateRequest<'a> {
         /// The versions with which it has left those of its keys that the receiver keeps.
         versions: Vec<(&'a [u8], Version)>,
     },
+    /// This incarnation of the sender stops, so no further updates are to be forwarded to it: `RSTOP incarnation`. The reply
+    /// is the number of results that the receiver still awaits from it. Only for peers from the third release on.
+    Stop(Incarnation),
 }
 
 impl<'a> UpdateRequest<'a> {
@@ -170,6 +174,10 @@ impl<'a> UpdateRequest<'a> {
                 }
                 reply::bulk(out, result.bytes());
             }
+            Self::Stop(incarnation) => {
+                out.extend_from_slice(b"*2\r\n$5\r\nRSTOP\r\n");
+                bulk_number(incarnation.get(), out);
+            }
         }
     }
 
@@ -200,6 +208,9 @@ impl<'a> UpdateRequest<'a> {
                 let versions = pairs.chunks_exact(2).map(|pair| Ok((pair[0], parse_version(pair[1])?)));
                 let versions = versions.collect::<Result<_, ParseError>>()?;
                 Ok(Self::ForwardResult { id: parse_id(id)?, result: UpdateResult::parse(end, slots, reply)?, versions })
+            }
+            ("RSTOP", &[text]) => {
+                parse_incarnation(text).map(Self::Stop).ok_or_else(|| wrong_argument("incarnation", text))
             }
             _ => Err(wrong_arguments(name.as_bytes())),
         }

@@ -7,10 +7,10 @@ use crate::time::UnixMs;
 use crate::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 31] = [
+pub(super) const NAMES: [&str; 32] = [
     "RSET", "RSETS", "RAGAIN", "RDEL", "RCOPY", "RREVERT", "RGET", "RMARK", "RKEYS", "RDIGEST", "RCOUNT", "RCLOCK",
     "RBEAT", "RFLUSH", "RHELLO", "RSCAN", "RSUMS", "RPICK", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE", "RGETS",
-    "RPUBLISH", "RSUBS", "RTXN", "RDISK", "RMEMBER", "RCAS", "RREMOVAL",
+    "RPUBLISH", "RSUBS", "RTXN", "RDISK", "RMEMBER", "RCAS", "RREMOVAL", "RSTOP",
 ];
 
 /// Asks for all of a large collection.

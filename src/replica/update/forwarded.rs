@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::codec::Protocol;
 use crate::peer::{PeerReply, UpdateResult};
 use crate::ring::NodeNumber;
+use crate::vec_map::VecMap;
 use crate::version::Incarnation;
 
 /// Updates of all peers that can wait for the proposer, and their bytes. Further ones are refused.
@@ -92,6 +93,13 @@ struct Repair {
     is_awaited: bool,
 }
 
+/// A proposer's announcement that it stops.
+struct AnnouncedStop {
+    incarnation: Incarnation,
+    /// No update with this id or a later one is sent to it.
+    first_unsent_id: u64,
+}
+
 /// Updates that peers have forwarded here, and those that this node has forwarded.
 pub struct ForwardedUpdates {
     incoming: Mutex<IncomingUpdates>,
@@ -102,9 +110,10 @@ pub struct ForwardedUpdates {
     repair_ended: Notify,
     /// Notified when there is something to drain.
     pub(crate) arrived: Notify,
-    /// This node's forwarded updates that wait for their replies, by id.
-    pending: Mutex<FnvHashMap<u64, oneshot::Sender<ForwardResult>>>,
+    /// This node's forwarded updates that wait for their replies, by id, each with its proposer.
+    pending: Mutex<FnvHashMap<u64, (NodeNumber, oneshot::Sender<ForwardResult>)>>,
     next_id: AtomicU64,
+    stops: Mutex<VecMap<NodeNumber, AnnouncedStop>>,
     /// When each proposer has last renewed a large transaction. The updates that wait for one are not overdue meanwhile.
     renewals: Mutex<FnvHashMap<NodeNumber, Instant>>,
 }
@@ -120,6 +129,7 @@ impl ForwardedUpdates {
             arrived: Notify::new(),
             pending: Mutex::default(),
             next_id,
+            stops: Mutex::default(),
             renewals: Mutex::default(),
         }
     }
@@ -228,17 +238,38 @@ impl ForwardedUpdates {
     }
 
     /// Begins forwarding an update of this node. The receiver gets the reply.
-    pub(crate) fn begin(&self) -> (PendingForward<'_>, oneshot::Receiver<ForwardResult>) {
+    pub(crate) fn begin(&self, proposer: NodeNumber) -> (PendingForward<'_>, oneshot::Receiver<ForwardResult>) {
         let (sender, receiver) = oneshot::channel();
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        self.pending.lock().insert(id, sender);
+        self.pending.lock().insert(id, (proposer, sender));
         (PendingForward { updates: self, id }, receiver)
+    }
+
+    /// Notes that an incarnation of a proposer stops. Returns how many of the updates that it may have been sent still wait for
+    /// their results.
+    pub(super) fn note_stop(&self, proposer: NodeNumber, incarnation: Incarnation) -> usize {
+        let mut stops = self.stops.lock();
+        let first_unsent_id = match stops.get(&proposer) {
+            Some(known) if known.incarnation >= incarnation => known.first_unsent_id,
+            _ => {
+                let first_unsent_id = self.next_id.load(Ordering::Relaxed);
+                stops.insert(proposer, AnnouncedStop { incarnation, first_unsent_id });
+                first_unsent_id
+            }
+        };
+        self.pending.lock().iter().filter(|&(&id, &(to, _))| to == proposer && id < first_unsent_id).count()
+    }
+
+    /// Whether this incarnation of a proposer has announced that it stops. Ask after [`Self::begin`]: then each update is either
+    /// counted by [`Self::note_stop`] or not sent.
+    pub(crate) fn is_stopping(&self, proposer: NodeNumber, incarnation: Incarnation) -> bool {
+        self.stops.lock().get(&proposer).is_some_and(|stop| stop.incarnation == incarnation)
     }
 
     /// Delivers the reply to an update that this node has forwarded.
     pub(in crate::replica) fn complete(&self, id: u64, result: ForwardResult) {
         let sender = self.pending.lock().remove(&id);
-        if let Some(sender) = sender {
+        if let Some((_, sender)) = sender {
             // The session may have stopped waiting just now.
             let _ = sender.send(result);
         }
@@ -307,10 +338,27 @@ mod tests {
         assert_eq!(enqueue(&updates, 1, 9, &words), PeerReply::Ok);
     }
 
+    #[test]
+    fn a_proposer_that_stops_is_told_only_of_the_updates_that_it_may_have_got() {
+        let (updates, proposer, old) = (ForwardedUpdates::new(Incarnation::FIRST), NodeNumber(1), Incarnation::new(7));
+        let ((sent, _result), _elsewhere) = (updates.begin(proposer), updates.begin(NodeNumber(2)));
+        assert!(!updates.is_stopping(proposer, old));
+        assert_eq!(updates.note_stop(proposer, old), 1);
+        let _later = updates.begin(proposer);
+        updates.complete(sent.id, ForwardResult::Reply(Bytes::new()));
+        assert_eq!(updates.note_stop(proposer, old), 0);
+        assert!(updates.is_stopping(proposer, old) && !updates.is_stopping(proposer, old.next()));
+
+        // A late message of the earlier process does not undo the announcement of the next one.
+        assert_eq!(updates.note_stop(proposer, old.next()), 1);
+        updates.note_stop(proposer, old);
+        assert!(updates.is_stopping(proposer, old.next()));
+    }
+
     #[tokio::test]
     async fn a_reply_reaches_only_the_receiver_that_waits_for_it() {
         let updates = ForwardedUpdates::new(Incarnation::FIRST);
-        let ((first, one), (second, other)) = (updates.begin(), updates.begin());
+        let ((first, one), (second, other)) = (updates.begin(NodeNumber(1)), updates.begin(NodeNumber(1)));
         let (first_id, second_id) = (first.id, second.id);
         drop(first);
         let result = |number| ForwardResult::Reply(format!(":{number}\r\n").into());

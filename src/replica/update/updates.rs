@@ -79,6 +79,9 @@ impl Replica {
                 self.forwarded.complete(id, ForwardResult::Result(result.with_bytes(share(result.bytes(), values))));
                 PeerReply::Ok.encode(out);
             }
+            UpdateRequest::Stop(incarnation) => {
+                PeerReply::Integer(self.forwarded.note_stop(from, incarnation) as u64).encode(out);
+            }
         }
     }
 

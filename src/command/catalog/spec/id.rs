@@ -76,7 +76,7 @@ pub enum CommandId {
     FunctionLoad, FunctionRestore, FunctionStats,
     // Between nodes.
     RHello, RSet, RDel, RCopy, RRevert, RGet, RMark, RKeys, RDigest, RCount, RClock, RBeat, RFlush,
-    RPrepare, RAccept, RBase, RCall, RDone, RCas,
+    RPrepare, RAccept, RBase, RCall, RDone, RStop, RCas,
     RScan,
     RHold, RPlace, RTake, RSettle,
     RSums,

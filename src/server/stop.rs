@@ -1,0 +1,76 @@
+//! The order in which a node stops, so that no command that has begun fails, at this node or at another one.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use tokio_util::task::TaskTracker;
+
+use super::{RunningNode, ServeError};
+
+/// How long a step may take that waits for running commands.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long any other step may take.
+const STEP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a step checks whether it is done.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+impl RunningNode {
+    /// Stops the node: it accepts no more connections, lets the running commands of its clients and the updates that peers have
+    /// forwarded finish, sends their replies and the last copies of their writes, then ends every task.
+    ///
+    /// Returns the error if its data could not be saved.
+    pub async fn stop(self) -> Option<ServeError> {
+        self.stop_listeners.kill();
+        wait_for("commands of clients", COMMAND_TIMEOUT, self.close_clients()).await;
+        wait_for("updates of peers", COMMAND_TIMEOUT, self.server.updates.finish_forwarded()).await;
+        self.stop_sessions.kill();
+        wait_for("sessions", STEP_TIMEOUT, join(&self.sessions)).await;
+        wait_for("requests to peers", STEP_TIMEOUT, self.drain_links()).await;
+        self.stop_tasks.cancel();
+        wait_for("tasks", COMMAND_TIMEOUT, join(&self.tasks)).await;
+        let error = match self.disk_thread {
+            Some(thread) => thread.stop().await.err(),
+            None => None,
+        };
+        tracing::info!("stopped");
+        error.map(ServeError::NotSaved)
+    }
+
+    /// Ends the sessions of clients. Those of peers stay, since they bring the results of the updates that this node has forwarded.
+    async fn close_clients(&self) {
+        loop {
+            let mut clients = self.server.clients.all();
+            clients.retain(|client| client.info().peer.is_none());
+            if clients.is_empty() {
+                return;
+            }
+            for client in clients {
+                client.kill_token.kill();
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns when the reachable peers have answered all requests: a write is acknowledged before its last copies have
+    /// arrived.
+    async fn drain_links(&self) {
+        let peers = &self.server.coordinator.peers;
+        for node in self.server.replica.topology.numbers() {
+            while peers.status(node).is_some_and(|link| link.requests_in_flight > 0) {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+}
+
+async fn wait_for(what: &str, limit: Duration, step: impl Future<Output = ()>) {
+    if timeout(limit, step).await.is_err() {
+        tracing::warn!(what, "not all ended in time");
+    }
+}
+
+/// Waits for the tasks of `tracker`, which were told to end.
+async fn join(tracker: &TaskTracker) {
+    tracker.close();
+    tracker.wait().await;
+}
