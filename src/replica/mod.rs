@@ -48,6 +48,7 @@ use repair::shared::SharedSlots;
 use update::key_proposers::KeyProposers;
 use update::lagging_keys::LaggingKeys;
 use update::promise_pauses::PromisePauses;
+use update::resolved_ballots::ResolvedBallots;
 
 /// Bytes of bookkeeping for uncommitted records above which the oldest are committed early: about half a million small
 /// writes.
@@ -90,6 +91,7 @@ pub struct Replica {
     /// The keys that nodes have announced as such.
     pub(crate) key_proposers: KeyProposers,
     lagging_keys: LaggingKeys,
+    resolved_ballots: ResolvedBallots,
     /// FLUSHALLs whose flush markers are about to arrive.
     promise_pauses: PromisePauses,
     /// Notified when a link or a peer's sync state changes, and when this node is in sync.
@@ -146,6 +148,7 @@ impl Replica {
             limits: UpdateLimits::default(),
             value_cache: ValueCache::default(),
             key_proposers: KeyProposers::default(),
+            resolved_ballots: ResolvedBallots::default(),
             lagging_keys: LaggingKeys::default(),
             promise_pauses: PromisePauses::new(&config, clocks.last_step().clone()),
             cluster_changed: Notify::new(),

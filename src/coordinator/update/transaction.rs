@@ -228,7 +228,7 @@ impl ConsistentHashingKvStore {
     /// Tells a transaction's participants that all or none of its writes are certain to stay, and whether it has settled
     /// others.
     pub(super) fn resolve_transaction(&self, participants: &[NodeNumber], ballot: Version, has_settled: bool) {
-        self.replica.store.resolve_transaction(ballot, has_settled);
+        self.replica.resolve_transaction(ballot, has_settled);
         self.tell_participants(participants, TransactionRequest::Resolve { ballot, has_settled });
     }
 

@@ -7,5 +7,6 @@ pub(super) mod key_proposers;
 pub(super) mod lagging_keys;
 pub(super) mod limits;
 pub(super) mod promise_pauses;
+pub(super) mod resolved_ballots;
 mod transactions;
 pub(super) mod updates;

@@ -50,7 +50,7 @@ impl Replica {
             TransactionRequest::Revert { ballot, keys } => self.revert_all(keys.into_iter(), ballot, now),
             TransactionRequest::List => list(self.store.undecided_transactions()),
             TransactionRequest::Resolve { ballot, has_settled } => {
-                self.store.resolve_transaction(ballot, has_settled);
+                self.resolve_transaction(ballot, has_settled);
                 PeerReply::Ok
             }
             TransactionRequest::Settle { keys } => {
@@ -69,6 +69,23 @@ impl Replica {
                 PeerReply::Ok
             }
             TransactionRequest::Ask { question, version, key } => self.answer(question, key, version, now),
+        }
+    }
+
+    /// Forgets the intent of a transaction of which all or no writes are certain to stay.
+    pub(crate) fn resolve_transaction(&self, ballot: Version, has_settled: bool) {
+        if self.syncing.count() > 0 {
+            self.resolved_ballots.note(ballot);
+        }
+        self.store.resolve_transaction(ballot, has_settled);
+    }
+
+    /// Notes an intent that another replica has listed, unless its transaction has ended meanwhile.
+    pub(crate) fn restore_intent(&self, Intent { ballot, settles, keys }: Intent, now: UnixMs) {
+        self.store.restore_transaction(ballot, keys.into_iter(), settles, now);
+        // In this order, an end that arrives on another thread is not missed.
+        if self.resolved_ballots.contains(ballot) {
+            self.store.resolve_transaction(ballot, false);
         }
     }
 

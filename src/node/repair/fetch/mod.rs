@@ -207,8 +207,11 @@ impl Fetcher {
         let mut replies = self.peers.exchange(node, message).await.replies;
         let Some(PeerReply::Intents(intents)) = replies.pop() else { return false };
         let now = self.replica.wall.now();
-        for Intent { ballot, settles, keys } in intents {
-            self.replica.store.restore_transaction(ballot, keys.into_iter(), settles, now);
+        // A catch-up merges no record of a transaction whose keys are all elsewhere, and would not be told of its end.
+        let is_kept = |key: &[u8]| self.replica.topology.replicas(Slot::of_key(key)).contains(self.replica.number);
+        let is_needed = |intent: &Intent| self.purpose == Purpose::Move || intent.keys.iter().any(|key| is_kept(key));
+        for intent in intents.into_iter().filter(is_needed) {
+            self.replica.restore_intent(intent, now);
         }
         true
     }
