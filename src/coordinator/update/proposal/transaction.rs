@@ -164,18 +164,24 @@ impl Proposal {
     }
 
     /// Whether the updates should go to `other`, whose ballot is in their way. Transactions bring keys to other
-    /// proposers than their own, and a busy one would never leave a gap; its queue is fair.
+    /// proposers than their own, and a former proposer may have updates left. A busy one would never leave a gap; its queue is fair.
     pub(super) fn gives_way_to(&self, other: NodeNumber, engine: &UpdateEngine) -> bool {
         let (replica, now) = (&engine.replica, engine.replica.wall.now());
         let is_starved = self.began.elapsed() >= replica.config.request_timeout() / STARVED_DIVISOR;
-        !replica.topology.is_fully_replicated()
-            && (other < replica.number || other > replica.number && is_starved)
+        let has_several_proposers = !replica.topology.is_fully_replicated()
+            && self.keys.iter().any(|key| replica.store.was_in_transaction(key.slot, now));
+        let is_time = match has_several_proposers {
+            true => other < replica.number || is_starved,
+            // Plain writes would be in the way at any proposer.
+            false => is_starved && self.overtaken.count == 0,
+        };
+        is_time
+            && other != replica.number
             && self.next_pause >= replica.config.request_timeout() / GIVE_WAY_DIVISOR
             && self
                 .updates
                 .iter()
                 .all(|update| !matches!(update.reply_to, super::ReplyTo::Discard) && !update.has_left_write)
-            && self.keys.iter().any(|key| replica.store.was_in_transaction(key.slot, now))
             && replica.all_have(Release::Second)
             && engine.is_linked(other)
     }
