@@ -23,6 +23,8 @@ mod pipelines;
 mod publish;
 #[path = "processes/scripts.rs"]
 mod scripts;
+#[path = "processes/stopping.rs"]
+mod stopping;
 #[path = "processes/transactions.rs"]
 mod transactions;
 
@@ -34,7 +36,7 @@ use crate::harness::{Cluster, Layout, RawClient, Reply, Signal, TIMEOUT, command
 /// and the noise of a busy machine.
 const STALL_MAX: Duration = Duration::from_secs(4);
 
-/// The longest that a node may take to stop: twice what it waits for its clients, its peers and its tasks at most.
+/// The longest that a node may take to stop: more than it waits for its clients, its peers and its tasks at most.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
 /// Sends a command whose words are separated by spaces, and returns the reply.

@@ -40,6 +40,8 @@ mod releases;
 mod removal_events;
 #[path = "quorum/restarts.rs"]
 mod restarts;
+#[path = "quorum/rolling_restarts.rs"]
+mod rolling_restarts;
 #[path = "quorum/scans.rs"]
 mod scans;
 mod support;

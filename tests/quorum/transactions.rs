@@ -12,7 +12,7 @@ use super::*;
 
 const ACCOUNTS: [&str; 2] = ["a", "b"];
 
-fn next_version(cluster: &TestCluster, node: usize) -> Version {
+pub(super) fn next_version(cluster: &TestCluster, node: usize) -> Version {
     let replica = cluster.node(node);
     let replica = replica.replica();
     Version::new(replica.clock.tick(replica.wall.now()), index(node), replica.incarnation())
