@@ -51,6 +51,11 @@ impl MaxHlc {
         self.0.store(0, Ordering::Relaxed);
     }
 
+    /// Whether no record has been noted since the start or the last reset.
+    pub(super) fn is_reset(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == 0
+    }
+
     /// Whether all records of the slot are certainly older than a flush marker.
     pub(super) fn is_before(&self, marker: Version) -> bool {
         self.0.load(Ordering::Relaxed) < marker.hlc().0

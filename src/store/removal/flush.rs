@@ -35,6 +35,19 @@ struct FlushState {
     complete: MarkerSet,
 }
 
+/// A marker that some slots may not have applied.
+struct OpenMarker {
+    marker: FlushMarker,
+    is_committed: bool,
+}
+
+/// The started and then the committed markers, without those that are `complete`.
+fn open_markers(markers: &FlushMarkers, complete: &MarkerSet) -> Vec<OpenMarker> {
+    let started = markers.started.iter().map(|marker| OpenMarker { marker, is_committed: false });
+    let committed = markers.committed.iter().map(|marker| OpenMarker { marker, is_committed: true });
+    started.chain(committed).filter(|open| !complete.includes(open.marker)).collect()
+}
+
 /// The result of a flush.
 #[must_use = "dropping the records here and now frees all the memory on this thread"]
 pub struct FlushResult {
@@ -123,7 +136,7 @@ impl LocalKvStore {
         let mut dropped = DroppedRecords::default();
         let mut table = self.slots[slot.as_usize()].lock();
         let (records, live) = (table.records.len(), table.stats.live);
-        self.apply_markers(&self.flush_markers(), slot, &mut table, &mut dropped);
+        self.apply_markers(&open_markers(&self.flush_markers(), &MarkerSet::default()), slot, &mut table, &mut dropped);
         self.commit_rules.note_dropped(&dropped, Some(KeyEvent::EVICTED));
         (records, live - table.stats.live)
     }
@@ -135,6 +148,7 @@ impl LocalKvStore {
         if complete.includes(marker) {
             return flushed;
         }
+        let markers = open_markers(&markers, &complete);
         for slot in Slot::all() {
             let mut table = self.slots[slot.as_usize()].lock();
             self.apply_markers(&markers, slot, &mut table, &mut flushed.dropped);
@@ -151,14 +165,14 @@ impl LocalKvStore {
     }
 
     /// Applies to a slot the markers that it may apply.
-    fn apply_markers(&self, markers: &FlushMarkers, slot: Slot, table: &mut SlotTable, dropped: &mut DroppedRecords) {
-        markers.started.iter().for_each(|marker| self.apply_started(marker, slot, table, dropped));
-        markers.committed.iter().for_each(|marker| self.apply_marker(marker, slot, table, dropped));
-    }
-
-    fn apply_started(&self, marker: FlushMarker, slot: Slot, table: &mut SlotTable, dropped: &mut DroppedRecords) {
-        if self.promises.promised_above(slot, marker.version).is_none() || is_on(Mutation::FlushIgnoresPromises) {
-            self.apply_marker(marker, slot, table, dropped);
+    fn apply_markers(&self, markers: &[OpenMarker], slot: Slot, table: &mut SlotTable, dropped: &mut DroppedRecords) {
+        for &OpenMarker { marker, is_committed } in markers {
+            if is_committed
+                || self.promises.promised_above(slot, marker.version).is_none()
+                || is_on(Mutation::FlushIgnoresPromises)
+            {
+                self.apply_marker(marker, slot, table, dropped);
+            }
         }
     }
 
