@@ -28,16 +28,29 @@ async fn an_update_does_not_wait_for_the_replicas_of_another_key() {
     }
 }
 
-/// Node 2 prepares one key again and again with a higher ballot, as another proposer would. That must not delay another key with
-/// the same slot and replicas.
 #[tokio::test(start_paused = true)]
-async fn a_contested_key_delays_no_other_key() {
+async fn a_contested_key_delays_no_other_key_and_goes_to_the_other_proposer() {
     let cluster = three().start().await;
+    assert_eq!(sum_of(&update_contested_key(&cluster).await), Some(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_contested_key_is_given_up_if_the_other_proposer_cannot_be_reached() {
+    let cluster = three().start().await;
+    cluster.network.cut(index(0), index(2));
+    cluster.wait_until("the link is down", |cluster| !cluster.is_linked(0, 2)).await;
+    let reply = update_contested_key(&cluster).await;
+    assert!(matches!(reply, ClientReply::Reverted(_)), "it was in the way all the time: {reply:?}");
+}
+
+/// Node 2 prepares one key again and again with a higher ballot, as another proposer would. That must not delay another key with
+/// the same slot and replicas. Returns the reply to an update of the first key at node 0.
+async fn update_contested_key(cluster: &TestCluster) -> ClientReply {
     let tag = cluster.key_on(&[0, 1, 2]);
     let (contested, other) = (format!("{{{tag}}}a"), format!("{{{tag}}}b"));
     let contest = async {
         loop {
-            let ballot = next_version(&cluster, 2);
+            let ballot = next_version(cluster, 2);
             for node in [1, 2] {
                 let request = UpdateRequest::Prepare {
                     key: contested.as_bytes(),
@@ -61,12 +74,14 @@ async fn a_contested_key_delays_no_other_key() {
         };
         tokio::join!(cluster.update(0, &one), quick)
     };
-    let (given_up, quick) = tokio::select! {
+    let began = Instant::now();
+    let (reply, quick) = tokio::select! {
         never = contest => never,
         counted = count => counted,
     };
-    assert!(matches!(given_up, ClientReply::Reverted(_)), "it was in the way all the time: {given_up:?}");
+    assert!(began.elapsed() >= cluster.config.request_timeout() / 4, "nothing was in the way: {reply:?}");
     assert!(quick < Duration::from_millis(20), "{quick:?}");
+    reply
 }
 
 /// A node restarts, and its clients send updates before the proposer has connected to it. The reply waits for that link, which is
