@@ -27,10 +27,10 @@ export RUST_BACKTRACE=0
 
 # The test that runs the seeds of the simulation. It reads no real clock, so it may get its processor time whenever there is some.
 SEEDS_TEST=promises_hold_under_random_faults
-# The modules of tests that take all processors.
-UNDER_LOAD=(counting:: faults:: life:: processes::)
+# The only test of that binary that has real nodes, and so does read one.
+SCENARIOS_TEST=fixed_scenarios::all_pass
 
-QUICK='' STAGE='' SEEDS_PID=''
+QUICK='' STAGE='' BACKGROUND_PID=''
 TIMES=()
 
 # stage NAME COMMAND...: prints a heading, runs COMMAND, and prints how long it took. Exits with an error if COMMAND fails.
@@ -78,32 +78,43 @@ check_style() {
     stage 'lints of scripts' "$ROOT/scripts/lint.sh"
 }
 
-start_seeds() {
-    in_idle_time "$TEMP/seeds.log" cargo test --locked --test simulation "$SEEDS_TEST"
-    SEEDS_PID=$!
+# start_background_tests ARGUMENTS...: runs `cargo test` in idle time. These tests must not read a real clock.
+start_background_tests() {
+    in_idle_time "$TEMP/background.log" cargo test --locked "$@"
+    BACKGROUND_PID=$!
 }
 
-# The stage that waits for the seeds and shows their result.
-await_seeds() {
+# await_background_tests NAME: the stage that waits for them and shows their result.
+await_background_tests() {
     local status=0 begin=$SECONDS
-    STAGE='seeds of the simulation'
+    STAGE=$1
     printf '\n==== %s: they have been running in the background\n' "$STAGE"
-    wait "$SEEDS_PID" || status=$?
-    cat "$TEMP/seeds.log"
+    wait "$BACKGROUND_PID" || status=$?
+    cat "$TEMP/background.log"
     end_stage "$status" $((SECONDS - begin))
 }
 
 run_quick_stages() {
+    local name simulated=() under_load=() others=(--lib --bins)
+    while read -r name; do
+        case $name in
+            quorum | simulation) simulated+=(--test "$name") ;;
+            under_load) under_load+=(--test "$name") ;;
+            *) others+=(--test "$name") ;;
+        esac
+    done < <(sed -n '/^\[\[test\]\]/,/^$/s/^name = "\(.*\)"/\1/p' Cargo.toml)
     export RINGKV_SIM_SEEDS=${RINGKV_SIM_SEEDS:-40} RINGKV_CONFORMANCE_SEEDS=${RINGKV_CONFORMANCE_SEEDS:-30}
     export RINGKV_FAULT_SECONDS=${RINGKV_FAULT_SECONDS:-15}
     check_style
     stage 'test build' cargo test --locked --no-run
-    start_seeds
-    # Most tests of real nodes spend much of their time waiting, so two of them can share a core.
-    stage tests cargo test --locked -- --test-threads $((2 * $(nproc))) --skip "$SEEDS_TEST" "${UNDER_LOAD[@]/#/--skip=}"
-    stage 'tests under load' cargo test --locked -- "${UNDER_LOAD[@]}"
+    start_background_tests "${simulated[@]}" -- --skip "$SCENARIOS_TEST"
+    # Most tests of real nodes spend much of their time waiting, so three of them can share a core.
+    stage tests cargo test --locked "${others[@]}" -- --test-threads $((3 * $(nproc)))
+    stage 'tests under load' cargo test --locked "${under_load[@]}"
+    stage 'fixed scenarios' cargo test --locked --test simulation "$SCENARIOS_TEST"
+    stage 'examples in the documentation' cargo test --locked --doc
     test_rdb_samples
-    await_seeds
+    await_background_tests 'simulated clusters'
     printf '\n==== the quick stages passed; the gate is scripts/test.sh without --quick\n'
 }
 
@@ -125,14 +136,14 @@ run_all_stages() {
     stage 'release build' cargo build --release --locked
     RINGKV_BIN=$(release_binary)
     export RINGKV_BIN
-    start_seeds
+    start_background_tests --test simulation "$SEEDS_TEST"
     stage smoke "$ROOT/scripts/smoke.sh"
     stage upgrade "$ROOT/scripts/upgrade.sh"
     stage clients "$ROOT/scripts/clients.sh"
     stage 'job queue' "$ROOT/scripts/job_queue_faults.sh"
     stage growth "$ROOT/scripts/job_queue_growth.sh"
     stage dashboard "$ROOT/scripts/dashboard.sh"
-    await_seeds
+    await_background_tests 'seeds of the simulation'
     stage budget "$ROOT/scripts/budget.sh"
     printf '\n==== all stages passed\n'
 }
