@@ -33,6 +33,8 @@ impl ClientReply {
     pub(super) fn of_update(reply: &[u8]) -> Self {
         let text = String::from_utf8_lossy(reply).trim_end().to_owned();
         match text.as_bytes() {
+            // Its reason may say that something could not be reverted.
+            _ if text.starts_with("-INDETERMINATE ") => Self::Indeterminate(text),
             [b'-', ..] if text.contains("nothing was written") => Self::NotWritten(text),
             [b'-', ..] if text.contains("reverted") => Self::Reverted(text),
             [b'-', ..] => Self::Indeterminate(text),
