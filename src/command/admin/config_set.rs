@@ -24,7 +24,7 @@ use super::update_limits::{self, UpdateLimit};
 use super::{config_get, tls_settings};
 
 /// Why an existing setting cannot be changed.
-const SHARED: &str = "all nodes have to agree on it: change it in the configuration of each and restart them";
+const SHARED: &str = "all nodes have to agree on it: change it for the whole cluster with CLUSTER SET or `ringkv set`";
 const IMMUTABLE: &str = "can't set immutable config";
 const NO_DIRECTORY: &str = "this node keeps its data in memory alone: restart it with a directory (dir, --dir)";
 const DUPLICATE: &str = "duplicate parameter";
