@@ -152,7 +152,8 @@ impl Leaf {
         } else {
             header[0] = LONG;
             body[..8].copy_from_slice(&prefix(key).to_be_bytes());
-            let bytes = key.iter().chain(value).copied().collect();
+            // Two copies of whole slices are many times quicker than one of an iterator, which goes byte by byte.
+            let bytes = [key, value].concat().into();
             self.long.insert(at.long, LongEntry { key_len: key.len(), bytes });
         }
         self.used += size;
