@@ -24,6 +24,8 @@ mod groups;
 mod health;
 #[path = "quorum/hints.rs"]
 mod hints;
+#[path = "quorum/indeterminate_writes.rs"]
+mod indeterminate_writes;
 #[path = "quorum/large_values.rs"]
 mod large_values;
 #[path = "quorum/members.rs"]

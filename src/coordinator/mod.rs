@@ -35,6 +35,7 @@ use crate::version::Version;
 use cluster::idle_nodes::IdleNodes;
 use reads::read_sampler::ReadSampler;
 use writes::in_flight_writes::InFlightWrites;
+use writes::indeterminate_keys::IndeterminateKeys;
 use writes::write_group::WriteGroup;
 
 pub use batch::PendingBatch;
@@ -76,6 +77,7 @@ pub struct ConsistentHashingKvStore {
     read_sampler: ReadSampler,
     /// Nodes that have no subscribers, so that messages need not be sent to them.
     idle_nodes: IdleNodes,
+    indeterminate_keys: IndeterminateKeys,
 }
 
 impl ConsistentHashingKvStore {
@@ -92,6 +94,7 @@ impl ConsistentHashingKvStore {
             next_group: Mutex::default(),
             forwarded: AtomicU64::new(0),
             idle_nodes: IdleNodes::new(config.nodes.len()),
+            indeterminate_keys: IndeterminateKeys::default(),
             read_sampler,
             replica,
             node,

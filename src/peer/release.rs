@@ -28,6 +28,7 @@
 //! |---|---|---|
 //! | typed results of forwarded updates | the text of the reply says whether to try again | `coordinator/update/result.rs` |
 //! | the announcement of a stop | it forwards updates to a stopping node until the link closes | `coordinator/update/stopping.rs` |
+//! | the rewrite after a write of unknown outcome | as a proposer it does not write a key that is unchanged | `coordinator/update/forward.rs` |
 //! | deferred acks, and questions about a write | a plain write does not wait for a transaction | `coordinator/writes/inquiry.rs`, `replica/update/transactions.rs` |
 //! | the settling of a part of a transaction | a transaction is settled whole | `coordinator/update/settling.rs` |
 //! | questions about removals | tombstones go by digests alone, and no witness confirms an expiry | `node/repair/early_drop.rs`, `coordinator/cluster/publish/removals.rs` |

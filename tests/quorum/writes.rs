@@ -309,24 +309,3 @@ async fn a_restamped_write_was_not_read_before() {
     let last = cluster.get(1, &key).await;
     assert!(read != ClientReply::value("x") || last != ClientReply::value("x"), "x, y and x again");
 }
-
-/// Only node 1 has got the SET, and it is away when the DEL asks the others.
-#[tokio::test(start_paused = true)]
-async fn a_write_of_unknown_outcome_outlasts_a_delete_that_finds_nothing_but_not_one_behind_a_set() {
-    for (sets_first, deleted, read) in [(false, ":0", ClientReply::value("unknown")), (true, ":1", ClientReply::nil())]
-    {
-        let cluster = Setup::new(3, (3, 2, 2)).start().await;
-        cluster.network.cut(index(2), index(0));
-        cluster.network.cut_one_way(index(1), index(2));
-        cluster.network.cut(index(1), index(0));
-        assert!(matches!(cluster.set(2, "k", "unknown").await, ClientReply::Indeterminate(_)));
-        cluster.network.heal_all();
-        cluster.isolate(1);
-        cluster.wait_until("two are linked", |cluster| cluster.is_linked(0, 2) && cluster.is_linked(2, 0)).await;
-        assert!(!sets_first || cluster.set(2, "k", "v").await.is_done());
-        assert_eq!(cluster.update(2, "DEL k").await, ClientReply::value(deleted));
-        cluster.network.heal_all();
-        cluster.sleep_ms(20_000).await;
-        assert_eq!(cluster.get(0, "k").await, read);
-    }
-}

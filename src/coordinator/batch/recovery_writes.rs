@@ -87,6 +87,12 @@ impl Batch<'_> {
                         if !matches!(completion, Completion::Outcome(Outcome::Written(_))) {
                             self.hints.get_or_insert_default().exclude(progress.stamps());
                         }
+                        if let Completion::Outcome(Outcome::Failed(QuorumError::Indeterminate { .. })) = completion
+                            && let OperationState { key, progress: Progress::Write { .. }, .. } =
+                                &self.operations[operation]
+                        {
+                            self.coordinator.indeterminate_keys.insert(key);
+                        }
                         self.complete(operation, completion);
                     }
                 }
@@ -176,6 +182,7 @@ impl Batch<'_> {
                     Outcome::Written(ReplacedRecord::default())
                 }
                 Progress::Done(_) => {
+                    self.coordinator.indeterminate_keys.insert(&self.operations[operation].key);
                     let reason = Some("a later write of the same key that left with it failed".to_owned());
                     Outcome::Failed(QuorumError::Indeterminate { acks: 0, needed, reason })
                 }

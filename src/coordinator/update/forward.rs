@@ -11,8 +11,8 @@ use tokio::time::{Instant, timeout_at};
 use super::forwarding::{Forwarding, Proposers, Target};
 use super::queued_update::{QueuedUpdate, ReplyTo};
 use super::result::{failed, refused};
-use super::{Update, UpdateEngine, older_releases};
-use crate::codec::LARGE_BULK_BYTES;
+use super::{Traits, Update, UpdateEngine, older_releases, words};
+use crate::codec::{LARGE_BULK_BYTES, Protocol};
 use crate::coordinator::QuorumError;
 use crate::peer::{
     Exchange, LinkFault, LinkState, PeerMessage, PeerReply, PeerRequest, Reason, Release, UpdateRequest, UpdateResult,
@@ -205,6 +205,9 @@ impl UpdateEngine {
                 Some(ForwardResult::Reply(reply)) => older_releases::read_result(reply, &updates[position]),
                 None => self.unknown_outcome(proposer),
             };
+            if let UpdateResult::Unknown { .. } = result {
+                updates[position].keys.iter().for_each(|key| self.coordinator.indeterminate_keys.insert(key));
+            }
             forwarding.answered(position, proposer, result);
         }
     }
@@ -226,7 +229,11 @@ impl UpdateEngine {
         let (_, requests, count) = &mut messages[message];
         let is_open = update.is_open()
             || older_releases::is_sent_as_open(update) && !self.replica.peer_has(proposer, Release::Third);
-        push_update(requests, pending.id, update, is_open);
+        let mut words = update.to_words(is_open);
+        if update.traits.contains(Traits::REWRITE) && self.replica.peer_has(proposer, Release::Third) {
+            words::mark_rewrite(words.to_mut(), self.replica.clock.last());
+        }
+        push_update(requests, pending.id, update.protocol, &words);
         *count += 1;
         Sent { position, peer: Some((message, *count - 1, pending)), result }
     }
@@ -310,14 +317,13 @@ impl UpdateEngine {
     }
 }
 
-/// Appends the request that forwards an update under this id.
-pub(super) fn push_update(message: &mut PeerMessage, id: u64, update: &Update, is_open: bool) {
-    let words = update.to_words(is_open);
+/// Appends the request that forwards the words of an update under this id.
+pub(super) fn push_update(message: &mut PeerMessage, id: u64, protocol: Protocol, words: &[Bytes]) {
     let is_large = words.iter().any(|word: &Bytes| word.len() >= LARGE_BULK_BYTES);
     let command = words.iter().map(|word| if is_large { b"" } else { &**word }).collect();
-    let request = PeerRequest::Update(UpdateRequest::Forward { id, protocol: update.protocol, command });
+    let request = PeerRequest::Update(UpdateRequest::Forward { id, protocol, command });
     if is_large {
-        message.push_with_args(&request, &words);
+        message.push_with_args(&request, words);
         message.allow_reordering();
     } else {
         message.push(&request);

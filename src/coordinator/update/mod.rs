@@ -47,6 +47,7 @@ mod repair;
 mod replies;
 mod request;
 mod result;
+mod rewrites;
 mod round;
 mod run;
 mod settling;
@@ -70,6 +71,7 @@ use crate::ring::NodeNumber;
 use one_round::{Resolution, Schedule};
 use queue::KeyQueues;
 use replies::{UnconfirmedReplies, UpdateReply};
+use rewrites::Rewrites;
 use settling::Settling;
 
 pub use executor::{ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
@@ -123,9 +125,10 @@ impl UpdateEngine {
 
     /// Carries out updates, each of which names a key, and returns their results in order. Updates of one key take effect
     /// in order, unless a node fails meanwhile.
-    pub async fn update(self: &Arc<Self>, updates: Vec<Update>) -> Vec<UpdateResult> {
+    pub async fn update(self: &Arc<Self>, mut updates: Vec<Update>) -> Vec<UpdateResult> {
+        let rewrites = Rewrites::plan(&self.coordinator, &mut updates);
         if !self.allows_one_round() {
-            return Box::pin(self.forward(&updates)).await;
+            return rewrites.finish(Box::pin(self.forward(&updates)).await);
         }
         let (mut left, mut places) = (Vec::new(), Vec::new());
         let result = |(place, resolution)| match resolution {
@@ -144,7 +147,7 @@ impl UpdateEngine {
             }
             Box::pin(repair::wait_for_local_copies(self, &left)).await;
         }
-        results
+        rewrites.finish(results)
     }
 
     /// As [`Self::update`], for a single one.

@@ -16,6 +16,7 @@ use super::queued_update::{QueuedUpdate, ReplyTo};
 use super::replies::{PeerReplies, UpdateReply};
 use super::result::{failed, refused, refused_with, too_much_at_once};
 use super::round::Retries;
+use super::words::take_rewrite_mark;
 use super::{Action, LocalResult, Traits, Update, UpdateEngine, repair, slow};
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, TransactionError};
@@ -90,11 +91,17 @@ fn refresh(keys: Vec<Bytes>) -> QueuedUpdate {
 impl UpdateEngine {
     /// The update that a peer has forwarded; `None` if it is answered at once, because it is none or only reads.
     fn parse_forwarded(&self, forwarded: ForwardedUpdate) -> Option<(Update, NodeNumber, u64)> {
-        let ForwardedUpdate { from, id, protocol, command: words } = forwarded;
+        let ForwardedUpdate { from, id, protocol, command: mut words } = forwarded;
+        let mut traits = Traits::empty();
+        if let Some(clock) = take_rewrite_mark(&mut words) {
+            // If that clock is too far ahead, replicas refuse its writes anyway.
+            let _ = self.replica.clock.observe(clock, self.replica.wall.now());
+            traits = Traits::REWRITE;
+        }
         let result = match Update::parse(words, protocol, &*self.executor) {
             Ok(update) => match self.answer_from_own_copy(&update) {
                 Some(reply) => UpdateResult::unchanged(reply),
-                None => return Some((update, from, id)),
+                None => return Some((Update { traits: update.traits | traits, ..update }, from, id)),
             },
             Err(message) => refused_with(message),
         };

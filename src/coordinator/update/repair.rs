@@ -33,7 +33,7 @@ pub(super) async fn request(engine: Arc<UpdateEngine>, key: Bytes, proposer: Nod
     let replica = &engine.replica;
     let (pending, done) = replica.forwarded.begin(proposer);
     let (update, mut message) = (Update::repair(key.clone()), PeerMessage::new());
-    push_update(&mut message, pending.id, &update, false);
+    push_update(&mut message, pending.id, update.protocol, &update.to_words(false));
     let is_accepted =
         proposer != replica.number && engine.send_to_proposer(proposer, message).await.replies == [PeerReply::Ok];
     let reply = match is_accepted {

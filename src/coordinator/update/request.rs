@@ -66,6 +66,8 @@ bitflags! {
         const IN_PLACE = 1 << 4;
         /// It may add elements that another client takes. Only its client's node knows this.
         const PUSH = 1 << 5;
+        /// The keys that it names are written even if they do not change, which supersedes a write of unknown outcome.
+        const REWRITE = 1 << 6;
     }
 }
 

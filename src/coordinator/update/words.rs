@@ -10,6 +10,7 @@
 //! | an open script or transaction | `ROPEN count key... script or transaction`, with the keys that a trial run has found |
 //! | series | `RMANY "length..." update...` |
 //! | repair | `RSYNC key` |
+//! | an update that writes its keys even if they do not change | `RREWRITE clock update`, with the hybrid clock of its sender |
 //!
 //! A length is a number of words. The client's words stay as they are, without a copy.
 
@@ -27,7 +28,7 @@ use super::request::{
 };
 use crate::codec::Protocol;
 use crate::database::Database;
-use crate::version::Version;
+use crate::version::{Hlc, Version};
 
 const QUERY: &[u8] = b"RREAD";
 const SCRIPT: &[u8] = b"REVAL";
@@ -36,6 +37,7 @@ const TRANSACTION: &[u8] = b"REXEC";
 const OPEN: &[u8] = b"ROPEN";
 const SERIES: &[u8] = b"RMANY";
 const REPAIR: &[u8] = b"RSYNC";
+const REWRITE: &[u8] = b"RREWRITE";
 const ABSENT: &[u8] = b"-";
 const MODES: [(ScriptMode, &[u8]); 3] =
     [(ScriptMode::ReadWrite, b"RW"), (ScriptMode::ReadOnly, b"RO"), (ScriptMode::MemoryFull, b"FULL")];
@@ -102,6 +104,21 @@ impl Update {
         let members = members.map(|words| parse_single(words, protocol, executor)).collect::<Result<_, _>>()?;
         Ok(Self::series(Arc::new(members), protocol))
     }
+}
+
+/// Marks the words of an update that has [`Traits::REWRITE`]. Its ballot has to be above `clock`.
+pub(super) fn mark_rewrite(words: &mut Vec<Bytes>, clock: Hlc) {
+    words.splice(..0, [REWRITE.into(), numbers([clock.0])]);
+}
+
+/// Removes that mark, if the words have it, and returns its clock.
+pub(super) fn take_rewrite_mark(words: &mut Vec<Bytes>) -> Option<Hlc> {
+    let clock = match &words[..] {
+        [name, clock, ..] if name == REWRITE => Hlc(parse_number(clock)?),
+        _ => return None,
+    };
+    words.drain(..2);
+    Some(clock)
 }
 
 fn encode_script(call: &ScriptCall, words: &mut Vec<Bytes>) {

@@ -3,6 +3,7 @@
 mod deferral;
 pub(super) mod hint_collector;
 pub(super) mod in_flight_writes;
+pub(super) mod indeterminate_keys;
 pub(super) mod inquiry;
 pub(super) mod watermark_guard;
 pub(super) mod write;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::queued_update::{KeyClaims, QueuedUpdate, ReplyTo};
-use super::{Action, Update};
+use super::{Action, Traits, Update};
 use crate::coordinator::UpdateEngine;
 use crate::coordinator::update::key_write::fits_in_hint;
 use crate::coordinator::writes::write_coalescer::gather;
@@ -79,6 +79,7 @@ impl UpdateEngine {
     /// Whether an update may be tried in one round, as far as that is known without running it.
     fn is_eligible_for_one_round(&self, command: &Update) -> bool {
         command.has_one_key()
+            && !command.traits.contains(Traits::REWRITE)
             && self.coordinator.is_replica(command.slot)
             && command.argument_bytes() <= 2 * computed::PAYLOAD_BYTES_MAX
     }

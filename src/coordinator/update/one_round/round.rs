@@ -305,6 +305,7 @@ impl<'a> Round<'a> {
                     }
                 }
                 Decision::Indeterminate => {
+                    engine.coordinator.indeterminate_keys.insert(&key.name);
                     let reason = Some("a replica has not confirmed the revert".to_owned());
                     let error = failed(&QuorumError::Indeterminate { acks: 0, needed: 2, reason }, Reason::Refused);
                     updates.iter().for_each(|update| key.answer(replica, update, error.clone(), &mut for_peers));

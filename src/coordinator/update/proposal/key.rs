@@ -40,7 +40,7 @@ pub(super) enum Rewrite {
     Never,
     /// A replica has asked for the value.
     IfLacking,
-    /// An abandoned write has to be covered.
+    /// An abandoned write, or one of unknown outcome, has to be superseded.
     Always,
 }
 

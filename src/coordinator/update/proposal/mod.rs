@@ -231,6 +231,7 @@ impl Proposal {
     /// Begins an attempt, whose keys are to be prepared next.
     pub(super) fn begin_attempt(&mut self, engine: &UpdateEngine) {
         self.attempts += 1;
+        self.plan_rewrites();
         self.begin_transaction(engine);
         self.get_ahead_of_writes(engine);
         self.awaited = self.keys.len();
@@ -245,6 +246,16 @@ impl Proposal {
             }
             key.options.awaits_holders = awaits_holders;
             key.plan_cache(engine, fills_cache);
+        }
+    }
+
+    /// Has the keys of updates with [`Traits::REWRITE`] written in any case.
+    fn plan_rewrites(&mut self) {
+        let updates = self.updates.iter().filter(|update| update.command.traits.contains(Traits::REWRITE));
+        for name in updates.flat_map(|update| &update.command.keys) {
+            let position = self.position_of(name).expect("a group has the keys that its updates name");
+            let key = &mut self.keys[position];
+            (key.rewrite, key.options.needs_value) = (Rewrite::Always, true);
         }
     }
 
