@@ -169,6 +169,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .flags(INTERNAL.union(Flags::FAST))
         .arguments(&[UPDATE_ID, Argument::string("detail").optional().multiple(), Argument::string("reply")]),
     command(CommandId::RStop, "rstop", 2, "Announces that the sender stops, and takes no further updates.")
+        .documented(Group::Internal, "0.2.0", "O(1)")
         .flags(INTERNAL.union(Flags::FAST))
         .arguments(&[Argument::integer("incarnation")]),
 ];
