@@ -1,4 +1,4 @@
-//! The node as a process: builds and connects the parts, accepts connections, and stops in order.
+//! The node as a process: builds and connects the parts, accepts connections, and shuts down.
 
 mod accept;
 mod log;

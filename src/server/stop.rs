@@ -1,4 +1,4 @@
-//! The order in which a node stops, so that no command that has begun fails, at this node or at another one.
+//! The order in which a node stops, so that running commands can finish, here and at other nodes. Each step has a time limit.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use tokio_util::task::TaskTracker;
 
 use super::{RunningNode, ServeError};
 
-/// How long a step may take that waits for running commands.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a step may take that waits for running commands or tasks.
+const LONG_STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long any other step may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a step checks whether it is done.
@@ -21,13 +21,13 @@ impl RunningNode {
     /// Returns the error if its data could not be saved.
     pub async fn stop(self) -> Option<ServeError> {
         self.stop_listeners.kill();
-        wait_for("commands of clients", COMMAND_TIMEOUT, self.close_clients()).await;
-        wait_for("updates of peers", COMMAND_TIMEOUT, self.server.updates.finish_forwarded()).await;
+        wait_for("commands of clients", LONG_STEP_TIMEOUT, self.close_clients()).await;
+        wait_for("updates of peers", LONG_STEP_TIMEOUT, self.server.updates.finish_forwarded()).await;
         self.stop_sessions.kill();
         wait_for("sessions", STEP_TIMEOUT, join(&self.sessions)).await;
         wait_for("requests to peers", STEP_TIMEOUT, self.drain_links()).await;
         self.stop_tasks.cancel();
-        wait_for("tasks", COMMAND_TIMEOUT, join(&self.tasks)).await;
+        wait_for("tasks", LONG_STEP_TIMEOUT, join(&self.tasks)).await;
         let error = match self.disk_thread {
             Some(thread) => thread.stop().await.err(),
             None => None,

@@ -1,4 +1,4 @@
-//! A node stops in order and returns, while the clients of the others keep the same keys busy with transactions.
+//! A node shuts down gracefully and returns, while the clients of the others keep the same keys busy with transactions.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A proposer that stops in order leaves no update with an unknown outcome.
+//! A proposer that shuts down gracefully first returns the results of the updates that were forwarded to it.
 //!
 //! It is not enough to refuse new updates: one that is on its way when the connection closes gets no refusal, and its sender
 //! cannot know that it has not run. So the proposer tells its peers that it stops. They choose other proposers from then on,
