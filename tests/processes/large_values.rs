@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
+use parking_lot::Mutex;
 use ringkv::config::ClusterConfig;
 use ringkv::ring::{NodeNumber, Slot};
 
@@ -11,6 +12,9 @@ use super::*;
 
 /// Takes longer than `request_timeout_ms` if other requests have to wait for it.
 const LARGE_BYTES: usize = 100 << 20;
+
+/// Held by each test with such a value. Its nodes have `request_timeout_ms` to copy it, and keep two cores busy with that.
+static MACHINE: Mutex<()> = Mutex::new(());
 
 /// Clients that write small values, one at each node, one request at a time.
 struct SmallWriters {
@@ -76,6 +80,7 @@ fn assert_value_everywhere(cluster: &Cluster, nodes: usize, expected: &[u8]) {
 
 #[test]
 fn no_client_fails_beside_a_large_value() {
+    let _turn = MACHINE.lock();
     let cluster = Cluster::start(&Layout::of(3));
     let neighbours = SmallWriters::start(&cluster, &[0, 1, 2]);
     let mut client = cluster.node(0).client();
@@ -96,6 +101,7 @@ fn non_replica(cluster: &Cluster) -> usize {
 
 #[test]
 fn no_client_fails_beside_updates_of_a_large_value() {
+    let _turn = MACHINE.lock();
     let cluster = Cluster::start(&Layout::of(5));
     let neighbours = SmallWriters::start(&cluster, &[0, 1, 2, 3, 4]);
     let (mut client, mut value) = (cluster.node(non_replica(&cluster)).client(), large(b'v'));
@@ -128,6 +134,7 @@ fn a_client_reads_its_own_update_of_a_large_value_from_the_local_copy() {
 
 #[test]
 fn no_client_fails_beside_a_large_value_that_passes_through_a_node_without_a_copy() {
+    let _turn = MACHINE.lock();
     let cluster = Cluster::start(&Layout::of(5));
     let neighbours = SmallWriters::start(&cluster, &[0, 1, 2, 3, 4]);
     let (mut client, value) = (cluster.node(non_replica(&cluster)).client(), large(b'v'));
@@ -138,6 +145,7 @@ fn no_client_fails_beside_a_large_value_that_passes_through_a_node_without_a_cop
 
 #[test]
 fn a_node_that_hangs_amid_a_large_value_does_not_keep_it_from_its_quorum() {
+    let _turn = MACHINE.lock();
     let cluster = Cluster::start(&Layout::of(3));
     let (mut client, value) = (cluster.node(0).client(), large(b'v'));
     let hanging = thread::scope(|scope| {
