@@ -229,7 +229,8 @@ check_kill() {
 # ---- the run ----
 
 check_three() {
-    start_cluster 3
+    # This setting needs the directory that start_cluster.sh gives each node.
+    RINGKV_APPENDFSYNC=everysec start_cluster 3
     check_refusals
     check_all_node_pairs
     check_deleting

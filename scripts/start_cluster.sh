@@ -120,8 +120,10 @@ TOML
 }
 
 check_config() {
-    local complaint
-    complaint=$("$BIN" check --config "$CONFIG" </dev/null 2>&1 9>&-) || die "ringkv refuses $CONFIG:"$'\n'"$complaint"
+    local complaint settings=()
+    # Settings such as appendfsync are valid only with a directory, which this script is going to give the nodes.
+    if [[ -z $IN_MEMORY ]] && ! is_configured dir; then settings=("RINGKV_DIR=$DIR/data"); fi
+    complaint=$(env "${settings[@]}" "$BIN" check --config "$CONFIG" </dev/null 2>&1 9>&-) || die "ringkv refuses $CONFIG:"$'\n'"$complaint"
 }
 
 # Prints id and address of every [[nodes]] table, separated by a tab. Expects a file that has passed `ringkv check`.
