@@ -161,7 +161,7 @@ impl Search<'_> {
 
     /// Which of `next` to try: all that fit, except for most that no client saw. Only the length in an append's reply can reveal
     /// those, and no read comes in between. So they are tried only just before such an append, and of several with the same
-    /// length only one.
+    /// length only one. Deletes of unknown outcome are interchangeable once they have started, so only the first is tried.
     fn candidates(&self, next: &[usize], position: &SearchState) -> Vec<usize> {
         let tells = |step: &SearchStep| matches!(step.kind, StepKind::Append { length: Some(_), .. });
         let may_be_unseen = next.iter().any(|&at| tells(&self.steps.0[at]));
@@ -170,8 +170,10 @@ impl Search<'_> {
             let step = &self.steps.0[at];
             let is_wanted = match (step.is_unseen, &step.kind) {
                 (true, _) if !self.allows_unseen => false,
-                // A value that is appended to nothing shows that there was nothing before.
-                (true, StepKind::Write(None)) => !position.is_unseen,
+                // This holds for unseen ones too: a value that is appended to nothing shows that there was nothing before.
+                (_, StepKind::Write(None)) if step.returned == u64::MAX => {
+                    !position.is_unseen && shapes.insert((true, None))
+                }
                 (true, StepKind::Write(value)) => {
                     may_be_unseen && shapes.insert((true, value.as_ref().map(String::len)))
                 }

@@ -93,6 +93,19 @@ fn appended_values_follow_the_old_value() {
 }
 
 #[test]
+fn each_of_many_deletes_of_unknown_outcome_explains_one_lost_value() {
+    let check = |lost_values: u64| {
+        let deletes = (0..24).map(|at| format!("{at}-? del"));
+        let losses =
+            (1..=lost_values).flat_map(|at| [format!("{at}00-{at}01 set {at}"), format!("{at}02-{at}03 get nil")]);
+        let lines: Vec<String> = deletes.chain(losses).collect();
+        is_linearizable(&history(&lines.iter().map(String::as_str).collect::<Vec<_>>()))
+    };
+    assert_eq!(check(24), Ok(()));
+    assert!(check(25).is_err());
+}
+
+#[test]
 fn many_writes_of_unknown_outcome_do_not_hide_an_order() {
     let unknown: Vec<String> = (0..20).map(|at| format!("{}-? append {at:02}", at + 2)).collect();
     let known = ["0-1 set a", "40-41 append b 3", "50-51 get a.b", "52-53 append c 5", "60-61 get a.b.c"];
