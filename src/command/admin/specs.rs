@@ -4,7 +4,7 @@ use crate::command::catalog::common::LOADING_STALE;
 use crate::command::catalog::spec::{Argument, ArgumentKind, Categories, CommandId, CommandSpec, Flags, Group};
 
 pub(crate) const SERVER: &[CommandSpec] = &[
-    CommandSpec::new(CommandId::Time, "time", 1, "Returns the node's clock: Unix seconds, and microseconds in them.")
+    CommandSpec::new(CommandId::Time, "time", 1, "Returns the node's Unix time as seconds and microseconds.")
         .documented(Group::Server, "2.6.0", "O(1)")
         .flags(LOADING_STALE.union(Flags::FAST))
         .tips(&["nondeterministic_output"]),
@@ -72,7 +72,7 @@ pub(crate) const MONITORING: &[CommandSpec] = &[
     CommandSpec::new(CommandId::SlowLog, "slowlog", -2, "Groups the commands on slow commands.")
         .documented(Group::Server, "2.2.12", "That of the subcommand")
         .subcommands(SLOWLOG),
-    CommandSpec::new(CommandId::Latency, "latency", -2, "Groups the commands on how long others take.")
+    CommandSpec::new(CommandId::Latency, "latency", -2, "Groups the commands on latency.")
         .documented(Group::Server, "2.8.13", "That of the subcommand")
         .subcommands(LATENCY),
 ];

@@ -16,17 +16,23 @@ pub(crate) const CONNECTION: &[CommandSpec] = &[
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .arguments(&[MESSAGE.optional()]),
     command(CommandId::Echo, "echo", 2, "1.0.0", "Answers the message.").flags(FAST).arguments(&[MESSAGE]),
-    command(CommandId::Hello, "hello", -1, "6.0.0", "Chooses the protocol version, with AUTH and SETNAME on the way.")
-        .flags(PREAUTH)
-        .arguments(&[Argument::block(
-            "arguments",
-            &[
-                Argument::integer("protover"),
-                Argument::block("username_password", &[USERNAME, PASSWORD]).token("AUTH").optional(),
-                Argument::string("clientname").token("SETNAME").optional(),
-            ],
-        )
-        .optional()]),
+    command(
+        CommandId::Hello,
+        "hello",
+        -1,
+        "6.0.0",
+        "Chooses the protocol version, and may also log in and set a name.",
+    )
+    .flags(PREAUTH)
+    .arguments(&[Argument::block(
+        "arguments",
+        &[
+            Argument::integer("protover"),
+            Argument::block("username_password", &[USERNAME, PASSWORD]).token("AUTH").optional(),
+            Argument::string("clientname").token("SETNAME").optional(),
+        ],
+    )
+    .optional()]),
     command(CommandId::Auth, "auth", -2, "1.0.0", "Authenticates the connection.")
         .flags(PREAUTH)
         .arguments(&[USERNAME.optional(), PASSWORD]),
@@ -132,7 +138,7 @@ const CLIENT: &[CommandSpec] = &[
     )
     .flags(NOSCRIPT.union(Flags::NO_AUTH))
     .arguments(&[Argument::string("view").optional()]),
-    command(CommandId::ClientTracking, "client|tracking", -3, "6.0.0", "Has the client told when keys change.")
+    command(CommandId::ClientTracking, "client|tracking", -3, "6.0.0", "Notifies the client when keys change.")
         .flags(NOSCRIPT)
         .arguments(&[
             ON_OFF,
@@ -154,7 +160,7 @@ const CLIENT: &[CommandSpec] = &[
 ];
 
 pub(crate) const CONTROL: &[CommandSpec] = &[
-    CommandSpec::new(CommandId::Shutdown, "shutdown", -1, "Stops this node in order; the others go on.")
+    CommandSpec::new(CommandId::Shutdown, "shutdown", -1, "Shuts this node down gracefully; the others go on.")
         .documented(Group::Server, "1.0.0", "O(1)")
         .flags(ADMIN.union(Flags::ALLOW_BUSY).union(Flags::NO_MULTI))
         .arguments(&[

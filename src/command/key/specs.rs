@@ -105,7 +105,7 @@ pub(crate) const READS_AND_WRITES: &[CommandSpec] = &[
         .keys(KeySpec::every(1, &["RO"]))
         .arguments(KEYS)
         .handler(keys::count_existing),
-    CommandSpec::new(CommandId::Type, "type", 2, "Returns `string` for a key that exists, else `none`.")
+    CommandSpec::new(CommandId::Type, "type", 2, "Returns the type of a key's value, or `none` for a missing key.")
         .documented(Group::Generic, "1.0.0", "O(1)")
         .flags(READ_FAST)
         .also_in(Categories::KEYSPACE)
@@ -168,7 +168,7 @@ pub(crate) const ANY_TYPE: &[CommandSpec] = &[
         .keys(KeySpec::every(1, &["RO"]))
         .arguments(&[Argument::key().multiple()])
         .handler(keys::count_existing),
-    CommandSpec::new(CommandId::Rename, "rename", 3, "Gives a key another name, whatever had that before.")
+    CommandSpec::new(CommandId::Rename, "rename", 3, "Renames a key, and replaces any key with the new name.")
         .documented(Group::Generic, "1.0.0", "O(1)")
         .flags(Flags::WRITE)
         .also_in(Categories::KEYSPACE)
@@ -176,7 +176,7 @@ pub(crate) const ANY_TYPE: &[CommandSpec] = &[
         .arguments(RENAME_ARGUMENTS)
         .handler(moves::rename)
         .events(Events::Custom(moves::rename_events)),
-    CommandSpec::new(CommandId::RenameNx, "renamenx", 3, "Gives a key another name, unless a key has that.")
+    CommandSpec::new(CommandId::RenameNx, "renamenx", 3, "Renames a key, unless the new name is in use.")
         .documented(Group::Generic, "1.0.0", "O(1)")
         .flags(WRITE_FAST)
         .also_in(Categories::KEYSPACE)
@@ -234,7 +234,7 @@ const OBJECT: &[CommandSpec] = &[
         CommandId::ObjectEncoding,
         "object|encoding",
         "2.2.3",
-        "Returns how Redis would keep such a value: as `int`, `embstr` or `raw`.",
+        "Returns the encoding that Redis would use for such a value.",
     )
     .handler(|context| read_query::apply(ReadQuery::Encoding, context)),
     object(CommandId::ObjectFreq, "object|freq", "4.0.0", "Returns how often this node's copy of a key is read.")
@@ -298,7 +298,7 @@ pub(crate) const KEYSPACE: &[CommandSpec] = &[
 ];
 
 pub(crate) const MOVE: &[CommandSpec] =
-    &[CommandSpec::new(CommandId::Move, "move", 3, "Moves a key to another database, unless that has the name.")
+    &[CommandSpec::new(CommandId::Move, "move", 3, "Moves a key to another database, unless it exists there.")
         .documented(Group::Generic, "1.0.0", "O(1)")
         .flags(WRITE_FAST)
         .also_in(Categories::KEYSPACE)

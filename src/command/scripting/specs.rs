@@ -50,7 +50,7 @@ const SUBCOMMANDS: &[CommandSpec] = &[
         "script|kill",
         2,
         "2.6.0",
-        "Ends the scripts that have run for long at any node; nothing of them is done.",
+        "Ends long-running scripts at all nodes, and discards their writes.",
     )
     .documented(Group::Scripting, "2.6.0", "O(1)")
     .flags(Flags::NOSCRIPT.union(Flags::ALLOW_BUSY)),

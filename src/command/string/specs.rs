@@ -22,12 +22,12 @@ pub(crate) const COUNTERS: &[CommandSpec] = &[
         CommandId::Decr,
         "decr",
         2,
-        "Takes one from a key's integer and returns the rest; a missing key counts as 0.",
+        "Subtracts one from a key's integer and returns the result; a missing key counts as 0.",
     )
     .arguments(&[Argument::key()])
     .handler(counters::decr)
     .events(Events::Edit('$', "incrby")),
-    counter(CommandId::IncrByFloat, "incrbyfloat", 3, "Adds to a key's decimal fraction and returns the sum.")
+    counter(CommandId::IncrByFloat, "incrbyfloat", 3, "Adds to a key's floating-point number and returns the sum.")
         .documented(Group::String, "2.6.0", "O(1)")
         .arguments(&[Argument::key(), Argument::new("increment", ArgumentKind::Double)])
         .handler(floats::incr_by_float)
@@ -36,7 +36,7 @@ pub(crate) const COUNTERS: &[CommandSpec] = &[
         .arguments(&[Argument::key(), Argument::integer("increment")])
         .handler(counters::incr_by)
         .events(Events::Edit('$', "incrby")),
-    counter(CommandId::DecrBy, "decrby", 3, "Takes from a key's integer and returns the rest.")
+    counter(CommandId::DecrBy, "decrby", 3, "Subtracts from a key's integer and returns the result.")
         .arguments(&[Argument::key(), Argument::integer("decrement")])
         .handler(counters::decr_by)
         .events(Events::Edit('$', "incrby")),
@@ -68,13 +68,18 @@ pub(crate) const IFDNE: Argument = Argument::string("ifdne-digest").token("IFDNE
 const PER_BYTE: &str = "O(N), N being the length of the value";
 
 pub(crate) const STRINGS: &[CommandSpec] = &[
-    string(CommandId::SetNx, "setnx", 3, "Writes a key's value unless the key exists; whether it did.")
-        .documented(Group::String, "1.0.0", "O(1)")
-        .flags(WRITE_DENYOOM_FAST)
-        .keys(KeySpec::first(&["OW", "insert"]))
-        .arguments(&[KEY, VALUE])
-        .handler(set::set_nx)
-        .events(Events::Replace('$', "set")),
+    string(
+        CommandId::SetNx,
+        "setnx",
+        3,
+        "Writes a key's value unless the key exists, and returns 1 if it has written it.",
+    )
+    .documented(Group::String, "1.0.0", "O(1)")
+    .flags(WRITE_DENYOOM_FAST)
+    .keys(KeySpec::first(&["OW", "insert"]))
+    .arguments(&[KEY, VALUE])
+    .handler(set::set_nx)
+    .events(Events::Replace('$', "set")),
     string(CommandId::SetEx, "setex", 4, "Writes a key's value, which expires after so many seconds.")
         .documented(Group::String, "2.0.0", "O(1)")
         .flags(WRITE_DENYOOM)
@@ -255,7 +260,7 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
         .handler(bits::bit_op)
         .option_needs(Release::Third, bits::later_operation)
         .events(Events::Replace('$', "set")),
-    bitmap(CommandId::BitField, "bitfield", -2, "Reads, writes and counts up integers at any bits of a value.")
+    bitmap(CommandId::BitField, "bitfield", -2, "Reads, writes and increments integers at any bits of a value.")
         .documented(Group::Bitmap, "3.2.0", PER_FIELD)
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "access", "update", "variable_flags"]))

@@ -24,7 +24,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     .flags(FAST)
     .keys(KeySpec::every(1, &["RO"]))
     .arguments(&[Argument::key().multiple()]),
-    command(CommandId::Unwatch, "unwatch", 1, "2.2.0", "Watches no keys any more.").flags(FAST),
+    command(CommandId::Unwatch, "unwatch", 1, "2.2.0", "Stops watching all keys.").flags(FAST),
 ];
 
 const fn command(

@@ -67,7 +67,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .events(Events::Edit('h', "hincrby"))
         .in_place()
         .needs(Release::Second),
-    command(CommandId::HIncrByFloat, "hincrbyfloat", 4, "Adds to a field's decimal fraction and returns the sum.")
+    command(CommandId::HIncrByFloat, "hincrbyfloat", 4, "Adds to a field's floating-point number and returns the sum.")
         .documented(Group::Hash, "2.6.0", "O(log N)")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
         .keys(KeySpec::first(&["RW", "access", "update"]))
