@@ -168,7 +168,7 @@ pub(crate) const ANY_TYPE: &[CommandSpec] = &[
         .keys(KeySpec::every(1, &["RO"]))
         .arguments(&[Argument::key().multiple()])
         .handler(keys::count_existing),
-    CommandSpec::new(CommandId::Rename, "rename", 3, "Renames a key, and replaces any key with the new name.")
+    CommandSpec::new(CommandId::Rename, "rename", 3, "Renames a key, and overwrites the destination if it exists.")
         .documented(Group::Generic, "1.0.0", "O(1)")
         .flags(Flags::WRITE)
         .also_in(Categories::KEYSPACE)

@@ -170,7 +170,7 @@ impl Search<'_> {
             let step = &self.steps.0[at];
             let is_wanted = match (step.is_unseen, &step.kind) {
                 (true, _) if !self.allows_unseen => false,
-                // This holds for unseen ones too: a value that is appended to nothing shows that there was nothing before.
+                // Even an unseen delete is tried before any step: a read of a value that was appended to nothing reveals it.
                 (_, StepKind::Write(None)) if step.returned == u64::MAX => {
                     !position.is_unseen && shapes.insert((true, None))
                 }
