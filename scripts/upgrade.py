@@ -1,10 +1,12 @@
 """Upgrades the nodes of a running cluster one by one to another release, and downgrades them again, under load.
 
-    upgrade.py --dir DIR --earlier BINARY --later BINARY --restart SCRIPT [--strings-only]
+    upgrade.py --dir DIR --earlier BINARY --later BINARY --restart SCRIPT [--strings-only | --without-functions]
 
-Meanwhile clients of every node use strings, collections, transactions, scripts and queues. Their replies are checked at once, and their
-keys at every node in the end. Then all nodes are stopped and started with the later release, which must show the same data, and once
-more with the earlier one. --strings-only is for an earlier release that has neither other types nor directories.
+Meanwhile clients of every node use strings, collections, transactions, scripts, queues, functions and hash fields that expire.
+Their replies are checked at once, and their keys at every node in the end. Then all nodes are stopped and started with the later release,
+which must show the same data, and once more with the earlier one.
+--strings-only is for an earlier release that has neither other types nor directories.
+--without-functions is for one that has neither functions nor hash fields that expire.
 scripts/upgrade.sh calls this script, and starts and stops the cluster.
 """
 
@@ -21,6 +23,7 @@ from pathlib import Path
 
 from upgrading.applications import Applications
 from upgrading.client import Client, Connection, Reply, UpgradeStatus
+from upgrading.leases import SHORT_LEASE_MS, LeaseClient
 from upgrading.strings import StringClient, miscounted, wrong_values
 
 # Longest wait for a node to exit, and for the cluster to be ready after a restart.
@@ -194,17 +197,24 @@ def main() -> int:
     for name in ("--dir", "--earlier", "--later", "--restart"):
         parser.add_argument(name, required=True)
     parser.add_argument("--strings-only", action="store_true")
+    parser.add_argument("--without-functions", action="store_true")
     arguments = parser.parse_args()
     cluster = Cluster(arguments)
     status = UpgradeStatus([port for _, _, port in cluster.nodes()], FIRST_RELEASE_REFUSALS if arguments.strings_only else ())
     strings = [StringClient(number, status) for number in range(CLIENTS_PER_NODE * len(status.ports))]
     applications = None if arguments.strings_only else Applications(status)
-    clients = [*strings, *(applications.clients() if applications else [])]
+    has_functions = not (arguments.strings_only or arguments.without_functions)
+    leases = [LeaseClient(node, status) for node in range(len(status.ports)) if has_functions]
+    for lease_client in leases:
+        lease_client.load_library()
+    clients = [*strings, *leases, *(applications.clients() if applications else [])]
 
     def check(port: int) -> list[str]:
-        return [*wrong_values(port, strings), *miscounted(port, strings), *(applications.check(port) if applications else [])]
+        found = [*wrong_values(port, strings), *miscounted(port, strings), *(applications.check(port) if applications else [])]
+        return found + [text for client in leases for text in client.check(port)]
 
     run_load(cluster, status, clients, arguments.earlier, arguments.later)
+    time.sleep(SHORT_LEASE_MS / 1000)
     errors = [text for client in clients for text in client.errors]
     for port in status.ports:
         errors += check(port)
@@ -213,6 +223,8 @@ def main() -> int:
     keys = sum(len(client.expected_values) for client in strings)
     print(f"  {served_by(clients)} requests of {keys} keys; {allowed_failures} failed at nodes that restarted")
     print(f"  {sum(client.interrupted for client in clients)} updates ended INDETERMINATE because the node that carried them out stopped")
+    if leases:
+        print(f"  {sum(len(client.leases.certain) for client in leases)} fields with an expiry were written by a function")
     if applications:
         print(f"  {applications.summary()}")
         cluster.wait_until_ready()

@@ -5,13 +5,14 @@
 #
 # From the second release on, the nodes have directories, and the clients also use collections, transactions, scripts and blocking
 # commands. In the end all nodes are stopped, and each of the two releases must open the directories that the other has left.
+# From the third release on, the clients also load and call functions, and write hash fields that expire.
 #
 # While a node of the first release is left, updates may fail in two ways: with INDETERMINATE, or reverted because another proposer
 # updated the same key. The script prints how often that happened.
 #
 # Usage: scripts/upgrade.sh [COMMIT...] [--build-only] [--help]
 #
-#   COMMIT        the earlier release, as a git revision (default: 58a3128, 6f0afff, and the newest tag before this commit)
+#   COMMIT        the earlier release, as a git revision (default: 58a3128, 6f0afff, 45f40c1e, and the newest tag before this commit)
 #   --build-only  only build the earlier releases
 #   --help        this text
 #
@@ -26,6 +27,8 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 FIRST_RELEASE=58a3128
 # The first release with directories, collections, transactions and scripts.
 SECOND_RELEASE=6f0afff
+# 0.2.0, the first release with functions and hash fields that expire.
+THIRD_RELEASE=45f40c1e
 NODES=3
 REQUEST_TIMEOUT_MS=3000
 # Time limit for the upgrade and downgrade of one cluster.
@@ -43,11 +46,11 @@ parse_arguments() {
     read_options --build-only:BUILD_ONLY -- "$@"
 }
 
-# Sets the default COMMITS: the first two releases, and the newest tag before this commit if there is one.
+# Sets the default COMMITS: the first three releases, and the newest tag before this commit if there is one.
 choose_commits() {
     local tag
     ((${#COMMITS[@]})) && return
-    COMMITS=("$FIRST_RELEASE" "$SECOND_RELEASE")
+    COMMITS=("$FIRST_RELEASE" "$SECOND_RELEASE" "$THIRD_RELEASE")
     if tag=$(git -C "$ROOT" describe --tags --abbrev=0 'HEAD^' 2>/dev/null); then COMMITS+=("$tag"); fi
 }
 
@@ -100,6 +103,7 @@ start_earlier() {
 upgrade() {
     local dir=$TEMP/${1//\//_} options=()
     build_earlier "$1"
+    git -C "$ROOT" merge-base --is-ancestor "$THIRD_RELEASE" "$1" || options=(--without-functions)
     git -C "$ROOT" merge-base --is-ancestor "$SECOND_RELEASE" "$1" || options=(--strings-only)
     start_on_free_ports "$NODES" start_earlier "$dir"
     say "upgrading a cluster of $1 under load"
