@@ -95,6 +95,7 @@ const FEATURES: &[(&str, Release)] = &[
     ("cluster-id", Release::Second),
     ("transaction-messages", Release::Third),
     ("field-expiry", Release::Third),
+    ("release-0.3", Release::Fourth),
 ];
 
 /// A release of ringkv. Each one can do all that the earlier ones can.
@@ -104,13 +105,15 @@ pub enum Release {
     First = 1,
     /// Commit 6f0afff: all data types, transactions, disks, users and changes of members.
     Second,
-    /// This one.
+    /// 0.2.0, commit 45f40c1e: functions, expiry of hash fields, Sentinel mode.
     Third,
+    /// This one.
+    Fourth,
 }
 
 impl Release {
     /// The release of this program.
-    pub const CURRENT: Self = Self::Third;
+    pub const CURRENT: Self = Self::Fourth;
 
     /// The value of the field `features` that a node of this release sends.
     pub(super) fn features(self) -> String {
@@ -121,7 +124,7 @@ impl Release {
     pub(super) fn from_features(text: &[u8]) -> Self {
         let is_listed = |name: &str| text.split(|&byte| byte == b',').any(|listed| listed == name.as_bytes());
         let is_complete = |release: &Self| release.feature_names().all(is_listed);
-        [Self::Third, Self::Second].into_iter().find(is_complete).unwrap_or(Self::First)
+        [Self::Fourth, Self::Third, Self::Second].into_iter().find(is_complete).unwrap_or(Self::First)
     }
 
     fn feature_names(self) -> impl Iterator<Item = &'static str> {
@@ -147,7 +150,7 @@ impl Capabilities {
     pub const fn of(release: Release) -> Self {
         match release {
             Release::First => Self { newest_protocol: BASE_PROTOCOL, release },
-            Release::Second | Release::Third => Self { newest_protocol: NEWEST_PROTOCOL, release },
+            Release::Second | Release::Third | Release::Fourth => Self { newest_protocol: NEWEST_PROTOCOL, release },
         }
     }
 
@@ -169,7 +172,7 @@ mod tests {
     #[test]
     fn each_release_is_known_by_its_features() {
         assert_eq!(Release::Second.features(), OF_SECOND);
-        for release in [Release::First, Release::Second, Release::Third] {
+        for release in [Release::First, Release::Second, Release::Third, Release::Fourth] {
             assert_eq!(Release::from_features(release.features().as_bytes()), release);
         }
     }

@@ -190,7 +190,7 @@ fn update_of(server: &Server, call: ScriptCall, protocol: Protocol) -> Update {
         || !source.is_some_and(declared::uses_only_declared_keys);
     let (keys, mut traits) = (call.keys().into(), if is_open { Traits::OPEN } else { Traits::empty() });
     // An older proposer would call these unknown. This node has the global, and tells which nodes to upgrade for a command.
-    if !server.replica.all_have(Release::CURRENT) && source.is_some_and(mentions_new_name) {
+    if !server.replica.all_have(Release::Third) && source.is_some_and(mentions_new_name) {
         traits |= Traits::PROPOSE_LOCALLY;
     }
     Update::new(Action::Script(Arc::new(call)), keys, traits, protocol)
@@ -199,7 +199,7 @@ fn update_of(server: &Server, call: ScriptCall, protocol: Protocol) -> Update {
 /// Whether the text of a script contains the global `server`, or the name of a command that needs this release.
 #[cold]
 fn mentions_new_name(source: &[u8]) -> bool {
-    let commands = table::everything().filter(|spec| spec.needs == Release::CURRENT).map(CommandSpec::short_name);
+    let commands = table::everything().filter(|spec| spec.needs == Release::Third).map(CommandSpec::short_name);
     let mut names = commands.chain(["server"]);
     names.any(|name| source.windows(name.len()).any(|word| word.eq_ignore_ascii_case(name.as_bytes())))
 }
