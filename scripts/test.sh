@@ -4,12 +4,15 @@
 # earlier releases (scripts/upgrade.sh), client libraries (scripts/clients.sh), BullMQ while nodes are killed (scripts/job_queue_faults.sh)
 # and while nodes join and leave (scripts/job_queue_growth.sh), the dashboard in a browser (scripts/dashboard.sh), and the budget of
 # instructions per operation (scripts/budget.sh).
-# Stops at the first stage that fails.
+# Stops at the first stage that fails, and prints the command that goes on from there.
 #
-# Usage: scripts/test.sh [--quick] [--help]
+# Usage: scripts/test.sh [STAGE...] [--from STAGE] [--quick] [--list] [--help]
 #
-#   --quick  only format, lints and the Rust tests: no documentation, no release build, and none of the stages that need one. The
-#            random tests run a tenth of their seeds, and the tests of faults a quarter of their time.
+#   STAGE         run only these stages, in their usual order. Each builds what it needs.
+#   --from STAGE  run this stage and all that follow it
+#   --quick       only format, lints and the Rust tests: no documentation, no release build, and none of the stages that need one. The
+#                 random tests run a tenth of their seeds, and the tests of faults a quarter of their time.
+#   --list        print the names of the stages that would run
 #
 # Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm, openssl, haproxy,
 # chromium and valgrind. As root on Debian, the script installs missing tools. Elsewhere it names the first missing tool and fails before the
@@ -30,12 +33,65 @@ SEEDS_TEST=promises_hold_under_random_faults
 # The only test of that binary that has real nodes, and so does read one.
 SCENARIOS_TEST=fixed_scenarios::all_pass
 
-QUICK='' STAGE='' BACKGROUND_PID=''
+ALL_STAGES=(
+    format lints script-lints docs test-build tests rdb-samples earlier-releases release-build
+    smoke upgrade clients job-queue growth dashboard seeds budget
+)
+QUICK_STAGES=(format lints script-lints test-build tests load-tests scenarios doc-tests rdb-samples simulated-tests)
+
+QUICK='' FROM='' LIST='' STAGE='' BACKGROUND_PID=''
+# The stages on the command line, and those that have still to pass.
+NAMED=() PENDING=()
 TIMES=()
 
+# is_among WORD WORDS...: whether WORD is one of WORDS.
+is_among() {
+    local word
+    for word in "${@:2}"; do [[ $word != "$1" ]] || return 0; done
+    return 1
+}
+
+# is_pending NAME: whether that stage has still to run. A name that no list has would never run, so it is an error.
+is_pending() {
+    is_among "$1" "${ALL_STAGES[@]}" "${QUICK_STAGES[@]}" || die "the stage $1 is missing from the lists of stages"
+    is_among "$1" "${PENDING[@]}"
+}
+
+parse_arguments() {
+    local word previous='' options=()
+    for word; do
+        if [[ $word == -* || $previous == --from ]]; then options+=("$word"); else NAMED+=("$word"); fi
+        previous=$word
+    done
+    read_options --quick:QUICK --list:LIST --from=FROM -- "${options[@]}"
+}
+
+# Sets PENDING to the stages that the command line asks for.
+choose_stages() {
+    local name first=$FROM known=("${ALL_STAGES[@]}")
+    [[ -z $QUICK ]] || known=("${QUICK_STAGES[@]}")
+    [[ -z $FROM || ${#NAMED[@]} == 0 ]] || usage_error "name stages or give --from, but not both"
+    for name in "${NAMED[@]}" ${FROM:+"$FROM"}; do
+        is_among "$name" "${known[@]}" || usage_error "there is no stage '$name'; the stages are: ${known[*]}"
+    done
+    for name in "${known[@]}"; do
+        [[ $name != "$first" ]] || first=''
+        if [[ -z $first ]] && is_among "$name" "${NAMED[@]:-$name}"; then PENDING+=("$name"); fi
+    done
+}
+
+# Prints the command that runs the present stage and those that are left.
+command_to_go_on() {
+    local rest="--from $STAGE"
+    ((${#NAMED[@]} == 0)) || rest=${PENDING[*]}
+    printf 'scripts/test.sh %s%s' "${QUICK:+--quick }" "$rest"
+}
+
 # stage NAME COMMAND...: prints a heading, runs COMMAND, and prints how long it took. Exits with an error if COMMAND fails.
+# Does nothing unless the stage was asked for.
 stage() {
     local status=0 begin=$SECONDS
+    is_pending "$1" || return 0
     STAGE=$1
     shift
     printf '\n==== %s: %s\n' "$STAGE" "$*"
@@ -46,8 +102,9 @@ stage() {
 # end_stage STATUS TIME: notes how many seconds the present stage took. Exits with an error unless STATUS is 0.
 end_stage() {
     TIMES+=("$(printf '%5d s  %s' "$2" "$STAGE")")
-    if (($1 == 124)); then die "$STAGE took longer than $STAGE_SECONDS_MAX s and was ended"; fi
-    (($1 == 0)) || die "$STAGE failed (exit code $1), see above"
+    if (($1 == 124)); then die "$STAGE took longer than $STAGE_SECONDS_MAX s and was ended. To go on: $(command_to_go_on)"; fi
+    (($1 == 0)) || die "$STAGE failed (exit code $1), see above. To go on: $(command_to_go_on)"
+    PENDING=("${PENDING[@]:1}")
     printf '==== %s: passed in %d s\n' "$STAGE" "$2"
 }
 
@@ -64,29 +121,33 @@ require_components() {
 
 # Reads the test dumps of redis/librdb, which are not part of this repository.
 test_rdb_samples() {
+    is_pending rdb-samples || return 0
     export RINGKV_RDB_SAMPLES=${RINGKV_RDB_SAMPLES:-$ROOT/../shared/rdb}
     if [[ -d $RINGKV_RDB_SAMPLES ]]; then
-        stage 'RDB samples' cargo test --locked --lib rdb::tests::files -- --ignored
+        stage rdb-samples cargo test --locked --lib rdb::tests::files -- --ignored
     else
-        TIMES+=('not run  RDB samples: set RINGKV_RDB_SAMPLES to the directory test/dumps of redis/librdb')
+        TIMES+=('not run  rdb-samples: set RINGKV_RDB_SAMPLES to the directory test/dumps of redis/librdb')
+        PENDING=("${PENDING[@]:1}")
     fi
 }
 
 check_style() {
     stage format cargo fmt --check
     stage lints cargo clippy --all-targets --locked -- -D warnings
-    stage 'lints of scripts' "$ROOT/scripts/lint.sh"
+    stage script-lints "$ROOT/scripts/lint.sh"
 }
 
-# start_background_tests ARGUMENTS...: runs `cargo test` in idle time. These tests must not read a real clock.
+# start_background_tests NAME ARGUMENTS...: runs `cargo test` in idle time for the stage NAME. These tests must not read a real clock.
 start_background_tests() {
-    in_idle_time "$TEMP/background.log" cargo test --locked "$@"
+    is_pending "$1" || return 0
+    in_idle_time "$TEMP/background.log" cargo test --locked "${@:2}"
     BACKGROUND_PID=$!
 }
 
 # await_background_tests NAME: the stage that waits for them and shows their result.
 await_background_tests() {
     local status=0 begin=$SECONDS
+    is_pending "$1" || return 0
     STAGE=$1
     printf '\n==== %s: they have been running in the background\n' "$STAGE"
     wait "$BACKGROUND_PID" || status=$?
@@ -106,50 +167,59 @@ run_quick_stages() {
     export RINGKV_SIM_SEEDS=${RINGKV_SIM_SEEDS:-40} RINGKV_CONFORMANCE_SEEDS=${RINGKV_CONFORMANCE_SEEDS:-30}
     export RINGKV_FAULT_SECONDS=${RINGKV_FAULT_SECONDS:-15}
     check_style
-    stage 'test build' cargo test --locked --no-run
-    start_background_tests "${simulated[@]}" -- --skip "$SCENARIOS_TEST"
+    stage test-build cargo test --locked --no-run
+    start_background_tests simulated-tests "${simulated[@]}" -- --skip "$SCENARIOS_TEST"
     # Most tests of real nodes spend much of their time waiting, so three of them can share a core.
     stage tests cargo test --locked "${others[@]}" -- --test-threads $((3 * $(nproc)))
-    stage 'tests under load' cargo test --locked "${under_load[@]}"
-    stage 'fixed scenarios' cargo test --locked --test simulation "$SCENARIOS_TEST"
-    stage 'examples in the documentation' cargo test --locked --doc
+    stage load-tests cargo test --locked "${under_load[@]}"
+    stage scenarios cargo test --locked --test simulation "$SCENARIOS_TEST"
+    stage doc-tests cargo test --locked --doc
     test_rdb_samples
-    await_background_tests 'simulated clusters'
-    printf '\n==== the quick stages passed; the gate is scripts/test.sh without --quick\n'
+    await_background_tests simulated-tests
 }
 
 run_all_stages() {
-    require_valgrind
-    require_redis_py
-    require_node_clients
-    require_tool haproxy haproxy
+    if is_pending budget; then require_valgrind; fi
+    if is_pending clients; then
+        require_redis_py
+        require_node_clients
+        require_tool haproxy haproxy
+    fi
     # One build of everything is quicker this way, and so are its tests. --quick keeps the incremental build of `cargo test`.
     export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
-    # The stage 'release build' waits for this build, and then runs the same command, which shows any error.
-    in_idle_time /dev/null cargo build --release --locked
+    # The stage release-build waits for this build, and then runs the same command, which shows any error.
+    if is_pending release-build; then in_idle_time /dev/null cargo build --release --locked; fi
     check_style
-    stage documentation env RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked
-    stage 'test build' cargo test --locked --no-run
+    stage docs env RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked
+    stage test-build cargo test --locked --no-run
     stage tests cargo test --locked -- --skip "$SEEDS_TEST"
     test_rdb_samples
-    stage 'earlier releases' "$ROOT/scripts/upgrade.sh" --build-only
-    stage 'release build' cargo build --release --locked
-    RINGKV_BIN=$(release_binary)
-    export RINGKV_BIN
-    start_background_tests --test simulation "$SEEDS_TEST"
+    stage earlier-releases "$ROOT/scripts/upgrade.sh" --build-only
+    # Without this variable, each script brings the release build up to date itself.
+    unset RINGKV_BIN
+    if is_pending release-build; then
+        stage release-build cargo build --release --locked
+        RINGKV_BIN=$(release_binary)
+        export RINGKV_BIN
+    fi
+    start_background_tests seeds --test simulation "$SEEDS_TEST"
     stage smoke "$ROOT/scripts/smoke.sh"
     stage upgrade "$ROOT/scripts/upgrade.sh"
     stage clients "$ROOT/scripts/clients.sh"
-    stage 'job queue' "$ROOT/scripts/job_queue_faults.sh"
+    stage job-queue "$ROOT/scripts/job_queue_faults.sh"
     stage growth "$ROOT/scripts/job_queue_growth.sh"
     stage dashboard "$ROOT/scripts/dashboard.sh"
-    await_background_tests 'seeds of the simulation'
+    await_background_tests seeds
     stage budget "$ROOT/scripts/budget.sh"
-    printf '\n==== all stages passed\n'
 }
 
 main() {
-    read_options --quick:QUICK -- "$@"
+    parse_arguments "$@"
+    choose_stages
+    if [[ -n $LIST ]]; then
+        printf '%s\n' "${PENDING[@]}"
+        return
+    fi
     clean_up_at_exit
     cd "$ROOT"
     require_components
@@ -158,6 +228,11 @@ main() {
     require_tool chrt util-linux
     TEMP=$(mktemp -d)
     if [[ -n $QUICK ]]; then run_quick_stages; else run_all_stages; fi
+    if (($#)); then
+        printf '\n==== these stages passed; the gate is scripts/test.sh without arguments\n'
+    else
+        printf '\n==== all stages passed\n'
+    fi
     printf '%s\n' "${TIMES[@]}"
 }
 
