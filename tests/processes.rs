@@ -21,6 +21,8 @@ mod outages;
 mod pipelines;
 #[path = "processes/publish.rs"]
 mod publish;
+#[path = "processes/same_keys.rs"]
+mod same_keys;
 #[path = "processes/scripts.rs"]
 mod scripts;
 #[path = "processes/stopping.rs"]

@@ -254,6 +254,7 @@ impl Session {
         self.batch.out = buffers::acquire_output();
         let (node, replica) = (&self.server.node, &self.server.replica);
         self.batch.checks_writes = node.refuses_writes() | node.subscriptions.events.active().is_some();
+        self.batch.is_degraded = replica.is_degraded();
         if replica.topology.has_changed() {
             self.state.follow_quorum(replica.topology.quorum);
         }

@@ -231,12 +231,14 @@ async fn an_update_that_was_cut_short_does_not_undo_a_later_write() {
     let key = cluster.key_on(&[0, 1, 2]);
     assert!(cluster.set(0, &key, "0").await.is_done());
     cluster.sleep_ms(3000).await;
-    cluster.network.cut(index(0), index(1));
     cluster.network.cut(index(2), index(1));
-    cluster.wait_until("they miss it", |cluster| !cluster.is_linked(0, 1) && !cluster.is_linked(2, 1)).await;
+    cluster.wait_until("it is missed", |cluster| !cluster.is_linked(2, 1)).await;
+    // A proposer that missed a member at the start would lock the key, and no promise would have to guard it.
+    cluster.network.set_delay(index(0), index(1), Duration::from_millis(200));
     cluster.network.set_delay(index(2), index(0), Duration::from_millis(100));
     let cutting = async {
         cluster.sleep_ms(150).await;
+        cluster.network.cut(index(0), index(1));
         cluster.network.cut(index(0), index(2));
     };
     let command = format!("INCR {key}");

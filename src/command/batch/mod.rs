@@ -75,6 +75,8 @@ pub(crate) struct UpdateOrder {
 pub struct RequestBatch {
     /// Whether the node refused some writes or published events when the batch began, so that each command is checked.
     pub(crate) checks_writes: bool,
+    /// Whether a member was down or syncing when the batch began.
+    pub(crate) is_degraded: bool,
     /// Whether its reply becomes an element of the reply to EXEC, among which no message may stand.
     pub(crate) is_within_exec: bool,
     /// Replies that are known during dispatch; after [`Self::finish`], all replies.
@@ -458,7 +460,7 @@ impl RequestBatch {
                 reply::integer(&mut writer.out, count.cast_signed());
                 continue;
             }
-            updated.by_ref().take(pending.updates).for_each(|result| self.multi_key.add_deletion(&result));
+            updated.by_ref().take(pending.updates).for_each(|result| self.multi_key.add_update(&result));
             let ReplyKind::Group { end, members } = pending.kind else {
                 let ReplyWriter { out, large, .. } = &mut writer;
                 render(&pending, take_outcomes(&mut outcomes, pending.operations), &mut self.multi_key, out, large);

@@ -1,6 +1,6 @@
 //! Result of a command with many keys: a count, or the first failure.
 
-use crate::codec::{count_of, reply};
+use crate::codec::{count_of, is_error, reply};
 use crate::coordinator::{Outcome, ReplacedRecord};
 use crate::peer::{ReadRecord, UpdateResult};
 
@@ -40,10 +40,11 @@ impl MultiKeyResult {
         }
     }
 
-    /// Adds the result of an update that deletes a key, and replies with the number of values that it has deleted.
-    pub(super) fn add_deletion(&mut self, result: &UpdateResult) {
+    /// Adds the result of an update of one key. A write replies `OK`, and a deletion the number of deleted values.
+    pub(super) fn add_update(&mut self, result: &UpdateResult) {
         match count_of(result.bytes()).filter(|_| result.is_done()) {
             Some(count) => self.count += i64::from(count > 0),
+            None if result.is_done() && !is_error(result.bytes()) => {}
             None => _ = self.failure.get_or_insert_with(|| error_text(result)),
         }
     }

@@ -183,7 +183,10 @@ impl Context<'_> {
         let mut queued = 0;
         for argument in keys {
             let slot = Slot::of_key(request.arg(argument));
-            queued += usize::from(self.write_key(request, (argument, argument + 1), slot, None));
+            match self.is_degraded_write(argument) {
+                true => self.write_pair_as_update(argument, slot),
+                false => queued += usize::from(self.write_key(request, (argument, argument + 1), slot, None)),
+            }
         }
         self.push_multi_key_reply((queued, 0), coverage, ReplyKind::Stored, PartialReply::Stored);
         Ok(coverage.flow(end))
@@ -226,6 +229,9 @@ impl Context<'_> {
     #[inline(never)]
     fn write_single(&mut self, value: usize, expires_at: Option<UnixMs>) -> Flow {
         let (request, slot) = (self.request, self.slot);
+        if self.is_degraded_write(1) {
+            return self.write_as_update();
+        }
         if self.batch.has_read_of(slot) {
             return self.follow();
         }

@@ -9,10 +9,8 @@ pub(super) mod specs;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::codec::{count_of, reply};
-use crate::coordinator::{Action, Traits, Update, UpdateEngine};
+use crate::coordinator::{Traits, Update, UpdateEngine};
 use crate::ring::Slot;
 
 use super::catalog::spec::{CommandId, CommandSpec};
@@ -44,10 +42,7 @@ impl Context<'_> {
     /// Serves such a write by an update of each key, in words that nodes of every release know.
     pub(super) fn write_by_updates(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
         let (request, protocol) = (self.request, self.state.protocol);
-        let set = |key| {
-            let action = Action::Command(vec![Bytes::from_static(b"SET"), request.bytes(key), request.bytes(key + 1)]);
-            Update::new(action, [request.bytes(key)].into(), Traits::empty(), protocol)
-        };
+        let set = |key| self.update_of_pair(key);
         // One proposer for all updates of a key keeps their events in order.
         let delete = |key| Update {
             traits: Traits::empty(),

@@ -97,7 +97,7 @@ impl Context<'_> {
 
     /// Adds an update of one key that has other replicas to the batch, without searching its arguments for keys.
     #[inline]
-    fn join_batch_with_single_key(&mut self, spec: &CommandSpec) -> Flow {
+    pub(in crate::command) fn join_batch_with_single_key(&mut self, spec: &CommandSpec) -> Flow {
         let slot = self.slot;
         let route = route(Kind::Update, Place::Cluster, self.batch.earlier(|| Some([slot])));
         self.join_batch(self.to_update(spec, slot, &[1]), route)

@@ -26,15 +26,16 @@ const STARVED_DIVISOR: u32 = 4;
 const COMMON_PROMISES_DIVISOR: u32 = 4;
 
 impl Proposal {
-    /// Makes the next attempt a transaction, if it has several keys.
+    /// Makes the next attempt a transaction, if it has several keys or has to lock its only one.
     pub(super) fn begin_transaction(&mut self, engine: &UpdateEngine) {
         let replica = &engine.replica;
         let is_divided = || {
             self.is_too_large_to_record
                 || engine.coordinator.check_key_count(self.keys.len()).is_err() && self.is_divisible()
         };
+        let locks_only_key = self.must_lock_only_key(engine);
         // With nodes of an earlier release, keys of one slot are written one by one.
-        if self.keys.len() == 1 || is_divided() || !replica.all_have(Release::Second) {
+        if self.keys.len() == 1 && !locks_only_key || is_divided() || !replica.all_have(Release::Second) {
             if let Some(record) = self.own_record.take_if(|_| self.is_too_large_to_record) {
                 self.keys.retain(|key| key.name != record);
                 self.is_distributed = false;
@@ -52,7 +53,7 @@ impl Proposal {
         }
         let slots = || self.keys.iter().map(|key| key.slot);
         self.is_distributed = is_large || !self.left_out.is_empty() || !engine.coordinator.have_same_replicas(slots());
-        if self.is_distributed && !self.settles && self.own_record.is_none() {
+        if (self.is_distributed || locks_only_key) && !self.settles && self.own_record.is_none() {
             let neighbour = slots().find(|&slot| engine.coordinator.is_replica(slot)).unwrap_or(self.keys[0].slot);
             let id = Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation());
             let record = self.own_record.insert(commit_record::key(id, neighbour, is_large)).clone();
@@ -78,6 +79,18 @@ impl Proposal {
             is_large,
             ballot: OnceLock::new(),
         }));
+    }
+
+    /// Whether it has one key, and needs an intent for it. Without one, another proposer may take its promises away, and then
+    /// only an inquiry of all members can tell what has become of its write. The intent also names a commit record, which is
+    /// never written, because only intents of several keys are settled.
+    fn must_lock_only_key(&self, engine: &UpdateEngine) -> bool {
+        let quorum = engine.coordinator.quorum();
+        matches!(&self.keys[..], [key] if !key.is_commit_record())
+            && !self.settles
+            && 2 * quorum.write > quorum.replicas
+            && engine.replica.is_degraded()
+            && engine.replica.all_have(Release::Third)
     }
 
     /// Whether its keys may be written one by one if they cannot be a transaction.
