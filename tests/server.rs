@@ -3,12 +3,13 @@
 
 #[path = "server/abuse.rs"]
 mod abuse;
+#[path = "server/pipelines.rs"]
+mod pipelines;
 #[path = "server/requests.rs"]
 mod requests;
 #[path = "server/shutdown.rs"]
 mod shutdown;
 
-use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use crate::harness::{Cluster, Layout, NodeProcess, RawClient, Reply, Signal, TIMEOUT, command, poll_for, wait_until};
@@ -85,18 +86,12 @@ fn random_bytes(seed: u64, count: usize) -> Vec<u8> {
     bytes
 }
 
-/// Sends requests for a large value and reads nothing, until the node takes no more of them.
+/// Sends more requests for a large value than the sockets hold, and reads nothing.
 fn stall(measured: &MeasuredNode) -> RawClient {
     let value = vec![b'v'; MEGABYTE];
     let mut client = measured.client();
     assert_eq!(client.ask(&[b"SET", &b"large"[..], &value]), Reply::ok());
-    client.stream().set_write_timeout(Some(Duration::from_millis(500))).expect("a legal timeout");
-    let requests = b"GET large\r\n".repeat(6000);
-    loop {
-        match client.try_send(&requests) {
-            Ok(()) => assert!(measured.extra_bytes() < CLIENT_BYTES_MAX),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return client,
-            Err(error) => panic!("{error}"),
-        }
-    }
+    client.send(b"GET large\r\n".repeat(2 * MEGABYTE));
+    assert!(measured.extra_bytes() < CLIENT_BYTES_MAX);
+    client
 }

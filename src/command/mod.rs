@@ -53,6 +53,7 @@ pub use batch::reply_writer::LargeValue;
 pub use blocking::{BlockedClients, wake_clients};
 pub use client::kill_token::KillToken;
 pub use client::pause::{Pause, PauseScope};
+pub use client::query_buffers::QueryBuffers;
 pub use client::registry::{Client, ClientInfo, Clients};
 pub use client::state::{ReplyMode, SessionState};
 pub use internal::rejected_peers::RejectedPeers;

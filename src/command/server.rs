@@ -17,6 +17,7 @@ use super::acl::Users;
 use super::admin::report_exchange::ReportExchange;
 use super::admin::runtime_config::RuntimeConfig;
 use super::client::pause::Pause;
+use super::client::query_buffers::QueryBuffers;
 use super::client::registry::Clients;
 use super::internal::rejected_peers::RejectedPeers;
 use super::metrics::{Metrics, Statistics};
@@ -44,6 +45,8 @@ pub struct Server {
     pub tls: Option<Arc<Tls>>,
     /// The connected clients.
     pub clients: Clients,
+    /// How much their requests take while they wait to be served.
+    pub query_buffers: QueryBuffers,
     /// The pause of the clients (CLIENT PAUSE).
     pub pause: Pause,
     /// Cancelled by SHUTDOWN, which makes the owner of the node stop it.

@@ -221,6 +221,7 @@ pub(super) fn server_of(replica: Replica, peers: Arc<dyn NodeCommunicator>) -> S
         config_file: None,
         tls: None,
         clients: Clients::default(),
+        query_buffers: super::QueryBuffers::default(),
         pause: Pause::default(),
         shutdown: CancellationToken::new(),
         rejected_peers: RejectedPeers::default(),

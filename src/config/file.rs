@@ -210,6 +210,12 @@ impl Document<'_> {
             timeout: self.number(raw.timeout, &TIMEOUT, default.timeout)?,
             tcp_keepalive: self.number(raw.tcp_keepalive, &TCP_KEEPALIVE, default.tcp_keepalive)?,
             client_output_buffer_limit: self.output_limits(raw.client_output_buffer_limit)?,
+            client_query_buffer_limit: self
+                .parsed("client_query_buffer_limit", raw.client_query_buffer_limit, super::parse_query_buffer_limit)?
+                .unwrap_or(default.client_query_buffer_limit),
+            maxmemory_clients: self
+                .parsed("maxmemory_clients", raw.maxmemory_clients, str::parse)?
+                .unwrap_or(default.maxmemory_clients),
             databases: self.number(raw.databases, &DATABASES, default.databases)?,
             notify_keyspace_events: self
                 .parsed("notify_keyspace_events", raw.notify_keyspace_events, str::parse)?

@@ -11,6 +11,7 @@ mod disk;
 mod error;
 mod event_classes;
 mod file;
+mod input_limits;
 mod nodes;
 mod numeric_setting;
 mod output_limits;
@@ -35,6 +36,8 @@ pub use disk::{DiskConfig, SaveRule, SaveRules};
 pub use error::ConfigError;
 pub use event_classes::EventClasses;
 pub use file::LoadedConfig;
+pub use input_limits::MaxmemoryClients;
+pub(crate) use input_limits::{QUERY_BUFFER_BYTES_MIN, parse_query_buffer_limit};
 pub use numeric_setting::{
     ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX,
     MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES, NAME_BYTES_MAX, NODES_MAX, NumericSetting, REQUEST_TIMEOUT_MS,
@@ -182,6 +185,10 @@ pub struct ServerConfig {
     pub tcp_keepalive: u64,
     /// When a client that does not take its replies is closed; never by default.
     pub client_output_buffer_limit: OutputLimits,
+    /// The bytes of requests that may wait to be served before their client is closed.
+    pub client_query_buffer_limit: u64,
+    /// The same for all clients together.
+    pub maxmemory_clients: MaxmemoryClients,
     /// Whether INFO presents the node as one of a Redis Cluster, for tools that ask before they send CLUSTER commands.
     pub cluster_enabled: bool,
     /// What the cluster looks like to the clients of this node.
@@ -257,6 +264,8 @@ impl Default for ServerConfig {
             timeout: 0,
             tcp_keepalive: 300,
             client_output_buffer_limit: OutputLimits::default(),
+            client_query_buffer_limit: input_limits::QUERY_BUFFER_BYTES_DEFAULT,
+            maxmemory_clients: MaxmemoryClients::Bytes(0),
             databases: 16,
             notify_keyspace_events: EventClasses::default(),
             cluster_enabled: false,

@@ -69,6 +69,8 @@ pub(super) struct RawServer {
     pub(super) timeout: Entry,
     pub(super) tcp_keepalive: Entry,
     pub(super) client_output_buffer_limit: Entry,
+    pub(super) client_query_buffer_limit: Entry,
+    pub(super) maxmemory_clients: Entry,
     pub(super) databases: Entry,
     pub(super) notify_keyspace_events: Entry,
     pub(super) cluster_enabled: Entry,
@@ -253,6 +255,8 @@ fn advice_on_unknown_key(message: &str, key: &str) -> String {
         | "timeout"
         | "tcp_keepalive"
         | "client_output_buffer_limit"
+        | "client_query_buffer_limit"
+        | "maxmemory_clients"
         | "databases"
         | "notify_keyspace_events"
         | "cluster_enabled"

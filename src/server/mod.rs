@@ -27,9 +27,9 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::cli::ServeOptions;
 use crate::command::{
-    Clients, Commands, KillToken, Libraries, LibrariesError, Metrics, Pause, RejectedPeers, RuntimeConfig, Server,
-    Statistics, UsersError, configure_update_limits, replicate_functions, replicate_users, start_notifications,
-    track_remote_keys, wake_clients,
+    Clients, Commands, KillToken, Libraries, LibrariesError, Metrics, Pause, QueryBuffers, RejectedPeers,
+    RuntimeConfig, Server, Statistics, UsersError, configure_update_limits, replicate_functions, replicate_users,
+    start_notifications, track_remote_keys, wake_clients,
 };
 use crate::config::{DiskConfig, ServerConfig};
 use crate::coordinator::{ConsistentHashingKvStore, UpdateEngine, run_eviction, run_field_expiry};
@@ -204,6 +204,7 @@ impl RunningNode {
             config_file,
             tls,
             clients,
+            query_buffers: QueryBuffers::default(),
             pause: Pause::default(),
             shutdown: CancellationToken::new(),
             rejected_peers: RejectedPeers::default(),

@@ -7,11 +7,10 @@ use std::future::{Future, poll_fn};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::pin::Pin;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
@@ -20,6 +19,7 @@ use crate::command::{KillToken, RuntimeConfig};
 use super::buffers::{self, READ_BYTES_MAX};
 use super::pending_output::PendingOutput;
 use super::prefetch::disable_briefly;
+use super::read_ahead::{InputLimits, ReadAhead};
 use super::slow_reader::SlowReader;
 use super::transport::Transport;
 
@@ -27,6 +27,8 @@ use super::transport::Transport;
 pub(super) const LINGER: Duration = Duration::from_secs(1);
 /// Bytes per write. Each write costs a system call and wakes the receiver, so a value of 64 KB goes out in one.
 const WRITE_BYTES_MAX: usize = 80 << 10;
+/// After so many reads for a blocked client, other sessions run first.
+const READS_PER_TURN: usize = 4;
 
 /// The error for a client that does not take its replies.
 const REPLIES_NOT_READ: &str = "it did not take its replies in time";
@@ -45,13 +47,23 @@ pub(super) enum Received {
 pub(super) struct Connection {
     transport: Transport,
     input: BytesMut,
+    /// What has arrived behind `input` while the session could not serve it.
+    read_ahead: ReadAhead,
+    /// Whether the last check has found so much input that it counts toward the limit of all clients.
+    has_large_input: bool,
     /// Whether a kill already wakes the session's task, wherever the task waits.
     kill_waker_registered: bool,
 }
 
 impl Connection {
     pub(super) fn new(transport: Transport) -> Self {
-        Self { transport, input: BytesMut::new(), kill_waker_registered: false }
+        Self {
+            transport,
+            input: BytesMut::new(),
+            read_ahead: ReadAhead::default(),
+            has_large_input: false,
+            kill_waker_registered: false,
+        }
     }
 
     /// Registers the socket with the runtime of this thread. If that fails, the runtime of the previous thread keeps
@@ -85,6 +97,9 @@ impl Connection {
                 buffers::make_room(&mut self.input);
             }
             let mut piece = (&mut self.input).limit(READ_BYTES_MAX);
+            if self.read_ahead.len() > 0 {
+                return Poll::Ready(Ok(Received::Bytes(self.read_ahead.read(&mut piece))));
+            }
             match self.transport.poll_read(context, &mut piece) {
                 Poll::Ready(Ok(0)) => Poll::Ready(Ok(Received::End)),
                 Poll::Ready(Ok(count)) => Poll::Ready(Ok(Received::Bytes(count))),
@@ -104,12 +119,33 @@ impl Connection {
         .await
     }
 
-    /// Returns once the client has closed its side. What it has sent before stays unread.
-    pub(super) async fn client_closed(&self) {
-        while !self.transport.socket().ready(Interest::READABLE).await.is_ok_and(Ready::is_read_closed) {
-            // There are unread bytes, which would be reported again at once.
-            tokio::time::sleep(LINGER).await;
+    /// Fails if the client has sent more than may wait to be served.
+    #[inline]
+    pub(super) fn check_input(&mut self, limits: InputLimits<'_>) -> io::Result<()> {
+        limits.check(self.input.len() + self.read_ahead.len(), &mut self.has_large_input)
+    }
+
+    /// Keeps what has arrived for [`Self::receive`]. Returns how many bytes that is: none if the client has closed its side.
+    fn poll_read_ahead(&mut self, context: &mut Context<'_>, limits: InputLimits<'_>) -> Poll<io::Result<usize>> {
+        let mut buffer = buffers::acquire_input();
+        let read = self.transport.poll_read(context, &mut (&mut buffer).limit(READ_BYTES_MAX));
+        if !buffer.is_empty() {
+            self.read_ahead.push(&buffer);
         }
+        buffers::release_input(buffer);
+        self.check_input(limits)?;
+        read
+    }
+
+    /// Reads ahead until the client has closed its side.
+    pub(super) fn poll_closed(&mut self, context: &mut Context<'_>, limits: InputLimits<'_>) -> Poll<io::Result<()>> {
+        for _ in 0..READS_PER_TURN {
+            if ready!(self.poll_read_ahead(context, limits))? == 0 {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// Sends what the client takes at once, and returns how many bytes that was. An error shows up when the rest is
@@ -125,11 +161,12 @@ impl Connection {
     }
 
     /// Sends all `pieces` in order. While the client does not take them, it waits as long as `limits` allow, if there
-    /// are any, but only briefly once `killed`.
+    /// are any, but only briefly once `killed`. With `input_limits` it reads ahead meanwhile.
     pub(super) async fn send(
         &mut self,
         pieces: &[&[u8]],
         limits: Option<&RuntimeConfig>,
+        input_limits: Option<InputLimits<'_>>,
         killed: &KillToken,
     ) -> io::Result<()> {
         let pending = PendingOutput::new(pieces);
@@ -139,12 +176,17 @@ impl Connection {
         tokio::select! {
             // If the client takes everything at once, the other branch is not polled.
             biased;
-            sent = self.send_within(pending, limits) => sent,
+            sent = self.send_within(pending, limits, input_limits) => sent,
             () = linger_after(killed) => Err(io::Error::new(ErrorKind::TimedOut, "killed without reading its replies")),
         }
     }
 
-    async fn send_within(&mut self, mut pending: PendingOutput<'_>, limits: Option<&RuntimeConfig>) -> io::Result<()> {
+    async fn send_within(
+        &mut self,
+        mut pending: PendingOutput<'_>,
+        limits: Option<&RuntimeConfig>,
+        mut input_limits: Option<InputLimits<'_>>,
+    ) -> io::Result<()> {
         let mut slow_reader: Option<SlowReader> = None;
         loop {
             match self.transport.try_write(&pending.slices(WRITE_BYTES_MAX)) {
@@ -155,31 +197,44 @@ impl Connection {
                     if let Some(slow_reader) = &mut slow_reader {
                         slow_reader.progressed(Instant::now());
                     }
-                    disable_briefly();
-                    tokio::task::yield_now().await;
-                    continue;
                 }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    let now = Instant::now();
+                    let slow_reader = slow_reader.get_or_insert_with(|| SlowReader::new(now));
+                    let time_left = limits.map_or(Some(Duration::MAX), |limits| {
+                        slow_reader.time_left(pending.len(), limits.output_limit(), limits.idle_timeout(), now)
+                    });
+                    let time_left =
+                        time_left.ok_or_else(|| io::Error::new(ErrorKind::QuotaExceeded, REPLIES_NOT_READ))?;
+                    let pause = slow_reader.pause_before_reading(self.read_ahead.len(), now);
+                    let reads = input_limits.filter(|limits| pause.is_none() && !limits.client.kill_token.is_killed());
+                    match self.wait_to_write(time_left.min(pause.unwrap_or(time_left)), reads).await? {
+                        None => continue,
+                        Some(0) => input_limits = None,
+                        Some(_) => slow_reader.sent(Instant::now()),
+                    }
+                }
                 Err(error) => return Err(error),
             }
-            let Some(limits) = limits else {
-                self.transport.socket().writable().await?;
-                continue;
-            };
-            let now = Instant::now();
-            let slow_reader = slow_reader.get_or_insert_with(|| SlowReader::new(now));
-            let time_left = slow_reader.time_left(pending.len(), limits.output_limit(), limits.idle_timeout(), now);
-            let time_left = time_left.ok_or_else(|| io::Error::new(ErrorKind::QuotaExceeded, REPLIES_NOT_READ))?;
-            if let Ok(ready) = timeout(time_left, self.transport.socket().writable()).await {
-                ready?;
-            }
+            disable_briefly();
+            tokio::task::yield_now().await;
         }
+    }
+
+    /// Waits until the socket takes more, for `time` at most. With `limits` it also ends after one read, and returns its size.
+    async fn wait_to_write(&mut self, time: Duration, limits: Option<InputLimits<'_>>) -> io::Result<Option<usize>> {
+        let event = poll_fn(|context| match (self.transport.socket().poll_write_ready(context), limits) {
+            (Poll::Pending, Some(limits)) => self.poll_read_ahead(context, limits).map_ok(Some),
+            (writable, _) => writable.map_ok(|()| None),
+        });
+        timeout(time, event).await.unwrap_or(Ok(None))
     }
 
     /// Closes the connection so that the client gets the last reply. All that the client still sends within [`LINGER`]
     /// is read and dropped, since closing a socket with unread bytes would discard replies that the client has not read
     /// yet.
     pub(super) async fn close(&mut self) -> io::Result<()> {
+        self.read_ahead = ReadAhead::default();
         timeout(LINGER, self.transport.shutdown()).await??;
         let drain = async {
             loop {

@@ -1,8 +1,8 @@
 //! A session serves one connection, from its first byte to its last.
 //!
 //! What arrives in one piece is one [`RequestBatch`]: all its commands are dispatched, their remote work runs at once,
-//! and all replies leave in one write. The session reads nothing more from a client before its replies are sent, so a
-//! slow reader costs no memory beyond one batch.
+//! and all replies leave in one write. The session serves nothing more of a client before its replies are sent, so a
+//! slow reader costs the replies of one batch, and the requests that it sends meanwhile (`read_ahead.rs`).
 
 mod admission;
 mod buffers;
@@ -12,6 +12,7 @@ mod lookahead;
 mod pending_output;
 mod prefetch;
 mod pushes;
+mod read_ahead;
 mod slow_reader;
 mod tls;
 mod transport;
@@ -39,6 +40,7 @@ use admission::{decode_limits, is_unauthenticated};
 use buffers::READ_BYTES_MAX;
 use connection::{Connection, LINGER, Received};
 use lookahead::Lookahead;
+use read_ahead::InputLimits;
 use transport::Transport;
 
 pub use admission::{Admission, MAX_CLIENTS_REPLY, PROTECTED_MODE_REPLY};
@@ -78,6 +80,7 @@ impl Drop for Session {
     fn drop(&mut self) {
         command::stop_monitoring(&self.server, &self.client, &mut self.state);
         command::unsubscribe_from_all(&self.server, &self.client, &mut self.state);
+        self.server.query_buffers.remove(&self.client);
         self.server.clients.disconnect(&self.client);
     }
 }
@@ -133,13 +136,7 @@ impl Session {
         match self.run(&killed).await {
             Ok(None) => {}
             Ok(Some(worker)) => worker.adopt(self),
-            Err(error) => {
-                let Client { id, address, .. } = &*self.client;
-                if error.kind() == ErrorKind::QuotaExceeded {
-                    tracing::warn!(client = id, %address, %error, "closed a client");
-                }
-                tracing::debug!(client = id, %address, %error, "connection lost");
-            }
+            Err(error) => log_loss(&self.client, &error),
         }
     }
 
@@ -169,6 +166,11 @@ impl Session {
             if self.serve_batches(killed).await? == BatchEnd::Close {
                 return self.connection.close().await.map(|()| None);
             }
+            self.connection.check_input(InputLimits {
+                server: &self.server,
+                client: &self.client,
+                state: &self.state,
+            })?;
             if let Some(worker) = self.current_worker.check_migration() {
                 return Ok(Some(worker));
             }
@@ -185,7 +187,7 @@ impl Session {
     /// Refuses and closes a connection.
     async fn reject(&mut self, refusal: &[u8], killed: &KillToken) -> std::io::Result<()> {
         Statistics::add(&self.server.statistics.rejected_connections, 1);
-        self.connection.send(&[refusal], None, killed).await?;
+        self.connection.send(&[refusal], None, None, killed).await?;
         self.connection.close().await
     }
 
@@ -439,6 +441,14 @@ impl Session {
         self.server.metrics.errors.add("ERR");
         reply::error(&mut self.batch.out, &format!("ERR Protocol error: {error}"));
         BatchEnd::Close
+    }
+}
+
+/// Logs why a connection has ended: as a warning if it has exceeded a limit.
+fn log_loss(Client { id, address, .. }: &Client, error: &std::io::Error) {
+    match error.kind() {
+        ErrorKind::QuotaExceeded => tracing::warn!(client = id, %address, %error, "closed a client"),
+        _ => tracing::debug!(client = id, %address, %error, "connection lost"),
     }
 }
 

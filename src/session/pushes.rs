@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::connection::Received;
+use super::read_ahead::InputLimits;
 use super::{Session, output_limits};
 use crate::command::{KillToken, Statistics};
 use crate::pubsub::OutputLimitExceeded;
@@ -61,15 +62,18 @@ impl Session {
 
     /// Sends `pieces` in order, as long as the client does not exceed the limits of its class.
     pub(super) async fn send_within_limits(&mut self, pieces: &[&[u8]], killed: &KillToken) -> io::Result<()> {
+        // A peer reads its replies while it sends.
+        let input = InputLimits { server: &self.server, client: &self.client, state: &self.state };
+        let input = self.state.peer.is_none().then_some(input);
         let Some(subscriber) = &self.state.subscriber else {
-            return self.connection.send(pieces, output_limits(&self.server, &self.state), killed).await;
+            return self.connection.send(pieces, output_limits(&self.server, &self.state), input, killed).await;
         };
         let feed = Arc::clone(&subscriber.feed);
         let bytes = pieces.iter().map(|piece| piece.len()).sum();
         feed.begin_sending(bytes);
         let sent = tokio::select! {
             biased;
-            sent = self.connection.send(pieces, None, killed) => sent,
+            sent = self.connection.send(pieces, None, input, killed) => sent,
             exceeded = feed.limit_exceeded(|| self.server.runtime_config.subscriber_output_limit()) => {
                 Err(closed(exceeded))
             }

@@ -8,6 +8,10 @@ use crate::config::OutputLimit;
 
 /// How often the limits are checked again, since they may change while a client stalls.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// So many bytes of requests are read ahead as soon as replies wait. It is below every limit of a query buffer.
+const PROMPT_BYTES: usize = 512 << 10;
+/// More are read once the client has taken nothing for this long. One that is only slow is slowed down by its socket.
+const STALL: Duration = Duration::from_millis(20);
 
 /// A client that has not taken all of its replies at once.
 #[derive(Clone, Copy, Debug)]
@@ -16,16 +20,29 @@ pub(super) struct SlowReader {
     over_limit_since: Option<Instant>,
     /// When the client last took something.
     last_progress: Instant,
+    /// When it last sent something.
+    last_input: Instant,
 }
 
 impl SlowReader {
     pub(super) fn new(now: Instant) -> Self {
-        Self { over_limit_since: None, last_progress: now }
+        Self { over_limit_since: None, last_progress: now, last_input: now }
     }
 
     /// Records that the client has taken something.
     pub(super) fn progressed(&mut self, now: Instant) {
         self.last_progress = now;
+    }
+
+    /// Records that the client has sent something, so it is not idle.
+    pub(super) fn sent(&mut self, now: Instant) {
+        self.last_input = now;
+    }
+
+    /// How long to wait before more is read of a client of which so many bytes were `read_ahead`, if at all.
+    pub(super) fn pause_before_reading(&self, read_ahead: usize, now: Instant) -> Option<Duration> {
+        let stalled_at = self.last_progress + STALL;
+        (read_ahead >= PROMPT_BYTES && now < stalled_at).then(|| stalled_at - now)
     }
 
     /// How long to wait for the client, which has `waiting` bytes to take; `None` if it has exceeded a limit.
@@ -44,7 +61,7 @@ impl SlowReader {
         self.over_limit_since = is_over.then(|| self.over_limit_since.unwrap_or(now));
         // A time that the clock cannot represent never comes.
         let soft = self.over_limit_since.and_then(|since| since.checked_add(Duration::from_secs(limit.soft_seconds)));
-        let idle = idle.and_then(|idle| self.last_progress.checked_add(idle));
+        let idle = idle.and_then(|idle| self.last_progress.max(self.last_input).checked_add(idle));
         let end = soft.into_iter().chain(idle).min();
         let rest = end.map_or(RECHECK_INTERVAL, |end| end.saturating_duration_since(now).min(RECHECK_INTERVAL));
         (end.is_none_or(|end| end > now)).then_some(rest)
@@ -98,6 +115,16 @@ mod tests {
             slow_reader.time_left(5, limit, Some(Duration::MAX), began + seconds(1_000_000)),
             Some(RECHECK_INTERVAL)
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn much_is_read_ahead_only_of_one_that_takes_nothing() {
+        let began = Instant::now();
+        let mut slow_reader = SlowReader::new(began);
+        assert_eq!(slow_reader.pause_before_reading(0, began), None);
+        assert_eq!(slow_reader.pause_before_reading(PROMPT_BYTES, began + STALL), None);
+        slow_reader.progressed(began + STALL);
+        assert_eq!(slow_reader.pause_before_reading(PROMPT_BYTES, began + STALL), Some(STALL));
     }
 
     #[tokio::test(start_paused = true)]

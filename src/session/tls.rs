@@ -59,7 +59,7 @@ pub async fn serve_tls(
 pub async fn refuse_tls(tls: &Tls, socket: TcpStream, refusal: &[u8]) {
     let refuse = async {
         let mut connection = Connection::new(Transport::Tls(Box::new(tls.accept(socket).await?)));
-        connection.send(&[refusal], None, &KillToken::default()).await?;
+        connection.send(&[refusal], None, None, &KillToken::default()).await?;
         connection.close().await
     };
     // Whether the client gets it does not matter.

@@ -1,12 +1,16 @@
 //! What a batch waits for: other replicas, and the whole cluster.
 
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{BatchEnd, Session};
+use super::connection::Connection;
+use super::read_ahead::InputLimits;
+use super::{BatchEnd, Session, log_loss};
 use crate::codec::reply;
 use crate::command::{self, BlockingCommand, DeferredCommand, DeferredContext, KillToken, RdbStream, WaitRequest};
 use crate::coordinator::Outcomes;
@@ -89,13 +93,10 @@ impl Session {
     /// Serves a blocking command: until it is done, or the client leaves or is killed. As in Redis, the wait counts
     /// neither as the command's time nor for the slow log.
     pub(super) async fn block(&mut self, command: BlockingCommand, killed: &KillToken) -> BatchEnd {
-        let (quorum, slots, connection) = (self.read_quorum(), command.updated_slots(), &self.connection);
-        let left = || async {
-            tokio::select! {
-                () = killed.killed() => {}
-                () = connection.client_closed() => {}
-            }
-        };
+        let (quorum, slots) = (self.read_quorum(), command.updated_slots());
+        let limits = InputLimits { server: &self.server, client: &self.client, state: &self.state };
+        let connection = Mutex::new(&mut self.connection);
+        let left = || until_left(&connection, limits, killed);
         let Some(reply) = command::serve_blocking(&self.server, &self.client, quorum, command, left).await else {
             return BatchEnd::Close;
         };
@@ -139,14 +140,25 @@ impl Session {
     /// Serves WAIT, which may take for ever: until it is done, or the client leaves or is killed.
     pub(super) async fn wait(&mut self, request: WaitRequest, killed: &KillToken) -> BatchEnd {
         let began = Instant::now();
+        let limits = InputLimits { server: &self.server, client: &self.client, state: &self.state };
+        let connection = Mutex::new(&mut self.connection);
         tokio::select! {
             biased;
             () = command::wait(&self.server, request, &mut self.batch) => {
                 self.server.metrics.add_deferred(self.batch.timer.current().id, began.elapsed(), &[]);
                 BatchEnd::Continue
             }
-            () = killed.killed() => BatchEnd::Close,
-            () = self.connection.client_closed() => BatchEnd::Close,
+            () = until_left(&connection, limits, killed) => BatchEnd::Close,
+        }
+    }
+}
+
+/// Reads ahead for a client that waits, until it leaves, exceeds a limit or is killed. The lock lets one wait ask several times.
+async fn until_left(connection: &Mutex<&mut Connection>, limits: InputLimits<'_>, killed: &KillToken) {
+    tokio::select! {
+        () = killed.killed() => {}
+        closed = poll_fn(|context| connection.lock().poll_closed(context, limits)) => {
+            closed.unwrap_or_else(|error| log_loss(limits.client, &error));
         }
     }
 }

@@ -62,6 +62,7 @@ impl Certificates {
         let address = format!("127.0.0.1:{port}");
         let socket = TcpStream::connect(&address)?;
         socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.set_write_timeout(Some(TIMEOUT))?;
         Connector::new(&options).unwrap().connect_blocking(&address, socket).map(BufReader::new)
     }
 }
@@ -88,6 +89,13 @@ fn ask(client: &mut BufReader<BlockingStream>, words: &[&[u8]]) -> String {
     let mut line = String::new();
     client.read_line(&mut line).unwrap();
     line.trim_end().to_owned()
+}
+
+#[test]
+fn long_pipelines_end_over_tls() {
+    let files = Certificates::new();
+    let (_cluster, ports) = start(files.configure(1, ""));
+    crate::harness::assert_long_pipelines(files.connect(ports.numbers[0], "127.0.0.1").unwrap().get_mut());
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::codec::{DecodeLimits, RequestDecoder};
 use crate::config::{
     ClusterConfig, DATABASES, LoadedConfig, MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SCRIPT_TIME_LIMIT_MS,
     SaveRules, Secret, ServerConfig, TCP_KEEPALIVE, TIMEOUT, UserConfig, WORKER_THREADS, decode, parse_http_address,
-    parse_memory, parse_permissions,
+    parse_memory, parse_permissions, parse_query_buffer_limit,
 };
 use crate::value::limits;
 
@@ -184,6 +184,8 @@ impl RedisConf {
             "busy-reply-threshold" | "lua-time-limit" => {
                 server.script_time_limit_ms = number::<u64>(value?)?.min(SCRIPT_TIME_LIMIT_MS.max);
             }
+            "client-query-buffer-limit" => server.client_query_buffer_limit = parse_query_buffer_limit(value?)?,
+            "maxmemory-clients" => server.maxmemory_clients = value?.parse()?,
             "slowlog-max-len" => server.slowlog_max_len = Some(number(value?)?),
             "client-output-buffer-limit" => {
                 server.client_output_buffer_limit = server.client_output_buffer_limit.changed_by(&values.join(" "))?;

@@ -94,6 +94,8 @@ pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("timeout", seconds(runtime_config.idle_timeout())),
         ("tcp-keepalive", seconds(runtime_config.tcp_keepalive())),
         ("client-output-buffer-limit", runtime_config.output_limits().to_string()),
+        ("client-query-buffer-limit", runtime_config.query_buffer_limit().to_string()),
+        ("maxmemory-clients", runtime_config.maxmemory_clients().to_string()),
         ("protected-mode", yes_or_no(runtime_config.protected_mode())),
         ("bind", host.to_owned()),
         ("port", server.port.to_string()),

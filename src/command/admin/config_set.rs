@@ -14,7 +14,7 @@ use crate::command::notifications;
 use crate::command::server::Server;
 use crate::config::{
     AppendFsync, ClientView, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
-    SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes,
+    SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes, parse_query_buffer_limit,
 };
 use crate::task;
 use crate::value::limits::{self, Limit};
@@ -190,6 +190,8 @@ fn parse_change(
         "client-output-buffer-limit" => {
             Ok(server.runtime_config.output_limits().changed_by(text).map(RuntimeChange::OutputLimits)?)
         }
+        "client-query-buffer-limit" => parse_query_buffer_limit(text).map(RuntimeChange::QueryBufferLimit),
+        "maxmemory-clients" => text.parse().map(RuntimeChange::MaxmemoryClients),
         "requirepass" => password(value, text).map(RuntimeChange::Password),
         _ if value == current_value.as_bytes() || tls_settings::is_mutable(server, name) => Ok(RuntimeChange::None),
         _ if is_shared(server, name) => Err(SHARED.to_owned()),

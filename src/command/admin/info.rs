@@ -189,6 +189,8 @@ impl<'a> Report<'a> {
         self.field("instantaneous_output_kbps", kilobytes(output));
         self.counter("rejected_connections", &statistics.rejected_connections);
         self.counter("protocol_errors", &statistics.protocol_errors);
+        self.counter("client_query_buffer_limit_disconnections", &statistics.query_buffer_disconnections);
+        self.counter("evicted_clients", &statistics.evicted_clients);
         let expired_keys = self.server.replica.store.expired_keys();
         self.field("expired_keys", lookups.expired_since_reset(expired_keys));
         self.counter("evicted_keys", &self.server.node.memory.evicted_keys);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::command::acl::Users;
-use crate::config::{ClientView, OutputLimit, OutputLimits, Secret, ServerConfig};
+use crate::config::{ClientView, MaxmemoryClients, OutputLimit, OutputLimits, Secret, ServerConfig};
 
 /// The settings that can change at run time.
 #[derive(Debug)]
@@ -31,6 +31,8 @@ pub struct RuntimeConfig {
     cluster_enabled: AtomicBool,
     databases: AtomicUsize,
     output_limits: Mutex<OutputLimits>,
+    query_buffer_limit: AtomicU64,
+    maxmemory_clients: Mutex<MaxmemoryClients>,
     /// The users, one of whose passwords is the setting `requirepass`.
     pub users: Arc<Users>,
 }
@@ -48,6 +50,8 @@ pub(crate) enum RuntimeChange {
     ClusterEnabled(bool),
     Databases(usize),
     OutputLimits(OutputLimits),
+    QueryBufferLimit(u64),
+    MaxmemoryClients(MaxmemoryClients),
     Password(Option<Secret>),
 }
 
@@ -67,6 +71,8 @@ impl RuntimeConfig {
             cluster_enabled: (config.cluster_enabled || config.client_view == ClientView::Cluster).into(),
             databases: usize::from(config.databases).into(),
             output_limits: Mutex::new(config.client_output_buffer_limit),
+            query_buffer_limit: config.client_query_buffer_limit.into(),
+            maxmemory_clients: Mutex::new(config.maxmemory_clients),
             users: Arc::new(Users::new(config.requirepass.as_ref())),
         }
     }
@@ -122,6 +128,16 @@ impl RuntimeConfig {
         *self.output_limits.lock()
     }
 
+    /// The bytes of waiting requests beyond which a client is closed.
+    pub(crate) fn query_buffer_limit(&self) -> u64 {
+        self.query_buffer_limit.load(Ordering::Relaxed)
+    }
+
+    /// The same for all clients together.
+    pub(crate) fn maxmemory_clients(&self) -> MaxmemoryClients {
+        *self.maxmemory_clients.lock()
+    }
+
     /// The setting `protected-mode`, which has an effect only while there is no password.
     pub(crate) fn protected_mode(&self) -> bool {
         self.protected_mode.load(Ordering::Relaxed)
@@ -156,6 +172,8 @@ impl RuntimeConfig {
             RuntimeChange::Databases(count) => self.databases.store(count, Ordering::Relaxed),
             RuntimeChange::ClusterEnabled(on) => self.cluster_enabled.store(on, Ordering::Relaxed),
             RuntimeChange::OutputLimits(limits) => *self.output_limits.lock() = limits,
+            RuntimeChange::QueryBufferLimit(bytes) => self.query_buffer_limit.store(bytes, Ordering::Relaxed),
+            RuntimeChange::MaxmemoryClients(limit) => *self.maxmemory_clients.lock() = limit,
             RuntimeChange::Password(password) => self.users.set_requirepass(password.as_ref()),
         }
     }

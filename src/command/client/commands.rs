@@ -119,7 +119,7 @@ pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, 
     Ok(Flow::Next)
 }
 
-/// CLIENT NO-EVICT: only stored, because clients are never evicted.
+/// CLIENT NO-EVICT: exempts the client from `maxmemory-clients`.
 pub(crate) fn no_evict(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     set_flag(context, |client_info, on| client_info.no_evict = on)
 }

@@ -104,7 +104,7 @@ const CLIENT: &[CommandSpec] = &[
         .flags(ADMIN)
         .tips(NONDETERMINISTIC)
         .arguments(&[TYPE, CLIENT_ID.token("ID").multiple().optional()]),
-    command(CommandId::ClientNoEvict, "client|no-evict", 3, "7.0.0", "Is accepted and changes nothing.")
+    command(CommandId::ClientNoEvict, "client|no-evict", 3, "7.0.0", "Exempts this client from eviction.")
         .flags(ADMIN)
         .arguments(&[ON_OFF]),
     command(CommandId::ClientNoTouch, "client|no-touch", 3, "7.2.0", "Is accepted and changes nothing.")

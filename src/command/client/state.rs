@@ -99,6 +99,12 @@ impl SessionState {
             transaction.detach();
         }
     }
+
+    /// The memory of the commands that wait for EXEC.
+    #[inline]
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |transaction| transaction.bytes())
+    }
 }
 
 impl SessionState {

@@ -17,6 +17,10 @@ pub struct Statistics {
     pub output_bytes: AtomicU64,
     /// Connections closed because of a protocol error.
     pub protocol_errors: AtomicU64,
+    /// Connections closed because of `client-query-buffer-limit`.
+    pub query_buffer_disconnections: AtomicU64,
+    /// Connections closed because of `maxmemory-clients`.
+    pub evicted_clients: AtomicU64,
 }
 
 impl Statistics {
@@ -27,8 +31,26 @@ impl Statistics {
 
     /// Resets all counters.
     pub(crate) fn reset(&self) {
-        let Self { connections, rejected_connections, commands, input_bytes, output_bytes, protocol_errors } = self;
-        for counter in [connections, rejected_connections, commands, input_bytes, output_bytes, protocol_errors] {
+        let Self {
+            connections,
+            rejected_connections,
+            commands,
+            input_bytes,
+            output_bytes,
+            protocol_errors,
+            query_buffer_disconnections,
+            evicted_clients,
+        } = self;
+        for counter in [
+            connections,
+            rejected_connections,
+            commands,
+            input_bytes,
+            output_bytes,
+            protocol_errors,
+            query_buffer_disconnections,
+            evicted_clients,
+        ] {
             counter.store(0, Ordering::Relaxed);
         }
     }

@@ -69,7 +69,7 @@ pub(super) struct QueuedCommands {
     /// The words of all commands, one after the other.
     words: Vec<Bytes>,
     commands: Vec<QueuedCommand>,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// So many words no longer keep their read buffers alive.
     detached: usize,
     pub(super) has_scripts: bool,

@@ -55,6 +55,11 @@ impl Transaction {
         *self = Self { has_failed: true, ..Self::default() };
     }
 
+    /// The memory of the queued commands.
+    pub(crate) fn bytes(&self) -> usize {
+        self.queue.bytes
+    }
+
     /// The words of each queued command.
     pub(crate) fn commands(&self) -> impl Iterator<Item = Vec<&[u8]>> {
         self.queue.iter()

@@ -13,6 +13,8 @@ const TEXT_KEYS: &[&str] = &[
     "announce",
     "name",
     "client_output_buffer_limit",
+    "client_query_buffer_limit",
+    "maxmemory_clients",
     "dir",
     "appendfsync",
     "save",

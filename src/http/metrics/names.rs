@@ -84,6 +84,12 @@ pub(super) const NODE: &[Mapping] = &[
     ("sync_bytes", "ringkv_sync_bytes_total", "Bytes fetched to catch up."),
     ("clock_off_by_ms", "ringkv_clock_error_seconds", "How far the clock is off, if it is beyond the limit."),
     ("protocol_errors", "ringkv_protocol_errors_total", "Connections closed for a protocol error."),
+    (
+        "client_query_buffer_limit_disconnections",
+        "ringkv_query_buffer_disconnections_total",
+        "Connections closed because too many of their requests waited.",
+    ),
+    ("evicted_clients", "ringkv_evicted_clients_total", "Connections closed because of maxmemory-clients."),
 ];
 
 /// Parts of the `cmdstat_` lines.

@@ -1,0 +1,128 @@
+//! Input that is read while its session cannot serve it, and the limits of all input that is not served yet.
+//!
+//! Many libraries send a whole pipeline before they read its first reply. If the node stopped reading while replies wait,
+//! both sides would wait for ever. It keeps the requests and not their replies, so a client costs what it has sent.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, BytesMut};
+
+use super::admission::is_unauthenticated;
+use super::buffers::READ_BYTES_MAX;
+use crate::command::{Client, Server, SessionState, Statistics};
+use crate::config::QUERY_BUFFER_BYTES_MIN;
+
+/// A smaller query buffer does not count toward `maxmemory-clients`, so ordinary requests take no shared lock.
+const COUNTED_BYTES_MIN: usize = 64 << 10;
+
+/// Bytes in the order of their arrival, in pieces that are freed one by one.
+#[derive(Default)]
+pub(super) struct ReadAhead {
+    pieces: VecDeque<BytesMut>,
+    bytes: usize,
+}
+
+impl ReadAhead {
+    pub(super) fn len(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn push(&mut self, bytes: &[u8]) {
+        self.bytes += bytes.len();
+        match self.pieces.back_mut().filter(|last| last.len() + bytes.len() <= READ_BYTES_MAX) {
+            Some(last) => last.extend_from_slice(bytes),
+            None => self.pieces.push_back(bytes.into()),
+        }
+    }
+
+    /// Moves the first bytes to the free room of `input`, as a read of the socket would. Returns how many.
+    #[cold]
+    pub(super) fn read(&mut self, input: &mut impl BufMut) -> usize {
+        let Some(first) = self.pieces.front_mut() else { return 0 };
+        let count = first.len().min(input.chunk_mut().len());
+        input.put_slice(&first[..count]);
+        first.advance(count);
+        self.bytes -= count;
+        self.pieces.pop_front_if(|first| first.is_empty());
+        if self.pieces.is_empty() {
+            self.pieces.shrink_to_fit();
+        }
+        count
+    }
+}
+
+/// The limits of a client's *query buffer*: what it has sent and is not served yet, the commands after MULTI included.
+#[derive(Clone, Copy)]
+pub(super) struct InputLimits<'a> {
+    pub(super) server: &'a Server,
+    pub(super) client: &'a Arc<Client>,
+    pub(super) state: &'a SessionState,
+}
+
+impl InputLimits<'_> {
+    /// Checks a connection with so many `undecoded` bytes. `is_large` keeps the result of the last check.
+    #[inline]
+    pub(super) fn check(self, undecoded: usize, is_large: &mut bool) -> io::Result<()> {
+        let bytes = undecoded + self.state.queued_bytes();
+        let was_large = std::mem::replace(is_large, bytes >= COUNTED_BYTES_MIN);
+        if was_large || *is_large { self.check_large(bytes as u64, *is_large) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn check_large(self, bytes: u64, is_large: bool) -> io::Result<()> {
+        let Self { server, client, state } = self;
+        let Server { runtime_config, query_buffers, statistics, .. } = server;
+        if state.peer.is_some() {
+            query_buffers.remove(client);
+            return Ok(());
+        }
+        let (limit, name) = match is_unauthenticated(state) {
+            true => (QUERY_BUFFER_BYTES_MIN, "the limit before AUTH"),
+            false => (runtime_config.query_buffer_limit(), "client-query-buffer-limit"),
+        };
+        if bytes > limit {
+            Statistics::add(&statistics.query_buffer_disconnections, 1);
+            let reason = format!("its waiting requests exceed {name} ({limit} bytes)");
+            return Err(io::Error::new(ErrorKind::QuotaExceeded, reason));
+        }
+        let total_max = runtime_config.maxmemory_clients().bytes(server.node.memory.limit() as u64);
+        let Some(total_max) = total_max.filter(|_| is_large) else {
+            query_buffers.remove(client);
+            return Ok(());
+        };
+        for (evicted, bytes) in query_buffers.set(client, bytes, total_max) {
+            Statistics::add(&statistics.evicted_clients, 1);
+            tracing::warn!(
+                client = evicted.id,
+                address = %evicted.address,
+                bytes,
+                "closed the largest client: the waiting requests of all exceed maxmemory-clients ({total_max} bytes)"
+            );
+            evicted.kill_token.kill();
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_keep_their_order_however_they_arrive_and_are_read() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let (mut ahead, mut sent, mut received) = (ReadAhead::default(), Vec::new(), Vec::new());
+        for _ in 0..200 {
+            let mut bytes = vec![0; rng.usize(1..=READ_BYTES_MAX)];
+            rng.fill(&mut bytes);
+            ahead.push(&bytes);
+            sent.extend(bytes);
+            assert!(ahead.read(&mut (&mut received).limit(rng.usize(1..=READ_BYTES_MAX))) > 0);
+            assert_eq!(ahead.len(), sent.len() - received.len());
+        }
+        while ahead.read(&mut received) > 0 {}
+        assert!(received == sent);
+    }
+}
