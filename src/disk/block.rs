@@ -12,6 +12,7 @@
 //! tells damage from a torn tail: a power cut can tear only what was not synced.
 
 use std::io;
+use std::sync::Arc;
 
 use crc32c::{crc32c, crc32c_append};
 
@@ -28,9 +29,10 @@ fn head_checksum(number: u64, offset: u64, fields: &[u8]) -> [u8; 4] {
     crc32c_append(crc32c([number.to_le_bytes(), offset.to_le_bytes()].as_flattened()), fields).to_le_bytes()
 }
 
-/// Appends blocks to a new file. It must not be used after an error.
+/// Appends blocks to a new file. It must not be used after an error. A clone can sync what has been appended so far.
+#[derive(Clone)]
 pub(super) struct BlockWriter {
-    file: Box<dyn File>,
+    file: Arc<dyn File>,
     pub(super) number: u64,
     pub(super) bytes: u64,
     pub(super) synced_bytes: u64,
@@ -38,7 +40,7 @@ pub(super) struct BlockWriter {
 
 impl BlockWriter {
     pub(super) fn new(file: Box<dyn File>, number: u64) -> Self {
-        Self { file, number, bytes: 0, synced_bytes: 0 }
+        Self { file: file.into(), number, bytes: 0, synced_bytes: 0 }
     }
 
     pub(super) fn append(&mut self, payload: &[u8]) -> io::Result<()> {

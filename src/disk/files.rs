@@ -37,13 +37,13 @@ pub trait Directory: Send {
 
 /// An open file. What is appended survives a power cut only after [`Self::sync`].
 #[expect(clippy::missing_errors_doc, reason = "each method fails as the system call behind it does")]
-pub trait File: Send {
+pub trait File: Send + Sync {
     /// The length in bytes.
     fn size(&self) -> io::Result<u64>;
     /// Fills `buffer` from `offset` on.
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
     /// Adds bytes at the end. After an error some of them may be there.
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
+    fn append(&self, bytes: &[u8]) -> io::Result<()>;
     /// Makes the contents durable. After an error they may be lost, even if a later call succeeds.
     fn sync(&self) -> io::Result<()>;
 }
@@ -145,9 +145,7 @@ impl File for fs::File {
         self.read_exact_at(buffer, offset)
     }
 
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        #[cfg(target_os = "linux")]
-        let bytes = super::direct::append_pages(self, bytes)?;
+    fn append(mut self: &Self, bytes: &[u8]) -> io::Result<()> {
         self.write_all(bytes)
     }
 

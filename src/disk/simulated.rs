@@ -162,7 +162,7 @@ impl File for SimulatedFile {
         io::Read::read_exact(&mut rest.unwrap_or_default(), buffer)
     }
 
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+    fn append(&self, bytes: &[u8]) -> io::Result<()> {
         // A write may fail half-way.
         bytes.chunks(bytes.len() / 2 + 1).try_for_each(|half| {
             self.directory.change(|state| state.contents.get_mut(self.index).map(|file| file.bytes.extend(half)))

@@ -125,13 +125,13 @@ impl Writer {
     pub(super) fn step_snapshot(&mut self, node: &NodeState<'_>) -> io::Result<()> {
         let mut result = Ok(());
         if self.snapshots.is_running() {
-            let due_bytes = PACE * self.log.as_ref().map_or(0, |log| log.bytes.saturating_sub(BLOCK_BYTES as u64));
+            let due_bytes = PACE * self.log_end().map_or(0, |log| log.bytes.saturating_sub(BLOCK_BYTES as u64));
             for block in 0..STEP_BLOCKS_MAX {
                 let is_due = |snapshot: &mut Snapshot| block == 0 || snapshot.bytes() < due_bytes;
                 let Some(mut snapshot) = self.snapshots.running.take_if(is_due) else { break };
                 let advanced = snapshot.advance(&mut self.payload, node);
                 self.snapshots.written_bytes = snapshot.bytes();
-                self.disk.note_progress(0, snapshot.bytes());
+                self.disk.note_snapshot_bytes(snapshot.bytes());
                 result = match advanced {
                     Ok(Some(end)) => {
                         let log_bytes = self.sync_log(node)?.unwrap_or_default().bytes;
@@ -144,8 +144,7 @@ impl Writer {
                 };
             }
         } else if self.take_due_snapshot(node.instant) {
-            let previous = self.sync_log(node)?;
-            let number = self.begin_log(previous, node)?;
+            let number = self.replace_log(node)?;
             result = self.begin_snapshot(number, node);
         }
         if let Err(error) = result {
@@ -233,6 +232,8 @@ impl Writer {
         }
         tracing::info!(bytes = snapshot.bytes(), "wrote {}", FileName::Snapshot(number));
         self.snapshots = Snapshots { part_bytes_min: self.snapshots.part_bytes_min, ..Snapshots::new(node.instant, 1) };
+        // The log has gone on meanwhile.
+        let log_bytes = self.log_end().unwrap_or_default().bytes;
         self.disk.update(|shared| {
             let status = &mut shared.status;
             (status.snapshots_ended, status.snapshot_error) = (status.snapshots_begun, None);
@@ -275,7 +276,7 @@ impl Writer {
     /// that is of no use without it.
     pub(super) fn remove_unfinished(&mut self) {
         (self.snapshots.running, self.snapshots.written_bytes) = (None, 0);
-        let useless = self.log.as_ref().map(|log| log.number).filter(|_| !self.is_logging);
+        let useless = self.log_end().map(|log| log.number).filter(|_| !self.is_logging);
         if useless.is_some() {
             self.close_log();
         }

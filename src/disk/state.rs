@@ -2,7 +2,8 @@
 //!
 //! A reply that rests on a change which has to be durable is *held* until the log is synced that far. With `always` that
 //! is every change; otherwise only reverts and flushes, which a power cut must not undo. If the disk fails first, the
-//! reply is never sent. From then on nothing is held, and the node counts for no write.
+//! reply is never sent. From then on nothing is held, and the node counts for no write. Other changes only have to be
+//! written before their replies (`write_waits.rs`).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,7 +15,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::load::Loaded;
+use super::log::Log;
 use super::schedule::log_room;
+use super::write_waits::WriteWaits;
 use crate::config::{AppendFsync, DiskConfig};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::ReplyHold;
@@ -64,6 +67,8 @@ pub struct DiskStatus {
     pub saved_at: UnixMs,
     /// The sequence number of the last change in that snapshot.
     pub saved_sequence: u64,
+    /// How often replies have stopped waiting for a write of the log.
+    pub overdue_writes: u64,
 }
 
 impl DiskStatus {
@@ -79,11 +84,16 @@ pub struct Disk {
     pub(super) journal: Arc<Journal>,
     /// What the directory held at the start.
     pub(crate) loaded: Loaded,
+    /// Locked during system calls, so never by a session.
+    pub(super) log: Mutex<Log>,
+    pub(super) write_waits: WriteWaits,
     /// Never locked during a system call.
     shared: Mutex<Shared>,
     /// Wakes the disk's thread.
     work: Condvar,
-    /// Wakes those that wait for it.
+    /// Wakes the log's thread.
+    log_work: Condvar,
+    /// Wakes those that wait for either.
     changed: Notify,
     /// The sequence number up to which changes are durable.
     pub(super) synced: AtomicU64,
@@ -109,7 +119,18 @@ pub(super) struct Shared {
     pub(super) silence: Duration,
     /// When the disk last ceased to be well while replies were held.
     replies_lost_at: Option<Instant>,
+    /// When it last ceased to be well while the log was on.
+    pub(super) log_failed_at: Option<Instant>,
+    /// How much of the next snapshot is written.
+    next_snapshot_bytes: u64,
     has_work: bool,
+    has_log_work: bool,
+}
+
+impl Shared {
+    fn log_room(&self) -> usize {
+        usize::try_from(log_room(&self.status, self.next_snapshot_bytes)).unwrap_or(usize::MAX)
+    }
 }
 
 impl Disk {
@@ -136,10 +157,16 @@ impl Disk {
                 saves_at_stop: None,
                 silence: Duration::ZERO,
                 replies_lost_at: None,
+                log_failed_at: None,
+                next_snapshot_bytes: 0,
                 has_work: false,
+                has_log_work: false,
             }),
             loaded,
+            log: Mutex::default(),
+            write_waits: WriteWaits::default(),
             work: Condvar::new(),
+            log_work: Condvar::new(),
             changed: Notify::new(),
             synced: AtomicU64::new(0),
             backlog_limit: AtomicUsize::new(BACKLOG_BYTES_MAX),
@@ -189,13 +216,28 @@ impl Disk {
         self.backlog_bytes() < self.backlog_limit.load(Ordering::Relaxed)
     }
 
-    /// Notes that the logs have grown by `bytes`, and how much of the next snapshot is written.
-    pub(super) fn note_progress(&self, bytes: u64, snapshot_bytes: u64) {
+    /// Whether the logs may grow by the backlog before the snapshot has grown, too.
+    pub(super) fn has_log_room(&self) -> bool {
+        self.read(Shared::log_room) >= self.backlog_bytes()
+    }
+
+    /// Notes that the logs grow by `bytes`.
+    pub(super) fn note_log_growth(&self, bytes: u64) {
+        let mut shared = self.shared.lock();
+        shared.status.log_bytes += bytes;
+        self.limit_backlog(&shared);
+    }
+
+    /// Notes how much of the next snapshot is written.
+    pub(super) fn note_snapshot_bytes(&self, bytes: u64) {
         self.update(|shared| {
-            shared.status.log_bytes += bytes;
-            let room = usize::try_from(log_room(&shared.status, snapshot_bytes)).unwrap_or(usize::MAX);
-            self.backlog_limit.store(room.clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX), Ordering::Relaxed);
+            shared.next_snapshot_bytes = bytes;
+            self.limit_backlog(shared);
         });
+    }
+
+    fn limit_backlog(&self, shared: &Shared) {
+        self.backlog_limit.store(shared.log_room().clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX), Ordering::Relaxed);
     }
 
     /// Has all changes so far synced at once.
@@ -227,8 +269,18 @@ impl Disk {
     }
 
     /// What the replies to requests that were served since `began` have to wait for, if anything. If the future returns
-    /// false, they must not be sent.
-    pub fn hold_replies(self: &Arc<Self>, began: Instant) -> Option<ReplyHold> {
+    /// false, they must not be sent. For a mere write they wait no longer than `write_time_limit`.
+    pub fn hold_replies(self: &Arc<Self>, began: Instant, write_time_limit: Option<Duration>) -> Option<ReplyHold> {
+        let is_always = self.is_always.load(Ordering::SeqCst);
+        let written = if is_always { None } else { self.hold_until_written(began, write_time_limit) };
+        match (self.hold_until_synced(began), written) {
+            (Some(synced), Some(written)) => Some(Box::pin(async { synced.await && written.await })),
+            (synced, written) => synced.or(written),
+        }
+    }
+
+    /// The same for the changes that have to be durable, and for a long backlog.
+    fn hold_until_synced(self: &Arc<Self>, began: Instant) -> Option<ReplyHold> {
         let needed = self.needed();
         if needed <= self.synced() && self.is_backlog_short()
             || self.may_reply(&self.shared.lock(), needed, began) == Some(true)
@@ -291,8 +343,11 @@ impl Disk {
         // before it is noted, so with `always` any batch under way may rest on one.
         let was_well = self.is_well.swap(health == Health::Well, Ordering::SeqCst);
         let holds_replies = self.is_always.load(Ordering::SeqCst) || self.needed() > self.synced();
-        if was_well && holds_replies && shared.config.appendonly {
-            shared.replies_lost_at = Some(Instant::now());
+        if was_well && shared.config.appendonly {
+            shared.log_failed_at = Some(Instant::now());
+            if holds_replies {
+                shared.replies_lost_at = shared.log_failed_at;
+            }
         }
         shared.status.health = health;
     }
@@ -328,6 +383,22 @@ impl Disk {
         shared.has_work = false;
     }
 
+    /// Blocks the log's thread until a write is requested.
+    pub(crate) fn wait_for_log_work(&self) {
+        let mut shared = self.shared.lock();
+        self.log_work.wait_while(&mut shared, |shared| !std::mem::take(&mut shared.has_log_work));
+    }
+
+    /// Wakes the log's thread.
+    pub(crate) fn request_write(&self) {
+        self.shared.lock().has_log_work = true;
+        self.log_work.notify_one();
+    }
+
+    pub(super) fn wake_writer(&self) {
+        self.request(|_| ());
+    }
+
     fn request<T>(&self, act: impl FnOnce(&mut Shared) -> T) -> T {
         let mut shared = self.shared.lock();
         shared.has_work = true;
@@ -346,7 +417,7 @@ impl Disk {
         result
     }
 
-    async fn until<T>(&self, check: impl Fn(&Shared) -> Option<T>) -> T {
+    pub(super) async fn until<T>(&self, check: impl Fn(&Shared) -> Option<T>) -> T {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();

@@ -13,24 +13,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::block::{BlockWriter, HEAD_BYTES};
+use super::block::BlockWriter;
 use super::header::{
     FORMAT, FORMAT_MARKER, FORMAT_OF_FIELD_EXPIRIES, FileName, Header, Identity, LogEnd, Origin, TEMPORARY,
 };
+use super::log::{Log, SPARE_BYTES_MIN};
 use super::schedule::sync_interval;
 use super::snapshot::Snapshots;
 use super::{ACCEPT_DAMAGE, Directory, Disk, Health, OpenError, load};
 use crate::config::DiskConfig;
 use crate::mutation::{Mutation, is_on};
-use crate::store::{Changes, Entry, LocalKvStore};
+use crate::store::{Entry, LocalKvStore, NotTaken};
 use crate::time::UnixMs;
 use crate::version::{Incarnation, LogPosition};
 
-/// Between steps each buffer keeps memory for the largest recent block, within these bounds.
-const SPARE_BYTES_MIN: usize = 512 << 10;
-const SPARE_BYTES_MAX: usize = 16 << 20;
-/// With each step, that block counts less by this fraction.
-const SPARE_DECAY_DIVISOR: usize = 32;
 /// If nothing is written for this long after a sync, an empty block says that the log was synced.
 const SEAL_DELAY: Duration = Duration::from_millis(100);
 
@@ -59,25 +55,19 @@ pub struct Writer {
     identity: Identity,
     /// The format of the directory, which new files state.
     format: u8,
-    /// The journal keeps changes as long as there is one.
-    pub(super) log: Option<BlockWriter>,
     /// Whether the log would be loaded. One that continues none is not, until its snapshot is complete.
     pub(super) is_logging: bool,
     last_number: u64,
     /// The origin in the header of the latest log of this process.
     logged_origin: Option<Origin>,
-    /// The sequence number of the last change in the log.
+    /// The sequence number of the last change in the log, when this thread last wrote it.
     pub(super) written: u64,
     /// This node's last position in the log.
     position: LogPosition,
     synced_at: Instant,
-    /// Whether no block has been written since the last sync.
-    needs_seal: bool,
     pub(super) snapshots: Snapshots,
-    changes: Changes,
+    /// The next block of the snapshot.
     pub(super) payload: Vec<u8>,
-    /// The size of the largest recent block.
-    recent_bytes: usize,
 }
 
 impl Writer {
@@ -103,21 +93,17 @@ impl Writer {
         let is_marked = directory.list()?.contains(&FORMAT_MARKER.to_string());
         Ok(Self {
             format: if is_marked { FORMAT_OF_FIELD_EXPIRIES } else { FORMAT },
-            log: None,
             is_logging: false,
             last_number: disk.loaded.last_number,
             logged_origin: None,
             written: 0,
             position: disk.position_of(identity.node),
             synced_at: instant,
-            needs_seal: false,
             snapshots: Snapshots::new(
                 instant,
                 disk.loaded.files.iter().filter(|name| matches!(name, FileName::Log(_))).count(),
             ),
-            changes: Changes::default(),
             payload: Vec::new(),
-            recent_bytes: 0,
             disk,
             directory,
             identity,
@@ -171,15 +157,14 @@ impl Writer {
             || node.is_in_sync && self.position.incarnation < node.incarnation;
         let stepped = self
             .write_log(is_due && self.is_logging, node)
-            .and_then(|()| self.log_origin(node))
+            .and_then(|_| self.log_origin(node))
             .and_then(|()| self.step_snapshot(node))
             .and_then(|()| self.close_unwanted_log(node));
         if let Err(error) = stepped {
             self.fail(&error, node);
         }
         self.payload.clear();
-        self.payload.shrink_to(self.spare_bytes());
-        self.recent_bytes -= self.recent_bytes / SPARE_DECAY_DIVISOR;
+        self.payload.shrink_to(SPARE_BYTES_MIN);
         self.disk.update(|shared| {
             shared.silence = Duration::ZERO;
             if self.is_logging || !shared.config.persists() {
@@ -189,26 +174,21 @@ impl Writer {
                 self.disk.set_health(shared, health);
             }
         });
-        self.disk.note_progress(0, self.snapshots.written_bytes);
+        self.disk.note_snapshot_bytes(self.snapshots.written_bytes);
         self.snapshots.is_running()
     }
 
     /// Begins a new log when the node has learned more of its origin, such as the id of its cluster, so that a header has it.
     fn log_origin(&mut self, node: &NodeState<'_>) -> io::Result<()> {
         if Some(node.origin) != self.logged_origin && self.is_logging && !self.snapshots.is_running() {
-            let previous = self.sync_log(node)?;
-            self.begin_log(previous, node)?;
+            self.replace_log(node)?;
         }
         Ok(())
     }
 
-    fn spare_bytes(&self) -> usize {
-        self.recent_bytes.next_power_of_two().clamp(SPARE_BYTES_MIN, SPARE_BYTES_MAX)
-    }
-
     /// Makes everything durable that the settings or SHUTDOWN ask for, after the last change of the store.
     pub(crate) fn stop(&mut self, node: &NodeState<'_>) -> Result<(), String> {
-        if let Err(error) = self.log_origin(node).and_then(|()| self.write_log(true, node)).and_then(|()| self.seal()) {
+        if let Err(error) = self.log_origin(node).and_then(|()| self.write_log(true, node)).and_then(|_| self.seal()) {
             self.fail(&error, node);
         }
         let saves =
@@ -224,40 +204,50 @@ impl Writer {
         self.disk.status().snapshot_error.map_or(Ok(()), Err)
     }
 
-    /// Appends the journal to the log, if there is one.
-    pub(super) fn write_log(&mut self, syncs: bool, node: &NodeState<'_>) -> io::Result<()> {
-        self.recent_bytes = self.recent_bytes.max(self.disk.backlog_bytes()).min(SPARE_BYTES_MAX);
-        let spare_bytes = self.spare_bytes();
-        if self.log.is_none() {
-            return Ok(());
+    /// Appends the journal to the log, if there is one. Returns the log as it was then.
+    fn write_log(&mut self, syncs: bool, node: &NodeState<'_>) -> io::Result<Option<BlockWriter>> {
+        let disk = Arc::clone(&self.disk);
+        let mut log = disk.log.lock();
+        if log.file.is_none() {
+            return Ok(None);
         }
-        let taken = self.disk.journal.take(&mut self.changes);
-        self.written = taken.ok_or_else(|| io::Error::other("the disk is too slow for the writes"))?;
-        self.snapshots.delta_cost += self.changes.drain_into(&mut self.payload, spare_bytes) as u64;
-        if self.disk.journal.has_field_expiries() {
-            self.raise_format(node)?;
-        }
-        let Some(log) = &mut self.log else { return Ok(()) };
+        log.check()?;
+        self.written = loop {
+            log.allows_field_expiries = self.format >= FORMAT_OF_FIELD_EXPIRIES;
+            match log.take_changes(&disk) {
+                Ok(last) => break last,
+                Err(NotTaken::FieldExpiries) => self.raise_format(node)?,
+                Err(NotTaken::Dropped) => return Err(io::Error::other("the disk is too slow for the writes")),
+            }
+        };
+        self.snapshots.delta_cost += std::mem::take(&mut log.delta_cost);
         let position = LogPosition { incarnation: node.incarnation, sequence: self.written };
         // Files that say that this process has counted, but not in which cluster, would pass for those of a separate node.
         let has_origin = self.logged_origin == Some(node.origin) || self.position.incarnation == node.incarnation;
         if syncs && node.is_in_sync && has_origin && (position > self.position || !self.is_logging) {
             self.position = position;
-            Entry::Position { node: self.identity.node, position }.encode(&mut self.payload);
+            Entry::Position { node: self.identity.node, position }.encode(&mut log.payload);
         }
-        let bytes = self.payload.len();
-        if bytes > 0 {
-            // The changes count as log from the moment they are no backlog, however long the write takes.
-            self.disk.note_progress((HEAD_BYTES + bytes) as u64, self.snapshots.written_bytes);
-            log.append(&self.payload)?;
-            self.needs_seal = false;
+        let syncs = syncs && (!log.payload.is_empty() || self.written > disk.synced());
+        log.append(self.written, &disk)?;
+        if !syncs && node.instant >= self.synced_at + SEAL_DELAY {
+            log.seal()?;
         }
-        if syncs && (bytes > 0 || self.written > self.disk.synced()) {
-            log.sync()?;
-            (self.synced_at, self.needs_seal) = (node.instant, true);
+        let mut file = log.file.clone();
+        drop(log);
+        if let Some(file) = file.as_mut().filter(|_| syncs) {
+            self.sync_up_to(file)?;
+            (self.synced_at, disk.log.lock().needs_seal) = (node.instant, true);
             self.publish();
-        } else if node.instant >= self.synced_at + SEAL_DELAY {
-            self.seal()?;
+        }
+        Ok(file)
+    }
+
+    /// Syncs the log as far as this clone of it has come. More may be appended meanwhile.
+    fn sync_up_to(&self, file: &mut BlockWriter) -> io::Result<()> {
+        file.sync()?;
+        if let Some(log) = &mut self.disk.log.lock().file {
+            log.synced_bytes = file.synced_bytes;
         }
         Ok(())
     }
@@ -274,18 +264,29 @@ impl Writer {
         Ok(())
     }
 
-    /// Without a block behind them, damage to the last synced blocks would pass for a torn tail.
-    fn seal(&mut self) -> io::Result<()> {
-        match &mut self.log {
-            Some(log) if std::mem::take(&mut self.needs_seal) => log.append(&[]),
-            _ => Ok(()),
-        }
+    fn seal(&self) -> io::Result<()> {
+        self.disk.log.lock().seal()
     }
 
-    /// Writes and syncs all changes so far, and returns where the log ends; `None` if there is none.
+    /// Where the log ends now, if there is one.
+    pub(super) fn log_end(&self) -> Option<LogEnd> {
+        self.disk.log.lock().file.as_ref().map(|log| LogEnd { number: log.number, bytes: log.bytes })
+    }
+
+    /// Writes and syncs all changes so far, and returns where they end in the log; `None` if there is none.
     pub(super) fn sync_log(&mut self, node: &NodeState<'_>) -> io::Result<Option<LogEnd>> {
-        self.write_log(true, node)?;
-        self.log.as_mut().map(|log| log.sync().map(|()| LogEnd { number: log.number, bytes: log.bytes })).transpose()
+        let Some(mut log) = self.write_log(true, node)? else { return Ok(None) };
+        self.sync_up_to(&mut log)?;
+        Ok(Some(LogEnd { number: log.number, bytes: log.bytes }))
+    }
+
+    /// Ends the log, if there is one, and begins the next. Returns its number.
+    pub(super) fn replace_log(&mut self, node: &NodeState<'_>) -> io::Result<u64> {
+        // Replies wait from the second sync on, for which the first leaves little.
+        self.write_log(self.is_logging, node)?;
+        self.disk.log.lock().is_shared = false;
+        let previous = self.sync_log(node)?;
+        self.begin_log(previous, node)
     }
 
     /// Tells the other threads that all that is written is durable, if the log would be loaded.
@@ -300,7 +301,7 @@ impl Writer {
     }
 
     /// Begins a new log, and returns its number.
-    pub(super) fn begin_log(&mut self, previous: Option<LogEnd>, node: &NodeState<'_>) -> io::Result<u64> {
+    fn begin_log(&mut self, previous: Option<LogEnd>, node: &NodeState<'_>) -> io::Result<u64> {
         self.last_number += 1;
         let name = FileName::Log(self.last_number);
         let mut log = self.create(name, Header { previous, ..node.header() })?;
@@ -308,16 +309,20 @@ impl Writer {
             true => self.directory.rename(&name.temporary(), &name.to_string())?,
             false => self.complete(name, &mut log)?,
         }
-        if self.log.replace(log).is_none() {
+        let mut open = self.disk.log.lock();
+        if open.file.replace(log).is_none() {
             self.disk.journal.start();
         }
-        (self.needs_seal, self.logged_origin) = (false, Some(node.origin));
+        (open.needs_seal, open.is_shared, self.logged_origin) = (false, true, Some(node.origin));
         Ok(self.last_number)
     }
 
     /// With `appendonly` off, there is a log only while a snapshot is written.
     fn close_unwanted_log(&mut self, node: &NodeState<'_>) -> io::Result<()> {
-        if self.log.is_some() && !self.snapshots.is_running() && !self.disk.read(|shared| shared.config.appendonly) {
+        if self.log_end().is_some()
+            && !self.snapshots.is_running()
+            && !self.disk.read(|shared| shared.config.appendonly)
+        {
             self.sync_log(node)?;
             self.seal()?;
             self.close_log();
@@ -327,12 +332,13 @@ impl Writer {
 
     pub(super) fn close_log(&mut self) {
         self.disk.journal.stop();
-        (self.log, self.is_logging) = (None, false);
+        (*self.disk.log.lock(), self.is_logging) = (Log::default(), false);
         self.disk.update(|shared| shared.status.is_logging = false);
     }
 
     /// Gives the log up, and the snapshot that needs it.
     pub(crate) fn fail(&mut self, error: &io::Error, node: &NodeState<'_>) {
+        self.disk.log.lock().is_shared = false;
         self.disk.update(|shared| {
             if shared.config.appendonly {
                 self.disk.set_health(shared, Health::Failed(error.to_string()));

@@ -38,7 +38,7 @@ use crate::version::{Hlc, Incarnation, Version};
 pub use changes::awaited_keys::AwaitedKeys;
 pub(crate) use changes::entry::{Body, Entry};
 pub(crate) use changes::feed::Feed;
-pub(crate) use changes::journal::{Changes, Journal};
+pub(crate) use changes::journal::{Changes, Journal, NotTaken};
 pub use changes::observers::Observers;
 pub(crate) use changes::replay::{Replay, SnapshotCursor};
 pub use listing::counts::StoreCounts;

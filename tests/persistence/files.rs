@@ -367,6 +367,7 @@ async fn replies_wait_while_the_logs_have_no_room_until_the_snapshot_has_replace
     node.disk().configure(|config| config.appendfsync = AppendFsync::No);
     let hold_after = |node: &TestNode, megabytes: usize, byte: u8| {
         set_keys(&node.local.replica, &["a"], &vec![byte; megabytes << 20].into());
+        node.disk().write_log();
         node.local.persistence.hold_replies(Instant::now())
     };
     assert!(hold_after(&node, 62, 1).is_none() && !node.step());
@@ -374,6 +375,33 @@ async fn replies_wait_while_the_logs_have_no_room_until_the_snapshot_has_replace
     let hold = hold_after(&node, 5, 3).expect("the logs would exceed 128 MiB");
     while node.step() {}
     assert!(hold.await && hold_after(&node, 5, 4).is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reply_that_is_sent_outlives_its_process_wherever_the_disk_fails() {
+    for operations in 0..120 {
+        let directory = SimulatedDirectory::default();
+        let mut node = TestNode::open(&directory).unwrap();
+        node.disk().configure(|config| config.appendfsync = AppendFsync::EverySec);
+        node.disk().request_snapshot();
+        directory.fail_after(Some(operations));
+        for number in 0..12 {
+            let (began, value) = (Instant::now(), text(&number.to_string()));
+            node.set(&value);
+            let hold = node.local.persistence.hold_replies(began).expect("the change is not written yet");
+            node.disk().write_log();
+            node.step();
+            if hold.await {
+                let restarted = TestNode::open(&SimulatedDirectory::with_files(directory.files())).unwrap();
+                assert_eq!(restarted.get(), Some(value), "a failure after {operations} operations");
+            } else {
+                assert!(!node.disk().is_well());
+            }
+            if !node.disk().is_well() {
+                break;
+            }
+        }
+    }
 }
 
 /// The sample never changes. The first part of its snapshot is replaced by that of an unfinished one.

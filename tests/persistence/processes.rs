@@ -158,8 +158,10 @@ fn a_single_node_refuses_writes_while_its_disk_is_full_and_then_recovers() {
     until_disk_is("ok");
     let mut client = node.client();
     assert_eq!(ask(&mut client, "SET kept v"), Reply::ok());
-    assert_eq!(client.ask(&["SET", "large", &"v".repeat(500_000), "EX", "5"]), Reply::ok());
+    client.send(command(&["SET", "large", &"v".repeat(500_000), "EX", "5"]));
+    assert!(client.is_closed(), "a write that the log has not taken is not acknowledged");
     until_disk_is("failed");
+    let mut client = node.client();
     assert!(ask(&mut client, "SET k v").is_error("MISCONF") && ask(&mut client, "INCR n").is_error("MISCONF"));
     assert!(ask(&mut client, "SAVE").is_error("ERR") && ask(&mut client, "SHUTDOWN").is_error("ERR"));
     assert_eq!(ask(&mut client, "GET kept"), Reply::bulk("v"));
@@ -265,5 +267,26 @@ fn a_full_node_refuses_what_may_add_data_and_nothing_else() {
     for line in ["EXISTS lock", "EXPIRE lock 99", "EVAL \"return redis.call('del', 'lock')\" 0", "DEL large", "INCR n"]
     {
         assert_eq!(ask(&mut client, line), Reply::Integer(1), "{line}");
+    }
+}
+
+#[test]
+fn killed_processes_keep_every_acknowledged_write_without_a_sync() {
+    for (nodes, appendfsync) in [(1, "everysec"), (1, "no"), (3, "everysec")] {
+        let (_directory, layout) = with_directory(nodes, &format!("appendfsync = \"{appendfsync}\""));
+        let mut cluster = Cluster::start(&layout);
+        for (turn, first) in ["BGSAVE", "PING", "HSETEX h EX 1000 FIELDS 1 f v"].into_iter().enumerate() {
+            let mut client = cluster.node(0).client();
+            assert!(!ask(&mut client, first).is_error(""));
+            for number in 1..=100 {
+                assert_eq!(ask(&mut client, &format!("RPUSH jobs{turn} job")), Reply::Integer(number));
+                assert_eq!(ask(&mut client, &format!("SET last {turn}-{number}")), Reply::ok());
+            }
+            (0..nodes).for_each(|node| cluster.kill(node));
+            restart(&mut cluster);
+            let mut client = cluster.node(0).client();
+            assert_eq!(ask(&mut client, &format!("LLEN jobs{turn}")), Reply::Integer(100));
+            assert_eq!(ask(&mut client, "GET last").text(), format!("{turn}-100"));
+        }
     }
 }

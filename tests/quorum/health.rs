@@ -60,3 +60,21 @@ async fn a_clock_is_measured_again_and_the_quickest_sample_believed() {
     let status = cluster.node(0).coordinator.peers.status(index(1)).unwrap();
     assert_eq!(status.clock_offset_ms, 5_000, "INFO shows the same");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_hangs_at_one_replica_fails_no_request() {
+    for hanging in 0..3 {
+        let cluster = Setup { disks: Some(ringkv::config::AppendFsync::EverySec), ..three() }.start().await;
+        cluster.set_disk_hangs(hanging, true);
+        let (mut count, mut while_slow) = (0, 0);
+        while while_slow < 6 {
+            count += 1;
+            let node = count % 3;
+            assert!(cluster.set(node, "k", "v").await.is_done());
+            assert_eq!(cluster.update(node, "INCR counter").await, ClientReply::value(&format!(":{count}")));
+            while_slow += usize::from(!cluster.node(hanging).replica().is_disk_well());
+            cluster.sleep_ms(100).await;
+        }
+        assert_eq!(cluster.node(hanging).local().persistence.disk().unwrap().status().overdue_writes, 1);
+    }
+}

@@ -30,6 +30,8 @@ pub(crate) const DISK_UNWELL: &str =
     "MISCONF this node cannot write to its disk, so nothing was written; see INFO persistence";
 /// A disk is slow if its thread is not heard of for this many `request_timeout`s.
 const SLOW_TIMEOUTS: u32 = 10;
+/// If keys have other replicas, replies wait for a write of the log for this fraction of `request_timeout` at most.
+const WRITE_WAIT_DIVISOR: u32 = 8;
 
 /// A node's files, if it has a directory, and how far the logs of its peers have come.
 pub struct Persistence {
@@ -66,7 +68,9 @@ impl Persistence {
     /// What the replies to requests that were served since `began` have to wait for, if anything.
     #[inline]
     pub fn hold_replies(&self, began: Instant) -> Option<ReplyHold> {
-        self.disk.as_ref()?.hold_replies(began)
+        let (disk, replica) = (self.disk.as_ref()?, &self.replica);
+        let write_time_limit = || replica.config.request_timeout() / WRITE_WAIT_DIVISOR;
+        disk.hold_replies(began, (!replica.topology.is_unreplicated()).then(write_time_limit))
     }
 
     /// Whether this node's log does not work and its keys have no other replica, which would take writes in its place.

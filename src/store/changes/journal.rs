@@ -47,6 +47,15 @@ pub(crate) struct Journal {
 /// While it lives, no changes are taken: those made meanwhile reach the disk all or not at all.
 pub(in crate::store) type Group<'a> = RwLockReadGuard<'a, ()>;
 
+/// Why the changes cannot be taken.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum NotTaken {
+    /// Some were dropped.
+    Dropped,
+    /// One of them, or an earlier one, is a hash with expiries of fields, which the caller does not allow.
+    FieldExpiries,
+}
+
 /// Consecutive changes.
 #[derive(Default)]
 pub(crate) struct Changes {
@@ -140,11 +149,6 @@ impl Journal {
         self.required.load(Ordering::SeqCst)
     }
 
-    /// Whether any change that has been taken, or was made before, is a hash with expiries of fields.
-    pub(crate) fn has_field_expiries(&self) -> bool {
-        self.has_field_expiries.load(Ordering::Relaxed)
-    }
-
     /// The memory of the changes that are kept.
     pub(crate) fn backlog_bytes(&self) -> usize {
         self.backlog_bytes.load(Ordering::Relaxed)
@@ -162,13 +166,17 @@ impl Journal {
         drop(dropped);
     }
 
-    /// Exchanges the changes for `empty`, and returns the number of the last one; `None` if changes were dropped.
-    pub(crate) fn take(&self, empty: &mut Changes) -> Option<u64> {
+    /// Exchanges the changes for `empty`, and returns the number of the last one.
+    pub(crate) fn take(&self, empty: &mut Changes, allows_field_expiries: bool) -> Result<u64, NotTaken> {
         let _no_group = self.groups.write();
         let mut kept = self.changes.lock();
-        std::mem::swap(kept.as_mut()?, empty);
+        let changes = kept.as_mut().ok_or(NotTaken::Dropped)?;
+        if !allows_field_expiries && self.has_field_expiries.load(Ordering::Relaxed) {
+            return Err(NotTaken::FieldExpiries);
+        }
+        std::mem::swap(changes, empty);
         self.backlog_bytes.store(0, Ordering::Relaxed);
-        Some(self.appended())
+        Ok(self.appended())
     }
 }
 

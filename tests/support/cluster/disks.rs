@@ -16,6 +16,8 @@ use super::{ClusterNode, TestCluster};
 
 /// How long a step of a disk takes: so long that power cuts often meet unsynced writes and unfinished snapshots.
 const STEP: Duration = Duration::from_millis(25);
+/// How often the log's own thread appends meanwhile.
+const WRITES_PER_STEP: u32 = 5;
 /// Parts of snapshots have a few keys.
 const PART_BYTES: u64 = 100;
 
@@ -51,7 +53,12 @@ impl TestDisk {
             if !self.hangs.load(Ordering::Relaxed) {
                 node.local().write_to_disk(self.writer.lock().unwrap().as_mut().unwrap());
             }
-            tokio::time::sleep(STEP).await;
+            for _ in 0..WRITES_PER_STEP {
+                tokio::time::sleep(STEP / WRITES_PER_STEP).await;
+                if !self.hangs.load(Ordering::Relaxed) && !node.died.is_cancelled() {
+                    node.local().persistence.disk().unwrap().write_log();
+                }
+            }
         }
     }
 }

@@ -42,6 +42,7 @@ impl Report<'_> {
             self.field("aof_current_size", status.snapshot_bytes + status.log_bytes);
             self.field("aof_base_size", status.snapshot_bytes);
             self.field("aof_buffer_length", disk.map_or(0, Disk::backlog_bytes));
+            self.field("aof_delayed_fsync", status.overdue_writes);
         }
         let state = match status.health {
             _ if disk.is_none() => "none",
