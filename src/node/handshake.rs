@@ -115,7 +115,7 @@ impl LocalNode for Node {
 
     fn message_unacked(&self, peer: NodeNumber, response: PeerResponse) {
         let requests = response.unacked.map_or_else(Default::default, |requests| *requests);
-        self.replica.store_hints(peer, &MissedWrites::from_unacked(requests, response.replies.len()), |_| true);
+        self.replica.store_hints(peer, &MissedWrites::from_unacked(requests, &response.replies), |_| true);
     }
 
     fn link_changed(&self, peer: NodeNumber, state: LinkState) {

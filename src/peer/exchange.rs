@@ -24,7 +24,7 @@ pub struct PeerResponse {
     pub replies: Vec<PeerReply>,
     /// Why replies are missing, if some are.
     pub fault: Option<LinkFault>,
-    /// With a fault, all requests of the message, the answered ones too, if [`PeerMessage::return_unacked`] asked for
+    /// With a fault or a conflict, all requests of the message, the answered ones too, if [`PeerMessage::return_unacked`] asked for
     /// them. Boxed, because responses are moved often and hardly ever have it.
     pub unacked: Option<Box<Bytes>>,
 }
@@ -35,9 +35,9 @@ impl PeerResponse {
         Self { incarnation, replies, fault, unacked: None }
     }
 
-    /// Adds the requests of the message, which are returned if there is a fault.
+    /// Adds the requests of the message, which are returned if there is a fault, or if a promise was in the way of one.
     pub(super) fn with_unacked(mut self, unacked: Option<impl Into<Bytes>>) -> Self {
-        if self.fault.is_some() {
+        if unacked.is_some() && (self.fault.is_some() || self.replies.iter().any(PeerReply::has_conflict)) {
             self.unacked = unacked.map(|bytes| Box::new(bytes.into()));
         }
         self

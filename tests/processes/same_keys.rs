@@ -99,3 +99,37 @@ fn no_request_fails_while_a_node_hangs_and_the_others_are_a_millisecond_apart() 
         }
     });
 }
+
+/// Five nodes on which only the writes themselves, hints and the repair of deltas make copies equal.
+fn without_background_repair() -> Cluster {
+    let (settings, server) = ("read_repair_chance = 0.0".to_owned(), "anti_entropy_interval_ms = 0".to_owned());
+    Cluster::start(&Layout { settings, server, ..Layout::of(5) })
+}
+
+/// With R = 1, each replica answers a new connection from its own copy.
+fn wait_until_copies_agree(cluster: &Cluster, reads: &[String]) {
+    let replies_at = |node| {
+        let mut client = cluster.node(node).client();
+        reads.iter().map(|read| ask(&mut client, read)).collect::<Vec<_>>()
+    };
+    wait_until("all copies agree", || (1..5).all(|node| replies_at(node) == replies_at(0)));
+}
+
+#[test]
+fn copies_agree_without_anti_entropy_after_a_transaction_has_read_them() {
+    let cluster = without_background_repair();
+    let (mut client, mut reads) = (cluster.node(0).client(), Vec::new());
+    let long_list = format!("RPUSH #{}", " element-of-a-list".repeat(600));
+    for (name, create, read, change) in
+        [("counter", "SET # 0", "GET #", "INCR #"), ("list", &long_list, "LLEN #", "RPUSH # x")]
+    {
+        for number in 0..150 {
+            let with_key = |line: &str| line.replace('#', &format!("{name}{number}"));
+            for line in [create, "MULTI", "INCR other-#", read, "EXEC", change] {
+                assert!(!ask(&mut client, &with_key(line)).is_error(""), "{line}");
+            }
+            reads.push(with_key(read));
+        }
+    }
+    wait_until_copies_agree(&cluster, &reads);
+}

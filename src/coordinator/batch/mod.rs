@@ -258,7 +258,7 @@ impl<'a> Batch<'a> {
     ) {
         let PeerResponse { incarnation, replies, fault, unacked } = response;
         if let Some(requests) = unacked {
-            self.hints().add_unacked(from, *requests, replies.len());
+            self.hints().add_unacked(from, *requests, &replies);
         }
         if reply_map.is_of_all_writes {
             let kind = RequestKind::Write { attempt: 1 };

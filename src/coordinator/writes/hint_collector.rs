@@ -1,6 +1,6 @@
 //! Writes of a batch that replicas have missed, until it is known which were acknowledged: only those become hints.
 //!
-//! While a batch is in progress, its unanswered requests are collected here. Once its writes have their outcomes, the
+//! While a batch is in progress, its unanswered and refused requests are collected here. Once its writes have their outcomes, the
 //! acknowledged ones become hints. Messages still in flight are left to their links, which report missed writes later:
 //! by then nothing remembers the outcomes, so all of these become hints. If some must not, because they were reverted
 //! or stamped again, a task that remembers them waits for the message.
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::coordinator::batch::in_flight_messages::InFlightMessage;
-use crate::peer::Exchange;
+use crate::peer::{Exchange, PeerReply};
 use crate::replica::{MissedWrites, Replica};
 use crate::ring::NodeNumber;
 use crate::task;
@@ -30,9 +30,9 @@ impl HintCollector {
         self.unacked.push((node, missed));
     }
 
-    /// Adds the writes that `node` did not reply to: all `requests` but the first `answered`.
-    pub(in crate::coordinator) fn add_unacked(&mut self, node: NodeNumber, requests: Bytes, answered: usize) {
-        self.add(node, MissedWrites::from_unacked(requests, answered));
+    /// Adds the writes among `requests` that `node` has missed, by its `replies`.
+    pub(in crate::coordinator) fn add_unacked(&mut self, node: NodeNumber, requests: Bytes, replies: &[PeerReply]) {
+        self.add(node, MissedWrites::from_unacked(requests, replies));
     }
 
     /// Excludes a write that is not acknowledged under these stamps.
@@ -62,7 +62,7 @@ impl HintCollector {
         if let Some(response) = exchange.detach()
             && let Some(requests) = response.unacked
         {
-            self.add_unacked(node, *requests, response.replies.len());
+            self.add_unacked(node, *requests, &response.replies);
         }
     }
 
@@ -78,7 +78,7 @@ async fn store_hints_later(replica: Arc<Replica>, message: InFlightMessage, excl
     let response = message.exchange.await;
     if let Some(requests) = response.unacked {
         let mut collector = HintCollector { unacked: Vec::new(), excluded };
-        collector.add_unacked(message.to, *requests, response.replies.len());
+        collector.add_unacked(message.to, *requests, &response.replies);
         collector.store_hints(&replica);
     }
 }

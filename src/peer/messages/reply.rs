@@ -125,6 +125,13 @@ const LINE_END: &[u8] = b"\r\n";
 const DIGESTS: &[u8] = b"DIGESTS";
 
 impl PeerReply {
+    /// Whether a promise or an intent has made the replica refuse the request, or one of its writes.
+    #[inline]
+    pub(crate) fn has_conflict(&self) -> bool {
+        let is_conflict = |reply: &Self| matches!(reply, Self::Promised(_));
+        is_conflict(self) || matches!(self, Self::WriteReplies(each) if each.iter().any(is_conflict))
+    }
+
     /// Appends the frame of a [`Record`](Self::Record) to `out`, straight from the store's memory.
     pub(crate) fn encode_record(
         version: Version,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::peer::{LinkState, NodeCommunicator};
+use crate::peer::{LinkState, NodeCommunicator, PeerReply};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 
@@ -17,6 +17,8 @@ const BATCH_BYTES: usize = 64 << 10;
 const BYTES_PER_SECOND: u64 = 16 << 20;
 /// How long to wait after a failure.
 const RETRY: Duration = Duration::from_millis(100);
+/// How long to wait after promises were in the way of a whole batch, as a fraction of `request_timeout`.
+const CONFLICT_DIVISOR: u32 = 10;
 /// How often hints for an unreachable peer are checked for their age.
 const EXPIRE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -60,6 +62,9 @@ async fn deliver_batch(peer: NodeNumber, replica: &Replica, peers: &dyn NodeComm
     let delivered = replica.hints.acknowledge(peer, &response.replies);
     replica.convergence.repairs_by_hint.fetch_add(delivered, Ordering::Relaxed);
     match response.fault {
+        None if response.replies.iter().all(PeerReply::has_conflict) => {
+            replica.config.request_timeout() / CONFLICT_DIVISOR
+        }
         None => pause(bytes, began.elapsed()),
         Some(_) => RETRY,
     }

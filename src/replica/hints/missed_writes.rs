@@ -1,10 +1,10 @@
-//! Writes that a peer has missed, as copies to send: made from the write itself, or read back from unanswered requests.
+//! Writes that a peer has missed, as copies to send: made from the write itself, or read back from requests without an ack.
 
 use bytes::{Bytes, BytesMut};
 use tokio_util::codec::Decoder;
 
 use crate::codec::{DecodeLimits, Request, RequestDecoder};
-use crate::peer::{Format, Payload, PeerRequest, TransactionRequest, UpdateRequest, WireRecord};
+use crate::peer::{Format, Payload, PeerReply, PeerRequest, TransactionRequest, UpdateRequest, WireRecord};
 use crate::record::Record;
 use crate::version::Version;
 
@@ -31,16 +31,16 @@ impl MissedWrites {
         self.ends.push((version, self.bytes.len()));
     }
 
-    /// The writes in `requests`, a message of this node, after the first `answered` requests.
-    pub(crate) fn from_unacked(requests: Bytes, answered: usize) -> Self {
+    /// The writes in `requests`, a message of this node, that have no reply or were refused because of a conflict.
+    pub(crate) fn from_unacked(requests: Bytes, replies: &[PeerReply]) -> Self {
         let mut copies = Self::default();
         let mut decoder = RequestDecoder::new(DecodeLimits::between_nodes());
         let mut buffer = BytesMut::from(requests);
-        let mut position = 0;
+        let mut replies = replies.iter();
         while let Ok(Some(request)) = decoder.decode(&mut buffer) {
-            position += 1;
-            if position > answered {
-                copies.push_written(&request.first());
+            let reply = replies.next();
+            if reply.is_none_or(PeerReply::has_conflict) {
+                copies.push_written(&request.first(), reply);
             }
         }
         debug_assert!(buffer.is_empty(), "a batch holds whole requests");
@@ -48,14 +48,16 @@ impl MissedWrites {
     }
 
     /// Adds what a request writes, if it is a fresh write.
-    fn push_written(&mut self, request: &Request<'_>) {
+    fn push_written(&mut self, request: &Request<'_>, reply: Option<&PeerReply>) {
         match PeerRequest::parse(request) {
             Ok(PeerRequest::Write { record, version }) => self.push(record, version),
             Ok(PeerRequest::RetryWrite { record, version }) => {
                 self.push(record.with_value(Some(record.value)), version);
             }
             Ok(PeerRequest::WriteMany(writes)) => {
-                for write in writes {
+                let each = if let Some(PeerReply::WriteReplies(each)) = reply { &each[..] } else { &[] };
+                let is_missed = |position: usize| each.get(position).is_none_or(PeerReply::has_conflict);
+                for (_, write) in writes.iter().enumerate().filter(|(position, _)| is_missed(*position)) {
                     self.push(Record::new(write.key, Some(write.value), None), write.version);
                 }
             }
@@ -104,20 +106,27 @@ mod tests {
             expected.push((version, copy));
         }
         for answered in 0..=batch.len() {
-            let copies = MissedWrites::from_unacked(Bytes::copy_from_slice(batch.bytes()), answered);
+            let copies =
+                MissedWrites::from_unacked(Bytes::copy_from_slice(batch.bytes()), &vec![PeerReply::Ok; answered]);
             let copies: Vec<_> = copies.iter().map(|(version, copy)| (version, copy.to_vec())).collect();
             assert_eq!(copies, expected[answered.div_ceil(2)..], "{answered} answered");
         }
     }
 
     #[test]
-    fn writes_of_one_request_are_missed_together() {
+    fn writes_of_one_request_are_missed_together_and_refused_one_by_one() {
         let write = |at_ms| BatchedWrite { key: b"k", value: b"v", version: version(at_ms) };
         let mut batch = PeerMessage::new();
         batch.push(&PeerRequest::WriteMany(vec![write(1), write(2)]));
         batch.push(&PeerRequest::WriteMany(vec![write(3), write(4)]));
-        for (answered, missed) in [(0, vec![1, 2, 3, 4]), (1, vec![3, 4]), (2, vec![])] {
-            let copies = MissedWrites::from_unacked(Bytes::copy_from_slice(batch.bytes()), answered);
+        let refused = PeerReply::WriteReplies(vec![PeerReply::Stale(version(9)), PeerReply::Promised(version(9))]);
+        for (replies, missed) in [
+            (vec![], vec![1, 2, 3, 4]),
+            (vec![PeerReply::Ok], vec![3, 4]),
+            (vec![PeerReply::Ok; 2], vec![]),
+            (vec![refused, PeerReply::Ok], vec![2]),
+        ] {
+            let copies = MissedWrites::from_unacked(Bytes::copy_from_slice(batch.bytes()), &replies);
             let versions: Vec<Version> = copies.iter().map(|(version, _)| version).collect();
             assert_eq!(versions, missed.into_iter().map(version).collect::<Vec<_>>());
         }

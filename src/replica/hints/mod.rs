@@ -1,7 +1,8 @@
 //! Hints: writes that a replica has missed, kept by their coordinator until it can deliver them.
 //!
-//! A write is answered at its W-th ack, so a replica may well lack it: its link was down or broke, or it did not reply
-//! in time. Anti-entropy would find that out eventually; the coordinator knows it at once and has the record at hand.
+//! A write is answered at its W-th ack, so a replica may well lack it: its link was down or broke, it did not reply in
+//! time, or it has refused the write because another update still had its promise. Anti-entropy would find that out
+//! eventually; the coordinator knows it at once and has the record at hand.
 //!
 //! If all replicas reply, this costs nothing. A link keeps the bytes of a message until it is answered instead of
 //! freeing them earlier, and returns them if it is not. Only then are they parsed again, and their writes become copies

@@ -18,7 +18,12 @@ pub(super) struct Hint {
     version: Version,
     /// When the hint was made; its age counts from then.
     since: UnixMs,
+    /// How often a promise was in its way.
+    conflicts: u8,
 }
+
+/// A hint that meets a promise is sent so many times at most. That outlasts a promise that is not used.
+const CONFLICTS_MAX: u8 = 40;
 
 /// Memory of a hint besides its request: its place in a queue that may be half empty, and the allocator's overhead.
 const HINT_BYTES: usize = 2 * size_of::<Hint>() + 16;
@@ -26,7 +31,7 @@ const HINT_BYTES: usize = 2 * size_of::<Hint>() + 16;
 impl Hint {
     /// A hint that is made now.
     pub(super) fn new(request: Box<[u8]>, version: Version, now: UnixMs) -> Self {
-        Self { request, version, since: now }
+        Self { request, version, since: now, conflicts: 0 }
     }
 
     /// Memory of the hint in bytes. The size classes of allocators are up to an eighth apart.
@@ -113,12 +118,16 @@ impl HintQueue {
         batch
     }
 
-    /// Takes the replies to the last batch, in order. Hints without a reply return to the front. Returns how many the
-    /// peer accepted.
+    /// Takes the replies to the last batch, in order. Hints without a reply return to the front, and those that have
+    /// met a promise to the back. Returns how many the peer accepted.
     pub(super) fn acknowledge(&mut self, replies: &[PeerReply]) -> u64 {
         let mut delivered = 0;
         for reply in replies {
             let Some(hint) = self.in_flight.pop_front() else { break };
+            if reply.has_conflict() && hint.conflicts + 1 < CONFLICTS_MAX {
+                self.waiting.push_back(Hint { conflicts: hint.conflicts + 1, ..hint });
+                continue;
+            }
             self.bytes -= hint.bytes();
             match reply {
                 PeerReply::Ok | PeerReply::Syncing | PeerReply::Unstable(_) => delivered += 1,
@@ -268,6 +277,16 @@ mod tests {
         let replies = [PeerReply::Ok, PeerReply::Stale(version(9)), PeerReply::Syncing, refused];
         assert_eq!(queue.acknowledge(&replies), 2);
         assert_eq!(queue.status(UnixMs(4)), HintStatus { dropped: 1, ..HintStatus::default() });
+    }
+
+    #[test]
+    fn a_hint_that_meets_a_promise_is_sent_again_but_not_for_ever() {
+        let mut queue = queue_of(&[5]);
+        for _ in 0..CONFLICTS_MAX {
+            assert_eq!(queue.next_batch(valid_at(5), usize::MAX).bytes(), sent(&[5]));
+            assert_eq!(queue.acknowledge(&[PeerReply::Promised(Version::default())]), 0);
+        }
+        assert_eq!(queue.status(UnixMs(5)), HintStatus { dropped: 1, ..HintStatus::default() });
     }
 
     #[test]

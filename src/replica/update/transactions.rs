@@ -189,7 +189,13 @@ impl Replica {
             let value = value.as_ref().map(ReceivedValue::as_new);
             resolved.push(UpdateWrite { slot: Slot::of_key(record.key), record: record.with_value(value), base });
         }
-        self.accept_all(&resolved, ballot, now)
+        let reply = self.accept_all(&resolved, ballot, now);
+        if reply.has_conflict() {
+            for write in writes {
+                self.repair_unless_hinted(write.record, values, ballot);
+            }
+        }
+        reply
     }
 
     /// Accepts all writes of a transaction, or none.

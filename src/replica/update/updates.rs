@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ArrivedValue, OmittedValues, Payload, PeerReply, UpdateRequest};
+use crate::peer::{ArrivedValue, Format, OmittedValues, Payload, PeerReply, UpdateRequest, WireRecord};
 use crate::record::Record;
 use crate::replica::requests::payloads::{LargeRecord, ReceivedValue, Trees, UnknownValue, encode_lookup, share};
 use crate::replica::{ForwardResult, Replica};
@@ -47,6 +47,9 @@ impl Replica {
                         Err(UnknownValue::NoBase) => self.refuse_delta(record.key, (ballot, base), now),
                         Err(UnknownValue::Malformed(refusal)) => refusal,
                     };
+                if reply.has_conflict() {
+                    self.repair_unless_hinted(record, values, ballot);
+                }
                 reply.encode(out);
             }
             UpdateRequest::BaseRecord { record, version, ballot } => {
@@ -243,6 +246,14 @@ impl Replica {
         self.request_repair(key, base, ballot.node());
         let write = UpdateWrite { slot, record: Record::new(key, None, None), base };
         accept_reply(self.store.refuse(&write, ballot, now), self.may_ack(slot))
+    }
+
+    /// Asks for a repair after a write was refused of which its proposer keeps no hint: a delta, or one with large `values`.
+    #[cold]
+    pub(super) fn repair_unless_hinted(&self, record: WireRecord<'_>, values: &[ArrivedValue], ballot: Version) {
+        if !values.is_empty() || record.value.is_some_and(|value| value.format == Format::Delta) {
+            self.request_repair(record.key, ballot, ballot.node());
+        }
     }
 
     /// Has `proposer` asked for the whole value of a key, unless this replica has something newer than `lacking`.
