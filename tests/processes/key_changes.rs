@@ -102,3 +102,36 @@ fn all_keys_are_invalidated_when_a_node_stops_answering_and_when_it_is_back() {
     cluster.spawn(4);
     assert_eq!(next_invalidation(&mut receiver), None);
 }
+
+#[test]
+fn a_connections_write_quorum_holds_while_events_are_on() {
+    const WRITES: [&str; 5] = ["SET k v", "SET k v EX 100", "SETEX k 100 v", "PSETEX k 100000 v", "MSET k v other v"];
+    let mut cluster = Cluster::start(&Layout::of(3));
+    let (mut client, mut subscriber) = (cluster.node(0).client(), cluster.node(0).client());
+    assert_eq!(ask(&mut client, "CONFIG SET notify-keyspace-events K$"), Reply::ok());
+    ask(&mut subscriber, "SUBSCRIBE __keyspace@0__:k");
+    assert_eq!(ask(&mut client, "QUORUM WRITE 3"), Reply::ok());
+    for write in WRITES {
+        assert_eq!(ask(&mut client, write), Reply::ok());
+        assert!(matches!(subscriber.reply(), Reply::Array(message) if message[2].text() == "set"));
+    }
+    assert!(ask(&mut client, "SETEX k 0 v").is_error("ERR invalid expire time"));
+
+    // The failure is not known yet when these begin. One of the keys has a proposer that runs.
+    cluster.node(2).signal(Signal::Stop);
+    let mut others = ["a", "b", "c", "d"].map(|key| {
+        let mut other = cluster.node(0).client();
+        other.send(format!("QUORUM WRITE 3\r\nSET {key} v\r\n"));
+        other
+    });
+    assert!(others.iter_mut().all(|other| other.reply() == Reply::ok() && other.reply().is_error("")));
+
+    cluster.kill(2);
+    wait_until("one is down", || cluster.node(0).info("peers_up").as_deref() == Some("1"));
+    assert!(WRITES.iter().all(|write| ask(&mut client, write).is_error("NOQUORUM 2 of 3")));
+
+    cluster.kill(1);
+    wait_until("both are down", || cluster.node(0).info("peers_up").as_deref() == Some("0"));
+    assert_eq!(ask(&mut client, "QUORUM WRITE 1"), Reply::ok());
+    assert!(WRITES.iter().all(|write| ask(&mut client, write) == Reply::ok()));
+}

@@ -2,21 +2,24 @@
 //!
 //! They are messages of the update that makes the change, so one node publishes them, once, and only if
 //! the update succeeds. A plain write does not know what it replaces, and has no order among the updates of its key.
-//! While its events are wanted, it is therefore carried out as an update.
+//! While its events are wanted, it is therefore carried out as an update. It keeps its connection's write quorum.
 
 mod setting;
 pub(super) mod specs;
 
 use std::sync::Arc;
 
-use crate::codec::{count_of, reply};
-use crate::coordinator::{Traits, Update, UpdateEngine};
+use bytes::Bytes;
+
+use crate::codec::{count_of, is_error, reply};
+use crate::coordinator::{QuorumError, Traits, Update, UpdateEngine};
 use crate::ring::Slot;
 
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
 use super::errors::CommandError;
+use super::key::expiry::parse_set_options;
 use super::updates;
 
 pub(crate) use setting::start_notifications;
@@ -36,7 +39,31 @@ impl Context<'_> {
             CommandId::Del | CommandId::Unlink => "g",
             _ => "",
         };
-        self.resume_at == 0 && letters.chars().any(|letter| classes.contains(letter))
+        self.resume_at == 0
+            && letters.chars().any(|letter| classes.contains(letter))
+            && !self.has_only_plain_quorum(spec)
+    }
+
+    /// Whether a write may reach its quorum although an update of its keys cannot. Then it stays plain, and has no events.
+    fn has_only_plain_quorum(&self, spec: &CommandSpec) -> bool {
+        let reaches_update_quorums = || {
+            let args: Vec<&[u8]> = self.request.args().collect();
+            self.server.replica.reaches_quorums(spec.key_positions(&args).into_iter().map(|position| args[position]))
+        };
+        self.state.quorum.write < self.server.coordinator.quorum().update_quorum() && !reaches_update_quorums()
+    }
+
+    /// How many copies the write needs, if that is more than an update makes. A command that is an update even without
+    /// events has the cluster's quorum.
+    fn larger_quorum(&self, spec: &CommandSpec) -> Option<u16> {
+        let configured = self.server.coordinator.quorum();
+        let is_plain = || match spec.id {
+            CommandId::Set => parse_set_options(self.request.args().skip(3), self.now)
+                .is_ok_and(|options| !options.needs_current_value()),
+            CommandId::Del | CommandId::Unlink => 2 * configured.write <= configured.replicas,
+            _ => true,
+        };
+        Some(self.state.quorum.write).filter(|&copies| copies > configured.write && is_plain())
     }
 
     /// Serves such a write by an update of each key, in words that nodes of every release know.
@@ -49,16 +76,22 @@ impl Context<'_> {
             ..updates::deletion(Slot::of_key(request.arg(key)), request.bytes(key), protocol)
         };
         let is_single_node = self.server.replica.topology.is_single_node();
+        let copies = self.larger_quorum(spec);
         let each: Vec<Update> = match spec.id {
             CommandId::MSet if request.len().is_multiple_of(2) => return Err(CommandError::WrongArity("mset")),
             CommandId::MSet if !is_single_node => (1..request.len()).step_by(2).map(set).collect(),
             CommandId::Del | CommandId::Unlink if !is_single_node => (1..request.len()).map(delete).collect(),
+            _ if copies.is_some() => vec![self.to_update(spec, self.slot, &[1])],
             _ => return self.update(spec).expect("plain writes have handlers"),
         };
-        let counts_keys = spec.id != CommandId::MSet;
+        let counts_keys = matches!(spec.id, CommandId::Del | CommandId::Unlink);
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(async move {
-                update_each(&server.updates, &each, counts_keys, &mut batch.out).await;
+                match update_each(&server.updates, &each, copies).await {
+                    Ok(deleted) if counts_keys => reply::count(&mut batch.out, deleted),
+                    Ok(_) => reply::ok(&mut batch.out),
+                    Err(error) => batch.out.extend_from_slice(&error),
+                }
                 let slots: Vec<_> = each.iter().map(|update| update.slot).collect();
                 batch.record_updates(&server.coordinator, &slots);
                 Ok(())
@@ -67,17 +100,25 @@ impl Context<'_> {
     }
 }
 
-/// Carries out the updates of MSET or DEL. Replies with the first error, or else with `OK` or, if the command `counts_keys`, the
-/// number of deleted keys.
-async fn update_each(engine: &Arc<UpdateEngine>, updates: &[Update], counts_keys: bool, out: &mut Vec<u8>) {
-    let mut deleted = 0;
+/// Carries out the updates of a write, with so many `copies` if these are given. Returns the number of deleted keys, or the reply
+/// with the first error.
+async fn update_each(engine: &Arc<UpdateEngine>, updates: &[Update], copies: Option<u16>) -> Result<usize, Bytes> {
+    let (coordinator, mut deleted) = (&engine.coordinator, 0);
+    let encode = |error: QuorumError| reply::encoded_error(&error.to_string());
+    if let Some(copies) = copies {
+        updates.iter().try_for_each(|update| coordinator.check_reachable(update.slot, copies)).map_err(encode)?;
+    }
     for updates in updates.chunks(KEYS_AT_ONCE) {
-        for result in engine.update(updates.to_vec()).await {
-            if !result.is_done() {
-                return out.extend_from_slice(&updates::reply_of(result));
+        for reply in engine.update(updates.to_vec()).await.into_iter().map(updates::reply_of) {
+            if is_error(&reply) {
+                return Err(reply);
             }
-            deleted += count_of(result.bytes()).unwrap_or(0);
+            deleted += count_of(&reply).unwrap_or(0);
+        }
+        if let Some(copies) = copies {
+            let keys = updates.iter().map(|update| (update.slot, update.keys[0].clone())).collect();
+            coordinator.ensure_copies(keys, copies).await.map_err(encode)?;
         }
     }
-    if counts_keys { reply::count(out, deleted) } else { reply::ok(out) }
+    Ok(deleted)
 }

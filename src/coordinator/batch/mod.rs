@@ -153,6 +153,12 @@ impl<'a> Batch<'a> {
         }
     }
 
+    /// Leaves reads that meet an undecided transaction to the caller. They would be repeated with the quorum of the batch.
+    pub(super) fn without_rereads(mut self: Box<Self>) -> Box<Self> {
+        self.earlier_attempts = 1;
+        self
+    }
+
     fn message_builder(&self) -> MessageBuilder {
         MessageBuilder::with_capacity_for(self.operations.iter().map(|state| (&state.key, state.progress.value())))
     }

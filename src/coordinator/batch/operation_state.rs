@@ -224,13 +224,34 @@ impl OperationState {
         slot: Slot,
         key: Bytes,
     ) -> Option<Self> {
+        let replicas = coordinator.replica.topology.replicas(slot).as_slice().iter();
+        let all: u16 = replicas.map(|&node| u16::from(coordinator.is_eligible(node, slot))).sum();
+        (all > 1)
+            .then(|| Self::brief_read(coordinator, slot, key, Quorum { write: all, read: all, ..coordinator.quorum() }))
+    }
+
+    /// A brief read that sees all acknowledged updates, and ends when so many `copies` of its record exist.
+    pub(in crate::coordinator) fn confirmation(
+        coordinator: &ConsistentHashingKvStore,
+        slot: Slot,
+        key: Bytes,
+        copies: u16,
+    ) -> Self {
+        let configured = coordinator.quorum();
+        Self::brief_read(
+            coordinator,
+            slot,
+            key,
+            Quorum { write: copies, read: copies, ..configured }.after_updates(configured),
+        )
+    }
+
+    fn brief_read(coordinator: &ConsistentHashingKvStore, slot: Slot, key: Bytes, quorum: Quorum) -> Self {
         let order = coordinator.reading_order(slot);
-        let reachable: SmallVec<[bool; 5]> = order.iter().map(|&node| coordinator.is_eligible(node, slot)).collect();
-        let all: u16 = reachable.iter().map(|&reachable| u16::from(reachable)).sum();
-        let quorum = Quorum { replicas: coordinator.quorum().replicas, write: all, read: all };
-        let mut progress = Box::new(ReadProgress::new(quorum, reachable.into_iter()));
+        let reachable = order.iter().map(|&node| coordinator.is_eligible(node, slot));
+        let mut progress = Box::new(ReadProgress::new(quorum, reachable));
         progress.is_brief = true;
-        (all > 1).then_some(Self { slot, key, progress: Progress::Read { progress, order } })
+        Self { slot, key, progress: Progress::Read { progress, order } }
     }
 
     /// Whether it is or was a write.
