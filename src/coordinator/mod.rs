@@ -86,8 +86,7 @@ impl ConsistentHashingKvStore {
     pub fn new(node: Arc<Node>, peers: Arc<dyn NodeCommunicator>) -> Self {
         let replica = Arc::clone(&node.replica);
         let config = &replica.config;
-        let is_compared = replica.topology.quorum.read == 1 && replica.topology.quorum.replicas > 1;
-        let read_sampler = ReadSampler::new(if is_compared { config.read_repair_chance } else { 0.0 });
+        let read_sampler = ReadSampler::new(config.read_repair_chance);
         Self {
             peers,
             stamp_lock: Mutex::default(),
@@ -144,7 +143,7 @@ impl ConsistentHashingKvStore {
             lookup => Some(found(lookup)),
         });
         if result.is_some() {
-            self.read_sampler.sample(slot, key, now);
+            self.sample_for_repair(slot, key, now);
         }
         result
     }

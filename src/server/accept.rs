@@ -52,13 +52,11 @@ pub(super) async fn run(
     stop: KillToken,
     stop_sessions: KillToken,
 ) {
-    let peers = server.coordinator.replica.topology.members().len() - 1;
-    let peer_candidates = PeerCandidates::new(peers);
     let mut acceptor = Acceptor {
         server,
         sessions,
         stop_sessions,
-        peer_candidates,
+        peer_candidates: PeerCandidates::default(),
         keepalive_incident: Incident::default(),
         tls_refusals: Arc::new(Semaphore::new(TLS_REFUSALS_MAX)),
     };
@@ -138,7 +136,7 @@ impl Acceptor {
         }
         // Without a secret any client could claim to be a node, so a protected node does not wait for an `RHELLO`.
         let may_be_peer = self.peers() > 0 && (!is_denied || coordinator.replica.config.secret.is_some());
-        let refused = if may_be_peer { self.peer_candidates.add(connection) } else { Some(connection) };
+        let refused = if may_be_peer { self.peer_candidates.add(connection, self.peers()) } else { Some(connection) };
         if let Some(refused) = refused {
             self.reject(refused);
         }

@@ -1,5 +1,6 @@
 //! The start of a node in a cluster that has changed, and what a change means for its clients.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -27,6 +28,18 @@ pub(super) fn saved_topology(
             disk.dir.display()
         ))),
         file => Ok(file),
+    }
+}
+
+/// Gets the open files for the links of members that join, until the future is dropped.
+pub(super) async fn reserve_files_for_new_members(server: Arc<Server>) {
+    let mut members = server.replica.topology.members().len();
+    loop {
+        server.node.membership.until(|state| state.members.len() > members).await;
+        members = members.max(server.node.membership.state().members.len());
+        if let Err(error) = server.runtime_config.reserve_open_files(members - 1) {
+            tracing::error!(%error, "too few open files for the links to a new member");
+        }
     }
 }
 

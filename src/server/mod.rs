@@ -271,6 +271,7 @@ impl RunningNode {
             interval,
             directory,
         ));
+        self.spawn_background(membership::reserve_files_for_new_members(Arc::clone(&self.server)));
         self.spawn_background(rates::sample(Arc::clone(&self.server), workers));
         if let Some(tls) = &self.server.tls {
             self.spawn_background(Arc::clone(tls).watch_files());

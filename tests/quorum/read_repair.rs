@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
+use super::support::cluster::members::{join, set_quorum};
 use super::*;
 
 /// R = 1, and this share of reads compares the replicas.
@@ -19,7 +20,10 @@ fn counts(cluster: &TestCluster, node: usize) -> (u64, u64) {
 
 /// Node 2 has missed the last writes of these keys.
 async fn with_stale_node_2(setup: Setup, keys: &[&str]) -> std::sync::Arc<TestCluster> {
-    let cluster = setup.start().await;
+    make_node_2_stale(setup.start().await, keys).await
+}
+
+async fn make_node_2_stale(cluster: Arc<TestCluster>, keys: &[&str]) -> Arc<TestCluster> {
     for key in keys {
         assert!(cluster.set(0, key, "old").await.is_done());
     }
@@ -120,4 +124,21 @@ async fn a_quorum_read_counts_what_it_repairs() {
 
     assert_eq!(cluster.value_at(2, "k").as_deref(), Some("new"));
     assert_eq!(counts(&cluster, 2), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_are_compared_by_the_quorums_in_force_and_not_by_those_of_the_start() {
+    let grown = (Setup::new(1, (1, 1, 1)), vec![join(1, None), join(2, None)]);
+    let changed = (Setup::new(3, (3, 2, 2)), vec![set_quorum((3, 2, 1))]);
+    for (setup, changes) in [grown, changed] {
+        let setup = setup.without_anti_entropy().hint_bytes_max(0).with(|config| config.read_repair_chance = 1.0);
+        let cluster = setup.start().await;
+        for change in changes {
+            cluster.change(change).await;
+        }
+        let cluster = make_node_2_stale(cluster, &["k"]).await;
+        assert_eq!(cluster.get(0, "k").await, ClientReply::value("new"));
+        cluster.sleep_ms(100).await;
+        assert_eq!(cluster.value_at(2, "k").as_deref(), Some("new"));
+    }
 }

@@ -156,7 +156,7 @@ impl ConsistentHashingKvStore {
     /// Samples, for read repair, a read that needed no state machine.
     pub(super) fn sample_read(&self, quorum: Quorum, slot: Slot, key: &[u8], now: UnixMs) {
         if quorum.read == 1 {
-            self.read_sampler.sample(slot, key, now);
+            self.sample_for_repair(slot, key, now);
         }
     }
 }

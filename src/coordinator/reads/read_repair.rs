@@ -43,7 +43,15 @@ impl ConsistentHashingKvStore {
             self.replica.convergence.repairs_by_read.fetch_add(repaired, Ordering::Relaxed);
         }
         if progress.reads_one() && !progress.is_brief {
-            self.read_sampler.sample(slot, key, now);
+            self.sample_for_repair(slot, key, now);
+        }
+    }
+
+    /// Samples a read of one replica that was answered, if the present quorums call for read repair.
+    #[inline]
+    pub(in crate::coordinator) fn sample_for_repair(&self, slot: Slot, key: &[u8], now: UnixMs) {
+        if self.read_sampler.is_drawn(slot, now) && self.quorum().read == 1 && self.quorum().replicas > 1 {
+            self.read_sampler.add(slot, key);
         }
     }
 

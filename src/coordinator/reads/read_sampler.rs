@@ -40,16 +40,15 @@ impl ReadSampler {
         Self { threshold, waiting: Mutex::default(), added: Notify::new() }
     }
 
-    /// Samples a read that was answered.
+    /// Whether a read belongs to the sample.
     #[inline]
-    pub(in crate::coordinator) fn sample(&self, slot: Slot, key: &[u8], now: UnixMs) {
-        if draw(slot, now) < self.threshold {
-            self.add(slot, key);
-        }
+    pub(super) fn is_drawn(&self, slot: Slot, now: UnixMs) -> bool {
+        draw(slot, now) < self.threshold
     }
 
+    /// Has a key compared, if there is room for it.
     #[cold]
-    fn add(&self, slot: Slot, key: &[u8]) {
+    pub(super) fn add(&self, slot: Slot, key: &[u8]) {
         let mut waiting = self.waiting.lock();
         let is_known = || waiting.iter().any(|(_, other)| other == key);
         if key.len() > KEY_BYTES_MAX || waiting.len() >= WAITING_MAX || is_known() {
@@ -90,7 +89,7 @@ mod tests {
     fn share_drawn(chance: f64, reads: &[(Slot, UnixMs)]) -> f64 {
         let sampler = ReadSampler::new(chance);
         let count = |reads: usize| f64::from(u32::try_from(reads).unwrap());
-        count(reads.iter().filter(|(slot, now)| draw(*slot, *now) < sampler.threshold).count()) / count(reads.len())
+        count(reads.iter().filter(|(slot, now)| sampler.is_drawn(*slot, *now)).count()) / count(reads.len())
     }
 
     #[test]
@@ -112,7 +111,7 @@ mod tests {
         for number in 0..2 * WAITING_MAX {
             for _ in 0..2 {
                 let key = number.to_string();
-                sampler.sample(Slot::of_key(key.as_bytes()), key.as_bytes(), UnixMs(1));
+                sampler.add(Slot::of_key(key.as_bytes()), key.as_bytes());
             }
         }
         assert_eq!(sampler.waiting.lock().len(), WAITING_MAX);

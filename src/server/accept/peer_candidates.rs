@@ -37,22 +37,22 @@ pub(super) struct NewConnection {
 }
 
 /// Connections that have not sent anything yet.
+#[derive(Default)]
 pub(super) struct PeerCandidates {
     /// In the order in which they arrived, each with its deadline.
     waiting: VecDeque<(NewConnection, Instant)>,
-    capacity: usize,
 }
 
 impl PeerCandidates {
-    /// Room for other connections while up to `peers` nodes connect.
-    pub(super) fn new(peers: usize) -> Self {
-        Self { waiting: VecDeque::new(), capacity: CAPACITY_MIN + peers }
-    }
-
-    /// Adds a connection. If that is one too many, returns the one that has waited longest, to be rejected.
-    pub(super) fn add(&mut self, connection: NewConnection) -> Option<NewConnection> {
+    /// Adds a connection. If that is one too many for a node with so many `peers`, returns the one that has waited
+    /// longest, to be rejected.
+    pub(super) fn add(&mut self, connection: NewConnection, peers: usize) -> Option<NewConnection> {
         self.waiting.push_back((connection, Instant::now() + HELLO_TIMEOUT));
-        if self.waiting.len() > self.capacity { self.waiting.pop_front().map(|(oldest, _)| oldest) } else { None }
+        if self.waiting.len() > CAPACITY_MIN + peers {
+            self.waiting.pop_front().map(|(oldest, _)| oldest)
+        } else {
+            None
+        }
     }
 
     /// The next connection that has sent something or waited too long, and whether it seems to be a peer. No connection
@@ -128,15 +128,15 @@ mod tests {
     #[tokio::test]
     async fn a_peer_gets_in_past_any_number_of_silent_clients() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut candidates = PeerCandidates::new(2);
+        let mut candidates = PeerCandidates::default();
         let mut silent = Vec::new();
         for _ in 0..10 {
             let (client, connection) = connect(&listener).await;
             silent.push(client);
-            assert!(candidates.add(connection).is_none(), "there is room for ten");
+            assert!(candidates.add(connection, 2).is_none(), "there is room for ten");
         }
         let (mut peer, connection) = connect(&listener).await;
-        let rejected = candidates.add(connection).expect("one has to go");
+        let rejected = candidates.add(connection, 2).expect("one has to go");
         assert_eq!(rejected.remote_addr, silent[0].local_addr().unwrap(), "the oldest");
 
         peer.write_all(b"*3\r\n$6\r\nRHELLO\r\n").await.unwrap();
@@ -151,11 +151,11 @@ mod tests {
     #[tokio::test]
     async fn a_connection_that_sends_nothing_or_ends_is_no_peer() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut candidates = PeerCandidates::new(0);
+        let mut candidates = PeerCandidates::default();
         let (silent, connection) = connect(&listener).await;
-        candidates.add(connection);
+        candidates.add(connection, 0);
         let (leaving, connection) = connect(&listener).await;
-        candidates.add(connection);
+        candidates.add(connection, 0);
         let left = leaving.local_addr().unwrap();
         drop(leaving);
         let (found, is_peer) = candidates.next().await;
