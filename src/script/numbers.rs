@@ -1,4 +1,4 @@
-//! Numbers as C's `printf` writes them with `%.14g` (Lua) and `%.17g` (Redis), byte for byte.
+//! Numbers as text: as C's `printf` writes them with `%.14g` (Lua) and `%.17g` (replies), and as the arguments of commands.
 
 /// The digits with which Lua's `tostring` writes a number.
 pub(super) const LUA_DIGITS: usize = 14;
@@ -35,6 +35,27 @@ pub(super) fn as_plain_integer(number: f64, digits: usize) -> Option<i64> {
     let integer = to_integer(number);
     let length = integer.unsigned_abs().checked_ilog10().map_or(1, |log| log as usize + 1);
     (from_integer(integer).to_bits() == number.to_bits() && length <= digits).then_some(integer)
+}
+
+/// The integer that a command gets for the number, if it is whole and at most 2^62 in size. Zero loses its sign.
+#[expect(clippy::float_cmp, reason = "only an exact integer counts")]
+pub(super) fn as_integer_argument(number: f64) -> Option<i64> {
+    let integer = to_integer(number);
+    (integer.unsigned_abs() <= 1 << 62 && from_integer(integer) == number).then_some(integer)
+}
+
+/// The fewest digits that read back as the same number, with an exponent where Redis 7.2 has one.
+pub(super) fn shortest(number: f64) -> String {
+    let scientific = format!("{number:e}");
+    let parts = scientific.split_once('e').and_then(|(mantissa, power)| Some((mantissa, power.parse::<isize>().ok()?)));
+    // Only infinities and NaN have no exponent.
+    let Some((mantissa, first_power)) = parts else { return general(number, EXACT_DIGITS) };
+    let last_power = first_power - mantissa.split_once('.').map_or(0, |(_, decimals)| decimals.len()).cast_signed();
+    // These are the powers of ten of its first and its last digit.
+    match (first_power, last_power) {
+        (-3..=3, _) | (_, -6..=7) => number.to_string(),
+        _ => format!("{mantissa}e{first_power:+}"),
+    }
 }
 
 fn without_trailing_zeros(text: &str) -> &str {

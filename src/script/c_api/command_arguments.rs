@@ -7,7 +7,7 @@ use mlua::state::RawLua;
 use mlua::{FromLuaMulti, Lua, MultiValue, ffi, lua_State};
 use smallvec::SmallVec;
 
-use crate::script::numbers::{self, EXACT_DIGITS};
+use crate::script::numbers;
 
 /// Bytes of all arguments of a command. One long string can be thousands of them.
 const BYTES_MAX: usize = 64 << 20;
@@ -69,9 +69,9 @@ impl CommandArguments {
 }
 
 fn number_text(number: f64) -> SmallVec<[u8; 24]> {
-    match numbers::as_plain_integer(number, EXACT_DIGITS) {
+    match numbers::as_integer_argument(number) {
         Some(integer) => SmallVec::from_slice(itoa::Buffer::new().format(integer).as_bytes()),
-        None => SmallVec::from_slice(numbers::general(number, EXACT_DIGITS).as_bytes()),
+        None => SmallVec::from_slice(numbers::shortest(number).as_bytes()),
     }
 }
 
