@@ -26,6 +26,7 @@ mod library;
 mod limits;
 mod msgpack_library;
 pub(crate) mod numbers;
+mod os_library;
 mod outcome;
 mod pattern;
 mod random;

@@ -22,7 +22,7 @@ use super::shebang::{self, ScriptFlags};
 use super::to_reply::{self, FieldNames, ReplyWriter};
 use super::{
     CommandHost, Script, ScriptDigest, ScriptOutcome, Stop, TimeLimit, base_library, bit_library, errors, json_library,
-    msgpack_library, random, redis_library, string_library, struct_library, table_library,
+    msgpack_library, os_library, random, redis_library, string_library, struct_library, table_library,
 };
 
 /// A VM that holds more than this after a run is thrown away.
@@ -288,6 +288,7 @@ fn install_libraries(lua: &Lua, run: &Rc<RunState>) -> mlua::Result<Table> {
     libraries.raw_set("bit", bit_library::table(lua, run)?)?;
     libraries.raw_set("cjson", json_library::table(lua, run, Rc::clone(&run.json))?)?;
     libraries.raw_set("cmsgpack", msgpack_library::table(lua, run)?)?;
+    libraries.raw_set("os", os_library::table(lua, run)?)?;
     libraries.raw_set("struct", struct_library::table(lua, run)?)?;
     native.raw_set("libraries", libraries)?;
     native.raw_set("register_function", registration::function(lua, run)?)?;
