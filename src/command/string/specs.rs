@@ -236,7 +236,10 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
         .documented(Group::Bitmap, "2.6.0", PER_BYTE)
         .flags(Flags::READONLY)
         .keys(KeySpec::first(&["RO", "access"]))
-        .arguments(&[KEY, Argument::block("index", &[START, END, UNIT]).optional()])
+        .arguments(&[
+            KEY,
+            Argument::block("index", &[START, Argument::block("end_index", &[END, UNIT]).optional()]).optional(),
+        ])
         .handler(|context| read_query::apply(ReadQuery::Part(value_query::count(context.args)), context)),
     bitmap(CommandId::BitPos, "bitpos", -3, "Returns where the first bit is that is set, or clear.")
         .documented(Group::Bitmap, "2.8.7", PER_BYTE)

@@ -52,7 +52,7 @@ pub(crate) fn bit(args: &[&[u8]]) -> Result<ValueQuery, CommandError> {
     bits::parse_offset(args[2]).map(ValueQuery::Bit)
 }
 
-/// BITCOUNT key [start end [BYTE | BIT]].
+/// BITCOUNT key [start [end [BYTE | BIT]]].
 pub(crate) fn count(args: &[&[u8]]) -> ValueQuery {
     ValueQuery::Count(count_span(args))
 }
@@ -60,6 +60,7 @@ pub(crate) fn count(args: &[&[u8]]) -> ValueQuery {
 fn count_span(args: &[&[u8]]) -> Result<Span, ArgumentError> {
     match args.len() {
         2 => Ok(Span::WHOLE),
+        3 => Ok(span(integer(args, 2)?, -1, SpanUnit::Byte)),
         length @ (4 | 5) => {
             let (start, end) = (integer(args, 2)?, integer(args, 3)?);
             let unit = if length == 5 && !is_reversed(start, end) { unit(args[4])? } else { SpanUnit::Byte };
@@ -221,7 +222,7 @@ mod tests {
             ("BITCOUNT b 5 -100", ":0\r\n"),
             ("BITCOUNT b -9223372036854775808 9223372036854775807 BIT", ":26\r\n"),
             ("BITCOUNT none a", ":0\r\n"),
-            ("BITCOUNT b 0", SYNTAX),
+            ("BITCOUNT b 1", ":22\r\n"),
             ("BITCOUNT b 5 30 bit x", SYNTAX),
             ("BITCOUNT b 5 30 foo", SYNTAX),
             ("BITCOUNT b -3 -5 foo", ":0\r\n"),
