@@ -93,7 +93,7 @@ pub(super) fn delete(context: &mut UpdateContext<'_>) -> Result<(), CommandError
 /// `XSETID key id [ENTRIESADDED count] [MAXDELETEDID id]`.
 pub(super) fn set_id(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let too_small =
-        |what, than| Err(CommandError::text(format!("ERR The {what} specified in XSETID is smaller than the {than}")));
+        |what, than| Err(CommandError::text(format!("ERR The {what} specified in XSETID is smaller than {than}")));
     let last_id = ids::exact(context.args[2])?;
     let (mut added, mut deleted) = (None, StreamId::MIN);
     for option in context.args[3..].chunks(2) {
@@ -105,17 +105,20 @@ pub(super) fn set_id(context: &mut UpdateContext<'_>) -> Result<(), CommandError
             _ => return Err(CommandError::Syntax),
         }
         if last_id < deleted {
-            return too_small("ID", "provided max_deleted_entry_id");
+            return too_small("ID", "the provided max_deleted_entry_id");
         }
     }
     let mut stream = open(context, 0)?.ok_or(CommandError::NoSuchKey)?;
+    let old = stream.metadata();
+    if last_id < old.max_deleted_id {
+        return too_small("ID", "current max_deleted_entry_id");
+    }
     if stream.last().is_some_and(|entry| last_id < entry.id) {
-        return too_small("ID", "target stream top item");
+        return too_small("ID", "the target stream top item");
     }
     if added.is_some_and(|added| added < stream.len()) {
-        return too_small("entries_added", "target stream length");
+        return too_small("entries_added", "the target stream length");
     }
-    let old = stream.metadata();
     stream.set_metadata(Metadata {
         last_id,
         max_deleted_id: if deleted == StreamId::MIN { old.max_deleted_id } else { deleted },
