@@ -10,6 +10,9 @@ use crate::time::UnixMs;
 /// Stands for an unknown number of entries read.
 const UNKNOWN: u64 = u64::MAX;
 
+/// A consumer that gets nothing changes its stream at most once in this time, however often it asks.
+const SEEN_INTERVAL_MS: u64 = 100;
+
 /// Refers to a consumer group of the stream that returned it, until the group is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group(pub(super) u64);
@@ -100,6 +103,14 @@ impl Stream<'_> {
         });
         self.put(DIRECTORY, &name_key(&[CONSUMER, group.0], name), &encode(&[consumer.number, seen_at.0]));
         consumer
+    }
+
+    /// As [`Self::put_consumer`], unless the consumer was seen a moment ago.
+    pub fn touch_consumer(&mut self, group: Group, name: &[u8], now: UnixMs) {
+        let record = self.tree(DIRECTORY).get(&name_key(&[CONSUMER, group.0], name));
+        if record.map(numbers).is_none_or(|[_, seen_at]| now.0.saturating_sub(seen_at) >= SEEN_INTERVAL_MS) {
+            self.put_consumer(group, name, now);
+        }
     }
 
     /// Removes a consumer, if it exists, with its pending entries, and returns how many those were.

@@ -163,3 +163,16 @@ fn truncated_records_are_refused_and_cause_no_panic() {
         }
     }
 }
+
+#[test]
+fn a_consumer_that_polls_seldom_changes_its_stream() {
+    let mut stream = Stream::default();
+    let group = stream.put_group(b"g", Progress::default());
+    stream.touch_consumer(group, b"c", UnixMs(1000));
+    let value = stream.into_value().unwrap();
+    for (now, is_changed) in [(900, false), (1099, false), (1100, true)] {
+        let mut stream = Stream::open(Some(value.as_ref())).unwrap();
+        stream.touch_consumer(group, b"c", UnixMs(now));
+        assert_eq!(stream.is_changed(), is_changed, "at {now}");
+    }
+}

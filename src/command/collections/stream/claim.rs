@@ -29,6 +29,7 @@ pub(super) fn claim(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
     if last_delivered > progress.last_delivered {
         stream.put_group(args[2], Progress { last_delivered, ..progress });
     }
+    stream.touch_consumer(group, claim.consumer_name, claim.now);
     for id in ids {
         claim.attempt(&mut stream, group, id);
     }
@@ -54,6 +55,7 @@ pub(super) fn auto_claim(context: &mut UpdateContext<'_>) -> Result<(), CommandE
     }
     let (before, group, _) = open_group(context, 0, context.args[2], "")?;
     let mut stream = before.clone();
+    stream.touch_consumer(group, claim.consumer_name, claim.now);
     let mut candidates = before.pending(group, start..=StreamId::MAX).map(|pending| pending.id);
     for (attempt, id) in candidates.by_ref().take(count * ATTEMPTS_PER_ENTRY).enumerate() {
         Work::Elements(attempt).announce(context)?;
@@ -73,7 +75,7 @@ pub(super) fn auto_claim(context: &mut UpdateContext<'_>) -> Result<(), CommandE
 /// The conditions of one command, and what it has found so far.
 struct Claim<'a> {
     consumer_name: &'a [u8],
-    /// The consumer is created, or marked as seen, only when it gets an entry.
+    /// Set once the consumer has got an entry.
     consumer: Option<Consumer>,
     now: UnixMs,
     min_idle_ms: u64,

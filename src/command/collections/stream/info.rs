@@ -1,7 +1,7 @@
 //! The subcommands of XINFO.
 //!
-//! A consumer has one time: that of its last successful interaction, or else of its creation. A read that finds nothing
-//! writes nothing, so this time stands for both of those that Redis 7.2 shows.
+//! A consumer has one time: when it last asked for entries, or else that of its creation. It stands for both of those that
+//! Redis 7.2 shows, because earlier releases refuse a stream that stores a second one.
 
 use super::replies::StreamReplies;
 use super::{group_of_subcommand, open, unlimited_if_zero};

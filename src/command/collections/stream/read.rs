@@ -186,12 +186,11 @@ impl GroupReader<'_> {
             b">" => None,
             _ => ids::exact(id)?.successor(),
         };
-        let has_part = |after| pending_from.is_some() || stream.last().is_some_and(|entry| entry.id > after);
-        let Some((group, progress)) =
-            stream.group(self.group).filter(|(_, progress)| has_part(progress.last_delivered))
-        else {
+        let Some((group, progress)) = stream.group(self.group) else { return Ok(false) };
+        if pending_from.is_none() && stream.last().is_none_or(|entry| entry.id <= progress.last_delivered) {
+            stream.touch_consumer(group, self.consumer, context.now);
             return Ok(false);
-        };
+        }
         begin_part(context, key);
         let consumer = stream.put_consumer(group, self.consumer, context.now);
         if let Some(start) = pending_from {
