@@ -250,6 +250,46 @@ fn the_number_of_clients_can_change_at_run_time() {
 }
 
 #[test]
+fn a_pause_of_writes_holds_only_transactions_and_scripts_that_may_write() {
+    const LIBRARY: &str = "#!lua name=l\nlocal function one() return 1 end redis.register_function('writes', one) \
+                           redis.register_function{function_name = 'reads', callback = one, flags = {'no-writes'}}";
+    const READS: &str = "#!lua flags=no-writes\nreturn 1";
+    let cluster = Cluster::start(&Layout::of(3));
+    let mut admin = cluster.node(0).client();
+    admin.ask(&["FUNCTION", "LOAD", LIBRARY]);
+    let [reads, writes] = [READS, "return 1"].map(|source| admin.ask(&["SCRIPT", "LOAD", source]).text());
+    for (request, waits) in [
+        (["EXISTS", "a", "b"], false),
+        (["EVAL", READS, "0"], false),
+        (["EVALSHA", &reads, "0"], false),
+        (["EVAL_RO", "return 1", "0"], false),
+        (["FCALL", "reads", "0"], false),
+        (["INCRBY", "a", "1"], true),
+        (["PUBLISH", "c", "m"], true),
+        (["EVAL", "return 1", "0"], true),
+        (["EVALSHA", &writes, "0"], true),
+        (["FCALL", "writes", "0"], true),
+    ] {
+        let [mut alone, mut queued] = [(); 2].map(|()| cluster.node(0).client());
+        queued.ask(&["MULTI"]);
+        queued.ask(&request);
+        admin.ask(&["CLIENT", "PAUSE", "600000", "WRITE"]);
+        alone.send(command(&request));
+        queued.send(command(&["EXEC"]));
+        if waits {
+            for client in [&mut alone, &mut queued] {
+                client.stream().set_read_timeout(Some(Duration::from_millis(50))).unwrap();
+                assert!(client.try_reply().is_err(), "{request:?} waits");
+                client.stream().set_read_timeout(Some(TIMEOUT)).unwrap();
+            }
+            admin.ask(&["CLIENT", "UNPAUSE"]);
+        }
+        assert!(matches!((alone.reply(), queued.reply()), (Reply::Integer(_), Reply::Array(_))), "{request:?}");
+        admin.ask(&["CLIENT", "UNPAUSE"]);
+    }
+}
+
+#[test]
 fn paused_clients_wait_and_then_continue() {
     let cluster = Cluster::start(&Layout::of(3));
     let (mut admin, mut client) = (cluster.node(0).client(), cluster.node(0).client());

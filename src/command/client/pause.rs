@@ -100,8 +100,8 @@ impl Pause {
 }
 
 impl PauseScope {
-    /// Whether `request` has to wait. Requests that will be refused do not wait, nor does CLIENT UNPAUSE, which ends
-    /// the pause. (In Redis it waits too if all commands do.)
+    /// Whether the command of `request` may have to wait. Requests that will be refused do not wait, nor does
+    /// CLIENT UNPAUSE, which ends the pause. (In Redis it waits too if all commands do.)
     #[must_use]
     pub fn applies_to(self, request: &Request<'_>) -> bool {
         table::resolve(request.args()).is_ok_and(|spec| {
