@@ -345,7 +345,7 @@ impl Session {
 
     /// Whether a pause with this `scope` makes the request wait. A command that has begun continues.
     fn is_paused(&self, scope: PauseScope, request: &Request<'_>, from: usize) -> bool {
-        from == 0 && self.state.peer.is_none() && scope.applies_to(request)
+        from == 0 && self.state.peer.is_none() && scope.holds(request, &self.server, &self.state)
     }
 
     /// Dispatches commands until none is left or the batch has to end. This is the hottest loop of all, so it is

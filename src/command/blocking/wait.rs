@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::codec::{is_error, reply};
+use crate::command::client::pause::PauseScope;
 use crate::command::client::registry::Client;
 use crate::command::server::Server;
 use crate::command::{parse_update, updates};
@@ -49,7 +50,7 @@ impl<'a> Registration<'a> {
         entries::add(self.server, &self.wait);
         self.wait.signal.notified().await;
         self.wait.entries.lock().are_renewed = false;
-        if self.server.pause.scope().is_some() {
+        if self.server.pause.scope().is_some_and(|scope| scope == PauseScope::All || self.wait.command.writes()) {
             self.server.pause.wait_until_over().await;
         }
     }

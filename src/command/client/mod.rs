@@ -6,6 +6,7 @@ pub(super) mod control;
 pub(super) mod kill_token;
 pub(super) mod monitor;
 pub(super) mod pause;
+mod paused_requests;
 pub(super) mod query_buffers;
 pub(super) mod registry;
 pub(super) mod remote_tracking;
