@@ -91,3 +91,15 @@ fn an_import_that_cannot_ask_for_evictions_says_so() {
     ask(cluster.ports[0], "ACL SETUSER writer on >secret ~* +@all -info");
     import(&redis.save(), "--user writer --password secret", &cluster).expect(0, "unknown whether keys were evicted");
 }
+
+#[test]
+fn data_of_modules_outside_keys_are_passed_over_with_a_note() {
+    // The record of RediSearch without an index: the id of `ft_index0`, when it is loaded, the number 0, and the end.
+    const MODULE_DATA: &[u8] = b"\xf7\x81\x7e\xdf\xe2\x9d\xd7\xb1\xd0\x02\x02\x01\x02\x00\x00";
+    let (cluster, file) = (Cluster::start(&Layout::of(1)), tempfile::NamedTempFile::new().unwrap());
+    fs::write(&file, [b"REDIS0011", MODULE_DATA, b"\x00\x01k\x01v", MODULE_DATA, b"\xff", &[0; 8]].concat()).unwrap();
+    for options in ["--dry-run", ""] {
+        import(file.path(), options, &cluster).expect(0, "such as definitions of indexes: ft_index0\n");
+    }
+    assert_eq!(ask(cluster.ports[0], "GET k"), Reply::bulk("v"));
+}

@@ -48,6 +48,7 @@ struct Findings {
 impl Findings {
     /// Counts an item, and prints a line for each part of it that cannot be kept.
     fn add(&mut self, item: &Item) -> Result<(), Failure> {
+        self.omissions.note_module_data(item);
         let (mut parts, mut key) = (unsupported_parts(item, self.limits.databases), None);
         if let Item::Entry(entry) = item {
             key = Some((entry.database, entry.key.as_slice()));

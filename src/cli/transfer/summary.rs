@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::{describe_key, failure};
 use crate::cli::Failure;
-use crate::rdb::Item;
+use crate::rdb::{Item, Unsupported};
 use crate::value::Kind;
 
 /// How many different omissions are listed one by one.
@@ -72,56 +72,74 @@ pub(super) fn libraries(count: usize) -> String {
     format!("{count} function librar{}", if count == 1 { "y" } else { "ies" })
 }
 
-/// What the source holds and ringkv cannot keep: how often each thing was met, and at which keys first.
+/// What the source holds and ringkv cannot keep.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Omissions(BTreeMap<String, (u64, Vec<String>)>);
+pub(super) struct Omissions {
+    /// What needs the user's consent: how often each thing was met, and at which keys first.
+    unsupported: BTreeMap<String, (u64, Vec<String>)>,
+    /// The module types that have data outside of keys. Modules write these even if they were never used.
+    modules: BTreeSet<String>,
+}
 
 impl Omissions {
     pub(super) fn add(&mut self, what: String, key: Option<(u64, &[u8])>) {
-        let is_listed = self.0.len() < OMISSIONS_MAX || self.0.contains_key(&what);
+        let is_listed = self.unsupported.len() < OMISSIONS_MAX || self.unsupported.contains_key(&what);
         let what = if is_listed { what } else { "other things".to_owned() };
-        let (count, keys) = self.0.entry(what).or_default();
+        let (count, keys) = self.unsupported.entry(what).or_default();
         *count += 1;
         keys.extend(key.filter(|_| keys.len() < NAMED_KEYS_MAX).map(|(database, key)| describe_key(database, key)));
     }
 
     pub(super) fn merge(&mut self, other: &Self) {
-        for (what, (count, keys)) in &other.0 {
-            self.0.entry(what.clone()).or_insert_with(|| (0, keys.clone())).0 += count;
+        self.modules.extend(other.modules.iter().cloned());
+        for (what, (count, keys)) in &other.unsupported {
+            self.unsupported.entry(what.clone()).or_insert_with(|| (0, keys.clone())).0 += count;
         }
     }
 
     /// Adds whatever a cluster with so many databases cannot keep of `item`.
     pub(super) fn inspect(&mut self, item: &Item, databases: u64) {
+        self.note_module_data(item);
         let key = if let Item::Entry(entry) = item { Some((entry.database, entry.key.as_slice())) } else { None };
         for what in unsupported_parts(item, databases) {
             self.add(what, key);
         }
     }
 
-    /// The list for the end of an import; empty if nothing was left out.
-    pub(super) fn report(&self) -> String {
-        if self.is_empty() { String::new() } else { format!("Left out as unsupported:\n{self}") }
+    /// Notes the type of an item that holds data of a module outside of keys.
+    pub(super) fn note_module_data(&mut self, item: &Item) {
+        if let Item::Unsupported(Unsupported::ModuleData(name)) = item
+            && self.modules.len() < OMISSIONS_MAX
+        {
+            self.modules.insert(name.clone());
+        }
     }
 
-    /// Fails if there are any and the user has not allowed them.
+    /// The list for the end of an import; empty if nothing was left out.
+    pub(super) fn report(&self) -> String {
+        let list = (!self.unsupported.is_empty()).then(|| format!("Left out as unsupported:\n{self}"));
+        let note = (!self.modules.is_empty()).then(|| {
+            let names = self.modules.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+            format!("Note: passed over the data of modules outside of keys, such as definitions of indexes: {names}\n")
+        });
+        list.into_iter().chain(note).collect()
+    }
+
+    /// Fails if anything needs the consent of the user, who has not given it.
     pub(super) fn check(&self, are_allowed: bool) -> Result<(), Failure> {
-        if are_allowed || self.is_empty() {
+        if are_allowed || self.unsupported.is_empty() {
             return Ok(());
         }
         Err(failure(format!(
             "the source holds what ringkv cannot keep:\n{self}Add --skip-unsupported to import all the rest, or --dry-run to see every key."
         )))
     }
-
-    fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
 }
 
-/// Whatever a cluster with so many databases cannot keep of `item`.
+/// What a cluster with so many databases cannot keep of `item`, as far as that needs the user's consent.
 pub(super) fn unsupported_parts(item: &Item, databases: u64) -> Vec<String> {
     match item {
+        Item::Unsupported(Unsupported::ModuleData(_)) => Vec::new(),
         Item::Unsupported(what) => vec![what.to_string()],
         Item::Library(source) => super::libraries::check(source).err().into_iter().collect(),
         Item::Entry(entry) => {
@@ -134,7 +152,7 @@ pub(super) fn unsupported_parts(item: &Item, databases: u64) -> Vec<String> {
 
 impl fmt::Display for Omissions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(what, (count, keys))| match (count, &keys[..]) {
+        self.unsupported.iter().try_for_each(|(what, (count, keys))| match (count, &keys[..]) {
             (1, []) => writeln!(f, "  {what}"),
             (1, [key, ..]) => writeln!(f, "  {what}: {key}"),
             (count, []) => writeln!(f, "  {what}: {count} times"),
