@@ -19,6 +19,7 @@ mod compiled;
 mod digest;
 mod errors;
 mod from_reply;
+mod globals;
 mod json_library;
 mod json_reader;
 mod json_settings;
@@ -44,6 +45,7 @@ mod vm;
 
 pub use cache::ScriptCache;
 pub use digest::ScriptDigest;
+pub(crate) use globals::uses_global;
 pub use library::{Library, LibraryFunction};
 pub use shebang::ScriptFlags;
 

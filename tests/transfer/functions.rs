@@ -64,3 +64,22 @@ fn changes_of_libraries_are_followed_and_those_of_the_cluster_stay() {
     assert_eq!(["f", "moved", "own"].map(|function| call(port, function)), [2, 3, 5].map(Reply::Integer));
     assert!(call(port, "h").is_error("ERR Function not found"));
 }
+
+#[test]
+fn an_export_for_redis_warns_of_libraries_that_only_valkey_runs() {
+    let cluster = Cluster::start(&Layout::of(1));
+    let port = cluster.ports[0];
+    for source in [
+        "#!lua name=at_load\nserver.register_function('a', function() end)",
+        "#!lua name=at_call\nredis.register_function('b', function() return server.call('PING') end)",
+        "#!lua name=portable\nlocal server = redis server.register_function('c', function() end) -- server.call",
+    ] {
+        assert!(matches!(RawClient::connect(port).ask(&["FUNCTION", "LOAD", source]), Reply::Bulk(_)));
+    }
+    for (options, warns) in [("", true), ("--rdb-version 12", true), ("--rdb-version 80", false)] {
+        let mut export = Transfer::start(&format!("export {options}"), port);
+        export.expect(0, "3 function libraries");
+        let are_named = ["at_load", "at_call", "portable"].map(|name| export.text().contains(name));
+        assert_eq!(are_named, [warns, warns, false], "{}", export.text());
+    }
+}

@@ -14,7 +14,7 @@ use super::{BackupArguments, ExportArguments, describe_key, failure};
 use crate::cli::{Failure, print};
 use crate::fsync::sync_directory;
 use crate::rdb::{Decoded, Entry, Item, RdbVersion, Writer};
-use crate::script::Library;
+use crate::script::{self, Library};
 use crate::time::WallClock;
 use crate::value::Kind;
 
@@ -135,7 +135,11 @@ fn write_file(cluster: &mut Client, target: Target, sink: &mut dyn Write) -> Res
                 return Ok(());
             }
             Item::Library(source) => {
-                summary.libraries.insert(Library::name_in(&source).map_err(failure)?);
+                let name = Library::name_in(&source).map_err(failure)?;
+                if !matches!(target, Target::Backup | Target::Version(RdbVersion::Valkey9)) {
+                    check_for_redis(&name, &source, &warnings);
+                }
+                summary.libraries.insert(name);
                 return writer.library(&source).map_err(unwritable);
             }
             _ => return Err(failure("the cluster holds data that this release cannot write; use that of its nodes")),
@@ -161,6 +165,18 @@ fn write_file(cluster: &mut Client, target: Target, sink: &mut dyn Write) -> Res
     hashes.warn(version, "the expiries of hash fields");
     streams.warn(version, "the counters of streams");
     Ok(summary)
+}
+
+/// Warns of a library that uses Valkey's name for `redis`.
+fn check_for_redis(name: &str, source: &[u8], warnings: &Warnings) {
+    match script::uses_global(source, "server") {
+        Ok(false) => {}
+        Ok(true) => warnings.add(format!(
+            "the function library {name} uses `server`, which Valkey has and Redis lacks, so Redis cannot load this file \
+             or cannot run the functions; for Redis, load the library with `redis` in its place and export again"
+        )),
+        Err(error) => warnings.add(format!("cannot tell whether Redis can load the function library {name}: {error}")),
+    }
 }
 
 fn needs_version(database: u64, key: &[u8]) -> Failure {
