@@ -51,9 +51,6 @@ pub trait GroupKeys {
     /// The value of a key, if the group has it.
     #[allow(clippy::option_option, reason = "a key that the group has may have no value")]
     fn get(&self, key: &[u8]) -> Option<Option<CurrentValue<'_>>>;
-
-    /// Whether there are changes that the store does not show yet.
-    fn has_changes(&self) -> bool;
 }
 
 /// The node on which an update runs, and what it may do there.
@@ -69,6 +66,8 @@ pub struct RunScope<'a> {
     pub locks: Option<&'a dyn LockingReader>,
     /// Set in a group. Its keys count in place of the store's.
     pub group: Option<&'a dyn GroupKeys>,
+    /// Whether updates before it have made changes that the store does not show yet.
+    pub follows_changes: bool,
     /// Whether the thread serves no clients, so that the run may take long.
     pub may_block: bool,
     /// What earlier runs of the same update have listed.

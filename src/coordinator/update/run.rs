@@ -29,6 +29,7 @@ impl UpdateEngine {
             cluster: &*self.coordinator,
             locks: None,
             group: None,
+            follows_changes: false,
             may_block,
             listings,
             times: None,

@@ -185,7 +185,7 @@ impl Workspace {
         }
         let names: SmallVec<[&[u8]; 4]> = positions.iter().map(|&key| &*self.keys[key].name).collect();
         let current: SmallVec<[_; 4]> = positions.iter().map(|&key| self.keys[key].copy.current(self.now)).collect();
-        let scope = RunScope { group: Some(self), ..scope };
+        let scope = RunScope { group: Some(self), follows_changes: self.has_changes, ..scope };
         update.with_ref(|update| engine.run_on(&UpdateRef { keys: &names, ..*update }, &current, scope, self.now, out))
     }
 
@@ -216,9 +216,5 @@ impl WorkspaceKey {
 impl GroupKeys for Workspace {
     fn get(&self, key: &[u8]) -> Option<Option<CurrentValue<'_>>> {
         Some(self.keys[self.find(key)?].copy.current(self.now))
-    }
-
-    fn has_changes(&self) -> bool {
-        self.has_changes
     }
 }

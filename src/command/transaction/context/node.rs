@@ -13,7 +13,7 @@ use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
 use crate::command::scripting::functions::{FUNCTION_NOT_FOUND, FoundFunction, Libraries, RunningCall};
 use crate::command::work::Work;
-use crate::coordinator::{GroupKeys, RunScope, ScriptCall, ScriptCode};
+use crate::coordinator::{RunScope, ScriptCall, ScriptCode};
 use crate::database::Database;
 use crate::handler::Interruption;
 use crate::version::Version;
@@ -119,9 +119,9 @@ impl<'a> TransactionContext<'a> {
         self.scope
     }
 
-    /// Whether earlier updates of its group have made changes that the store does not show yet.
+    /// Whether earlier updates of its group or round have made changes that the store does not show yet.
     pub(super) fn follows_changes(&self) -> bool {
-        self.scope.and_then(|scope| scope.group).is_some_and(GroupKeys::has_changes)
+        self.scope.is_some_and(|scope| scope.follows_changes)
     }
 
     /// Blocks the thread until other nodes have answered. `None`: the run is stopped, because it has no time for that.

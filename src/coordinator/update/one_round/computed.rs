@@ -7,7 +7,7 @@ use crate::coordinator::update::key_write::{KeyContent, delta_of, fits_in_hint};
 use crate::coordinator::update::prepare::LONG_BYTES;
 use crate::coordinator::update::working_copy::WorkingCopy;
 use crate::coordinator::update::workspace::GROUP_TIME_MAX;
-use crate::coordinator::{KeyListings, Traits, UpdateEngine};
+use crate::coordinator::{KeyListings, RunScope, Traits, UpdateEngine};
 use crate::peer::{ConditionalWrite, Format, Payload};
 use crate::record::Record;
 use crate::store::StoredRecord;
@@ -55,7 +55,8 @@ impl Computed {
             let mut has_changed = false;
             command.begin_reply(&mut replies.bytes);
             for (number, member) in command.members().iter().enumerate() {
-                let result = copy.run(engine, member, engine.scope(false, &listings), now, &mut replies.bytes);
+                let scope = RunScope { follows_changes: copy.is_changed(), ..engine.scope(false, &listings) };
+                let result = copy.run(engine, member, scope, now, &mut replies.bytes);
                 // Messages about a key are in order only if one node sends them all.
                 let is_too_long =
                     (number + 1).is_multiple_of(MEMBERS_PER_TIME_CHECK) && began.elapsed() > GROUP_TIME_MAX;
