@@ -82,3 +82,4 @@ pub(crate) use metrics::OpsPerSecond;
 pub(crate) use notifications::start_notifications;
 pub(crate) use pubsub::unsubscribe_from_all;
 pub(crate) use scripting::functions::replication::replicate_functions;
+pub(crate) use updates::run_batch;

@@ -48,7 +48,8 @@ pub use operation::{Operation, OperationKind, Operations, Outcome, Outcomes};
 pub use reads::speculative_retry::SpeculativeRetry;
 pub use update::transaction::TransactionError;
 pub use update::{
-    Action, Keys, ScriptCall, ScriptCode, ScriptMode, Step, StepRef, Traits, Transaction, Update, UpdateRef, WatchedKey,
+    Action, Keys, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
+    UpdateRef, WatchedKey,
 };
 pub use update::{
     ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, LocalResult, Reading, RunScope, UpdateEngine,

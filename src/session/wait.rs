@@ -49,12 +49,10 @@ impl Session {
         let (outcomes, updated) = match (updates.is_empty(), updates_wait) {
             (true, _) => (operation_outcomes.await, Vec::new()),
             (false, true) => {
-                Box::pin(async { (operation_outcomes.await, command::run_in_order(&server.updates, updates).await) })
-                    .await
+                Box::pin(async { (operation_outcomes.await, command::run_batch(server, updates).await) }).await
             }
             (false, false) => {
-                Box::pin(async { tokio::join!(operation_outcomes, command::run_in_order(&server.updates, updates)) })
-                    .await
+                Box::pin(async { tokio::join!(operation_outcomes, command::run_batch(server, updates)) }).await
             }
         };
         if !updated_slots.is_empty() {

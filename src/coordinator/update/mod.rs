@@ -77,7 +77,8 @@ use settling::Settling;
 pub use executor::{ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
 pub use local::LocalResult;
 pub use request::{
-    Action, Keys, ScriptCall, ScriptCode, ScriptMode, Step, StepRef, Traits, Transaction, Update, UpdateRef, WatchedKey,
+    Action, Keys, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
+    UpdateRef, WatchedKey,
 };
 pub use slow::off_thread;
 

@@ -146,6 +146,7 @@ mod tests {
             seed: 0,
             database,
             key_count: 0,
+            origin: None,
             words: Vec::new(),
         };
         Update { action: Action::Script(Arc::new(call)), traits: Traits::OPEN, ..command("k") }

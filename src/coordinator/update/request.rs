@@ -8,7 +8,7 @@ use smallvec::{SmallVec, smallvec};
 
 use crate::codec::{Protocol, reply};
 use crate::database::Database;
-use crate::ring::Slot;
+use crate::ring::{NodeNumber, Slot};
 use crate::store::ascending_slots;
 use crate::version::Version;
 
@@ -97,6 +97,17 @@ pub struct ScriptCall {
     pub key_count: usize,
     /// Its keys, then its arguments.
     pub words: Vec<Bytes>,
+    /// Where it comes from; `None` if some node's release does not know of that.
+    pub origin: Option<ScriptOrigin>,
+}
+
+/// The node of a script's client, which is told of the commands that the script has called.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ScriptOrigin {
+    /// Its number.
+    pub node: NodeNumber,
+    /// Whether it has clients in MONITOR mode.
+    pub is_monitored: bool,
 }
 
 /// What a call runs.

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | command | as the client has sent them |
 //! | query | `RREAD version command` |
-//! | script | `REVAL mode[<tab>permissions] seed source "keys database" key... argument...` |
+//! | script | `REVAL mode[<tab>permissions] seed source "keys database[ origin monitored]" key... argument...` |
 //! | function | as a script, with `RFCALL` and `"name[ library version]"` in place of `REVAL` and the source |
 //! | transaction | `REXEC "watched length..." (key version)... step...`, with `-` for the version of an absent key |
 //! | an open script or transaction | `ROPEN count key... script or transaction`, with the keys that a trial run has found |
@@ -24,10 +24,12 @@ use bytes::Bytes;
 use super::executor::Executor;
 use super::older_releases;
 use super::request::{
-    Action, Query, ScriptCall, ScriptCode, ScriptMode, Step, StepRef, Traits, Transaction, Update, WatchedKey,
+    Action, Query, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
+    WatchedKey,
 };
 use crate::codec::Protocol;
 use crate::database::Database;
+use crate::ring::NodeNumber;
 use crate::version::{Hlc, Version};
 
 const QUERY: &[u8] = b"RREAD";
@@ -124,7 +126,11 @@ pub(super) fn take_rewrite_mark(words: &mut Vec<Bytes>) -> Option<Hlc> {
 fn encode_script(call: &ScriptCall, words: &mut Vec<Bytes>) {
     let mode = MODES.iter().find(|(mode, _)| *mode == call.mode).map(|(_, word)| *word).unwrap_or_default();
     let options = call.permissions.as_ref().map_or(mode.into(), |limits| [mode, limits].join(&b'\t').into());
-    let counts = numbers([call.key_count, call.database.number().into()]);
+    let (keys, database) = (call.key_count, call.database.number().into());
+    let counts = match call.origin {
+        Some(ScriptOrigin { node, is_monitored }) => numbers([keys, database, node.as_usize(), is_monitored.into()]),
+        None => numbers([keys, database]),
+    };
     let (kind, code) = match &call.code {
         ScriptCode::Text(source) => (SCRIPT, source.clone()),
         ScriptCode::Function { name, library: None } => (FUNCTION, name.clone()),
@@ -189,8 +195,16 @@ fn parse_script(mut words: Vec<Bytes>) -> Option<ScriptCall> {
     let [kind, options, seed, code, counts, rest @ ..] = &words[..] else { return None };
     let mut parts = options.splitn(2, |&byte| byte == b'\t');
     let (mode, permissions) = (parts.next()?, parts.next().map(|text| options.slice_ref(text)));
-    let [key_count, database] = parse_numbers(counts)?[..] else { return None };
+    let (key_count, database, origin) = match parse_numbers(counts)?[..] {
+        [keys, database] => (keys, database, None),
+        [keys, database, node, monitored @ (0 | 1)] => {
+            let node = NodeNumber(node.try_into().ok()?);
+            (keys, database, Some(ScriptOrigin { node, is_monitored: monitored == 1 }))
+        }
+        _ => return None,
+    };
     Some(ScriptCall {
+        origin,
         code: if kind == SCRIPT { ScriptCode::Text(code.clone()) } else { parse_function(code)? },
         mode: MODES.iter().find(|(_, word)| *word == mode)?.0,
         permissions,
@@ -291,6 +305,7 @@ mod tests {
             "REVAL|FULL\t+get\t~k|4294967295||0 15",
             "ROPEN|0|REVAL|RO|7|return 1|1 3|k",
             "RFCALL|RW|7|f|1 0|k",
+            "REVAL|RW|7|return 1|1 0 2 1|k",
             "REXEC|0 6|RFCALL|RO|7|f jobs 0000000000000009-0002-000000000007|1 0|k",
             "REXEC|0",
             "REXEC|2 2 6 1|a|-|b|0000000000000009-0002-000000000007|INCR|k|REVAL|RW|7|return 1|1 0|k|PING",
