@@ -196,3 +196,36 @@ fn a_cluster_wide_command_is_timed_alone() {
     let micros = |line: &str| field(node, "commandstats", line, "usec").unwrap();
     assert!(micros("cmdstat_ping") < micros("cmdstat_dbsize") / 2.0);
 }
+
+#[test]
+fn commands_of_scripts_are_shown_and_counted_once_at_the_node_of_their_client() {
+    // Its undeclared key and its loop make it run several times.
+    const BODY: &str = "redis.call('set', 'k', 'v') redis.pcall('incr', 'k') redis.pcall('incr') \
+                        for i = 1, 1e6 do end redis.call('select', 2) return redis.call('strlen', 'k')";
+    const LINES: [&str; 4] =
+        [r#"[0 lua] "set" "k" "v""#, r#"[0 lua] "incr" "k""#, r#"[2 lua] "select" "2""#, r#"[2 lua] "strlen" "k""#];
+    for nodes in [1, 3, 5] {
+        let cluster = Cluster::start(&Layout::of(nodes));
+        let library = format!("#!lua name=l\nredis.register_function('f', function() {BODY} end)");
+        cluster.node(0).client().ask(&["FUNCTION", "LOAD", &library]);
+        for node in (0..nodes).map(|node| cluster.node(node)) {
+            let mut client = node.client();
+            client.send(command(&["EVAL", "return redis.call('strlen', KEYS[1])", "1", "a"]).repeat(2));
+            assert_eq!([client.reply(), client.reply()], [0, 0].map(Reply::Integer));
+            let mut monitor = monitor(node);
+            for call in [&["EVAL", BODY, "0"][..], &["FCALL", "f", "1", "a"]] {
+                assert_eq!(client.ask(call), Reply::Integer(0));
+                assert!(next_line(&mut monitor, &client).contains(call[0]));
+                assert_eq!(LINES.map(|_| monitor.reply().text().split_once(' ').unwrap().1.to_owned()), LINES);
+            }
+            client.ask(&["MULTI"]);
+            client.ask(&["EVAL", BODY, "1", "a"]);
+            assert_eq!(client.ask(&["EXEC"]), Reply::Array(vec![Reply::Integer(0)]));
+            assert_eq!((0..3 + LINES.len()).filter(|_| monitor.reply().text().contains(" lua] ")).count(), LINES.len());
+            assert_eq!(field(node, "commandstats", "cmdstat_strlen", "calls"), Some(5.0));
+            for counter in ["calls", "failed_calls", "rejected_calls"] {
+                assert_eq!(field(node, "commandstats", "cmdstat_incr", counter), Some(3.0), "{counter}");
+            }
+        }
+    }
+}

@@ -1,26 +1,20 @@
-//! MONITOR: every command that clients send to this node, as it is served.
+//! MONITOR: every command that clients send to this node, as it is served. Those of their scripts follow when a script
+//! has ended (`metrics/script_trace.rs`).
 //!
 //! As in Redis, neither administrative commands nor passwords are shown; nor are commands between nodes. A command is
 //! shown when it is dispatched, so one that waits for other nodes is shown before its reply is sent. Huge requests are
 //! truncated, since each line is made while the sender waits, and is stored for each monitor.
-
-use std::io::Write as _;
 
 use crate::codec::Request;
 use crate::command::catalog::spec::{CommandSpec, Flags};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::key::qualify::unqualified;
-use crate::command::metrics::redact_arg;
+use crate::command::metrics::{monitor_line, redact_arg};
 use crate::command::server::Server;
 
 use super::registry::Client;
 use super::state::SessionState;
-
-/// Maximum number of bytes of an argument that are shown.
-const ARG_BYTES_MAX: usize = 64 << 10;
-/// Bytes of a line after which no further argument is shown.
-const LINE_BYTES_MAX: usize = 512 << 10;
 
 /// MONITOR: shows the client all commands from now on. If it is in MONITOR mode already, it gets no reply, as in Redis.
 pub(crate) fn monitor(context: &mut Context<'_>) -> Flow {
@@ -59,46 +53,17 @@ pub(crate) fn broadcast(server: &Server, client: &Client, spec: &CommandSpec, re
 }
 
 fn line(now_micros: u64, origin: &str, spec: &CommandSpec, request: &Request<'_>) -> Vec<u8> {
-    let mut line = Vec::with_capacity(64 + request.frame_len().min(LINE_BYTES_MAX));
-    let (seconds, micros) = (now_micros / 1_000_000, now_micros % 1_000_000);
-    let _ = write!(line, "+{seconds}.{micros:06} [{origin}]");
-    for index in 0..request.len() {
-        if line.len() > LINE_BYTES_MAX {
-            let _ = write!(line, " ... ({} more arguments)", request.len() - index);
-            break;
-        }
-        quote(&mut line, redact_arg(spec, request, index));
-    }
-    line.extend_from_slice(b"\r\n");
+    let mut line = Vec::with_capacity(64 + request.frame_len().min(monitor_line::LINE_BYTES_MAX));
+    monitor_line::write_time(&mut line, now_micros);
+    monitor_line::write_command(&mut line, origin, (0..request.len()).map(|index| redact_arg(spec, request, index)));
     line
-}
-
-/// Appends a space and the word in quotes, with the escapes of Redis.
-fn quote(line: &mut Vec<u8>, word: &[u8]) {
-    line.extend_from_slice(b" \"");
-    let kept = &word[..word.len().min(ARG_BYTES_MAX)];
-    for &byte in kept {
-        match byte {
-            b'\\' | b'"' => line.extend_from_slice(&[b'\\', byte]),
-            b'\n' => line.extend_from_slice(b"\\n"),
-            b'\r' => line.extend_from_slice(b"\\r"),
-            b'\t' => line.extend_from_slice(b"\\t"),
-            0x07 => line.extend_from_slice(b"\\a"),
-            0x08 => line.extend_from_slice(b"\\b"),
-            b' '..=b'~' => line.push(byte),
-            _ => drop(write!(line, "\\x{byte:02x}")),
-        }
-    }
-    if kept.len() < word.len() {
-        let _ = write!(line, "... ({} more bytes)", word.len() - kept.len());
-    }
-    line.push(b'"');
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::command::catalog::table;
+    use crate::command::metrics::monitor_line::ARG_BYTES_MAX;
     use crate::command::testing::{TestBench, request};
 
     // Lines and replies were recorded from redis-server 7.0.15.

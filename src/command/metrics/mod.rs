@@ -13,9 +13,11 @@ mod counters;
 mod errors;
 mod histogram;
 mod lookups;
+pub(super) mod monitor_line;
 mod monitors;
 mod rates;
 mod redaction;
+mod script_trace;
 mod slow_log;
 mod statistics;
 
@@ -31,6 +33,7 @@ pub(crate) use lookups::Lookups;
 pub(crate) use monitors::{MonitorFeed, Monitors};
 pub(crate) use rates::OpsPerSecond;
 pub(crate) use redaction::redact_arg;
+pub(crate) use script_trace::ScriptTrace;
 pub use slow_log::SlowLog;
 pub(crate) use statistics::{CommandCounters, CommandStatistics};
 

@@ -20,12 +20,34 @@ pub(crate) struct CommandCounters {
     histogram: OnceLock<Histogram>,
 }
 
+/// Several calls of one command.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Calls {
+    pub(super) served: u64,
+    /// The time of all that were served.
+    pub(super) nanos: u64,
+    pub(super) failed: u64,
+    pub(super) rejected: u64,
+}
+
 impl CommandCounters {
     /// Adds `count` calls that took `nanos` each.
     pub(crate) fn add(&self, count: u64, nanos: u64) {
         self.calls.fetch_add(count, Ordering::Relaxed);
         self.nanos.fetch_add(nanos.saturating_mul(count), Ordering::Relaxed);
         self.histogram.get_or_init(Histogram::default).add(nanos, count);
+    }
+
+    /// Adds several calls, each with their average time.
+    pub(super) fn add_calls(&self, Calls { served, nanos, failed, rejected }: Calls) {
+        if let Some(average) = nanos.checked_div(served) {
+            self.add(served, average);
+        }
+        for (counter, count) in [(&self.failed, failed), (&self.rejected, rejected)] {
+            if count > 0 {
+                counter.fetch_add(count, Ordering::Relaxed);
+            }
+        }
     }
 
     pub(super) fn add_rejection(&self) {

@@ -21,12 +21,13 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
-use crate::coordinator::{Action, ScriptCall, ScriptCode, ScriptMode, Traits, Update, off_thread};
+use crate::coordinator::{Action, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update, off_thread};
 use crate::database::Database;
 use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, Release};
 use crate::ring::NodeNumber;
 use crate::script::{self, Library, ScriptDigest};
 
+use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::catalog::table;
 use super::client::state::SessionState;
@@ -85,6 +86,12 @@ impl Context<'_> {
             Err(CommandError::NoScript) if has_peers => {}
             Ok(ScriptCall { code: ScriptCode::Function { library, .. }, .. })
                 if has_peers && (library.is_none() || server.libraries.is_catching_up()) => {}
+            // Monitors are shown its commands after the call, and before the client's next command.
+            Ok(call) if call.origin.is_some_and(|origin| origin.is_monitored) => {
+                return Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {
+                    infallible(run_alone(server, call, state.protocol, batch))
+                }));
+            }
             prepared => return self.submit(update_of(server, prepared?, self.state.protocol)),
         }
         let words = words();
@@ -94,13 +101,10 @@ impl Context<'_> {
                     true => functions::replication::catch_up(server).await,
                     false => fetch(server, ScriptDigest::parse(&header[0]).into_iter().collect()).await,
                 }
-                let update = match prepare(server, state, command, &header, words) {
-                    Ok(call) => update_of(server, call, state.protocol),
-                    Err(error) => return reply::error(&mut batch.out, &error.to_string()),
-                };
-                let result = updates::run(server, update).await;
-                batch.record_results(&server.coordinator, SmallVec::new(), std::slice::from_ref(&result));
-                batch.push_encoded(&reply_of(result));
+                match prepare(server, state, command, &header, words) {
+                    Ok(call) => run_alone(server, call, state.protocol, batch).await,
+                    Err(error) => reply::error(&mut batch.out, &error.to_string()),
+                }
             })
         }))
     }
@@ -181,6 +185,13 @@ impl Context<'_> {
     }
 }
 
+/// Runs a script outside of a batch, and appends its reply.
+async fn run_alone(server: &Server, call: ScriptCall, protocol: Protocol, batch: &mut RequestBatch) {
+    let result = updates::run(server, update_of(server, call, protocol)).await;
+    batch.record_results(&server.coordinator, SmallVec::new(), std::slice::from_ref(&result));
+    batch.push_encoded(&reply_of(result));
+}
+
 /// The update that runs a script.
 fn update_of(server: &Server, call: ScriptCall, protocol: Protocol) -> Update {
     let source = if let ScriptCode::Text(source) = &call.code { Some(&**source) } else { None };
@@ -227,7 +238,9 @@ fn prepare(
         (false, false) => ScriptMode::ReadWrite,
     };
     let permissions = state.login.limits().map(|limits| limits.encode().into());
-    Ok(ScriptCall { code, mode, permissions, seed: fastrand::u32(..), database, key_count, words })
+    let origin = ScriptOrigin { node: server.replica.number, is_monitored: server.metrics.monitors.any() };
+    let origin = server.replica.all_have(Release::Fourth).then_some(origin);
+    Ok(ScriptCall { code, mode, permissions, seed: fastrand::u32(..), database, key_count, words, origin })
 }
 
 fn parse_key_count(word: &[u8], words: usize) -> Result<usize, CommandError> {

@@ -3,16 +3,18 @@
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
 use smallvec::SmallVec;
 
-use crate::codec::{Protocol, reply};
+use crate::codec::{Protocol, is_error, reply};
 use crate::command::acl::{Denial, Permissions};
 use crate::command::admin::persistence::limits::OUT_OF_MEMORY;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::key::qualify;
+use crate::command::metrics::ScriptTrace;
 use crate::command::transaction::context::{MissingKeys, TransactionContext, is_about_node};
 use crate::command::transaction::is_message;
 use crate::coordinator::{ScriptCall, ScriptCode, ScriptMode};
@@ -28,7 +30,9 @@ pub(in crate::command) fn apply(
     mut context: TransactionContext<'_>,
     update: &mut UpdateContext<'_>,
 ) -> Result<(), CommandError> {
-    execute(&mut context, call, update.protocol, update.out)?;
+    let (mut trace, reply_at) = (ScriptTrace::default(), update.out.len());
+    execute(&mut context, call, &mut trace, update.protocol, update.out)?;
+    trace.attach(update.out, reply_at);
     context.finish(update)
 }
 
@@ -37,6 +41,7 @@ pub(in crate::command) fn apply(
 pub(in crate::command) fn execute(
     context: &mut TransactionContext<'_>,
     call: &ScriptCall,
+    trace: &mut ScriptTrace,
     protocol: Protocol,
     out: &mut Vec<u8>,
 ) -> Result<(), CommandError> {
@@ -68,7 +73,8 @@ pub(in crate::command) fn execute(
     let _running = context.note_running(call);
     let (time_left, thread_seed) = (context.time_left(), fastrand::get_seed());
     context.is_in_script = true;
-    let mut host = ScriptHost { context, database: call.database, is_read_only, is_full, limits };
+    let (trace, is_monitored) = (call.origin.map(|_| trace), call.origin.is_some_and(|origin| origin.is_monitored));
+    let mut host = ScriptHost { context, database: call.database, is_read_only, is_full, limits, trace, is_monitored };
     fastrand::seed(script.random_seed.into());
     let limit = TimeLimit(time_left);
     let outcome = match &function {
@@ -104,6 +110,9 @@ struct ScriptHost<'a, 'update> {
     is_full: bool,
     /// What the client's user may do; `None` if that is everything.
     limits: Option<Rc<Permissions>>,
+    /// Set if the client's node takes a trace.
+    trace: Option<&'a mut ScriptTrace>,
+    is_monitored: bool,
 }
 
 impl ScriptHost<'_, '_> {
@@ -168,25 +177,45 @@ impl ScriptHost<'_, '_> {
     }
 }
 
+/// The command that these words name, even if their number is wrong.
+fn named_command(words: &[&[u8]]) -> Option<&'static CommandSpec> {
+    match table::resolve(words.iter().copied()) {
+        Err(CommandError::WrongArity(name)) => table::find_visible(name.as_bytes()),
+        resolved => resolved.ok(),
+    }
+}
+
 /// Whether the arguments of a flush are ASYNC, SYNC or none.
 fn is_flush_mode(args: &[&[u8]]) -> bool {
     args.len() <= 1 && args.iter().all(|word| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync"))
 }
 
 impl CommandHost for ScriptHost<'_, '_> {
-    fn call(&mut self, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) -> Result<(), Stop> {
-        let spec = table::resolve(args.iter().copied());
-        let qualified = spec.as_ref().ok().and_then(|spec| qualify::qualify(self.database, spec, args));
+    fn call(&mut self, words: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) -> Result<(), Stop> {
+        let spec = table::resolve(words.iter().copied());
+        let qualified = spec.as_ref().ok().and_then(|spec| qualify::qualify(self.database, spec, words));
         let qualified: Option<Vec<&[u8]>> = qualified.as_ref().map(|requests| requests.first().args().collect());
-        let args = qualified.as_deref().unwrap_or(args);
+        let args = qualified.as_deref().unwrap_or(words);
         match self.admit(spec, args) {
             Ok(spec) => {
                 self.is_full &= !spec.flags.contains(Flags::WRITE);
+                let (began, reply_at) = (Instant::now(), out.len());
                 if let Err(error) = self.execute(spec, args, protocol, out) {
                     reply::error(out, &error.to_string());
                 }
+                if let Some(trace) = &mut self.trace {
+                    trace.add_call(spec, began.elapsed(), is_error(&out[reply_at..]));
+                    if self.is_monitored {
+                        trace.add_line(spec, self.database, words);
+                    }
+                }
             }
-            Err(refusal) => reply::error(out, &refusal),
+            Err(refusal) => {
+                reply::error(out, &refusal);
+                if let (Some(trace), Some(spec)) = (&mut self.trace, named_command(words)) {
+                    trace.add_rejection(spec);
+                }
+            }
         }
         if self.context.is_stopped() { Err(Stop) } else { Ok(()) }
     }

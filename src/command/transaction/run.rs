@@ -185,7 +185,7 @@ async fn serve_alone(
         }
     };
     if batch.has_pending() {
-        let replies = updates::run_in_order(&server.updates, batch.take_updates().0).await;
+        let replies = updates::run_batch(server, batch.take_updates().0).await;
         batch.count_receivers(&server.coordinator).await;
         batch.finish(Outcomes::new(), replies);
     }

@@ -8,6 +8,7 @@ use crate::codec::reply;
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::limits::REPLY_BYTES_MAX;
+use crate::command::metrics::ScriptTrace;
 use crate::command::scripting;
 use crate::coordinator::{Keys, StepRef, Traits, Transaction, WatchedKey};
 use crate::handler::UpdateContext;
@@ -67,7 +68,7 @@ pub(in crate::command) fn apply(
         reply::null_array(update.out, update.protocol);
         return Ok(());
     }
-    let reply_at = update.out.len();
+    let (mut trace, reply_at) = (ScriptTrace::default(), update.out.len());
     update.out.reserve((1 + transaction.steps.len()) * SHORT_REPLY_BYTES);
     reply::array(update.out, transaction.steps.len());
     for (done, step) in transaction.steps().enumerate() {
@@ -77,7 +78,7 @@ pub(in crate::command) fn apply(
         let is_stopped = match step {
             _ if context.is_stopped() => true,
             StepRef::Script(call) => {
-                scripting::execute(&mut context, call, update.protocol, update.out)?;
+                scripting::execute(&mut context, call, &mut trace, update.protocol, update.out)?;
                 context.is_stopped()
             }
             StepRef::Command(words) => {
@@ -93,6 +94,7 @@ pub(in crate::command) fn apply(
             return Err(CommandError::RepliesTooLarge);
         }
     }
+    trace.attach(update.out, reply_at);
     context.finish(update)
 }
 

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use crate::codec::reply;
 use crate::command::errors::CommandError;
+use crate::command::metrics::ScriptTrace;
 use crate::command::server::Server;
 use crate::coordinator::{LocalResult, Traits, Update, UpdateEngine};
 use crate::peer::{Reason, Release, UpdateResult};
@@ -27,22 +28,46 @@ pub fn reply_of(result: UpdateResult) -> Bytes {
 }
 
 /// Carries out an update at once if it uses no key, or is quick and this node is the only replica of its keys.
-pub(super) fn run_now(engine: &UpdateEngine, update: &Update, now: UnixMs, out: &mut Vec<u8>) -> LocalResult {
+pub(super) fn run_now(server: &Server, update: &Update, now: UnixMs, out: &mut Vec<u8>) -> LocalResult {
+    let (engine, reply_at) = (&server.updates, out.len());
     if update.keys.is_empty() && !update.is_open() {
         engine.update_without_keys_now(update, out);
         return LocalResult::Done;
     }
-    update.with_ref(|update| engine.update_local(update, now, out))
+    let result = update.with_ref(|update| engine.update_local(update, now, out));
+    out.drain(reply_at..reply_at + ScriptTrace::record(&out[reply_at..], &server.metrics, &server.replica.wall));
+    result
 }
 
 /// Carries out an update on its own, here if that is possible.
 pub(crate) async fn run(server: &Server, update: Update) -> UpdateResult {
     let mut out = Vec::new();
-    match run_now(&server.updates, &update, server.replica.wall.now(), &mut out) {
+    match run_now(server, &update, server.replica.wall.now(), &mut out) {
         LocalResult::Done => UpdateResult::Done { reply: out.into(), changed_slots: update.slots() },
         LocalResult::Failed(result) => *result,
-        LocalResult::NotHere => run_in_cluster(&server.updates, update).await,
+        LocalResult::NotHere => {
+            let mut result = run_in_cluster(&server.updates, update).await;
+            take_trace(server, &mut result);
+            result
+        }
     }
+}
+
+/// Records the commands that the scripts of an update have called, and leaves the client's reply.
+#[inline]
+fn take_trace(server: &Server, result: &mut UpdateResult) {
+    if let UpdateResult::Done { reply, .. } = result {
+        reply.advance(ScriptTrace::record(reply, &server.metrics, &server.replica.wall));
+    }
+}
+
+/// As [`run_in_order`], for a client of this server.
+pub(crate) async fn run_batch(server: &Server, updates: Vec<Update>) -> Vec<UpdateResult> {
+    let mut results = run_in_order(&server.updates, updates).await;
+    for result in &mut results {
+        take_trace(server, result);
+    }
+    results
 }
 
 /// An open update that names no key is tried here first, to find out where it has to go.

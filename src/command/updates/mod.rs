@@ -13,6 +13,7 @@ mod route;
 mod serve;
 
 pub(super) use call::{call, require_release, require_release_within};
+pub(crate) use execute::run_batch;
 pub use execute::{reply_of, run_in_order};
 pub(super) use execute::{require_transactions, run};
 pub(super) use executor::deletion;

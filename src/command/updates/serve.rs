@@ -157,7 +157,7 @@ impl Context<'_> {
         };
         let local = match route {
             Route::NextBatch => return Ok(Flow::Barrier),
-            Route::Now => run_now(&self.server.updates, &update, self.now, &mut self.batch.out),
+            Route::Now => run_now(self.server, &update, self.now, &mut self.batch.out),
             Route::WithBatch | Route::AfterOperations => LocalResult::NotHere,
         };
         if self.has_ended(local) {
