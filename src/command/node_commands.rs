@@ -50,6 +50,10 @@ impl NodeCommands for Server {
     fn catch_up_on_libraries(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
         Box::pin(replication::catch_up(self))
     }
+
+    fn wait_for_writes(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(self.barriers.wait(&self.coordinator))
+    }
 }
 
 async fn serve(

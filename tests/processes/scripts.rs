@@ -198,3 +198,21 @@ fn a_script_lists_the_key_that_its_pipeline_has_made() {
         }
     }
 }
+
+#[test]
+fn a_script_lists_a_key_that_is_still_on_its_way_to_some_replica() {
+    for nodes in [3, 5] {
+        let cluster = Cluster::start(&Layout { has_proxies: true, request_timeout_ms: 5000, ..Layout::of(nodes) });
+        let (links, mut client) = (cluster.links.as_ref().unwrap(), cluster.node(nodes - 1).client());
+        for from in 1..nodes - 1 {
+            links.delay_one_way(from, 0, Duration::from_millis(40));
+        }
+        for count in 1..=20 {
+            // Its message makes the write go to the proposer of its key.
+            let write = "redis.call('PUBLISH', 'c', 'm') return redis.call('INCR', KEYS[1])";
+            let list = "return {redis.call('DBSIZE'), #redis.call('KEYS', '*')}";
+            client.ask(&["EVAL", write, "1", &format!("made{count}")]);
+            assert_eq!(client.ask(&["EVAL", list, "2", "a", "b"]), Reply::Array(vec![Reply::Integer(count); 2]));
+        }
+    }
+}

@@ -8,8 +8,10 @@
 //! EVALSHA finds a script by its SHA1 in this node's cache, or else in that of another node. SCRIPT LOAD puts it into
 //! those of all nodes that can be reached.
 
+pub(super) mod barrier;
 mod declared;
 pub(super) mod functions;
+mod peers;
 mod run;
 pub(super) mod specs;
 
@@ -23,7 +25,7 @@ use smallvec::SmallVec;
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{Action, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update, off_thread};
 use crate::database::Database;
-use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, Release};
+use crate::peer::{Exchange, LinkState, PeerReply, Release};
 use crate::ring::NodeNumber;
 use crate::script::{self, Library, ScriptDigest};
 
@@ -314,8 +316,7 @@ pub(super) fn unknown_digests<'a>(server: &Server, words: impl Iterator<Item = &
 /// Copies scripts from the first nodes that have them.
 pub(super) async fn fetch(server: &Server, digests: HashSet<ScriptDigest>) {
     for digest in digests {
-        let nodes: Vec<_> =
-            linked_nodes(server).filter(|&node| server.coordinator.peers.health(node) == Health::Alive).collect();
+        let nodes: Vec<_> = peers::alive(&server.coordinator, Release::Second).collect();
         for node in nodes {
             let exchange = send(server, node, &[b"GET", digest.to_string().as_bytes()]);
             if let Some(PeerReply::Text(source)) = exchange.await.replies.first() {
@@ -349,12 +350,7 @@ fn linked_nodes(server: &Server) -> impl Iterator<Item = NodeNumber> {
 }
 
 fn send(server: &Server, to: NodeNumber, arguments: &[&[u8]]) -> Exchange {
-    let mut message = PeerMessage::new();
-    message.push_with(|out| {
-        reply::array(out, 1 + arguments.len());
-        std::iter::once(&CACHE_COMMAND).chain(arguments).for_each(|word| reply::bulk(out, word));
-    });
-    server.coordinator.peers.exchange(to, message)
+    server.coordinator.peers.exchange(to, peers::request(CACHE_COMMAND, arguments))
 }
 
 /// The description of a function that this node is running, or else one that another node is.

@@ -35,7 +35,7 @@ use crate::config::EventClasses;
 use crate::coordinator::RunScope;
 use crate::handler::{Change, CurrentValue, Interruption, UpdateContext};
 use crate::pubsub::{Message, OwnedMessage};
-use crate::ring::Slot;
+use crate::ring::{NodeNumber, Slot};
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
 use crate::value::limits::in_place_bytes_max;
@@ -75,6 +75,10 @@ pub(in crate::command) struct TransactionContext<'a> {
     has_read_clock: bool,
     /// Whether its commands come from a script at present.
     pub(in crate::command) is_in_script: bool,
+    /// The node of the client of its scripts, if that is known.
+    pub(in crate::command) origin: Option<NodeNumber>,
+    /// Whether it has waited for the writes that were in flight when it began.
+    has_passed_barrier: bool,
     interruption: Option<Interruption>,
 }
 
@@ -100,6 +104,8 @@ impl<'a> TransactionContext<'a> {
             kill_switch: None,
             has_read_clock: false,
             is_in_script: false,
+            origin: None,
+            has_passed_barrier: false,
             interruption: None,
         }
     }

@@ -140,7 +140,13 @@ impl TransactionContext<'_> {
         wanted: Option<&ScanRequest>,
     ) -> Result<Option<KeyListing>, CommandError> {
         let Some(scope) = self.scope_without_locks() else { return Ok(None) };
-        if !scope.replica.topology.is_fully_replicated() || scope.replica.syncing.count() > 0 {
+        let has_all_keys = scope.replica.topology.is_fully_replicated() && scope.replica.syncing.count() == 0;
+        // Only the copies at the client's own node are sure to have its writes.
+        let may_lack_writes = self.origin.is_some_and(|origin| origin != scope.replica.number || !has_all_keys);
+        if may_lack_writes && !self.pass_barrier()? {
+            return Ok(None);
+        }
+        if !has_all_keys {
             return self.fetch_listing(scope, (database, range), wanted);
         }
         let (store, mut listing) = (&scope.replica.store, KeyListing { end: range.until, ..KeyListing::default() });

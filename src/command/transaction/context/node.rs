@@ -33,6 +33,9 @@ pub(in crate::command) trait NodeCommands: Send + Sync {
 
     /// Learns from the other nodes which changes of the libraries this one has missed.
     fn catch_up_on_libraries(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
+
+    /// Waits until the writes that were acknowledged so far have reached all replicas that answer in time.
+    fn wait_for_writes(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
 }
 
 /// A reply that is being made.
@@ -100,6 +103,15 @@ impl<'a> TransactionContext<'a> {
             return Err(CommandError::text("TRYAGAIN the function's library has not reached the node of its keys yet"));
         }
         node.libraries().find(name).ok_or(CommandError::text(FUNCTION_NOT_FOUND))
+    }
+
+    /// Waits, once in a run, until the client's earlier writes have reached all their replicas. False: the run is stopped.
+    pub(super) fn pass_barrier(&mut self) -> Result<bool, CommandError> {
+        let Some(node) = self.node.filter(|_| !self.has_passed_barrier).and_then(Weak::upgrade) else {
+            return Ok(true);
+        };
+        self.has_passed_barrier = self.wait_for(|| node.wait_for_writes())?.is_some();
+        Ok(self.has_passed_barrier)
     }
 
     /// Shows a slow call of a function in FUNCTION STATS, until the result is dropped.
