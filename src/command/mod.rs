@@ -59,6 +59,7 @@ pub use client::state::{ReplyMode, SessionState};
 pub use internal::rejected_peers::RejectedPeers;
 pub use metrics::{Metrics, SlowLog, Statistics};
 pub use pubsub::subscriber::SubscriptionCounts;
+pub use scripting::barrier::Barriers;
 pub use scripting::functions::{Libraries, LibrariesError};
 pub use server::Server;
 pub use updates::{Commands, parse_update, reply_of, run_in_order};

@@ -21,6 +21,7 @@ use super::client::query_buffers::QueryBuffers;
 use super::client::registry::Clients;
 use super::internal::rejected_peers::RejectedPeers;
 use super::metrics::{Metrics, Statistics};
+use super::scripting::barrier::Barriers;
 use super::scripting::functions::Libraries;
 
 /// One node, from a command's point of view.
@@ -61,6 +62,8 @@ pub struct Server {
     pub scripts: ScriptCache,
     /// The libraries of functions.
     pub libraries: Arc<Libraries>,
+    /// The waits of scripts for writes in flight.
+    pub barriers: Barriers,
     /// Metrics of the commands.
     pub metrics: Metrics,
     /// When the process started.

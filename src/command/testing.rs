@@ -223,6 +223,7 @@ pub(super) fn server_of(replica: Replica, peers: Arc<dyn NodeCommunicator>) -> S
         clients: Clients::default(),
         query_buffers: super::QueryBuffers::default(),
         pause: Pause::default(),
+        barriers: super::Barriers::default(),
         shutdown: CancellationToken::new(),
         rejected_peers: RejectedPeers::default(),
         sentinel: std::sync::OnceLock::new(),

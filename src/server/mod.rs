@@ -27,7 +27,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::cli::ServeOptions;
 use crate::command::{
-    Clients, Commands, KillToken, Libraries, LibrariesError, Metrics, Pause, QueryBuffers, RejectedPeers,
+    Barriers, Clients, Commands, KillToken, Libraries, LibrariesError, Metrics, Pause, QueryBuffers, RejectedPeers,
     RuntimeConfig, Server, Statistics, UsersError, configure_update_limits, replicate_functions, replicate_users,
     start_notifications, track_remote_keys, wake_clients,
 };
@@ -206,6 +206,7 @@ impl RunningNode {
             clients,
             query_buffers: QueryBuffers::default(),
             pause: Pause::default(),
+            barriers: Barriers::default(),
             shutdown: CancellationToken::new(),
             rejected_peers: RejectedPeers::default(),
             sentinel: OnceLock::new(),

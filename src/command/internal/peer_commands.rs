@@ -38,6 +38,10 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         CommandId::RSentinel => return sentinel::serve_peer(context, peer),
         CommandId::RTrack => return client::remote_tracking::serve_peer(context, peer),
         CommandId::RUsers => return acl::serve_peer(context),
+        CommandId::RBarrier => {
+            context.server.barriers.serve_peer(&context.server.coordinator, peer, context.request)?;
+            reply::ok(&mut context.batch.out);
+        }
         CommandId::RScript => scripting::serve_peer(context),
         _ if context.server.node.membership.is_active() => return Ok(serve_fenced(context, spec, peer)),
         _ => return Ok(serve(context, spec, peer)),

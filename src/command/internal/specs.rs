@@ -142,6 +142,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RFunctions, "rfunctions", 2, "Exchanges the libraries of functions that either node lacks.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("offer")]),
+    command(CommandId::RBarrier, "rbarrier", 3, "Asks for or confirms the arrival of all that a node has sent.")
+        .flags(INTERNAL)
+        .arguments(&[Argument::string("subcommand"), Argument::integer("number")]),
     command(CommandId::RScript, "rscript", -1, "Adds a script to the node's cache, or empties that.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("script").optional()]),

@@ -81,7 +81,7 @@ pub enum CommandId {
     RHold, RPlace, RTake, RSettle,
     RSums,
     RPick,
-    RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript, RFunctions,
+    RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript, RFunctions, RBarrier,
     RPublish, RSubs,
     RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval, RHExpire,
 }
