@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use crate::codec::{Protocol, Requests, reply};
 use crate::database::Database;
+use crate::pubsub::Message;
 use crate::ring::Slot;
 
 use super::batch::RequestBatch;
@@ -19,6 +20,7 @@ use super::deferred::DeferredContext;
 use super::errors::{CommandError, SLOW_REQUEST_BYTES_MAX};
 use super::key::wait;
 use super::scripting::functions::{Libraries, replication};
+use super::scripting::subscribers::{self, RemoteReceivers};
 use super::server::Server;
 use super::transaction::context::{NodeCommands, Serving};
 use super::updates::Commands;
@@ -49,6 +51,14 @@ impl NodeCommands for Server {
 
     fn catch_up_on_libraries(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
         Box::pin(replication::catch_up(self))
+    }
+
+    fn remote_receivers(&self, message: Message<'_>) -> RemoteReceivers {
+        subscribers::count(&self.coordinator, message)
+    }
+
+    fn follow_subscribers(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(subscribers::follow(&self.coordinator))
     }
 
     fn wait_for_writes(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {

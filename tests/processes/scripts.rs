@@ -216,3 +216,62 @@ fn a_script_lists_a_key_that_is_still_on_its_way_to_some_replica() {
         }
     }
 }
+
+/// What PUBLISH and SPUBLISH reply to a script, which has to be the same for several keys and at all nodes.
+fn receivers(cluster: &Cluster) -> Option<(i64, i64)> {
+    const PUBLISH: &str = "return {redis.call('PUBLISH', 'news', 'm'), redis.call('SPUBLISH', 'news', 'm')}";
+    let ask_at = |&port| {
+        let mut client = RawClient::connect(port);
+        [&["0"][..], &["1", "a"], &["2", "b", "c"]].map(|keys| client.ask(&[&["EVAL", PUBLISH], keys].concat()))
+    };
+    let mut replies: Vec<Reply> = cluster.ports.iter().flat_map(ask_at).collect();
+    replies.dedup();
+    let [Reply::Array(counts)] = &replies[..] else { return None };
+    let [Reply::Integer(plain), Reply::Integer(sharded)] = counts[..] else { return None };
+    Some((plain, sharded))
+}
+
+#[test]
+fn publish_in_a_script_counts_the_subscribers_of_all_nodes() {
+    for nodes in [1, 3, 5] {
+        let cluster = Cluster::start(&Layout { has_proxies: true, request_timeout_ms: 5000, ..Layout::of(nodes) });
+        if nodes > 1 {
+            cluster.links.as_ref().unwrap().delay_one_way(nodes - 1, 0, Duration::from_millis(20));
+        }
+        let subscribers = [
+            ("SUBSCRIBE news", (1, 0)),
+            ("SUBSCRIBE news", (2, 0)),
+            ("PSUBSCRIBE n*", (3, 0)),
+            ("PSUBSCRIBE other*", (3, 0)),
+            ("SSUBSCRIBE news", (3, 1)),
+        ]
+        .map(|(request, counts)| {
+            let mut subscriber = cluster.node(nodes - 1).client();
+            ask(&mut subscriber, request);
+            assert_eq!(receivers(&cluster), Some(counts), "{request} at {nodes} nodes");
+            subscriber
+        });
+        drop(subscribers);
+        wait_until("nobody is counted", || receivers(&cluster) == Some((0, 0)));
+    }
+}
+
+#[test]
+fn the_count_of_subscribers_is_right_after_restarts_and_broken_links() {
+    let mut cluster = Cluster::start(&Layout { has_proxies: true, request_timeout_ms: 5000, ..Layout::of(3) });
+    let mut subscribers = [0, 1].map(|node| cluster.node(node).client());
+    for subscriber in &mut subscribers {
+        ask(subscriber, "SUBSCRIBE news");
+    }
+    assert_eq!(receivers(&cluster), Some((2, 0)));
+    cluster.kill(0);
+    cluster.spawn(0);
+    cluster.wait_all_ready();
+    assert_eq!(receivers(&cluster), Some((1, 0)));
+    let (links, mut late) = (cluster.links.as_ref().unwrap(), cluster.node(1).client());
+    links.cut(0, 1);
+    ask(&mut late, "SSUBSCRIBE news");
+    drop(subscribers);
+    links.heal();
+    wait_until("the changes are counted", || receivers(&cluster) == Some((0, 1)));
+}

@@ -14,6 +14,7 @@ pub(super) mod functions;
 mod peers;
 mod run;
 pub(super) mod specs;
+pub(super) mod subscribers;
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -79,6 +79,7 @@ pub(in crate::command) struct TransactionContext<'a> {
     pub(in crate::command) origin: Option<NodeNumber>,
     /// Whether it has waited for the writes that were in flight when it began.
     has_passed_barrier: bool,
+    has_asked_for_subscribers: bool,
     interruption: Option<Interruption>,
 }
 
@@ -106,6 +107,7 @@ impl<'a> TransactionContext<'a> {
             is_in_script: false,
             origin: None,
             has_passed_barrier: false,
+            has_asked_for_subscribers: false,
             interruption: None,
         }
     }
@@ -126,10 +128,14 @@ impl<'a> TransactionContext<'a> {
         Ok(())
     }
 
-    /// Has a message published if the update takes effect, and replies with the number of this node's subscribers.
-    fn publish(&mut self, message: Message<'_>, out: &mut Vec<u8>) {
+    /// Has a message published if the update takes effect, and replies with the number of subscribers. Outside of scripts,
+    /// those of other nodes are left to `messages.rs`.
+    fn publish(&mut self, message: Message<'_>, out: &mut Vec<u8>) -> Result<(), CommandError> {
+        let here = self.scope.map_or(0, |scope| scope.node.subscriptions.receiver_count(message));
+        let elsewhere = if self.is_in_script { self.remote_receivers(message)? } else { 0 };
         self.messages.push(message.into());
-        reply::count(out, self.scope.map_or(0, |scope| scope.node.subscriptions.receiver_count(message)));
+        reply::count(out, here + elsewhere);
+        Ok(())
     }
 
     /// The version of a key's record; `None` if it has no value, or is no key of the update.
@@ -166,11 +172,8 @@ impl<'a> TransactionContext<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), MissingKeys> {
         if is_message(spec.id) {
-            self.publish(
-                Message { is_sharded: spec.id == CommandId::SPublish, channel: args[1], payload: args[2] },
-                out,
-            );
-            return Ok(());
+            let message = Message { is_sharded: spec.id == CommandId::SPublish, channel: args[1], payload: args[2] };
+            return self.publish(message, out).or_else(|error| reply_error(out, &error));
         } else if !is_executable(spec) {
             return reply_error(out, &CommandError::NotInUpdate(spec.name));
         }

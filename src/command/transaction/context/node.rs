@@ -12,10 +12,12 @@ use crate::codec::Protocol;
 use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::errors::CommandError;
 use crate::command::scripting::functions::{FUNCTION_NOT_FOUND, FoundFunction, Libraries, RunningCall};
+use crate::command::scripting::subscribers::RemoteReceivers;
 use crate::command::work::Work;
 use crate::coordinator::{RunScope, ScriptCall, ScriptCode};
 use crate::database::Database;
 use crate::handler::Interruption;
+use crate::pubsub::Message;
 use crate::version::Version;
 
 use super::TransactionContext;
@@ -33,6 +35,12 @@ pub(in crate::command) trait NodeCommands: Send + Sync {
 
     /// Learns from the other nodes which changes of the libraries this one has missed.
     fn catch_up_on_libraries(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
+
+    /// How many subscribers of other nodes would get a message.
+    fn remote_receivers(&self, message: Message<'_>) -> RemoteReceivers;
+
+    /// Has the other nodes report their subscribers.
+    fn follow_subscribers(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
 
     /// Waits until the writes that were acknowledged so far have reached all replicas that answer in time.
     fn wait_for_writes(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
@@ -103,6 +111,18 @@ impl<'a> TransactionContext<'a> {
             return Err(CommandError::text("TRYAGAIN the function's library has not reached the node of its keys yet"));
         }
         node.libraries().find(name).ok_or(CommandError::text(FUNCTION_NOT_FOUND))
+    }
+
+    /// How many subscribers of other nodes would get a message. To ask for their numbers may stop the run. A node that does
+    /// not tell counts as one subscriber, since a script may take 0 for proof that nobody listens.
+    pub(super) fn remote_receivers(&mut self, message: Message<'_>) -> Result<usize, CommandError> {
+        let Some(node) = self.node.and_then(Weak::upgrade) else { return Ok(0) };
+        let mut receivers = node.remote_receivers(message);
+        if receivers.unknown_nodes > 0 && !std::mem::replace(&mut self.has_asked_for_subscribers, true) {
+            self.wait_for(|| node.follow_subscribers())?;
+            receivers = node.remote_receivers(message);
+        }
+        Ok(receivers.known + receivers.unknown_nodes)
     }
 
     /// Waits, once in a run, until the client's earlier writes have reached all their replicas. False: the run is stopped.

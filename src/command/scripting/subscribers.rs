@@ -1,0 +1,192 @@
+//! The subscribers of other nodes, for the reply that a script gets to PUBLISH.
+//!
+//! A script needs that number before its message is sent, and a round trip for each would make it slow. So a node whose
+//! scripts publish *follows* its peers: they report their numbers of subscribers, and then each change. A subscription is
+//! confirmed only when the followers know of it. Where no script publishes, none of this happens.
+//!
+//! | request | meaning |
+//! |---|---|
+//! | `RFOLLOW START` | asks for all numbers, and for their changes from then on |
+//! | `RFOLLOW CLEAR` | the other way: a report of all numbers begins |
+//! | `RFOLLOW SET kind key count [kind key count ...]` | these are the numbers of some names now |
+//! | `RFOLLOW COMPLETE` | the report of all numbers has ended |
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::codec::Request;
+use crate::command::errors::CommandError;
+use crate::command::integer::parse_i64;
+use crate::coordinator::ConsistentHashingKvStore;
+use crate::peer::{PeerReply, Release};
+use crate::pubsub::{Follower, Message, Outdated, PeerCounts, SubscriptionKind};
+use crate::ring::NodeNumber;
+use crate::task;
+use crate::vec_map::VecMap;
+
+use super::peers;
+
+const COMMAND: &[u8] = b"RFOLLOW";
+/// How long a report is waited for, as a fraction of `request_timeout`.
+const PATIENCE_DIVISOR: u32 = 4;
+/// The pause after a report has failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// A request ends after so many bytes of keys.
+const KEY_BYTES_MAX: usize = 32 << 10;
+
+/// How many subscribers of other nodes would get a message.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct RemoteReceivers {
+    pub(crate) known: usize,
+    /// The number of nodes that have not reported theirs.
+    pub(crate) unknown_nodes: usize,
+}
+
+/// Counts them at the nodes to which the message would be sent.
+pub(crate) fn count(coordinator: &ConsistentHashingKvStore, message: Message<'_>) -> RemoteReceivers {
+    let (all, mut receivers) = (coordinator.node.subscriptions.peer_counts.borrow(), RemoteReceivers::default());
+    for node in coordinator.publishing_nodes().filter(|&node| coordinator.replica.peer_has(node, Release::Fourth)) {
+        match counts_of(coordinator, &all, node).filter(|counts| counts.is_complete) {
+            Some(counts) => receivers.known += counts.receivers(message),
+            None => receivers.unknown_nodes += 1,
+        }
+    }
+    receivers
+}
+
+/// What the present process of a node has reported.
+fn counts_of<'a>(
+    coordinator: &ConsistentHashingKvStore,
+    all: &'a VecMap<NodeNumber, PeerCounts>,
+    node: NodeNumber,
+) -> Option<&'a PeerCounts> {
+    all.get(&node).filter(|counts| counts.incarnation == coordinator.peers.incarnation(node))
+}
+
+/// Follows the nodes that have not reported yet, and waits for their reports, but not for long.
+pub(crate) async fn follow(coordinator: &ConsistentHashingKvStore) {
+    let mut all = coordinator.node.subscriptions.peer_counts.subscribe();
+    let nodes: Vec<_> = peers::alive(coordinator, Release::Fourth).collect();
+    for &node in nodes.iter().filter(|&&node| counts_of(coordinator, &all.borrow(), node).is_none()) {
+        // If it is lost, the next script asks again.
+        drop(coordinator.peers.exchange(node, peers::request(COMMAND, &["START"])));
+    }
+    let reported = all.wait_for(|all| {
+        nodes.iter().all(|&node| counts_of(coordinator, all, node).is_some_and(|counts| counts.is_complete))
+    });
+    if timeout(patience(coordinator), reported).await.is_err() {
+        tracing::debug!("a node has not reported its subscribers in time");
+    }
+}
+
+/// Waits until the followers that answer in time know of all subscriptions so far; `None` if there are none.
+pub(crate) fn reported(coordinator: &ConsistentHashingKvStore) -> Option<impl Future<Output = ()> + use<>> {
+    let followers = &coordinator.node.subscriptions.followers;
+    let reports: Vec<_> =
+        peers::alive(coordinator, Release::Fourth).filter_map(|node| followers.reported_to(node)).collect();
+    let deadline = Instant::now() + patience(coordinator);
+    (!reports.is_empty()).then_some(async move {
+        for report in reports {
+            if timeout_at(deadline, report.cancelled()).await.is_err() {
+                break;
+            }
+        }
+    })
+}
+
+fn patience(coordinator: &ConsistentHashingKvStore) -> Duration {
+    coordinator.replica.config.request_timeout() / PATIENCE_DIVISOR
+}
+
+/// Reports to a follower, until it has left the cluster or has an earlier release again.
+async fn keep_reporting(coordinator: Weak<ConsistentHashingKvStore>, node: NodeNumber, follower: Arc<Follower>) {
+    loop {
+        let (outdated, _under_way) = follower.next_report().await;
+        let Some(coordinator) = coordinator.upgrade() else { return };
+        let replica = &coordinator.replica;
+        if replica.topology.member(node).is_none() || !replica.peer_has(node, Release::Fourth) {
+            return coordinator.node.subscriptions.followers.remove(node);
+        }
+        if report(&coordinator, node, outdated).await.is_none() {
+            follower.start_over();
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Sends one report. `None`: the follower may have missed a part of it.
+async fn report(coordinator: &ConsistentHashingKvStore, to: NodeNumber, outdated: Outdated) -> Option<()> {
+    let is_complete = matches!(outdated, Outdated::All);
+    if is_complete {
+        send(coordinator, to, &["CLEAR".into()]).await?;
+    }
+    let mut counts = coordinator.node.subscriptions.counts(outdated);
+    while !counts.is_empty() {
+        let (mut words, mut bytes) = (vec![Bytes::from("SET")], 0);
+        while bytes < KEY_BYTES_MAX
+            && let Some((kind, name, count)) = counts.pop()
+        {
+            let key = PeerCounts::key_of(kind, &name);
+            bytes += key.len();
+            words.extend([word_of(kind).into(), key, count.to_string().into()]);
+        }
+        send(coordinator, to, &words).await?;
+    }
+    if is_complete {
+        send(coordinator, to, &["COMPLETE".into()]).await?;
+    }
+    Some(())
+}
+
+/// Sends a part of a report. `None`: it was not confirmed.
+async fn send(coordinator: &ConsistentHashingKvStore, to: NodeNumber, words: &[Bytes]) -> Option<()> {
+    (coordinator.peers.exchange(to, peers::request(COMMAND, words)).await.replies == [PeerReply::Ok]).then_some(())
+}
+
+fn word_of(kind: SubscriptionKind) -> &'static [u8] {
+    match kind {
+        SubscriptionKind::Channel => b"C",
+        SubscriptionKind::Pattern => b"P",
+        SubscriptionKind::ShardChannel => b"S",
+    }
+}
+
+fn parse_count<'a>(words: &[&'a [u8]]) -> Option<(SubscriptionKind, &'a [u8], usize)> {
+    let &[word, key, count] = words else { return None };
+    let kind = SubscriptionKind::ALL.into_iter().find(|&kind| word_of(kind) == word)?;
+    Some((kind, key, parse_i64(count)?.try_into().ok()?))
+}
+
+/// RFOLLOW.
+pub(crate) fn serve_peer(
+    coordinator: &Arc<ConsistentHashingKvStore>,
+    peer: NodeNumber,
+    request: &Request<'_>,
+) -> Result<(), CommandError> {
+    let subscriptions = &coordinator.node.subscriptions;
+    // Without a CLEAR before it, a report is meant for an earlier process of this node.
+    let change = |change: &dyn Fn(&mut PeerCounts)| {
+        subscriptions.peer_counts.send_if_modified(|all| all.get_mut(&peer).map(change).is_some());
+    };
+    match request.args().skip(1).collect::<Vec<_>>()[..] {
+        [b"START"] => {
+            if let Some(follower) = subscriptions.followers.add(peer) {
+                tokio::spawn(task::boxed(keep_reporting(Arc::downgrade(coordinator), peer, follower)));
+            }
+        }
+        [b"CLEAR"] => subscriptions.peer_counts.send_modify(|all| {
+            all.retain(|&node, _| coordinator.replica.topology.member(node).is_some());
+            all.insert(peer, PeerCounts::new(coordinator.peers.incarnation(peer)));
+        }),
+        [b"SET", ref words @ ..] => {
+            let parsed: Vec<_> = words.chunks(3).map(parse_count).collect::<Option<_>>().ok_or(CommandError::Syntax)?;
+            change(&|counts| parsed.iter().for_each(|&(kind, key, count)| counts.set(kind, key, count)));
+        }
+        [b"COMPLETE"] => change(&|counts| counts.is_complete = true),
+        _ => return Err(CommandError::Syntax),
+    }
+    Ok(())
+}

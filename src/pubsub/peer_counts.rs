@@ -1,0 +1,57 @@
+//! This node's copies of the numbers of subscribers at other nodes.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{Message, SubscriptionKind};
+use crate::glob::{Case, matches};
+use crate::version::Incarnation;
+
+/// The numbers of subscribers at one process of another node, by [`Self::key_of`].
+#[derive(Debug)]
+pub(crate) struct PeerCounts {
+    pub(crate) incarnation: Incarnation,
+    /// Whether the node has reported all its names.
+    pub(crate) is_complete: bool,
+    by_kind: [HashMap<Bytes, usize>; 3],
+}
+
+impl PeerCounts {
+    pub(crate) fn new(incarnation: Incarnation) -> Self {
+        Self { incarnation, is_complete: false, by_kind: Default::default() }
+    }
+
+    /// What stands for a name between nodes. The name of a channel may have any length, so its hash is used.
+    pub(crate) fn key_of(kind: SubscriptionKind, name: &[u8]) -> Bytes {
+        match kind {
+            SubscriptionKind::Pattern => Bytes::copy_from_slice(name),
+            SubscriptionKind::Channel | SubscriptionKind::ShardChannel => Bytes::copy_from_slice(&hash_of(name)),
+        }
+    }
+
+    pub(crate) fn set(&mut self, kind: SubscriptionKind, key: &[u8], count: usize) {
+        let counts = &mut self.by_kind[kind as usize];
+        match count {
+            0 => counts.remove(key),
+            _ => counts.insert(Bytes::copy_from_slice(key), count),
+        };
+    }
+
+    /// How many subscribers would get a message.
+    pub(crate) fn receivers(&self, Message { is_sharded, channel, .. }: Message<'_>) -> usize {
+        let named =
+            |kind: SubscriptionKind| self.by_kind[kind as usize].get(&hash_of(channel)[..]).copied().unwrap_or(0);
+        if is_sharded {
+            return named(SubscriptionKind::ShardChannel);
+        }
+        let patterns = self.by_kind[SubscriptionKind::Pattern as usize].iter();
+        let matching = patterns.filter(|(pattern, _)| matches(pattern, channel, Case::Sensitive));
+        named(SubscriptionKind::Channel) + matching.map(|(_, count)| count).sum::<usize>()
+    }
+}
+
+fn hash_of(channel: &[u8]) -> [u8; 16] {
+    xxh3_128(channel).to_be_bytes()
+}
