@@ -14,7 +14,9 @@
 
 mod events;
 mod feed;
+mod followers;
 mod message;
+mod peer_counts;
 mod query;
 mod tracking;
 mod watchers;
@@ -26,9 +28,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::glob::{Case, Glob, matches};
+use crate::ring::NodeNumber;
+use crate::vec_map::VecMap;
 
 pub use events::{EventSetting, KeyEvent};
 pub use feed::{MessageFeed, OutputLimitExceeded};
@@ -37,13 +42,17 @@ pub use query::{NAMES_BYTES_MAX, NameFilter, SubscriberCount, SubscriptionQuery}
 pub use tracking::{INVALIDATION_CHANNEL, Tracker, Tracking};
 pub use watchers::{Changed, Watchers};
 
+pub(crate) use followers::{Follower, Outdated};
+pub(crate) use peer_counts::PeerCounts;
+
+use followers::Followers;
 use message::EncodedMessage;
 
 /// For how long a node without subscribers promises to stay so. The first one waits that long at most.
 pub const IDLE_PROMISE: Duration = Duration::from_millis(20);
 
 /// What a client can subscribe to. The names of each kind are apart from those of the others.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum SubscriptionKind {
     /// A channel, by its name.
     Channel,
@@ -51,6 +60,10 @@ pub enum SubscriptionKind {
     Pattern,
     /// A shard channel, by its name.
     ShardChannel,
+}
+
+impl SubscriptionKind {
+    pub(crate) const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::ShardChannel];
 }
 
 /// The subscribers of each name, in the order of their ids.
@@ -64,6 +77,10 @@ pub struct Subscriptions {
     registry: Mutex<Registry>,
     /// Which changes of keys are published.
     pub events: EventSetting,
+    /// The nodes that are told the numbers of subscribers, for their scripts.
+    pub(crate) followers: Followers,
+    /// The other way: what this node has been told.
+    pub(crate) peer_counts: watch::Sender<VecMap<NodeNumber, PeerCounts>>,
 }
 
 #[derive(Debug, Default)]
@@ -80,6 +97,7 @@ impl Subscriptions {
     /// that time may the client learn that it is subscribed.
     pub fn subscribe(&self, kind: SubscriptionKind, name: Bytes, feed: &Arc<MessageFeed>) -> Option<Instant> {
         let mut registry = self.registry.lock();
+        self.followers.note(kind, &name);
         let subscribers = registry.subscribers_mut(kind).entry(name).or_default();
         if let Err(position) = subscribers.binary_search_by_key(&feed.client, |other| other.client) {
             subscribers.insert(position, Arc::clone(feed));
@@ -92,6 +110,7 @@ impl Subscriptions {
     /// Ends the subscription of the client of `feed` to `name`. After that its feed gets no more of these messages.
     pub fn unsubscribe(&self, kind: SubscriptionKind, name: &[u8], feed: &MessageFeed) {
         let mut registry = self.registry.lock();
+        self.followers.note(kind, name);
         let names = registry.subscribers_mut(kind);
         let Some(subscribers) = names.get_mut(name) else { return };
         if let Ok(position) = subscribers.binary_search_by_key(&feed.client, |other| other.client) {
@@ -124,6 +143,20 @@ impl Subscriptions {
             return None;
         }
         Some(registry.deliver(message))
+    }
+
+    /// The numbers of subscribers of these names.
+    pub(crate) fn counts(&self, names: Outdated) -> Vec<(SubscriptionKind, Bytes, usize)> {
+        let registry = self.registry.lock();
+        let all = |kind| registry.subscribers(kind).iter().map(move |(name, feeds)| (kind, name.clone(), feeds.len()));
+        let one = |(kind, name): (_, Bytes)| {
+            let count = registry.subscribers(kind).get(&name).map_or(0, Vec::len);
+            (kind, name, count)
+        };
+        match names {
+            Outdated::All => SubscriptionKind::ALL.into_iter().flat_map(all).collect(),
+            Outdated::Names(names) => names.into_iter().map(one).collect(),
+        }
     }
 
     /// How many names of this kind have subscribers here.

@@ -42,6 +42,10 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
             context.server.barriers.serve_peer(&context.server.coordinator, peer, context.request)?;
             reply::ok(&mut context.batch.out);
         }
+        CommandId::RFollow => {
+            scripting::subscribers::serve_peer(&context.server.coordinator, peer, context.request)?;
+            reply::ok(&mut context.batch.out);
+        }
         CommandId::RScript => scripting::serve_peer(context),
         _ if context.server.node.membership.is_active() => return Ok(serve_fenced(context, spec, peer)),
         _ => return Ok(serve(context, spec, peer)),

@@ -145,6 +145,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     command(CommandId::RBarrier, "rbarrier", 3, "Asks for or confirms the arrival of all that a node has sent.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("subcommand"), Argument::integer("number")]),
+    command(CommandId::RFollow, "rfollow", -2, "Asks for or reports the numbers of a node's subscribers.")
+        .flags(INTERNAL)
+        .arguments(&[Argument::string("subcommand"), Argument::string("argument").optional().multiple()]),
     command(CommandId::RScript, "rscript", -1, "Adds a script to the node's cache, or empties that.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("script").optional()]),

@@ -25,6 +25,7 @@ use super::context::{Context, Flow};
 use super::deferred::{DeferredContext, infallible};
 use super::errors::CommandError;
 use super::pattern;
+use super::scripting::subscribers;
 use super::server::Server;
 
 use query::{PubSubQuery, channels, defer_query, subscriber_counts};
@@ -187,6 +188,14 @@ fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
     put_subscriber(context, subscriber);
     match confirm_at {
         _ if next < request.len() => Flow::Resume(next),
+        _ if let Some(reported) = subscribers::reported(&server.coordinator) => Flow::defer(move |_| {
+            infallible(async move {
+                reported.await;
+                if let Some(until) = confirm_at {
+                    tokio::time::sleep_until(until).await;
+                }
+            })
+        }),
         Some(until) => Flow::defer(move |_| infallible(tokio::time::sleep_until(until))),
         None => Flow::Next,
     }

@@ -81,7 +81,7 @@ pub enum CommandId {
     RHold, RPlace, RTake, RSettle,
     RSums,
     RPick,
-    RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript, RFunctions, RBarrier,
+    RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript, RFunctions, RBarrier, RFollow,
     RPublish, RSubs,
     RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval, RHExpire,
 }
