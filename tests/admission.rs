@@ -290,6 +290,17 @@ fn a_pause_of_writes_holds_only_transactions_and_scripts_that_may_write() {
 }
 
 #[test]
+fn a_blocked_reader_is_served_during_a_pause_of_writes() {
+    let cluster = Cluster::start(&Layout::of(3));
+    let mut reader = cluster.node(0).client();
+    reader.ask(&["CLIENT", "PAUSE", "600000", "WRITE"]);
+    reader.send(command(&["XREAD", "BLOCK", "0", "STREAMS", "s", "0"]));
+    wait_until("it waits", || cluster.node(0).info("blocked_clients").as_deref() == Some("1"));
+    cluster.node(1).client().ask(&["XADD", "s", "*", "f", "v"]);
+    assert!(matches!(reader.reply(), Reply::Array(_)));
+}
+
+#[test]
 fn paused_clients_wait_and_then_continue() {
     let cluster = Cluster::start(&Layout::of(3));
     let (mut admin, mut client) = (cluster.node(0).client(), cluster.node(0).client());

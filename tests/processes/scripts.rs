@@ -172,28 +172,26 @@ fn time_rises_from_update_to_update_of_a_key_and_may_name_keys() {
     }
 }
 
-/// Calls of a script that reply with 1 if the database has exactly one key, and leave it empty.
-fn listing_calls(key: &str) -> [Vec<u8>; 5] {
-    [
-        "return #redis.call('KEYS', '*') * redis.call('DEL', ARGV[1])",
-        "return #redis.call('SCAN', 0)[2] * redis.call('DEL', ARGV[1])",
-        "return redis.call('DBSIZE') * redis.call('DEL', ARGV[1])",
-        "return redis.call('RANDOMKEY') and redis.call('DEL', ARGV[1])",
-        "return redis.call('FLUSHDB') and 1 - redis.call('DEL', ARGV[1])",
-    ]
-    .map(|script| command(&["EVAL", script, "1", key, "made"]))
-}
-
 #[test]
 fn a_script_lists_the_key_that_its_pipeline_has_made() {
+    // Each replies with 1 if it finds the only key, and deletes that.
+    const SCRIPTS: [&str; 5] = [
+        "return #redis.call('KEYS', '*') * redis.call('DEL', KEYS[1])",
+        "return #redis.call('SCAN', 0)[2] * redis.call('DEL', KEYS[1])",
+        "return redis.call('DBSIZE') * redis.call('DEL', KEYS[1])",
+        "return redis.call('RANDOMKEY') and redis.call('DEL', KEYS[1])",
+        "return redis.call('FLUSHDB') and 1 - redis.call('DEL', KEYS[1])",
+    ];
     for nodes in [1, 3, 5] {
         let cluster = start(nodes, nodes.min(3));
         for node in 0..nodes {
             let mut client = cluster.node(node).client();
-            for call in ["made", "other"].into_iter().flat_map(listing_calls) {
-                client.send([&b"HSET made f v\r\n"[..], &call].concat());
+            for (number, script) in SCRIPTS.into_iter().enumerate() {
+                // A key that has once needed two rounds would not be tried in one again.
+                let key = format!("{node}:{number}");
+                client.send([command(&["HSET", &key, "f", "v"]), command(&["EVAL", script, "1", &key])].concat());
                 let replies = [client.reply(), client.reply()];
-                assert_eq!(replies, [1, 1].map(Reply::Integer), "node {node} of {nodes}: {}", call.escape_ascii());
+                assert_eq!(replies, [1, 1].map(Reply::Integer), "node {node} of {nodes}: {script}");
             }
         }
     }

@@ -70,6 +70,8 @@ fn eval<'a>(bench: &TestBench, source: &str, key_count: usize, words: impl IntoI
     let header = [source.to_owned().into(), key_count.to_string().into()];
     let words = words.into_iter().map(|word| word.to_owned().into()).collect();
     let call = prepare(&bench.server, &bench.state, (CommandId::Eval, Database::DEFAULT), &header, words).unwrap();
+    // Without an origin, its reply has no trace.
+    let call = ScriptCall { origin: None, ..call };
     update_of(&bench.server, call, Protocol::Resp2)
 }
 
