@@ -17,17 +17,14 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme, crypto,
 };
+use x509_cert::der::asn1::AnyRef;
+use x509_cert::der::{Any, Decode, Encode, Tag};
+use x509_cert::spki::SubjectPublicKeyInfoRef;
+use x509_cert::{Certificate, Version};
 
 use crate::tls::files::{self, TlsError};
 use crate::tls::provider;
 use crate::tls::trust::{HostName, ServerVerifier};
-
-/// The tags of DER.
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-const SEQUENCE: u8 = 0x30;
 
 /// Makes `config` trust every certificate of these authorities, and present this certificate and key, of any version.
 pub(super) fn configure(
@@ -70,7 +67,7 @@ struct Verifier {
 }
 
 impl Verifier {
-    fn verify(&self, certificate: &Version1<'_>, now: UnixTime) -> Result<(), CertificateError> {
+    fn verify(&self, certificate: &Version1, now: UnixTime) -> Result<(), CertificateError> {
         if now.as_secs() < certificate.not_before {
             return Err(CertificateError::NotValidYet);
         }
@@ -78,11 +75,15 @@ impl Verifier {
             return Err(CertificateError::Expired);
         }
         let all = self.algorithms.all.iter().copied();
-        let algorithms: Vec<_> = all.filter(|known| *known.signature_alg_id() == *certificate.algorithm).collect();
-        let issuers = self.authorities.roots.iter().filter(|root| *root.subject == *certificate.issuer);
-        let mut keys = issuers.map(|root| &root.subject_public_key_info).peekable();
+        let algorithms: Vec<_> =
+            all.filter(|known| *known.signature_alg_id() == *certificate.algorithm.value()).collect();
+        let issuers = self.authorities.roots.iter().filter(|root| *root.subject == *certificate.issuer.value());
+        // rustls keeps the key of an authority without its tag and length.
+        let mut keys =
+            issuers.map(|root| AnyRef::new(Tag::Sequence, &root.subject_public_key_info)?.to_der()).peekable();
         keys.peek().ok_or(CertificateError::UnknownIssuer)?;
-        let is_genuine = keys.any(|key| is_signed(key, &algorithms, certificate.signed, certificate.signature));
+        let is_genuine = keys
+            .any(|key| key.is_ok_and(|key| is_signed(&key, &algorithms, &certificate.signed, &certificate.signature)));
         is_genuine.then_some(()).ok_or(CertificateError::BadSignature)
     }
 }
@@ -108,12 +109,12 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let Some(Version1 { mut key_info, .. }) = Version1::parse(certificate) else {
+        let Some(Version1 { key_info, .. }) = Version1::parse(certificate) else {
             return self.standard.verify_tls12_signature(message, certificate, signature);
         };
         let algorithms = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signature.scheme);
-        match take(&mut key_info, SEQUENCE).zip(algorithms) {
-            Some((key, (_, algorithms))) if is_signed(key, algorithms, message, signature.signature()) => {
+        match algorithms {
+            Some((_, algorithms)) if is_signed(&key_info, algorithms, message, signature.signature()) => {
                 Ok(HandshakeSignatureValid::assertion())
             }
             _ => Err(CertificateError::BadSignature.into()),
@@ -139,108 +140,48 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Whether `signature` was made of `message` with one of `algorithms`. `key` is the content of a `SubjectPublicKeyInfo`.
-fn is_signed(
-    mut key: &[u8],
-    algorithms: &[&dyn SignatureVerificationAlgorithm],
-    message: &[u8],
-    signature: &[u8],
-) -> bool {
-    let (Some(kind), Some(key)) = (take(&mut key, SEQUENCE), take_bits(&mut key)) else { return false };
-    let mut fitting = algorithms.iter().filter(|algorithm| *algorithm.public_key_alg_id() == *kind);
+/// Whether `signature` was made of `message` with one of `algorithms`. `key` is a `SubjectPublicKeyInfo`.
+fn is_signed(key: &[u8], algorithms: &[&dyn SignatureVerificationAlgorithm], message: &[u8], signature: &[u8]) -> bool {
+    let Ok(key) = SubjectPublicKeyInfoRef::from_der(key) else { return false };
+    let (Ok(kind), Some(key)) = (Any::encode_from(&key.algorithm), key.subject_public_key.as_bytes()) else {
+        return false;
+    };
+    let mut fitting = algorithms.iter().filter(|algorithm| *algorithm.public_key_alg_id() == *kind.value());
     fitting.any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok())
 }
 
 /// A certificate of version 1 (RFC 5280, section 4.1).
-struct Version1<'a> {
+struct Version1 {
     /// The part that the signature covers, from which all other fields are.
-    signed: &'a [u8],
-    algorithm: &'a [u8],
-    issuer: &'a [u8],
+    signed: Vec<u8>,
+    algorithm: Any,
+    issuer: Any,
     /// In seconds since 1970.
     not_before: u64,
     not_after: u64,
     /// The `SubjectPublicKeyInfo` with its tag and length.
-    key_info: &'a [u8],
-    signature: &'a [u8],
+    key_info: Vec<u8>,
+    signature: Vec<u8>,
 }
 
-impl<'a> Version1<'a> {
-    /// `None` for anything else: later versions begin with their number, and may end with extensions.
-    fn parse(mut bytes: &'a [u8]) -> Option<Self> {
-        let whole = take(&mut bytes, SEQUENCE)?;
-        let mut outer = whole;
-        let mut fields = take(&mut outer, SEQUENCE)?;
-        let signed = &whole[..whole.len() - outer.len()];
-        let _serial_number = take(&mut fields, INTEGER)?;
-        let (algorithm, issuer) = (take(&mut fields, SEQUENCE)?, take(&mut fields, SEQUENCE)?);
-        let (mut period, _subject) = (take(&mut fields, SEQUENCE)?, take(&mut fields, SEQUENCE)?);
-        let (not_before, not_after) = (take_time(&mut period)?, take_time(&mut period)?);
-        let key_info = fields;
-        take(&mut fields, SEQUENCE)?;
-        let (repeated_algorithm, signature) = (take(&mut outer, SEQUENCE)?, take_bits(&mut outer)?);
-        let is_whole = [bytes, outer, fields, period].iter().all(|rest| rest.is_empty());
-        (is_whole && algorithm == repeated_algorithm).then_some(Self {
-            signed,
-            algorithm,
-            issuer,
-            not_before,
-            not_after,
-            key_info,
-            signature,
-        })
-    }
-}
-
-/// Removes an element with this tag from the front of `input`, and returns its content.
-fn take<'a>(input: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    let (len, rest) = match *input.strip_prefix(&[tag])? {
-        [len @ ..=0x7F, ref rest @ ..] | [0x81, len, ref rest @ ..] => (len.into(), rest),
-        [0x82, high, low, ref rest @ ..] => (u16::from_be_bytes([high, low]), rest),
-        _ => return None,
-    };
-    let (content, rest) = rest.split_at_checked(len.into())?;
-    *input = rest;
-    Some(content)
-}
-
-/// A string of whole bytes.
-fn take_bits<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
-    take(input, BIT_STRING)?.strip_prefix(&[0])
-}
-
-/// `YYMMDDhhmmssZ` or `YYYYMMDDhhmmssZ` in seconds since 1970; an earlier time is 0.
-fn take_time(input: &mut &[u8]) -> Option<u64> {
-    let text = take(input, UTC_TIME).or_else(|| take(input, GENERALIZED_TIME))?.strip_suffix(b"Z")?;
-    let (pairs, []) = text.as_chunks::<2>() else { return None };
-    let number = |pair: &[u8; 2]| Some(char::from(pair[0]).to_digit(10)? * 10 + char::from(pair[1]).to_digit(10)?);
-    let numbers: Vec<i64> = pairs.iter().map(|pair| number(pair).map(i64::from)).collect::<Option<_>>()?;
-    let (year, &[month, day, hour, minute, second]) = match numbers.split_last_chunk()? {
-        ([year], rest) => (year + if *year < 50 { 2000 } else { 1900 }, rest),
-        ([century, year], rest) => (century * 100 + year, rest),
-        _ => return None,
-    };
-    // A year that begins in March ends with its leap day.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 719_469;
-    Some(u64::try_from(((days * 24 + hour) * 60 + minute) * 60 + second).unwrap_or(0))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_are_read_in_both_forms() {
-        for (mut input, expected) in [
-            (&b"\x17\x0d700101000001Z"[..], Some(1)),
-            (b"\x17\x0d240229123456Z", Some(1_709_210_096)),
-            (b"\x17\x0d500101000000Z", Some(0)),
-            (b"\x18\x0f21000301000000Z", Some(4_107_542_400)),
-            (b"\x17\x0d24022912345xZ", None),
-            (b"\x17\x0e240229123456Z", None),
-        ] {
-            assert_eq!(take_time(&mut input), expected);
+impl Version1 {
+    /// `None` for anything else, which is left to rustls.
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let certificate = Certificate::from_der(bytes).ok()?;
+        let fields = certificate.tbs_certificate();
+        let is_version_1 = fields.version() == Version::V1 && fields.extensions().is_none();
+        if !is_version_1 || fields.signature() != certificate.signature_algorithm() {
+            return None;
         }
+        Some(Self {
+            // The bytes as they came: encoding `fields` would normalise their times.
+            signed: Vec::<AnyRef<'_>>::from_der(bytes).ok()?.first()?.to_der().ok()?,
+            algorithm: Any::encode_from(fields.signature()).ok()?,
+            issuer: Any::encode_from(fields.issuer()).ok()?,
+            not_before: fields.validity().not_before.to_unix_duration().as_secs(),
+            not_after: fields.validity().not_after.to_unix_duration().as_secs(),
+            key_info: fields.subject_public_key_info().to_der().ok()?,
+            signature: certificate.signature().as_bytes()?.to_vec(),
+        })
     }
 }
