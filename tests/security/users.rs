@@ -134,3 +134,27 @@ fn a_node_does_not_start_with_rules_that_are_wrong_or_could_be_bypassed() {
     edit_config(&cluster, "sesame", ">sesame");
     assert!(failed_start(&mut cluster).contains("set `secret`"));
 }
+
+#[test]
+fn a_declared_default_user_is_open_only_with_nopass() {
+    for (password, rules, is_open, takes_sesame) in
+        [("", "", false, false), ("", "nopass", true, true), ("requirepass = 'sesame'", "", false, true)]
+    {
+        let server = format!(
+            "{password}\n[[users]]\nname = 'default'\nrules = 'on ~* &* +@all {rules}'\n\
+             [[users]]\nname = 'admin'\nrules = 'on >sesame +@all'"
+        );
+        let mut cluster = Cluster::configure(Layout { server, ..layout(2) });
+        (0..2).for_each(|index| cluster.spawn(index));
+        let check = || {
+            assert_eq!(ask(&mut connect(&cluster, 1), "PING").is_error("NOAUTH"), !is_open, "{password} {rules}");
+            assert_eq!(ask(&mut connect(&cluster, 1), "AUTH default sesame") == Reply::ok(), takes_sesame);
+        };
+        check();
+        ok(&mut log_in(&cluster, 0, "admin"), "ACL SETUSER default -flushall");
+        wait_until("the change", || {
+            ask(&mut log_in(&cluster, 1, "admin"), "ACL DRYRUN default FLUSHALL") != Reply::ok()
+        });
+        check();
+    }
+}

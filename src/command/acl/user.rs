@@ -117,6 +117,11 @@ impl User {
         self.is_enabled && self.passwords.accepts_any
     }
 
+    /// Whether it is switched on, but no password is right.
+    pub(super) fn lacks_password(&self) -> bool {
+        self.is_enabled && !self.uses_requirepass && self.passwords == Passwords::default()
+    }
+
     pub(super) fn flags(&self) -> Vec<&'static str> {
         let state = if self.is_enabled { "on" } else { "off" };
         [Some(state), self.passwords.accepts_any.then_some("nopass"), self.payload_flag].into_iter().flatten().collect()

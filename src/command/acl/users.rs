@@ -105,8 +105,14 @@ impl Users {
     pub fn load(&self, cluster: &ClusterConfig, directory: Option<&Path>, has_peers: bool) -> Result<(), UsersError> {
         for config @ UserConfig { name, line, .. } in &cluster.users {
             let place = if *line == 0 { "the command line".to_owned() } else { format!("line {line}") };
-            let user = parse(config).map_err(|why| UsersError(format!("the user `{name}` on {place}: {why}")))?;
-            self.put(&mut self.state.lock(), name.as_bytes(), Some(user));
+            let mut user = parse(config).map_err(|why| UsersError(format!("the user `{name}` on {place}: {why}")))?;
+            let mut state = self.state.lock();
+            // Only `nopass` opens a declared user. A missing `requirepass` does not.
+            user.uses_requirepass &= !state.requirepass.accepts_any;
+            if user.lacks_password() {
+                tracing::warn!(user = %name, "the configuration gives this user neither a password nor `nopass`, so it cannot log in");
+            }
+            self.put(&mut state, name.as_bytes(), Some(user));
         }
         if !cluster.users.is_empty() && self.can_be_bypassed(cluster) {
             let mistake = "the user `default` is restricted, but only their addresses would tell nodes from clients; set `secret` in [cluster]";
