@@ -158,3 +158,29 @@ fn a_declared_default_user_is_open_only_with_nopass() {
         check();
     }
 }
+
+#[test]
+fn a_blocked_client_that_has_lost_its_permission_leaves_the_element_to_the_next() {
+    let cluster = Cluster::start(&layout(3));
+    let mut admin = connect(&cluster, 0);
+    ok(&mut admin, "XGROUP CREATE stream group $ MKSTREAM");
+    for (request, rules, push) in [
+        ("BLPOP list 0", "-blpop", "RPUSH list a"),
+        ("BLMOVE list other LEFT LEFT 0", "resetkeys ~list", "RPUSH list a"),
+        ("BZPOPMIN empty set 0", "resetkeys %R~*", "ZADD set 1 a"),
+        ("XREADGROUP GROUP group c BLOCK 0 STREAMS stream >", "-@stream", "XADD stream * a b"),
+        ("XREAD BLOCK 0 STREAMS stream $", "resetkeys", "XADD stream * a b"),
+    ] {
+        ok(&mut admin, "ACL SETUSER app reset on >sesame ~* +@all");
+        let (mut denied, mut next) = (log_in(&cluster, 1, "app"), connect(&cluster, 1));
+        for (client, count) in [(&mut denied, "1"), (&mut next, "2")] {
+            client.send(format!("{request}\r\n"));
+            wait_until("it waits", || cluster.node(1).info("blocked_clients").unwrap() == count);
+        }
+        ok(&mut admin, &format!("ACL SETUSER app {rules}"));
+        ask(&mut admin, push);
+        assert!(denied.reply().is_error("NOPERM"), "{request}");
+        assert!(matches!(next.reply(), Reply::Array(_) | Reply::Bulk(_)), "{request}");
+    }
+    assert_eq!(cluster.node(1).info("acl_access_denied_key").unwrap(), "3");
+}

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::command::catalog::spec::{CommandId, CommandSpec};
@@ -11,6 +12,7 @@ use crate::command::client::registry::Client;
 use crate::command::client::state::SessionState;
 use crate::command::context::Context;
 use crate::command::errors::CommandError;
+use crate::command::server::Server;
 use crate::database::name_of;
 
 use super::log::DenialReason;
@@ -92,18 +94,43 @@ pub(in crate::command) fn check(context: &mut Context<'_>, spec: &CommandSpec) -
         return Ok(());
     }
     let args: SmallVec<[&[u8]; 8]> = context.request.args().collect();
-    permissions.check(spec, &args, name_of).map_err(|denial| deny(context, spec, denial))
+    permissions.check(spec, &args, name_of).map_err(|denial| deny(context, spec, &args, denial))
+}
+
+/// Fails unless the user of `client` may still make a request that has waited, during which its session takes over no changes.
+pub(in crate::command) fn check_again(
+    server: &Server,
+    client: &Client,
+    spec: &CommandSpec,
+    words: &[Bytes],
+) -> Result<(), CommandError> {
+    let (users, name) = (server.users(), client.info().user.unwrap_or_else(|| super::DEFAULT_USER.to_vec()));
+    let args: SmallVec<[&[u8]; 8]> = words.iter().map(|word| &**word).collect();
+    let verdict =
+        users.get(&name).map_or(Err(Denial::Command), |account| account.user.permissions.check(spec, &args, name_of));
+    verdict.map_err(|denial| {
+        if let Some(subject) = logged_subject(denial, spec, &args) {
+            let now = server.replica.wall.now();
+            users.log.add(subject, "toplevel", (&name, &client.line(now)), now);
+        }
+        denial.error(spec)
+    })
+}
+
+/// What ACL LOG shows of a denial, if it lists it.
+fn logged_subject<'a>(denial: Denial, spec: &CommandSpec, args: &[&'a [u8]]) -> Option<(DenialReason, &'a [u8])> {
+    match denial {
+        Denial::Command => Some((DenialReason::Command, spec.name.as_bytes())),
+        Denial::Key(position) => Some((DenialReason::Key, name_of(args[position]))),
+        Denial::Channel(position) => Some((DenialReason::Channel, args[position])),
+        Denial::SortOption(_) => None,
+    }
 }
 
 #[cold]
-fn deny(context: &mut Context<'_>, spec: &CommandSpec, denial: Denial) -> CommandError {
+fn deny(context: &mut Context<'_>, spec: &CommandSpec, args: &[&[u8]], denial: Denial) -> CommandError {
     let error = denial.error(spec);
-    let (reason, object) = match denial {
-        Denial::Command => (DenialReason::Command, spec.name.as_bytes()),
-        Denial::Key(position) => (DenialReason::Key, name_of(context.request.arg(position))),
-        Denial::Channel(position) => (DenialReason::Channel, context.request.arg(position)),
-        Denial::SortOption(_) => return error,
-    };
+    let Some((reason, object)) = logged_subject(denial, spec, args) else { return error };
     context.client.record_command(Some(spec.id), context.now);
     log_denial(context, reason, object, context.state.login.name());
     if spec.id != CommandId::Exec {

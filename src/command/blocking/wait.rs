@@ -12,7 +12,7 @@ use crate::codec::{is_error, reply};
 use crate::command::client::pause::PauseScope;
 use crate::command::client::registry::Client;
 use crate::command::server::Server;
-use crate::command::{parse_update, updates};
+use crate::command::{acl, parse_update, updates};
 use crate::coordinator::Outcome;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Release, UpdateResult};
@@ -97,6 +97,9 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
         for position in command.keys.clone().filter(|&position| woken_for.contains(&command.words[position])) {
             if is_ready(left()).await {
                 return None;
+            }
+            if let Err(error) = acl::check_again(server, client, command.spec, &command.words) {
+                return Some(reply::encoded_error(&error));
             }
             let (position, reply) = match pop_from_all(server, command, position).await {
                 // A key of another type is no reason to stop waiting for the others.
