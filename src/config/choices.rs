@@ -43,6 +43,17 @@ macro_rules! choice {
 }
 
 choice! {
+    /// The channels with which a user or a selector begins.
+    AclPubsubDefault {
+        /// All, as before Redis 7.
+        AllChannels = "allchannels",
+        /// None.
+        #[default]
+        ResetChannels = "resetchannels",
+    }
+}
+
+choice! {
     /// When the log is synchronised with the disk.
     AppendFsync {
         /// Once a second.

@@ -17,7 +17,7 @@ use super::numeric_setting::{
 };
 use super::raw::{Document, Entry, RawCluster, RawServer, Table, decode, line_number_at};
 use super::values::{parse_http_address, parse_memory, parse_move_rate, parse_path, parse_switch};
-use super::{ClusterConfig, ConfigError, OutputLimits, Secret, ServerConfig, UserConfig, defaults};
+use super::{AclPubsubDefault, ClusterConfig, ConfigError, OutputLimits, Secret, ServerConfig, UserConfig, defaults};
 use crate::ring::NodeNumber;
 
 /// The content of one file: the cluster, which is the same on every node, and the server.
@@ -170,6 +170,7 @@ impl Document<'_> {
             move_rate: self.parsed("move_rate", raw.move_rate, parse_move_rate)?.unwrap_or(defaults::MOVE_RATE),
             maxmemory_policy: self.parsed("maxmemory_policy", raw.maxmemory_policy, str::parse)?.unwrap_or_default(),
             users,
+            acl_pubsub_default: AclPubsubDefault::default(),
         })
     }
 

@@ -30,7 +30,7 @@ use std::time::Duration;
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
 use crate::vec_map::VecMap;
 
-pub use choices::{AppendFsync, ClientView, MaxmemoryPolicy, Supervised, TlsAuthClients};
+pub use choices::{AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, Supervised, TlsAuthClients};
 pub use consistency::Consistency;
 pub use disk::{DiskConfig, SaveRule, SaveRules};
 pub use error::ConfigError;
@@ -103,6 +103,8 @@ pub struct ClusterConfig {
     pub maxmemory_policy: MaxmemoryPolicy,
     /// The users of the `[[users]]` tables.
     pub users: Vec<UserConfig>,
+    /// The channels of the users that this node creates. Only a redis.conf or a flag sets it.
+    pub acl_pubsub_default: AclPubsubDefault,
 }
 
 /// The ports that a node listens on beside its address.
@@ -317,6 +319,7 @@ impl ClusterConfig {
             move_rate: defaults::MOVE_RATE,
             maxmemory_policy: MaxmemoryPolicy::default(),
             users: Vec::new(),
+            acl_pubsub_default: AclPubsubDefault::default(),
         }
     }
 

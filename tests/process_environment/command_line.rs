@@ -1,6 +1,7 @@
 //! The command line and the file of a redis-server, and the Unix socket.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::Write;
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
@@ -119,4 +120,43 @@ fn a_unix_socket_is_served_alone_and_removed_at_the_end() {
     client.send("SHUTDOWN\r\n");
     wait_until("the end", || node.0.try_wait().unwrap().is_some());
     assert!(!path.exists());
+}
+
+/// A node in `directory`, which reads `input`, and a client of its socket `r.sock` there. Its log goes to the file `log`.
+fn serve(directory: &Path, arguments: &str, input: &str) -> (Node, RawClient) {
+    let mut command = ringkv_command(None);
+    command.args(["--port", "0", "--unixsocket", "r.sock"]).args(arguments.split(' ')).current_dir(directory);
+    let log = File::create(directory.join("log")).unwrap();
+    let mut node = Node(command.env_remove("RUST_LOG").stdin(Stdio::piped()).stderr(log).spawn().unwrap());
+    node.0.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    (node, connect_to_socket(&directory.join("r.sock")))
+}
+
+#[test]
+fn new_users_and_selectors_have_the_channels_of_acl_pubsub_default() {
+    let directory = tempfile::tempdir().unwrap();
+    let (node, mut client) =
+        serve(directory.path(), "--dir d --user declared +publish --acl-pubsub-default allchannels", "");
+    assert_eq!(setting(&mut client, "acl-pubsub-default"), "allchannels");
+    for request in [
+        "ACL SETUSER new +publish",
+        "ACL SETUSER selector (+publish)",
+        "ACL SETUSER reset resetchannels reset +publish",
+        "ACL SETUSER limited resetchannels +publish",
+        "CONFIG SET acl-pubsub-default resetchannels",
+        "ACL SETUSER later +publish (+publish)",
+    ] {
+        assert_eq!(client.ask(&request.split(' ').collect::<Vec<_>>()), Reply::ok(), "{request}");
+    }
+    let publishers = |mut client: RawClient| {
+        let mut users = vec!["declared", "new", "selector", "reset", "limited", "later"];
+        users.retain(|user| client.ask(&["ACL", "DRYRUN", user, "PUBLISH", "news", "1"]) == Reply::ok());
+        users
+    };
+    assert_eq!(publishers(client), ["declared", "new", "selector", "reset"]);
+    drop(node);
+    for channels in ["allchannels", "resetchannels"] {
+        let (_node, client) = serve(directory.path(), &format!("--dir d --acl-pubsub-default {channels}"), "");
+        assert_eq!(publishers(client), ["new", "selector", "reset"]);
+    }
 }

@@ -210,6 +210,7 @@ impl RedisConf {
             "tls-key-file" => server.tls_key_file = optional?.map(PathBuf::from),
             "tls-ca-cert-file" => server.tls_ca_cert_file = optional?.map(PathBuf::from),
             "tls-auth-clients" => server.tls_auth_clients = value?.parse()?,
+            "acl-pubsub-default" => cluster.acl_pubsub_default = value?.parse()?,
             "user" => {
                 let (name, rules) = values.split_first().ok_or("write a name and rules")?;
                 if cluster.users.iter().any(|user| user.name == *name) {

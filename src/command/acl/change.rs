@@ -44,7 +44,9 @@ impl UserChange {
             }
             let mut user = None;
             for rule in fields {
-                user.get_or_insert_with(|| User::blank(name)).apply(rule, RuleSource::Node).map_err(|_| invalid)?;
+                user.get_or_insert_with(|| User::blank(name, RuleSource::Node))
+                    .apply(rule, RuleSource::Node)
+                    .map_err(|_| invalid)?;
             }
             if user.is_none() && name == DEFAULT_USER {
                 return Err(invalid);

@@ -55,7 +55,7 @@ impl CommandRules {
             std::iter::once(command).chain(command.subcommands).for_each(|spec| self.set(spec.id, allow));
         } else if !is_missing_command(name) {
             let applied = if allow { self.allow_first_argument(name) } else { Err(RuleError::UnknownName) };
-            if source == RuleSource::Operator {
+            if source != RuleSource::Node {
                 applied?;
             }
         }

@@ -89,10 +89,11 @@ pub(in crate::command) fn set_user(context: &mut Context<'_>) -> Result<Flow, Co
             "ERR {node} runs an earlier release, which has no users; upgrade it first"
         )));
     }
+    let source = RuleSource::Operator(context.server.users().pubsub_default());
     let generation = context.server.users().generation();
     context.server.users().change(name, new_version(context), |mut user| {
         for rule in &rules {
-            user.apply(rule, RuleSource::Operator)
+            user.apply(rule, source)
                 .map_err(|error| quoting("Error in ACL SETUSER modifier", rule, &format!(": {error}")))?;
         }
         Ok(Some(user))

@@ -60,7 +60,7 @@ impl Permissions {
     pub(super) fn apply(&mut self, rule: &[u8], source: RuleSource) -> Result<(), RuleError> {
         match rule {
             [b'(', inner @ .., b')'] => {
-                let mut selector = Selector::default();
+                let mut selector = Selector::new(source);
                 inner.split(u8::is_ascii_whitespace).try_for_each(|rule| selector.apply(rule, source))?;
                 self.others.push(selector);
             }

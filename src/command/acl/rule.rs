@@ -1,5 +1,7 @@
 //! What all rules of ACL SETUSER share: how words become rules, and what can be wrong with one.
 
+use crate::config::AclPubsubDefault;
+
 /// Stands between rules in files and between nodes. No rule that ringkv writes contains it.
 pub(super) const SEPARATOR: u8 = b'\t';
 
@@ -35,9 +37,9 @@ pub(super) enum RuleError {
 /// The origin of a rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RuleSource {
-    /// A person, so an unknown command is a mistake.
-    Operator,
-    /// A node, whose release may know more commands.
+    /// A person, so an unknown command is a mistake. What it creates or resets has these channels.
+    Operator(AclPubsubDefault),
+    /// A node, whose release may know more commands. Its rules always name the channels.
     Node,
 }
 

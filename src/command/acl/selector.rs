@@ -1,6 +1,7 @@
 //! A selector: commands, keys and channels that may be used together.
 
 use crate::command::catalog::spec::{Access, CommandId, CommandSpec, Flags, KeySearch};
+use crate::config::AclPubsubDefault;
 use crate::glob::{self, Case};
 
 use super::command_rules::CommandRules;
@@ -43,6 +44,11 @@ pub(super) struct Selector {
 }
 
 impl Selector {
+    /// A selector before the first rule from `source`.
+    pub(super) fn new(source: RuleSource) -> Self {
+        Self { all_channels: source == RuleSource::Operator(AclPubsubDefault::AllChannels), ..Self::default() }
+    }
+
     pub(super) fn unlimited() -> Self {
         Self { commands: CommandRules::all(true), all_keys: true, all_channels: true, ..Self::default() }
     }

@@ -2,7 +2,7 @@
 
 use crate::command::catalog::table;
 use crate::command::testing::{TestBench, request};
-use crate::config::Secret;
+use crate::config::{AclPubsubDefault, Secret};
 use crate::peer::UserDirectory;
 use crate::ring::NodeNumber;
 use crate::version::{Hlc, Incarnation, Version};
@@ -12,6 +12,8 @@ use super::rule::RuleSource;
 use super::shortcuts::Shortcuts;
 use super::user::{User, hash};
 use super::{DEFAULT_USER, Permissions, Users};
+
+const OPERATOR: RuleSource = RuleSource::Operator(AclPubsubDefault::ResetChannels);
 
 #[rustfmt::skip]
 const RULES: &[&str] = &[
@@ -29,7 +31,7 @@ fn version(time: u64, node: u16) -> Version {
 fn randomized(mut user: User, random: &mut fastrand::Rng) -> User {
     for _ in 0..random.usize(..16) {
         let mut changed = user.clone();
-        if changed.apply(RULES[random.usize(..RULES.len())].as_bytes(), RuleSource::Operator).is_ok() {
+        if changed.apply(RULES[random.usize(..RULES.len())].as_bytes(), OPERATOR).is_ok() {
             user = changed;
         }
     }
@@ -83,7 +85,7 @@ fn nodes_agree_whatever_the_order_of_their_messages_and_their_clocks() {
 fn a_change_of_permissions_leaves_each_node_its_requirepass() {
     let (open, closed) = (Users::new(None), Users::new(Some(&Secret::new("sesame".to_owned()))));
     let edit = |mut user: User| {
-        user.apply(b"-flushall", RuleSource::Operator).unwrap();
+        user.apply(b"-flushall", OPERATOR).unwrap();
         Ok(Some(user))
     };
     open.change(DEFAULT_USER, version(1, 0), edit).unwrap();
@@ -97,7 +99,7 @@ fn a_change_of_permissions_leaves_each_node_its_requirepass() {
 #[test]
 fn users_are_bounded_but_can_always_be_deleted() {
     let (users, mut large) = (Users::new(None), User::default());
-    large.apply(&vec![b'~'; 1 << 20], RuleSource::Operator).unwrap();
+    large.apply(&vec![b'~'; 1 << 20], OPERATOR).unwrap();
     let create = |name: &[u8]| users.change(name, version(1, 0), |_| Ok(Some(large.clone())));
     assert!(create(b"a").is_ok() && create(b"b").is_err() && !users.contains(b"b"));
     users.change(b"a", version(1, 0), |_| Ok(None)).unwrap();
@@ -127,7 +129,7 @@ fn a_shortcut_allows_nothing_that_the_full_check_denies() {
     let (mut random, mut taken) = (fastrand::Rng::with_seed(2), 0);
     for pattern in ["~a*", "%R~a*", "%W~a*", "~abcdefgh*", "~abcdefghi*", "~a?*", "~*"].iter().cycle().take(42) {
         let mut user = User::default();
-        ["+@all", pattern].iter().try_for_each(|rule| user.apply(rule.as_bytes(), RuleSource::Operator)).unwrap();
+        ["+@all", pattern].iter().try_for_each(|rule| user.apply(rule.as_bytes(), OPERATOR)).unwrap();
         let permissions = if random.bool() { randomized(user, &mut random) } else { user }.permissions;
         let shortcuts = Shortcuts::of(&permissions.root);
         for key in ["a", "b", "abcdefghi", "abcdefghx", "bbcdefghi"] {
@@ -145,7 +147,7 @@ fn a_shortcut_allows_nothing_that_the_full_check_denies() {
 #[test]
 fn rules_of_later_servers_are_taken_unless_they_would_allow_more() {
     let mut user = User::default();
-    let mut apply = |rule: &str| user.apply(rule.as_bytes(), RuleSource::Operator).map_err(|error| error.to_string());
+    let mut apply = |rule: &str| user.apply(rule.as_bytes(), OPERATOR).map_err(|error| error.to_string());
     for rule in
         ["alldbs", "(~a resetchannels alldbs +get)", "+hexpire", "-JSON.SET", "+commandlog|get", "+@json", "-@array"]
     {

@@ -82,6 +82,11 @@ pub(super) struct User {
 }
 
 impl User {
+    /// A user before the first rule from `source`.
+    pub(super) fn new(source: RuleSource) -> Self {
+        Self { permissions: Permissions { root: Selector::new(source), others: Vec::new() }, ..Self::default() }
+    }
+
     /// The user `default` as it is without any rules.
     pub(super) fn unlimited() -> Self {
         let permissions = Permissions { root: Selector::unlimited(), others: Vec::new() };
@@ -89,8 +94,8 @@ impl User {
     }
 
     /// What the rules in a file or of another node are applied to.
-    pub(super) fn blank(name: &[u8]) -> Self {
-        Self { uses_requirepass: name == super::DEFAULT_USER, ..Self::default() }
+    pub(super) fn blank(name: &[u8], source: RuleSource) -> Self {
+        Self { uses_requirepass: name == super::DEFAULT_USER, ..Self::new(source) }
     }
 
     pub(super) fn apply(&mut self, rule: &[u8], source: RuleSource) -> Result<(), RuleError> {
@@ -99,7 +104,7 @@ impl User {
             b"off" => self.is_enabled = false,
             b"sanitize-payload" => self.payload_flag = Some("sanitize-payload"),
             b"skip-sanitize-payload" => self.payload_flag = Some("skip-sanitize-payload"),
-            b"reset" => *self = Self { payload_flag: Some("sanitize-payload"), ..Self::default() },
+            b"reset" => *self = Self { payload_flag: Some("sanitize-payload"), ..Self::new(source) },
             _ if self.passwords.apply(rule)? => self.uses_requirepass = false,
             _ => self.permissions.apply(rule, source)?,
         }

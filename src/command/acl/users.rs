@@ -19,7 +19,7 @@ use super::shortcuts::Shortcuts;
 use super::user::{Passwords, User};
 use super::{DEFAULT_USER, file};
 use crate::command::errors::CommandError;
-use crate::config::{ClusterConfig, Secret, UserConfig};
+use crate::config::{AclPubsubDefault, ClusterConfig, Secret, UserConfig};
 use crate::peer::UserDirectory;
 use crate::task;
 use crate::time::UnixMs;
@@ -58,6 +58,7 @@ struct UserTable {
     accounts: BTreeMap<Vec<u8>, Arc<Account>>,
     changes: BTreeMap<Vec<u8>, StoredChange>,
     requirepass: Passwords,
+    pubsub_default: AclPubsubDefault,
     /// When the change was made by which `default` last began to need a login.
     closed_at: Option<UnixMs>,
 }
@@ -103,9 +104,11 @@ impl Users {
     /// # Errors
     /// A rule is wrong or could be bypassed, or the file cannot be read.
     pub fn load(&self, cluster: &ClusterConfig, directory: Option<&Path>, has_peers: bool) -> Result<(), UsersError> {
+        self.set_pubsub_default(cluster.acl_pubsub_default);
         for config @ UserConfig { name, line, .. } in &cluster.users {
             let place = if *line == 0 { "the command line".to_owned() } else { format!("line {line}") };
-            let mut user = parse(config).map_err(|why| UsersError(format!("the user `{name}` on {place}: {why}")))?;
+            let mut user = parse(config, RuleSource::Operator(cluster.acl_pubsub_default))
+                .map_err(|why| UsersError(format!("the user `{name}` on {place}: {why}")))?;
             let mut state = self.state.lock();
             // Only `nopass` opens a declared user. A missing `requirepass` does not.
             user.uses_requirepass &= !state.requirepass.accepts_any;
@@ -215,6 +218,15 @@ impl Users {
         self.state.lock().changes.contains_key(name)
     }
 
+    /// The setting `acl-pubsub-default`.
+    pub(in crate::command) fn pubsub_default(&self) -> AclPubsubDefault {
+        self.state.lock().pubsub_default
+    }
+
+    pub(in crate::command) fn set_pubsub_default(&self, channels: AclPubsubDefault) {
+        self.state.lock().pubsub_default = channels;
+    }
+
     /// Replaces the passwords of `default` on this node.
     pub(in crate::command) fn set_requirepass(&self, password: Option<&Secret>) {
         let mut state = self.state.lock();
@@ -233,7 +245,8 @@ impl Users {
         edit: impl FnOnce(User) -> Result<Option<User>, CommandError>,
     ) -> Result<(), CommandError> {
         let mut state = self.state.lock();
-        let user = edit(state.accounts.get(name).map(|account| account.user.clone()).unwrap_or_default())?;
+        let new = || User::new(RuleSource::Operator(state.pubsub_default));
+        let user = edit(state.accounts.get(name).map_or_else(new, |account| account.user.clone()))?;
         let previous = state.changes.get(name);
         let hlc = previous.map_or(version.hlc(), |previous| previous.version.hlc().next().max(version.hlc()));
         let change =
@@ -330,14 +343,14 @@ impl fmt::Debug for Users {
     }
 }
 
-fn parse(UserConfig { name, rules, .. }: &UserConfig) -> Result<User, String> {
+fn parse(UserConfig { name, rules, .. }: &UserConfig, source: RuleSource) -> Result<User, String> {
     if !is_word(name.as_bytes()) {
         return Err("a name cannot contain spaces".to_owned());
     }
     let words = rules.reveal().split_ascii_whitespace().map(str::as_bytes);
-    let mut user = User::blank(name.as_bytes());
+    let mut user = User::blank(name.as_bytes(), source);
     for (rule, number) in join_selectors(words).map_err(|_| "a parenthesis is not closed")?.iter().zip(1..) {
-        user.apply(rule, RuleSource::Operator).map_err(|error| format!("rule {number} is wrong: {error}"))?;
+        user.apply(rule, source).map_err(|error| format!("rule {number} is wrong: {error}"))?;
     }
     Ok(user)
 }

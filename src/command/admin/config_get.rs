@@ -106,6 +106,7 @@ pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("latency-tracking", "yes".to_owned()),
         ("latency-tracking-info-percentiles", "50 99 99.9".to_owned()),
         ("requirepass", if runtime_config.has_password() { HIDDEN } else { "" }.to_owned()),
+        ("acl-pubsub-default", server.users().pubsub_default().to_string()),
         ("io-threads", server_config.worker_threads.to_string()),
         ("cluster-enabled", yes_or_no(runtime_config.cluster_enabled())),
         // A slot without enough nodes does not affect the other slots.

@@ -13,8 +13,8 @@ use crate::command::integer::parse_i64;
 use crate::command::notifications;
 use crate::command::server::Server;
 use crate::config::{
-    AppendFsync, ClientView, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
-    SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes, parse_query_buffer_limit,
+    AclPubsubDefault, AppendFsync, ClientView, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy,
+    NumericSetting, SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes, parse_query_buffer_limit,
 };
 use crate::task;
 use crate::value::limits::{self, Limit};
@@ -38,6 +38,7 @@ const QUICK_KEYS: usize = 10_000;
 /// A change of one setting, by the component that holds the setting.
 enum SettingChange {
     Events(EventClasses),
+    AclPubsubDefault(AclPubsubDefault),
     Runtime(RuntimeChange),
     /// In microseconds; a negative number switches the slow log off.
     SlowerThan(i64),
@@ -81,6 +82,7 @@ pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     for change in changes {
         match change {
             SettingChange::Events(classes) => events_sent = Some(notifications::set_classes(context, classes)),
+            SettingChange::AclPubsubDefault(channels) => server.users().set_pubsub_default(channels),
             SettingChange::Runtime(change) => server.runtime_config.apply(change),
             SettingChange::SlowerThan(micros) => server.metrics.slow_log.set_slower_than(micros),
             SettingChange::SlowLogLen(commands) => server.metrics.slow_log.set_len_max(commands),
@@ -151,6 +153,9 @@ fn parse_change(
     let change = match name {
         "slowlog-log-slower-than" => return parse_at_least(value, -1).map(SettingChange::SlowerThan),
         "notify-keyspace-events" => return String::from_utf8_lossy(value).parse().map(SettingChange::Events),
+        "acl-pubsub-default" => {
+            return text.parse().map(SettingChange::AclPubsubDefault).map_err(|_| one_of(AclPubsubDefault::ALL));
+        }
         "slowlog-max-len" => {
             return parse_at_least(value, 0).map(|count| SettingChange::SlowLogLen(count.cast_unsigned()));
         }
