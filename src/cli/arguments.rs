@@ -290,6 +290,8 @@ pub struct ServeArguments {
 pub struct Directives {
     pub(super) lines: Vec<Vec<String>>,
     pub(super) warnings: Vec<String>,
+    /// The `aclfile`s of a redis.conf, whose place depends on --dir.
+    pub(super) acl_files: Vec<PathBuf>,
 }
 
 impl fmt::Debug for Directives {

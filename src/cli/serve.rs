@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{self, Path, PathBuf};
 
 use super::arguments::Switch;
-use super::redis_conf::{Arguments, RedisConf, asks_for_disk};
+use super::redis_conf::{Arguments, RedisConf, asks_for_disk, locate, read_acl_file};
 use super::{Failure, ServeArguments};
 use crate::config::{ClusterConfig, ConfigError, LoadedConfig, NodeConfig, ServerConfig, check_name};
 use crate::ring::NodeNumber;
@@ -84,10 +84,11 @@ impl ServeArguments {
 
     /// Combines these arguments with the redis.conf at `file`, and adds what differs from Redis to `warnings`.
     fn options_with_redis_conf(mut self, file: &Path, warnings: &mut Vec<String>) -> Result<ServeOptions, Failure> {
-        let RedisConf { mut config, arguments, warnings: own, .. } =
+        let RedisConf { mut config, arguments, acl_files, warnings: own, .. } =
             RedisConf::load(file).map_err(Failure::usage_error)?;
         let (shown, closes_port) = (file.display(), self.port.is_none() && arguments.port == Some(0));
         self.fill_in(arguments);
+        self.directives.acl_files = acl_files;
         let has_socket = self.unixsocket.is_some() || config.server.unixsocket.is_some();
         if closes_port && matches!(self.tls_port, None | Some(0)) && !has_socket {
             let advice = "write a port, a `tls-port` or a `unixsocket`";
@@ -117,9 +118,12 @@ impl ServeArguments {
 
     /// Lets these arguments outrank the settings of `node`, and checks the result.
     pub(super) fn apply(self, loaded: &mut LoadedConfig, node: NodeNumber) -> Result<(), ConfigError> {
+        let mut acl_files = self.directives.acl_files;
         if !self.directives.lines.is_empty() {
-            let conf = RedisConf::of_flags(loaded.clone(), &self.directives.lines);
-            *loaded = conf.map_err(ConfigError::without_file)?.config;
+            let conf =
+                RedisConf::of_flags(loaded.clone(), &self.directives.lines).map_err(ConfigError::without_file)?;
+            *loaded = conf.config;
+            acl_files.extend(conf.acl_files);
         }
         let own = &mut loaded.cluster.nodes[node.as_usize()];
         own.announce = self.announce.or(own.announce.take());
@@ -149,6 +153,15 @@ impl ServeArguments {
         server.tls_ca_cert_file = self.tls_ca_cert_file.or(server.tls_ca_cert_file.take());
         server.appendonly = self.appendonly.map(|switch| switch == Switch::Yes).or(server.appendonly);
         server.tls_replication = self.tls_replication.map_or(server.tls_replication, |switch| switch == Switch::Yes);
+        let dir = server.dir.as_deref();
+        for file in
+            [&mut server.tls_cert_file, &mut server.tls_key_file, &mut server.tls_ca_cert_file].into_iter().flatten()
+        {
+            *file = locate(file, dir);
+        }
+        for file in &acl_files {
+            read_acl_file(&locate(file, dir), &mut loaded.cluster.users).map_err(ConfigError::without_file)?;
+        }
         loaded.cluster.maxmemory_policy = self.maxmemory_policy.unwrap_or(loaded.cluster.maxmemory_policy);
         if let Some(port) = self.tls_port {
             loaded.set_tls_port(node, port);

@@ -1,5 +1,7 @@
 //! Parses the `[[users]]` tables of cluster.toml. The ACL interprets their rules.
 
+use std::path::PathBuf;
+
 use toml::Spanned;
 
 use super::raw::{Document, RawUser, Table};
@@ -12,7 +14,9 @@ pub struct UserConfig {
     pub name: String,
     /// The rules as ACL SETUSER takes them, separated by spaces. They may hold passwords.
     pub rules: Secret,
-    /// The line of the file that holds the rules, for errors.
+    /// The file that holds the rules, for errors; `None` for the command line.
+    pub file: Option<PathBuf>,
+    /// Their line in that file.
     pub line: usize,
 }
 
@@ -34,7 +38,7 @@ impl Document<'_> {
                 return Err(self.error_at(header, format!("another user is named `{name}` too; write it once instead")));
             }
             let line = self.line_number(rules.span().start);
-            users.push(UserConfig { name, rules: Secret::new(rules.into_inner()), line });
+            users.push(UserConfig { name, rules: Secret::new(rules.into_inner()), file: Some(self.file.into()), line });
         }
         Ok(users)
     }

@@ -160,3 +160,47 @@ fn new_users_and_selectors_have_the_channels_of_acl_pubsub_default() {
         assert_eq!(publishers(client), ["new", "selector", "reset"]);
     }
 }
+
+#[test]
+fn an_aclfile_has_no_quotes_and_is_named_in_its_errors() {
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
+    write("redis.conf", "aclfile users.acl");
+    write("users.acl", "# A comment.\nuser app on >b'c' >\"d >e\\x41 (+get ~*)\r\n");
+    let (_node, mut client) = serve(directory.path(), "redis.conf", "");
+    for (password, is_right) in [("b'c'", true), ("\"d", true), ("e\\x41", true), ("bc", false)] {
+        assert_eq!(client.ask(&["AUTH", "app", password]) == Reply::ok(), is_right, "{password}");
+    }
+    for (text, part) in [
+        ("\nuser app on sesame", "users.acl: the user `app` on line 2: rule 2"),
+        ("\nrequirepass sesame", "users.acl:2: "),
+        ("user app\nuser app", "users.acl:2: "),
+    ] {
+        write("users.acl", text);
+        let (code, text) = run(directory.path(), "check redis.conf");
+        assert!(
+            code == Some(2) && text.contains(part) && !text.contains("redis.conf") && !text.contains("sesame"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn relative_files_are_looked_for_in_the_working_directory_and_then_in_dir() {
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
+    fs::create_dir(directory.path().join("d")).unwrap();
+    write("bare.conf", "aclfile users.acl");
+    write("full.conf", "aclfile users.acl\ndir d\ninclude more.conf");
+    write("d/more.conf", "timeout 7");
+    for (file, password) in [("d/users.acl", "inner"), ("users.acl", "outer")] {
+        write(file, &format!("user app on >{password}"));
+        for arguments in ["full.conf", "bare.conf --dir d", "--aclfile users.acl --dir d"] {
+            let (_node, mut client) = serve(directory.path(), arguments, "");
+            assert_eq!(client.ask(&["AUTH", "app", password]), Reply::ok(), "{arguments}");
+        }
+    }
+    write("d/node.pem", "");
+    let tls = "--tls-port 1 --tls-cert-file node.pem --tls-key-file node.pem --tls-auth-clients no check full.conf";
+    assert!(run(directory.path(), tls).1.contains("d/node.pem"));
+}

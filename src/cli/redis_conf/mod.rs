@@ -2,12 +2,12 @@
 //! command line are read in the same way.
 
 mod directives;
+mod files;
+mod users;
 
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};
-use std::fs::File;
-use std::io::Read;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -26,25 +26,24 @@ use crate::value::limits;
 use super::log_filter::log_filter;
 use super::secrets::password;
 use directives::Unread;
+use files::{lines, read_file};
 
 pub(super) use directives::is_directive;
+pub(super) use files::locate;
+pub(super) use users::read_acl_file;
 
 /// How deeply files may include each other.
 const INCLUDE_DEPTH_MAX: usize = 8;
-/// The largest file. The example that comes with Redis has a hundred kilobytes, and an `aclfile` may have many users.
-const FILE_BYTES_MAX: usize = 64 << 20;
 /// How many lines may get a warning of their own. A file with more is hardly a redis.conf.
 const WARNINGS_MAX: usize = 1000;
-/// The line ends of all systems, and those of Unicode. Of two that begin alike, the longer one comes first.
-const LINE_ENDS: [&str; 6] = ["\r\n", "\n", "\r", "\u{85}", "\u{2028}", "\u{2029}"];
-/// Files that were joined have one at the start of each part.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// The content of a redis.conf.
 #[derive(Debug)]
 pub(super) struct RedisConf {
     pub(super) config: LoadedConfig,
     pub(super) arguments: Arguments,
+    /// The files that `aclfile` names. They are read once `dir` is final.
+    pub(super) acl_files: Vec<PathBuf>,
     /// What differs from Redis, for the operator.
     pub(super) warnings: Vec<String>,
     ignored: BTreeSet<String>,
@@ -91,7 +90,13 @@ impl RedisConf {
     }
 
     fn new(config: LoadedConfig) -> Self {
-        Self { config, arguments: Arguments::default(), warnings: Vec::new(), ignored: BTreeSet::new() }
+        Self {
+            config,
+            arguments: Arguments::default(),
+            acl_files: Vec::new(),
+            warnings: Vec::new(),
+            ignored: BTreeSet::new(),
+        }
     }
 
     fn with_ignored_listed(mut self) -> Self {
@@ -116,26 +121,24 @@ impl RedisConf {
         let Some((name, values)) = words.split_first() else { return Ok(()) };
         let error = |why: &str| format!("{place}: {why}");
         match (name.to_ascii_lowercase().as_str(), values) {
-            ("include" | "aclfile", _) if depth == INCLUDE_DEPTH_MAX => {
+            ("include", _) if depth == INCLUDE_DEPTH_MAX => {
                 Err(error("files include each other too deeply; remove the cycle"))
             }
-            ("include" | "aclfile", [other]) if !other.is_empty() => {
-                self.read(&read_file(Path::new(other))?, Path::new(other), depth + 1)
+            ("include", [other]) if !other.is_empty() => {
+                let other = locate(Path::new(other), self.config.server.dir.as_deref());
+                self.read(&read_file(&other)?, &other, depth + 1)
             }
-            ("aclfile", [_]) => Ok(()),
-            ("include" | "aclfile", _) => Err(error("write the path of exactly one file")),
-            (name, _) => {
-                match self.apply(name, values, place.line()).map_err(|why| error(&format!("`{name}`: {why}")))? {
-                    Directive::Read => Ok(()),
-                    Directive::Unread => {
-                        let shown = match place {
-                            Place::Line(_, number) if depth == 0 => format!("line {number}"),
-                            Place::Line(..) | Place::CommandLine => place.to_string(),
-                        };
-                        self.pass_over(name, values, &shown).map_err(|why| error(&why))
-                    }
+            ("include", _) => Err(error("write the path of exactly one file")),
+            (name, _) => match self.apply(name, values, place).map_err(|why| error(&format!("`{name}`: {why}")))? {
+                Directive::Read => Ok(()),
+                Directive::Unread => {
+                    let shown = match place {
+                        Place::Line(_, number) if depth == 0 => format!("line {number}"),
+                        Place::Line(..) | Place::CommandLine => place.to_string(),
+                    };
+                    self.pass_over(name, values, &shown).map_err(|why| error(&why))
                 }
-            }
+            },
         }
     }
 
@@ -152,7 +155,7 @@ impl RedisConf {
         Ok(())
     }
 
-    fn apply(&mut self, name: &str, values: &[String], line: usize) -> Result<Directive, String> {
+    fn apply(&mut self, name: &str, values: &[String], place: Place<'_>) -> Result<Directive, String> {
         let (LoadedConfig { cluster, server }, arguments) = (&mut self.config, &mut self.arguments);
         let value = match values {
             [value] => Ok(value.as_str()),
@@ -210,16 +213,19 @@ impl RedisConf {
             "tls-key-file" => server.tls_key_file = optional?.map(PathBuf::from),
             "tls-ca-cert-file" => server.tls_ca_cert_file = optional?.map(PathBuf::from),
             "tls-auth-clients" => server.tls_auth_clients = value?.parse()?,
+            "aclfile" => self.acl_files.extend(optional?.map(PathBuf::from)),
             "acl-pubsub-default" => cluster.acl_pubsub_default = value?.parse()?,
             "user" => {
                 let (name, rules) = values.split_first().ok_or("write a name and rules")?;
-                if cluster.users.iter().any(|user| user.name == *name) {
-                    return Err("another line declares this user too; write it once".to_owned());
-                }
                 if rules.iter().any(|rule| rule.starts_with('>') && rule.contains(char::is_whitespace)) {
                     return Err("a password has a space in it; write `#` and its SHA-256 instead".to_owned());
                 }
-                cluster.users.push(UserConfig { name: name.clone(), rules: Secret::new(rules.join(" ")), line });
+                let (file, line) = match place {
+                    Place::Line(file, number) => (Some(file.to_owned()), number),
+                    Place::CommandLine => (None, 0),
+                };
+                let user = UserConfig { name: name.clone(), rules: Secret::new(rules.join(" ")), file, line };
+                users::declare(user, &mut cluster.users)?;
             }
             "rename-command" => {
                 let command = values.first().ok_or("write a command")?;
@@ -245,13 +251,6 @@ enum Place<'a> {
     CommandLine,
 }
 
-impl Place<'_> {
-    /// The number of its line; 0 on the command line.
-    fn line(self) -> usize {
-        if let Self::Line(_, number) = self { number } else { 0 }
-    }
-}
-
 impl Display for Place<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -275,25 +274,6 @@ pub(super) fn unused_addresses(others: &[impl Borrow<str>]) -> Option<String> {
 enum Directive {
     Read,
     Unread,
-}
-
-fn read_file(file: &Path) -> Result<Vec<u8>, String> {
-    let (mut bytes, shown) = (Vec::new(), file.display());
-    let read = File::open(file).and_then(|opened| opened.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-    match read.map_err(|error| format!("{shown}: cannot be read: {error}"))? {
-        0..=FILE_BYTES_MAX => Ok(bytes),
-        _ => Err(format!("{shown}: has more than {FILE_BYTES_MAX} bytes; is this a redis.conf?")),
-    }
-}
-
-/// The lines of `text`, without the spaces around them. A line end that was missed would make a comment of the next line.
-fn lines(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let end_at = |at: usize| LINE_ENDS.iter().find_map(|end| Some((at, text[at..].strip_prefix(end.as_bytes())?)));
-        let (length, rest) = (0..text.len()).find_map(end_at).or((!text.is_empty()).then_some((text.len(), &[][..])))?;
-        let line = &std::mem::replace(&mut text, rest)[..length];
-        Some(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii())
-    })
 }
 
 /// The words of a line, which are quoted like those of an inline command.

@@ -105,10 +105,12 @@ impl Users {
     /// A rule is wrong or could be bypassed, or the file cannot be read.
     pub fn load(&self, cluster: &ClusterConfig, directory: Option<&Path>, has_peers: bool) -> Result<(), UsersError> {
         self.set_pubsub_default(cluster.acl_pubsub_default);
-        for config @ UserConfig { name, line, .. } in &cluster.users {
-            let place = if *line == 0 { "the command line".to_owned() } else { format!("line {line}") };
-            let mut user = parse(config, RuleSource::Operator(cluster.acl_pubsub_default))
-                .map_err(|why| UsersError(format!("the user `{name}` on {place}: {why}")))?;
+        for config @ UserConfig { name, file, line, .. } in &cluster.users {
+            let mut user =
+                parse(config, RuleSource::Operator(cluster.acl_pubsub_default)).map_err(|why| match file {
+                    Some(file) => UsersError(format!("{}: the user `{name}` on line {line}: {why}", file.display())),
+                    None => UsersError(format!("the user `{name}` on the command line: {why}")),
+                })?;
             let mut state = self.state.lock();
             // Only `nopass` opens a declared user. A missing `requirepass` does not.
             user.uses_requirepass &= !state.requirepass.accepts_any;

@@ -1,0 +1,36 @@
+//! Finds and reads the files that configure a Redis.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// The largest file. The example that comes with Redis has a hundred kilobytes, and an `aclfile` may have many users.
+const FILE_BYTES_MAX: usize = 64 << 20;
+/// The line ends of all systems, and those of Unicode. Of two that begin alike, the longer one comes first.
+const LINE_ENDS: [&str; 6] = ["\r\n", "\n", "\r", "\u{85}", "\u{2028}", "\u{2029}"];
+/// Files that were joined have one at the start of each part.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Where the `file` of a setting is. Redis changes into `dir`, so a relative one that the working directory lacks may be there.
+pub(in crate::cli) fn locate(file: &Path, dir: Option<&Path>) -> PathBuf {
+    dir.map(|dir| dir.join(file)).filter(|in_dir| !file.exists() && in_dir.exists()).unwrap_or_else(|| file.to_owned())
+}
+
+pub(super) fn read_file(file: &Path) -> Result<Vec<u8>, String> {
+    let (mut bytes, shown) = (Vec::new(), file.display());
+    let read = File::open(file).and_then(|opened| opened.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    match read.map_err(|error| format!("{shown}: cannot be read: {error}"))? {
+        0..=FILE_BYTES_MAX => Ok(bytes),
+        _ => Err(format!("{shown}: has more than {FILE_BYTES_MAX} bytes; is this a redis.conf?")),
+    }
+}
+
+/// The lines of `text`, without the spaces around them. A line end that was missed would make a comment of the next line.
+pub(super) fn lines(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let end_at = |at: usize| LINE_ENDS.iter().find_map(|end| Some((at, text[at..].strip_prefix(end.as_bytes())?)));
+        let (length, rest) = (0..text.len()).find_map(end_at).or((!text.is_empty()).then_some((text.len(), &[][..])))?;
+        let line = &std::mem::replace(&mut text, rest)[..length];
+        Some(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii())
+    })
+}
