@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
@@ -16,6 +16,7 @@ use crate::config::{
 use super::join::JoinArguments;
 use super::log_filter::log_filter;
 use super::membership::{ChangeArguments, LeaveArguments, RecoverArguments, SetArguments};
+use super::redis_conf::STANDARD_INPUT;
 use super::ring::RingSource;
 use super::secrets::{password, secret_file};
 use super::simulate::SimulateArguments;
@@ -75,9 +76,12 @@ pub struct Cli {
     /// The file that describes the cluster, the same for all of its nodes.
     #[arg(long, value_name = "FILE", env = "RINGKV_CONFIG", global = true)]
     pub config: Option<PathBuf>,
-    /// Run a single node with the settings of this redis.conf; arguments override them
+    /// Run a single node with the settings of this redis.conf, or of standard input for `-`; arguments override them
     #[arg(value_name = "FILE.conf", conflicts_with = "config", value_parser = redis_conf)]
     pub redis_conf: Option<PathBuf>,
+    /// A `-` behind that file adds the settings on standard input.
+    #[arg(value_name = STANDARD_INPUT, hide = true, value_parser = [STANDARD_INPUT])]
+    pub standard_input: Option<String>,
     /// Arguments for serving.
     #[command(flatten)]
     pub serve: ServeArguments,
@@ -310,9 +314,9 @@ pub enum Switch {
     No,
 }
 
-/// Parses the path of a redis.conf. A plain word is more likely a mistyped subcommand.
+/// Parses the path of a redis.conf. A plain word that names no file is more likely a mistyped subcommand.
 fn redis_conf(text: &str) -> Result<PathBuf, String> {
-    if text.contains(['.', '/']) {
+    if text.contains(['.', '/']) || text == STANDARD_INPUT || Path::new(text).is_file() {
         return Ok(text.into());
     }
     let command = Cli::command();

@@ -52,7 +52,7 @@ pub fn load_directory(mut files: BTreeMap<String, Vec<u8>>, payloads: &[&[u8]], 
 /// # Errors
 /// Why the file is refused.
 pub fn password_in_redis_conf(bytes: &[u8]) -> Result<Option<String>, String> {
-    let config = RedisConf::parse(bytes, Path::new("redis.conf"))?.config;
+    let config = RedisConf::parse(&[(Path::new("redis.conf"), bytes)])?.config;
     Users::check_config(&config.cluster).map_err(|error| error.to_string())?;
     Ok(config.server.requirepass.map(|password| password.reveal().to_owned()))
 }

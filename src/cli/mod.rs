@@ -71,7 +71,9 @@ fn execute(cli: Cli, serve: impl FnOnce(ServeOptions) -> Result<(), Box<dyn Erro
         (cli.config.as_deref(), |options| serve(options).map_err(|error| Failure::from_error(error.as_ref())));
     match cli.command {
         None => {
-            let (options, warnings) = cli.serve.resolve(cli.redis_conf.as_deref(), config)?;
+            let files: Vec<&Path> =
+                cli.redis_conf.as_deref().into_iter().chain(cli.standard_input.as_deref().map(Path::new)).collect();
+            let (options, warnings) = cli.serve.resolve(&files, config)?;
             write_final(move || warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {warning}")));
             serve(options)?;
         }

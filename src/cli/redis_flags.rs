@@ -12,7 +12,7 @@ use clap::{Command, CommandFactory};
 
 use super::Cli;
 use super::arguments::Directives;
-use super::redis_conf::{self, bind_address};
+use super::redis_conf::{self, STANDARD_INPUT, bind_address, lowered};
 use crate::config::parse_memory;
 use crate::sort;
 
@@ -54,13 +54,13 @@ impl CommandLine {
                 }
                 Some((name, mut values)) if redis_conf::is_directive(&name) => {
                     // The first value may be any word, as in `--rename-command set ""`.
-                    while let Some(value) =
-                        next_text(&mut rest, |text| values.is_empty() || !is_subcommand(&command, text.as_ref()))
-                    {
+                    let is_value = |text: &str| text != STANDARD_INPUT && !is_subcommand(&command, text.as_ref());
+                    while let Some(value) = next_text(&mut rest, |text| values.is_empty() || is_value(text)) {
                         values.push(value);
                     }
                     line.directives.lines.push(std::iter::once(name).chain(values).collect());
                 }
+                _ if word == "-v" => line.words.push("--version".into()),
                 _ if word == "-p" => line.words.extend(std::iter::once(word).chain(rest.next()).cloned()),
                 _ => line.words.push(word.clone()),
             }
@@ -104,7 +104,9 @@ impl CommandLine {
             false => values.join(" ").into(),
         };
         let bytes = value.to_str().filter(|_| name == "max-value-bytes").and_then(|text| parse_memory(text).ok());
-        Some(bytes.map_or(value, |bytes| bytes.to_string().into()))
+        let directive = RENAMED.iter().find(|(_, flag)| *flag == name).map_or(name, |(directive, _)| directive);
+        let ceiling = value.to_str().and_then(|text| lowered(directive, text, &mut self.directives.warnings));
+        Some(ceiling.or(bytes).map_or(value, |number| number.to_string().into()))
     }
 }
 

@@ -35,7 +35,7 @@ pub(super) fn check(file: &Path, arguments: &ServeArguments) -> Result<String, F
 
 /// The same for a redis.conf, with what differs from Redis among the warnings.
 pub(super) fn check_redis_conf(file: &Path, arguments: ServeArguments) -> Result<String, Failure> {
-    let (ServeOptions { cluster, server, .. }, mut warnings) = arguments.resolve(Some(file), None)?;
+    let (ServeOptions { cluster, server, .. }, mut warnings) = arguments.resolve(&[file], None)?;
     warnings.extend(server.tls().and_then(|tls| Tls::new(tls).err()).map(|error| error.to_string()));
     let config = LoadedConfig { cluster, server };
     let features = optional_features(&config).map(|features| format!("{}: {features}\n", config.cluster.nodes[0].id));

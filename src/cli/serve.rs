@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{self, Path, PathBuf};
 
 use super::arguments::Switch;
-use super::redis_conf::{Arguments, RedisConf, asks_for_disk, locate, read_acl_file};
+use super::redis_conf::{Arguments, RedisConf, STANDARD_INPUT, asks_for_disk, locate, read_acl_file};
 use super::{Failure, ServeArguments};
 use crate::config::{ClusterConfig, ConfigError, LoadedConfig, NodeConfig, ServerConfig, check_name};
 use crate::ring::NodeNumber;
@@ -35,13 +35,13 @@ impl ServeArguments {
     /// Combines these arguments with a redis.conf or a cluster's file, if there is one. Also returns what differs from Redis.
     pub(super) fn resolve(
         mut self,
-        redis_conf: Option<&Path>,
+        redis_conf: &[&Path],
         config: Option<&Path>,
     ) -> Result<(ServeOptions, Vec<String>), Failure> {
         let mut warnings = self.read_directives()?;
         let options = match redis_conf {
-            Some(file) => self.options_with_redis_conf(file, &mut warnings),
-            None => self.options(config),
+            [] => self.options(config),
+            files => self.options_with_redis_conf(files, &mut warnings),
         };
         Ok((options?, warnings))
     }
@@ -82,11 +82,12 @@ impl ServeArguments {
         self.finish(loaded, node, config)
     }
 
-    /// Combines these arguments with the redis.conf at `file`, and adds what differs from Redis to `warnings`.
-    fn options_with_redis_conf(mut self, file: &Path, warnings: &mut Vec<String>) -> Result<ServeOptions, Failure> {
+    /// Combines these arguments with the `files` of a redis.conf, and adds what differs from Redis to `warnings`.
+    fn options_with_redis_conf(mut self, files: &[&Path], warnings: &mut Vec<String>) -> Result<ServeOptions, Failure> {
         let RedisConf { mut config, arguments, acl_files, warnings: own, .. } =
-            RedisConf::load(file).map_err(Failure::usage_error)?;
-        let (shown, closes_port) = (file.display(), self.port.is_none() && arguments.port == Some(0));
+            RedisConf::load(files).map_err(Failure::usage_error)?;
+        let shown = files.iter().map(|file| file.to_string_lossy()).collect::<Vec<_>>().join(" and ");
+        let closes_port = self.port.is_none() && arguments.port == Some(0);
         self.fill_in(arguments);
         self.directives.acl_files = acl_files;
         let has_socket = self.unixsocket.is_some() || config.server.unixsocket.is_some();
@@ -100,7 +101,7 @@ impl ServeArguments {
         let (single, node) = self.single_node()?;
         config.cluster.nodes = single.cluster.nodes;
         warnings.extend(own.iter().map(|warning| format!("{shown}: {warning}")));
-        self.finish(config, node, Some(file))
+        self.finish(config, node, files.iter().copied().find(|&file| file != STANDARD_INPUT))
     }
 
     fn finish(

@@ -243,6 +243,8 @@ impl RunningNode {
                 node.stop_listeners.clone(),
             )));
         }
+        // Testcontainers and other tools wait for these words of Redis, some of them with the star.
+        tracing::info!("* Ready to accept connections");
         Ok(node)
     }
 

@@ -204,3 +204,21 @@ fn relative_files_are_looked_for_in_the_working_directory_and_then_in_dir() {
     let tls = "--tls-port 1 --tls-cert-file node.pem --tls-key-file node.pem --tls-auth-clients no check full.conf";
     assert!(run(directory.path(), tls).1.contains("d/node.pem"));
 }
+
+#[test]
+fn what_starts_a_redis_starts_a_node() {
+    let directory = tempfile::tempdir().unwrap();
+    assert_eq!(run(directory.path(), "redis-server -v"), run(directory.path(), "--version"));
+    fs::write(directory.path().join("config"), "timeout 1\nproto-max-bulk-len 1gb").unwrap();
+    for (arguments, input) in [
+        ("-", "timeout 7\nproto-max-bulk-len 1gb\ndatabases 1000\ntcp-keepalive 86400"),
+        ("config --hz 10 -", "timeout 7"),
+        ("- --timeout 7 --proto-max-bulk-len 1gb --databases 1000 --maxclients 4000000", "timeout 1"),
+    ] {
+        let (_node, mut client) = serve(directory.path(), arguments, input);
+        assert_eq!(["timeout", "proto-max-bulk-len"].map(|name| setting(&mut client, name)), ["7", "536870912"]);
+        let log = || fs::read_to_string(directory.path().join("log")).unwrap();
+        wait_until("the line", || log().contains("* Ready to accept connections"));
+        assert!(log().contains("`proto-max-bulk-len` is lowered to 536870912"), "{}", log());
+    }
+}

@@ -1,9 +1,11 @@
 //! Finds and reads the files that configure a Redis.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+/// The name that stands for standard input.
+pub(in crate::cli) const STANDARD_INPUT: &str = "-";
 /// The largest file. The example that comes with Redis has a hundred kilobytes, and an `aclfile` may have many users.
 const FILE_BYTES_MAX: usize = 64 << 20;
 /// The line ends of all systems, and those of Unicode. Of two that begin alike, the longer one comes first.
@@ -18,7 +20,11 @@ pub(in crate::cli) fn locate(file: &Path, dir: Option<&Path>) -> PathBuf {
 
 pub(super) fn read_file(file: &Path) -> Result<Vec<u8>, String> {
     let (mut bytes, shown) = (Vec::new(), file.display());
-    let read = File::open(file).and_then(|opened| opened.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    let mut read_from = |source: &mut dyn Read| source.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
+    let read = match file == STANDARD_INPUT {
+        true => read_from(&mut io::stdin()),
+        false => File::open(file).and_then(|mut opened| read_from(&mut opened)),
+    };
     match read.map_err(|error| format!("{shown}: cannot be read: {error}"))? {
         0..=FILE_BYTES_MAX => Ok(bytes),
         _ => Err(format!("{shown}: has more than {FILE_BYTES_MAX} bytes; is this a redis.conf?")),

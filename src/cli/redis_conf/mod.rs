@@ -1,6 +1,7 @@
 //! Reads a redis.conf as the settings of a single node, and names the directives that have no meaning here. Directives on the
 //! command line are read in the same way.
 
+mod ceilings;
 mod directives;
 mod files;
 mod users;
@@ -28,8 +29,9 @@ use super::secrets::password;
 use directives::Unread;
 use files::{lines, read_file};
 
+pub(super) use ceilings::lowered;
 pub(super) use directives::is_directive;
-pub(super) use files::locate;
+pub(super) use files::{STANDARD_INPUT, locate};
 pub(super) use users::read_acl_file;
 
 /// How deeply files may include each other.
@@ -59,16 +61,16 @@ pub(super) struct Arguments {
 }
 
 impl RedisConf {
-    /// Reads `file`. An error names the file and the line, but no value, which may be a password.
-    pub(super) fn load(file: &Path) -> Result<Self, String> {
-        Self::parse(&read_file(file)?, file)
+    /// Reads `files` in their order. An error names the file and the line, but no value, which may be a password.
+    pub(super) fn load(files: &[&Path]) -> Result<Self, String> {
+        Self::parse(&files.iter().map(|&file| Ok((file, read_file(file)?))).collect::<Result<Vec<_>, String>>()?)
     }
 
-    /// As [`Self::load`], for a file with these bytes.
-    pub(super) fn parse(bytes: &[u8], file: &Path) -> Result<Self, String> {
+    /// As [`Self::load`], for files with these bytes.
+    pub(super) fn parse(files: &[(&Path, impl AsRef<[u8]>)]) -> Result<Self, String> {
         let config = LoadedConfig { cluster: ClusterConfig::single_node(), server: ServerConfig::default() };
         let mut conf = Self::new(config);
-        conf.read(bytes, file, 0)?;
+        files.iter().try_for_each(|(file, bytes)| conf.read(bytes.as_ref(), file, 0))?;
         let server = &mut conf.config.server;
         if asks_for_disk(server.appendonly, server.save.as_ref()) {
             server.dir.get_or_insert_with(|| ".".into());
@@ -161,6 +163,8 @@ impl RedisConf {
             [value] => Ok(value.as_str()),
             _ => Err("write exactly one value"),
         };
+        let ceiling = value.ok().and_then(|value| lowered(name, value, &mut self.warnings)).map(|max| max.to_string());
+        let value = ceiling.as_deref().map_or(value, Ok);
         let optional = value.map(|value| Some(value).filter(|value| !value.is_empty()));
         match name {
             "bind" => {
@@ -326,7 +330,7 @@ mod tests {
     fn load(text: &str) -> Result<RedisConf, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, text.replace("SELF", file.path().to_str().unwrap())).unwrap();
-        RedisConf::load(file.path())
+        RedisConf::load(&[file.path()])
     }
 
     #[test]
@@ -349,7 +353,7 @@ mod tests {
             ("requirepass open sesame", "exactly one value"),
             ("requirepass \"sesame", "quotes"),
             ("user app \">sesame nopass\"", "SHA-256"),
-            ("databases 17", "from 1 to 16"),
+            ("databases 0", "from 1 to "),
             ("appendonly maybe", "yes or no"),
             ("save 60", "pairs"),
             ("[cluster]", "--config"),
@@ -373,7 +377,7 @@ mod tests {
             for bytes in
                 [text.as_bytes(), marked.as_bytes(), &utf16(u16::to_le_bytes), &utf16(u16::to_be_bytes), &latin1]
             {
-                let conf = RedisConf::parse(bytes, Path::new("redis.conf")).unwrap();
+                let conf = RedisConf::parse(&[(Path::new("redis.conf"), bytes)]).unwrap();
                 assert_eq!(conf.config.server.requirepass.unwrap().reveal(), "sesame", "{end:?}");
                 assert!(conf.warnings[0].starts_with("line 4: `maxmemroy`"), "{end:?}: {:?}", conf.warnings);
             }
