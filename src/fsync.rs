@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Once;
 
@@ -25,10 +25,18 @@ pub(crate) fn sync_directory(directory: &File) -> io::Result<()> {
     }
 }
 
+/// Creates a directory and its missing parents, durably and for the node's own account alone.
+pub(crate) fn create_directories(path: &Path) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let missing = path.ancestors().take_while(|ancestor| !ancestor.exists()).count();
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+    path.ancestors().skip(1).take(missing).try_for_each(|parent| sync_directory(&File::open(parent)?))
+}
+
 /// Returns once the file `name` holds `bytes` on the disk. A crash leaves the previous file or the new one. Only the node's own
 /// account may read it.
 pub(crate) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    fs::create_dir_all(directory)?;
+    create_directories(directory)?;
     let temporary = directory.join(format!("{name}.new"));
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
     file.write_all(bytes)?;

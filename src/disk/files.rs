@@ -3,11 +3,11 @@
 use std::fs::{self, OpenOptions, TryLockError};
 use std::io::{self, Write as _};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::OpenError;
-use crate::fsync::sync_directory;
+use crate::fsync::{create_directories, sync_directory};
 
 /// The file that is locked while a node uses the directory.
 const LOCK: &str = "ringkv.lock";
@@ -71,12 +71,6 @@ impl LockedDirectory {
             Err(TryLockError::Error(error)) => Err(error.into()),
         }
     }
-}
-
-fn create_directories(path: &Path) -> io::Result<()> {
-    let missing = path.ancestors().take_while(|ancestor| !ancestor.exists()).count();
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    path.ancestors().skip(1).take(missing).try_for_each(|parent| sync_directory(&fs::File::open(parent)?))
 }
 
 fn create_file(path: &Path) -> io::Result<fs::File> {

@@ -222,3 +222,17 @@ fn what_starts_a_redis_starts_a_node() {
         assert!(log().contains("`proto-max-bulk-len` is lowered to 536870912"), "{}", log());
     }
 }
+
+#[test]
+fn a_relative_socket_is_in_dir_and_in_the_working_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut first, mut client) = serve(directory.path(), "--dir one --timeout 100", "");
+    // The first node has the socket in the working directory.
+    let _second = serve(directory.path(), "--dir two --timeout 200", "");
+    for (path, timeout) in [("one/r.sock", "100"), ("two/r.sock", "200"), ("r.sock", "100")] {
+        assert_eq!(setting(&mut connect_to_socket(&directory.path().join(path)), "timeout"), timeout);
+    }
+    client.send("SHUTDOWN\r\n");
+    wait_until("the end", || first.0.try_wait().unwrap().is_some());
+    assert!(!directory.path().join("one/r.sock").exists() && !directory.path().join("r.sock").exists());
+}

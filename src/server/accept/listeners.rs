@@ -40,7 +40,7 @@ impl Listeners {
         if let Some(port) = settings.tls_port.filter(|&port| port != node.port()) {
             listeners.sockets.extend(Self::bind(&node.bind_address(port)).await?.sockets);
         }
-        let bind = |path| bind_unix_socket(path, settings.unixsocketperm);
+        let bind = |path| bind_unix_socket(path, settings);
         listeners.unix_socket = settings.unixsocket.as_deref().map(bind).transpose()?;
         Ok(listeners)
     }
@@ -95,14 +95,18 @@ impl Listeners {
     }
 }
 
-fn bind_unix_socket(path: &Path, permissions: u32) -> Result<UnixSocket, ServeError> {
-    UnixSocket::bind(path, permissions, BACKLOG).map_err(|source| ServeError::Bind {
-        address: path.display().to_string(),
-        advice: match source.kind() {
-            io::ErrorKind::AddrInUse => "another process listens there, or the file is no socket: choose another path",
-            _ => "give `unixsocket` a short path in a directory that this user may write to",
-        },
-        source,
+fn bind_unix_socket(path: &Path, settings: &ServerConfig) -> Result<UnixSocket, ServeError> {
+    UnixSocket::bind(path, settings.dir.as_deref(), settings.unixsocketperm, BACKLOG).map_err(|source| {
+        ServeError::Bind {
+            address: path.display().to_string(),
+            advice: match source.kind() {
+                io::ErrorKind::AddrInUse => {
+                    "another process listens there, or the file is no socket: choose another path"
+                }
+                _ => "give `unixsocket` a short path in a directory that this user may write to",
+            },
+            source,
+        }
     })
 }
 
