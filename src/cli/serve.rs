@@ -42,8 +42,9 @@ impl ServeArguments {
         let options = match redis_conf {
             [] => self.options(config),
             files => self.options_with_redis_conf(files, &mut warnings),
-        };
-        Ok((options?, warnings))
+        }?;
+        warnings.extend(persistence_warning(&options.server, !redis_conf.is_empty()).map(str::to_owned));
+        Ok((options, warnings))
     }
 
     /// Checks the directives among the flags, and takes the arguments from a file that they include. Returns their warnings.
@@ -203,6 +204,21 @@ impl ServeArguments {
         let ip = self.bind.or(self.default_bind).unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
         cluster.nodes[0].addr = SocketAddr::new(ip, self.port_or(DEFAULT_PORT)).to_string();
         Ok((LoadedConfig { cluster, server: ServerConfig::default() }, NodeNumber(0)))
+    }
+}
+
+/// The warning for settings with which Redis keeps its data and this node does not, or the other way round.
+fn persistence_warning(server: &ServerConfig, has_redis_conf: bool) -> Option<&'static str> {
+    match server {
+        ServerConfig { dir: None, save: None, .. } if has_redis_conf => Some(
+            "without `dir` this node keeps no data on disk, whereas Redis saves snapshots in its working directory; \
+             set `dir .` and `appendonly no` for that, or `save \"\"` if no data are to be kept",
+        ),
+        ServerConfig { dir: Some(_), save: Some(rules), appendonly: None, .. } if rules.0.is_empty() => Some(
+            "with `save \"\"` this node still keeps all data in the log in its `dir`, whereas Redis keeps none; \
+             set `appendonly no` for that, or `appendonly yes` if the data are to be kept",
+        ),
+        _ => None,
     }
 }
 

@@ -236,3 +236,26 @@ fn a_relative_socket_is_in_dir_and_in_the_working_directory() {
     wait_until("the end", || first.0.try_wait().unwrap().is_some());
     assert!(!directory.path().join("one/r.sock").exists() && !directory.path().join("r.sock").exists());
 }
+
+#[test]
+fn settings_with_which_redis_keeps_other_data_are_warned_of() {
+    let directory = tempfile::tempdir().unwrap();
+    for (text, flags, advice) in [
+        ("", "", Some("`dir .`")),
+        ("appendonly no", "", Some("`dir .`")),
+        ("dir d\nsave ''", "", Some("`appendonly no`")),
+        ("", "--dir d --save= ", Some("`appendonly no`")),
+        ("", "--dir d ", None),
+        ("save ''", "", None),
+        ("save 60 1", "", None),
+        ("dir d\nsave ''\nappendonly no", "", None),
+        ("dir d\nsave ''\nappendonly yes", "", None),
+    ] {
+        fs::write(directory.path().join("redis.conf"), text).unwrap();
+        let (_, report) = run(directory.path(), &format!("{flags}check redis.conf"));
+        assert!(advice.map_or(!report.contains("warning"), |advice| report.contains(advice)), "{text}: {report}");
+    }
+    let (_node, mut client) = serve(directory.path(), "--dir d --save=", "");
+    assert_eq!(setting(&mut client, "appendonly"), "yes");
+    assert!(fs::read_to_string(directory.path().join("log")).unwrap().contains("`appendonly no`"));
+}
