@@ -20,3 +20,5 @@ mod members;
 mod processes;
 #[path = "persistence/separate.rs"]
 mod separate;
+#[path = "persistence/small_files.rs"]
+mod small_files;

@@ -33,7 +33,7 @@ const LAYERS: &[&[&str]] = &[
     &["config", "codec", "clock", "flush"],
     &["version", "value", "database", "record"],
     &["ring"],
-    &["time", "prefetch", "glob", "fsync", "task", "sort", "vec_map"],
+    &["time", "prefetch", "glob", "fsync", "checksum", "task", "sort", "vec_map"],
     &["mutation"],
 ];
 

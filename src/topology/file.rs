@@ -2,21 +2,22 @@
 //! keeps it in its directory.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, Settings};
 use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret};
-use crate::fsync::sync_directory;
 use crate::ring::NodeNumber;
 use crate::vec_map::VecMap;
+use crate::{checksum, fsync};
 
 /// The name of the file in a node's directory.
 const FILE: &str = "topology.json";
+/// The checksum of a JSON file is its first field, which earlier releases ignore.
+const CHECKSUM_LABEL: &[u8] = b"{\n  \"crc32c\": \"";
 
 /// A node's place in its cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -137,7 +138,9 @@ impl TopologyFile {
     ///
     /// If it cannot be read, or its node is no member any more.
     pub fn load(directory: &Path) -> Result<Option<Self>, String> {
-        let Some(file) = read_file(&directory.join(FILE), Self::parse)? else { return Ok(None) };
+        let advice = "restore it, or let the node join again with an empty directory";
+        let file = read_file(&directory.join(FILE), Self::parse).map_err(|error| format!("{error}; {advice}"))?;
+        let Some(file) = file else { return Ok(None) };
         match file.state.has_left(file.node()) {
             true => Err(format!(
                 "the node of {} has left its cluster; use `ringkv join` with an empty directory",
@@ -163,17 +166,17 @@ pub(super) fn read_file<T>(path: &Path, parse: impl Fn(&[u8]) -> Result<T, Strin
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             return Ok(None);
         }
-        json => json.map_err(|error| error.to_string()).and_then(|json| parse(&json)),
+        json => json.map_err(|error| error.to_string()).and_then(|json| {
+            checksum::verify(CHECKSUM_LABEL, &json).map_err(|error| error.to_string())?;
+            parse(&json)
+        }),
     };
     content.map(Some).map_err(|reason| format!("cannot read {}: {reason}", path.display()))
 }
 
-/// Replaces a file by the JSON of `content`, durably, and so that only its owner can read it.
+/// Replaces a file by the JSON of the struct `content` with a checksum, durably, and so that only its owner can read it.
 pub(super) fn replace_file(directory: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
-    let partial = directory.join(name).with_extension("new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-    file.write_all(&serde_json::to_vec_pretty(content)?)?;
-    file.sync_all()?;
-    fs::rename(partial, directory.join(name))?;
-    sync_directory(&File::open(directory)?)
+    // The label has the opening brace, and leaves its string open.
+    let fields = serde_json::to_string_pretty(content)?.replacen('{', "\",", 1);
+    fsync::replace_file(directory, name, &checksum::prepend(CHECKSUM_LABEL, fields.as_bytes()))
 }

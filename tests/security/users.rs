@@ -122,7 +122,7 @@ fn users_and_deletions_survive_restarts_without_a_password_being_written_down() 
     assert!(ask(&mut connect(&cluster, 1), "ACL SETUSER unsaved").text().contains("node-1 replied 'ERR cannot save"));
     cluster.kill(0);
     fs::write(file, text.trim_end()).unwrap();
-    assert!(failed_start(&mut cluster).contains("line 3 does not describe a user"));
+    assert!(failed_start(&mut cluster).contains("users: it is damaged"));
 }
 
 #[test]

@@ -1,27 +1,51 @@
 //! The file in a node's directory that holds the changes of users. It is replaced whole, so a crash leaves the previous
 //! file or the new one.
+//!
+//! Earlier releases accept no line but a change. So the first line, which has the checksum, is a change from the year 1970 of the
+//! user in the second line. They replace it by that one, and neither keep it nor pass it on.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use super::rule::SEPARATOR;
+use crate::checksum;
 use crate::fsync::replace_file;
 
 const NAME: &str = "users";
+/// With the digits of the checksum, this is a version.
+const LABEL: &[u8] = b"0000000000000000-0000-0000";
 
 pub(super) fn path(directory: &Path) -> PathBuf {
     directory.join(NAME)
 }
 
-/// The contents; empty if no user was ever changed.
-pub(super) fn read(directory: &Path) -> io::Result<Vec<u8>> {
-    match fs::read(path(directory)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        read => read,
-    }
+/// What the file holds.
+#[derive(Default)]
+pub(super) struct Stored {
+    /// The lines of the changes; none if no user was ever changed.
+    pub(super) changes: Vec<u8>,
+    /// Whether an earlier release has written it.
+    pub(super) lacks_checksum: bool,
 }
 
-/// Returns once `text` is on the disk.
-pub(super) fn write(directory: &Path, text: &[u8]) -> io::Result<()> {
-    replace_file(directory, NAME, text)
+pub(super) fn read(directory: &Path) -> io::Result<Stored> {
+    let file = match fs::read(path(directory)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Stored::default()),
+        read => read?,
+    };
+    Ok(match checksum::verify(LABEL, &file).map_err(io::Error::other)? {
+        Some(content) => {
+            let changes = content.splitn(2, |&byte| byte == b'\n').nth(1).unwrap_or_default();
+            Stored { changes: changes.to_vec(), lacks_checksum: false }
+        }
+        None => Stored { changes: file, lacks_checksum: true },
+    })
+}
+
+/// Returns once the lines of `changes` are on the disk. Until there is one, no file is needed.
+pub(super) fn write(directory: &Path, changes: &[u8]) -> io::Result<()> {
+    let Some(first_user) = changes.split(|&byte| byte == SEPARATOR || byte == b'\n').nth(1) else { return Ok(()) };
+    let content = [&[SEPARATOR], first_user, &[SEPARATOR], b"off\n", changes].concat();
+    replace_file(directory, NAME, &checksum::prepend(LABEL, &content))
 }

@@ -124,15 +124,17 @@ impl Users {
             return Err(UsersError(mistake.to_owned()));
         }
         if let Some(directory) = directory {
-            file::read(directory).map_err(|error| error.to_string()).and_then(|text| self.merge(&text)).map_err(
-                |why| {
-                    let advice =
-                        "restore it, or remove it to take the users from the configuration and the other nodes";
-                    UsersError(format!("cannot read {}: {why}; {advice}", file::path(directory).display()))
-                },
-            )?;
+            let unusable = |why: String| {
+                let advice = "restore it, or remove it to take the users from the configuration and the other nodes";
+                UsersError(format!("cannot read {}: {why}; {advice}", file::path(directory).display()))
+            };
+            let stored = file::read(directory).map_err(|error| unusable(error.to_string()))?;
+            self.merge(&stored.changes).map_err(unusable)?;
             self.directory.get_or_init(|| directory.to_owned());
-            *self.saved.lock() = self.generation();
+            // A file without a checksum counts as unsaved, so that it is written again.
+            if !stored.lacks_checksum {
+                *self.saved.lock() = self.generation();
+            }
         }
         self.is_loading.store(has_peers, Ordering::Release);
         Ok(())
