@@ -45,6 +45,14 @@ pub(crate) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Re
     sync_directory(&File::open(directory)?)
 }
 
+/// Returns once the disk has no file `name`.
+pub(crate) fn remove_file(directory: &Path, name: &str) -> io::Result<()> {
+    match fs::remove_file(directory.join(name)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => sync_directory(&File::open(directory)?),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

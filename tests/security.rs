@@ -2,6 +2,8 @@
 
 #[path = "security/dialback.rs"]
 mod dialback;
+#[path = "security/password_change.rs"]
+mod password_change;
 #[path = "security/secret.rs"]
 mod secret;
 #[path = "security/tls.rs"]

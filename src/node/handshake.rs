@@ -36,7 +36,7 @@ impl LocalNode for Node {
     }
 
     fn handshake(&self, theirs: &Hello) -> Result<(NodeNumber, HelloReply), HandshakeError> {
-        match (check_compatible(&self.hello(), theirs), self.next_secret()) {
+        match (check_compatible(&self.hello(), theirs), self.next_secret().or_else(|| self.pending_secret())) {
             (Err(HandshakeError::Secret), secret @ Some(_)) => {
                 check_compatible(&Hello { secret, ..self.hello() }, theirs)?;
             }
@@ -62,6 +62,7 @@ impl LocalNode for Node {
         if theirs.incarnation >= remembered {
             replica.set_peer_sync_state(peer, theirs.sync_state);
         }
+        self.password_change.note_handshake(peer, theirs.secret.as_deref());
         Ok((peer, replica.welcome(peer, remembered, history.cluster_id())))
     }
 
@@ -95,6 +96,10 @@ impl LocalNode for Node {
 
     fn next_secret(&self) -> Option<Vec<u8>> {
         self.membership.state().next_secret(self.replica.config.secret.as_ref()).map(|secret| secret.reveal().into())
+    }
+
+    fn pending_secret(&self) -> Option<Vec<u8>> {
+        self.password_change.pending(&self.membership.state()).map(|secret| secret.reveal().into())
     }
 
     fn watermark(&self) -> Watermark {

@@ -9,6 +9,7 @@ pub mod history;
 pub mod janitor;
 pub mod membership;
 mod memory;
+mod password_change;
 mod persistence;
 mod removals;
 pub mod repair;
@@ -29,6 +30,8 @@ pub use addresses::Addresses;
 pub use history::NodeHistory;
 pub use membership::Membership;
 pub use memory::Memory;
+use password_change::PasswordChange;
+pub use password_change::SecretFileError;
 pub(crate) use persistence::{DISK_UNWELL, LogReports};
 pub use persistence::{DiskThread, Persistence};
 pub(crate) use removals::Removals;
@@ -52,6 +55,8 @@ pub struct Node {
     pub history: NodeHistory,
     /// How far it agrees with the other replicas.
     pub repairs: Repairs,
+    /// Which members have a new password, where that is the secret.
+    pub(crate) password_change: PasswordChange,
 }
 
 impl Node {
@@ -95,6 +100,7 @@ impl Node {
             membership: Membership::new(Arc::clone(&replica)),
             addresses: Addresses::new(Arc::clone(&replica)),
             repairs: Repairs::new(Arc::clone(&replica)),
+            password_change: PasswordChange::new(Arc::clone(&replica)),
             replica,
         }
     }

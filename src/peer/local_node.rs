@@ -39,6 +39,12 @@ pub trait LocalNode: Send + Sync + 'static {
         None
     }
 
+    /// The secret that this node was restarted with, while some members have only the one in its [`Hello`]. It accepts both,
+    /// and tries this one first.
+    fn pending_secret(&self) -> Option<Vec<u8>> {
+        None
+    }
+
     /// This node's watermark. A link sends it before the requests.
     fn watermark(&self) -> Watermark;
 

@@ -37,7 +37,7 @@ use crate::disk::{LockedDirectory, OpenError, Writer, warn_of_redis_files};
 use crate::http;
 use crate::node::addresses::announce::Announcer;
 use crate::node::history::cluster_id;
-use crate::node::{self, DiskThread, Node, janitor};
+use crate::node::{self, DiskThread, Node, SecretFileError, janitor};
 use crate::peer::{LinkOptions, LocalNode, RespCommunicator};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
@@ -74,6 +74,9 @@ pub enum ServeError {
     /// The libraries of functions cannot be loaded.
     #[error(transparent)]
     Libraries(#[from] LibrariesError),
+    /// The secret in the node's directory cannot be loaded.
+    #[error(transparent)]
+    Secret(#[from] SecretFileError),
     /// The node's directory cannot be used.
     #[error("cannot use the directory {}: {source}", dir.display())]
     Directory {
@@ -174,6 +177,7 @@ impl RunningNode {
         runtime_config.users.load(&replica.config, settings.disk().map(|disk| disk.dir).as_deref(), has_peers)?;
         let libraries = Arc::<Libraries>::default();
         settings.disk().map(|disk| libraries.load(&disk.dir)).transpose()?;
+        let password_change = password_change(&local, &settings)?;
         local.memory.set_limit(settings.maxmemory);
         own_address::start(&local, &mut own, address, &settings, &seeds)?;
         let link_options = LinkOptions {
@@ -233,6 +237,9 @@ impl RunningNode {
         peers.start(&node.tasks, &node.stop_tasks);
         node.start_tasks(listeners);
         node.spawn_background(announcer.run());
+        if let Some(work) = password_change {
+            node.spawn_background(work);
+        }
         node.sessions.spawn(task::boxed(sentinel_port.serve(node.stop_listeners.clone())));
         if let Some(listener) = http_listener {
             let server = Arc::clone(&node.server);
@@ -320,6 +327,17 @@ fn restore(
         }
     }
     Ok((node, writer))
+}
+
+/// Restores the secret of a node with a directory, and returns the work that follows a change of its password.
+fn password_change(
+    node: &Arc<Node>,
+    settings: &ServerConfig,
+) -> Result<Option<impl Future<Output = ()> + use<>>, SecretFileError> {
+    let Some(dir) = settings.dir.clone() else { return Ok(None) };
+    let kept = node.password_change.restore(&dir, &node.membership.state())?;
+    let (node, password) = (Arc::clone(node), settings.requirepass.clone());
+    Ok(Some(async move { node.password_change.run(dir, kept, password, || node.membership.state()).await }))
 }
 
 /// Opens the HTTP port if there is one, and puts a port that the system has chosen into the setting.

@@ -23,10 +23,11 @@ pub(crate) struct PeerClaim {
 /// Whether a client could make a handshake, and would gain by it.
 pub(in crate::command) fn needs_dialback(server: &Server) -> bool {
     let user = &server.users().default_account().user;
+    let is_former_password = || server.node.password_change.pending(&server.node.membership.state()).is_some();
     let can_log_in = match &server.replica.config.secret {
         None => user.is_open(),
         // Clients know this one.
-        Some(secret) if server.settings.requirepass.as_ref() == Some(secret) => {
+        Some(secret) if server.settings.requirepass.as_ref() == Some(secret) || is_former_password() => {
             user.accepts(&hash(secret.reveal().as_bytes()))
         }
         Some(_) => return false,

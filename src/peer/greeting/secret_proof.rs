@@ -149,7 +149,10 @@ enum Stage {
     #[default]
     Initial,
     Challenged(Box<Transcript>),
-    Proven,
+    Proven {
+        /// Whether the proof was of [`LocalNode::pending_secret`].
+        is_pending: bool,
+    },
 }
 
 impl HandshakeResponder {
@@ -195,21 +198,21 @@ impl HandshakeResponder {
                 Ok(None)
             }
             (Stage::Challenged(transcript), [_, b"proof", proof, b"target", target]) => {
-                let (next, ours) = (node.next_secret(), node.hello());
-                let macs = (ours.secret.iter().chain(&next))
-                    .map(|secret| transcript.macs(secret, &ours.cluster, &ours.node))
-                    .find(|macs| verify(macs.initiator, proof, HandshakeError::Secret).is_ok())
+                let (pending, next, ours) = (node.pending_secret(), node.next_secret(), node.hello());
+                let (secret, macs) = (ours.secret.iter().chain(&next).chain(&pending))
+                    .map(|secret| (secret, transcript.macs(secret, &ours.cluster, &ours.node)))
+                    .find(|(_, macs)| verify(macs.initiator, proof, HandshakeError::Secret).is_ok())
                     .ok_or(HandshakeError::Secret)?;
                 verify(macs.target, target, HandshakeError::WrongTarget)?;
                 out.extend(encode(&[b"PROOF", macs.responder.as_ref()]));
-                self.stage = Stage::Proven;
+                self.stage = Stage::Proven { is_pending: pending.as_ref() == Some(secret) };
                 Ok(None)
             }
             (stage, _) => {
                 let mut theirs = Hello::parse_args(args)?;
                 let needs_secret = theirs.secret.is_some() && theirs.capabilities.release == Release::First;
-                if stage == Stage::Proven {
-                    theirs.secret = node.hello().secret;
+                if let Stage::Proven { is_pending } = stage {
+                    theirs.secret = node.pending_secret().filter(|_| is_pending).or_else(|| node.hello().secret);
                 }
                 let (number, hello_reply) = node.handshake(&theirs)?;
                 let changes = users.map(UserDirectory::changes).unwrap_or_default();

@@ -46,14 +46,17 @@ pub(super) struct Connection {
     binding: Option<ChannelBinding>,
 }
 
-/// Connects to the peer of `link`. Each of the three phases ends within `request_timeout`.
+/// Connects to the peer of `link`. Each phase ends within `request_timeout`.
 pub(super) async fn dial(
     link: &LinkStatusCell,
     options: &LinkOptions,
 ) -> Result<(Connection, HelloReply, ClockSample), ConnectError> {
     let timeout = options.timeout(link);
-    let mut connection = within(timeout, Connection::open(&link.address(), options)).await?;
-    let secret = within(timeout, connection.prove_secret(link)).await?;
+    let pending = link.node().pending_secret();
+    let (mut connection, secret) = match open_and_prove(link, options, pending.as_deref()).await {
+        Err(ConnectError::Handshake(_)) if pending.is_some() => open_and_prove(link, options, None).await?,
+        proven => proven?,
+    };
     let mut hello = Vec::new();
     Hello { secret, ..link.node().hello() }.encode_with(&[[KEY_FIELD, &link.renew_dialback_key()]], &mut hello);
     let request = ClockRequest::start();
@@ -67,6 +70,18 @@ pub(super) async fn dial(
         users.merge(&changes).map_err(HandshakeError::Malformed)?;
     }
     Ok((connection, hello_reply, clock))
+}
+
+/// A new connection to the peer of `link`, and the result of [`Connection::prove_secret`] on it.
+async fn open_and_prove(
+    link: &LinkStatusCell,
+    options: &LinkOptions,
+    pending: Option<&[u8]>,
+) -> Result<(Connection, Option<Vec<u8>>), ConnectError> {
+    let timeout = options.timeout(link);
+    let mut connection = within(timeout, Connection::open(&link.address(), options)).await?;
+    let secret = within(timeout, connection.prove_secret(link, pending)).await?;
+    Ok((connection, secret))
 }
 
 /// Puts a question to the peer of `link`, on a connection of its own.
@@ -110,12 +125,17 @@ impl Connection {
         Ok(Self { stream: Either::Right(Box::new(stream)), reader, binding })
     }
 
-    /// Exchanges the proofs if there is a secret. Returns the secret if the peer has to get it instead.
-    async fn prove_secret(&mut self, link: &LinkStatusCell) -> Result<Option<Vec<u8>>, ConnectError> {
+    /// Exchanges the proofs of `pending`, or else of the secret in force if there is one. Returns the secret in force if the
+    /// peer has to get it instead.
+    async fn prove_secret(
+        &mut self,
+        link: &LinkStatusCell,
+        pending: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, ConnectError> {
         let Hello { secret: Some(secret), cluster, .. } = link.node().hello() else { return Ok(None) };
         let (challenge, peer) = (Challenge::new(self.binding), link.node().name_of(link.peer()));
         let reply = self.ask(&challenge.request()).await?;
-        match challenge.prove(&reply, &secret, &cluster, &peer)? {
+        match challenge.prove(&reply, pending.unwrap_or(&secret), &cluster, &peer)? {
             Some(proof) => {
                 proof.verify(&self.ask(&proof.request()).await?)?;
                 link.set_needs_secret(false);
