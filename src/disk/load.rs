@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::block::BlockReader;
-use super::header::{FileName, Header, Identity, LogEnd, Origin};
+use super::header::{FORMAT_MARKER, FileName, Header, Identity, LogEnd, Origin};
 use super::{Directory, OpenError};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
@@ -32,6 +32,8 @@ pub(crate) struct Loaded {
     pub(crate) positions: VecMap<NodeNumber, LogPosition>,
     /// What is damaged or missing.
     pub(crate) damage: Vec<String>,
+    /// Whether [`FORMAT_MARKER`] is damaged. It holds no data, and is written again.
+    pub(super) has_damaged_marker: bool,
     /// The files that were loaded.
     pub(super) files: Vec<FileName>,
     pub(super) end: LogEnd,
@@ -64,11 +66,16 @@ pub(super) fn load(
     store: &LocalKvStore,
     now: UnixMs,
 ) -> Result<Loaded, OpenError> {
-    let mut names: Vec<FileName> = directory.list()?.iter().filter_map(|name| FileName::parse(name)).collect();
+    let listed = directory.list()?;
+    let mut names: Vec<FileName> = listed.iter().filter_map(|name| FileName::parse(name)).collect();
     sort::ascending(&mut names);
     let last_number = names.iter().map(|name| name.number()).max().unwrap_or_default();
     let (replay, loaded) = (Replay::new(store, now), Loaded { last_number, ..Loaded::default() });
     let mut loader = Loader { directory, identity, replay, loaded, has_gap: false, stated_log_bytes: None };
+    if listed.contains(&FORMAT_MARKER.to_string()) && loader.open(FORMAT_MARKER)?.block_at(0).is_none() {
+        tracing::error!("{FORMAT_MARKER} is damaged; it holds no data, and is written again");
+        loader.loaded.has_damaged_marker = true;
+    }
 
     let snapshot = names.iter().copied().rfind(|name| matches!(name, FileName::Snapshot(_)));
     let first = snapshot.map_or(0, FileName::number);

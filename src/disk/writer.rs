@@ -90,7 +90,7 @@ impl Writer {
             tracing::error!(kept_in = disk.aside_name(), "{damage}; what it held is lost unless other nodes have it");
         }
         store.set_journal(Arc::clone(&disk.journal));
-        let is_marked = directory.list()?.contains(&FORMAT_MARKER.to_string());
+        let is_marked = directory.list()?.contains(&FORMAT_MARKER.to_string()) && !disk.loaded.has_damaged_marker;
         Ok(Self {
             format: if is_marked { FORMAT_OF_FIELD_EXPIRIES } else { FORMAT },
             is_logging: false,
@@ -137,7 +137,7 @@ impl Writer {
         }
         self.directory.sync()?;
         // The marker is missing if somebody has copied the other files alone.
-        if node.store.counts().expiring_hashes > 0 {
+        if node.store.counts().expiring_hashes > 0 || disk.loaded.has_damaged_marker {
             self.raise_format(node)?;
         }
         if disk.loaded.damage.is_empty() {

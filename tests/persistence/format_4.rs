@@ -98,6 +98,23 @@ async fn no_expiry_of_a_field_is_on_disk_without_the_marker_wherever_the_disk_fa
     assert!(outcomes.contains(&false) && outcomes.contains(&true), "{outcomes:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_damaged_marker_is_written_again() {
+    let cluster = setup().start().await;
+    fill(&cluster).await;
+    for place in [|_| 0, |length| length / 2, |length: usize| length - 1] {
+        cluster.stop(0);
+        let mut files = cluster.directory(0).files();
+        let mut damaged = files[MARKER].clone();
+        damaged[place(files[MARKER].len())] ^= 1;
+        files.insert(MARKER.to_owned(), damaged.clone());
+        cluster.set_directory(0, Some(SimulatedDirectory::with_files(files)));
+        cluster.start(0);
+        assert_filled(&cluster).await;
+        assert!(cluster.directory(0).files()[MARKER] != damaged && formats(&cluster)[MARKER] == '4');
+    }
+}
+
 /// The sample was made by [`fill`], and never changes.
 #[tokio::test(start_paused = true)]
 async fn the_sample_of_format_4_is_loaded_whole() {
