@@ -9,7 +9,7 @@ pub(in crate::cli) const STANDARD_INPUT: &str = "-";
 /// The largest file. The example that comes with Redis has a hundred kilobytes, and an `aclfile` may have many users.
 const FILE_BYTES_MAX: usize = 64 << 20;
 /// The line ends of all systems, and those of Unicode. Of two that begin alike, the longer one comes first.
-const LINE_ENDS: [&str; 6] = ["\r\n", "\n", "\r", "\u{85}", "\u{2028}", "\u{2029}"];
+pub(super) const LINE_ENDS: [&str; 6] = ["\r\n", "\n", "\r", "\u{85}", "\u{2028}", "\u{2029}"];
 /// Files that were joined have one at the start of each part.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 

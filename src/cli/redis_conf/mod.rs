@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     fn the_password_is_found_behind_a_comment_with_any_line_end_and_encoding() {
-        for end in LINE_ENDS {
+        for end in files::LINE_ENDS {
             let text = format!("# caf\u{e9}{end}requirepass sesame{end}port 1\n\u{feff}maxmemroy 1");
             let marked = format!("\u{feff}{text}");
             let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
