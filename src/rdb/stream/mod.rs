@@ -15,7 +15,7 @@ use super::input::Input;
 use super::{Decoded, RdbError, Unsupported, output, skip};
 use crate::time::UnixMs;
 use crate::value::Stream;
-use crate::value::stream::{Group, Metadata, Pending, Progress, StreamId};
+use crate::value::stream::{ConsumerTimes, Group, Metadata, Pending, Progress, StreamId};
 
 /// Stands for an unknown number of entries that a group has read.
 const UNKNOWN: u64 = u64::MAX;
@@ -79,7 +79,7 @@ fn decode_consumers(
         if stream.consumer(group, &name).is_some() {
             return Err(INVALID_GROUP);
         }
-        let consumer = stream.put_consumer(group, &name, seen_at);
+        let consumer = stream.put_consumer(group, &name, ConsumerTimes::active(seen_at));
         for _ in 0..input.length()? {
             let (id, (delivered_at, deliveries)) = unowned.remove_entry(&input.array::<16>()?).ok_or(INVALID_GROUP)?;
             stream.put_pending(Pending { id: StreamId::from_bytes(id), consumer, delivered_at, deliveries });
@@ -123,9 +123,9 @@ pub(super) fn encode(out: &mut Vec<u8>, stream: &Stream<'_>, version: RdbVersion
             out.put_u64_le(pending.delivered_at.0);
             output::length(out, pending.deliveries);
         });
-        output::sequence(out, stream.consumers(group), |out, (name, consumer, seen_at)| {
+        output::sequence(out, stream.consumers(group), |out, (name, consumer, times)| {
             output::string(out, name);
-            out.put_u64_le(seen_at.0);
+            out.put_u64_le(times.seen_at.0);
             output::sequence(out, stream.pending_of(consumer, StreamId::ALL), |out, pending| {
                 out.put_slice(&pending.id.to_bytes());
             });

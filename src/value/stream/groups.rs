@@ -4,7 +4,7 @@ use super::layout::{
     CONSUMER, CONSUMER_NAME, DIRECTORY, GROUP, NEXT_NUMBER, PENDING, PENDING_BY_CONSUMER, encode, id_key, name_after,
     name_key, numbers, with_prefix,
 };
-use super::{Stream, StreamId};
+use super::{ConsumerTimes, Stream, StreamId};
 use crate::time::UnixMs;
 
 /// Stands for an unknown number of entries read.
@@ -78,13 +78,13 @@ impl Stream<'_> {
         Some(Consumer { group, number })
     }
 
-    /// The group's consumers in the order of their names, each with the time when it was last seen.
+    /// The group's consumers in the order of their names, each with its times.
     #[must_use]
-    pub fn consumers(&self, group: Group) -> impl ExactSizeIterator<Item = (&[u8], Consumer, UnixMs)> {
+    pub fn consumers(&self, group: Group) -> impl ExactSizeIterator<Item = (&[u8], Consumer, ConsumerTimes)> {
         let tree = self.tree(DIRECTORY);
         tree.range(with_prefix(tree, &[CONSUMER, group.0])).map(move |(key, record)| {
-            let [number, seen_at] = numbers(record);
-            (name_after(2, key), Consumer { group, number }, UnixMs(seen_at))
+            let [number, times] = numbers(record);
+            (name_after(2, key), Consumer { group, number }, ConsumerTimes::decode(times))
         })
     }
 
@@ -94,22 +94,27 @@ impl Stream<'_> {
         self.tree(DIRECTORY).get(&encode(&[CONSUMER_NAME, consumer.number])).unwrap_or_default()
     }
 
-    /// Sets when a consumer was last seen, and creates the consumer if the group has none of this name.
-    pub fn put_consumer(&mut self, group: Group, name: &[u8], seen_at: UnixMs) -> Consumer {
+    /// Sets the times of a consumer, and creates the consumer if the group has none of this name.
+    pub fn put_consumer(&mut self, group: Group, name: &[u8], times: ConsumerTimes) -> Consumer {
         let consumer = self.consumer(group, name).unwrap_or_else(|| {
             let number = self.take_number();
             self.put(DIRECTORY, &encode(&[CONSUMER_NAME, number]), name);
             Consumer { group, number }
         });
-        self.put(DIRECTORY, &name_key(&[CONSUMER, group.0], name), &encode(&[consumer.number, seen_at.0]));
+        self.put(DIRECTORY, &name_key(&[CONSUMER, group.0], name), &encode(&[consumer.number, times.encode()]));
         consumer
     }
 
-    /// As [`Self::put_consumer`], unless the consumer was seen a moment ago.
+    /// Notes that a consumer is seen, unless it was a moment ago. It is created if the group has none of this name.
     pub fn touch_consumer(&mut self, group: Group, name: &[u8], now: UnixMs) {
         let record = self.tree(DIRECTORY).get(&name_key(&[CONSUMER, group.0], name));
-        if record.map(numbers).is_none_or(|[_, seen_at]| now.0.saturating_sub(seen_at) >= SEEN_INTERVAL_MS) {
-            self.put_consumer(group, name, now);
+        let known = record.map(numbers).map(|[_, times]| ConsumerTimes::decode(times));
+        if known.is_none_or(|times| now.0.saturating_sub(times.seen_at.0) >= SEEN_INTERVAL_MS) {
+            self.put_consumer(
+                group,
+                name,
+                ConsumerTimes { seen_at: now, active_at: known.and_then(|times| times.active_at) },
+            );
         }
     }
 

@@ -3,6 +3,7 @@
 //! All of a stream is in the trees of one [`TreeValue`], so it is encoded, compared and sent in deltas like any large
 //! collection, and an operation takes logarithmic time for each record that it touches. `layout.rs` has the format.
 
+mod consumer_times;
 mod entries;
 mod groups;
 mod id;
@@ -18,6 +19,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
+pub use self::consumer_times::ConsumerTimes;
 pub use self::entries::Entry;
 pub use self::groups::{Consumer, Group, Progress};
 pub use self::id::StreamId;

@@ -19,7 +19,7 @@ fn with_entries(count: u64, value: &str) -> Stream<'static> {
 
 fn deliver(stream: &mut Stream<'_>, group: &[u8], consumer: &[u8], id: StreamId) {
     let group = stream.put_group(group, Progress { last_delivered: id, entries_read: None });
-    let consumer = stream.put_consumer(group, consumer, UnixMs(7));
+    let consumer = stream.put_consumer(group, consumer, super::ConsumerTimes::active(UnixMs(7)));
     stream.put_pending(Pending { id, consumer, delivered_at: UnixMs(8), deliveries: 9 });
 }
 
@@ -174,5 +174,16 @@ fn a_consumer_that_polls_seldom_changes_its_stream() {
         let mut stream = Stream::open(Some(value.as_ref())).unwrap();
         stream.touch_consumer(group, b"c", UnixMs(now));
         assert_eq!(stream.is_changed(), is_changed, "at {now}");
+        assert_eq!(stream.consumers(group).next().unwrap().2.active_at, None);
     }
+}
+
+#[test]
+fn a_consumer_that_gets_nothing_stays_inactive() {
+    let mut stream = Stream::default();
+    let group = stream.put_group(b"g", Progress::default());
+    stream.put_consumer(group, b"c", super::ConsumerTimes::active(UnixMs(1000)));
+    stream.touch_consumer(group, b"c", UnixMs(5000));
+    let (_, _, times) = stream.consumers(group).next().unwrap();
+    assert_eq!((times.seen_at, times.active_at), (UnixMs(5000), Some(UnixMs(1000))));
 }

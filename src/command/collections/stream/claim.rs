@@ -10,7 +10,7 @@ use crate::command::work::Work;
 use crate::handler::UpdateContext;
 use crate::time::UnixMs;
 use crate::value::Stream;
-use crate::value::stream::{Consumer, Group, Pending, Progress, StreamId};
+use crate::value::stream::{Consumer, ConsumerTimes, Group, Pending, Progress, StreamId};
 
 const DEFAULT_COUNT: usize = 100;
 /// The highest COUNT that Redis accepts.
@@ -143,7 +143,9 @@ impl<'a> Claim<'a> {
             _ => return,
         };
         let deliveries = self.deliveries.unwrap_or(earlier_deliveries.saturating_add(u64::from(!self.just_id)));
-        let consumer = *self.consumer.get_or_insert_with(|| stream.put_consumer(group, self.consumer_name, self.now));
+        let consumer = *self
+            .consumer
+            .get_or_insert_with(|| stream.put_consumer(group, self.consumer_name, ConsumerTimes::active(self.now)));
         stream.put_pending(Pending { id, consumer, delivered_at: self.delivered_at, deliveries });
         self.claimed.push(id);
     }

@@ -63,7 +63,7 @@ pub(super) fn create_consumer(context: &mut UpdateContext<'_>) -> Result<(), Com
     let group = group_of_subcommand(context, &stream)?;
     let is_new = stream.consumer(group, context.args[4]).is_none();
     if is_new {
-        stream.put_consumer(group, context.args[4], context.now);
+        stream.touch_consumer(group, context.args[4], context.now);
         save(context, 0, stream);
     }
     context.integer(is_new.into());

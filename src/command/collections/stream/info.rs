@@ -1,7 +1,4 @@
 //! The subcommands of XINFO.
-//!
-//! A consumer has one time: when it last asked for entries, or else that of its creation. It stands for both of those that
-//! Redis 7.2 shows, because earlier releases refuse a stream that stores a second one.
 
 use super::replies::StreamReplies;
 use super::{group_of_subcommand, open, unlimited_if_zero};
@@ -21,13 +18,12 @@ const DEFAULT_COUNT: usize = 10;
 pub(super) fn consumers(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let stream = open(context, 0)?.ok_or(CommandError::NoSuchKey)?;
     let (group, now) = (group_of_subcommand(context, &stream)?, context.now);
-    context.array_of(stream.consumers(group), |context, (name, consumer, seen_at)| {
-        let idle_ms = now.0.saturating_sub(seen_at.0);
+    context.array_of(stream.consumers(group), |context, (name, consumer, times)| {
         context.map(4);
         context.label("name").bulk(name);
         context.label("pending").length(stream.pending_of(consumer, StreamId::ALL).len());
-        context.label("idle").unsigned(idle_ms);
-        context.label("inactive").unsigned(idle_ms);
+        context.label("idle").unsigned(now.0.saturating_sub(times.seen_at.0));
+        context.label("inactive").integer(times.active_at.map_or(-1, |at| now.0.saturating_sub(at.0).cast_signed()));
     })
 }
 
@@ -99,12 +95,12 @@ fn write_consumers(
     count: usize,
 ) -> Result<(), CommandError> {
     context.array(stream.consumers(group).len());
-    for (name, consumer, seen_at) in stream.consumers(group) {
+    for (name, consumer, times) in stream.consumers(group) {
         let pending = stream.pending_of(consumer, StreamId::ALL);
         context.map(5);
         context.label("name").bulk(name);
-        context.label("seen-time").unsigned(seen_at.0);
-        context.label("active-time").unsigned(seen_at.0);
+        context.label("seen-time").unsigned(times.seen_at.0);
+        context.label("active-time").integer(times.active_at.map_or(-1, |at| at.0.cast_signed()));
         context.label("pel-count").length(pending.len());
         context.label("pending").array_of(pending.take(count), |context, pending| {
             context.array(3);

@@ -18,7 +18,7 @@ use crate::command::work::Work;
 use crate::database::name_of;
 use crate::handler::UpdateContext;
 use crate::value::Stream;
-use crate::value::stream::{Consumer, Pending, StreamId};
+use crate::value::stream::{Consumer, ConsumerTimes, Pending, StreamId};
 
 const UNBALANCED: &str = "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
 const NEW_WITHOUT_GROUP: &str =
@@ -192,7 +192,7 @@ impl GroupReader<'_> {
             return Ok(false);
         }
         begin_part(context, key);
-        let consumer = stream.put_consumer(group, self.consumer, context.now);
+        let consumer = stream.put_consumer(group, self.consumer, ConsumerTimes::active(context.now));
         if let Some(start) = pending_from {
             deliver_again(context, stream, consumer, start, count)?;
             return Ok(true);
