@@ -15,8 +15,8 @@ use crate::topology::Quorum;
 
 use super::command::BlockingCommand;
 
-/// A consumer that asks for its pending entries above this ID gets none.
-const LAST_ID: &str = "18446744073709551615-18446744073709551615";
+/// A consumer that asks for its pending entries above this ID gets none. The very highest ID would stand for `>`.
+const LAST_ID: &str = "18446744073709551615-18446744073709551614";
 
 /// Carries out such a command without waiting. It ends at the first stream that fails.
 pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Bytes {
