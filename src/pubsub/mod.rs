@@ -15,6 +15,7 @@
 mod events;
 mod feed;
 mod followers;
+mod inbox;
 mod message;
 mod peer_counts;
 mod query;
@@ -37,6 +38,7 @@ use crate::vec_map::VecMap;
 
 pub use events::{EventSetting, KeyEvent};
 pub use feed::{MessageFeed, OutputLimitExceeded};
+pub use inbox::Inbox;
 pub use message::{Message, OwnedMessage};
 pub use query::{NAMES_BYTES_MAX, NameFilter, SubscriberCount, SubscriptionQuery};
 pub use tracking::{INVALIDATION_CHANNEL, Tracker, Tracking};

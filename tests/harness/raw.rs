@@ -1,4 +1,4 @@
-//! A client that sends whatever bytes a test wants, and reads replies of RESP2.
+//! A client that sends whatever bytes a test wants, and reads replies of RESP2 and the common ones of RESP3.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -13,7 +13,9 @@ pub(crate) enum Reply {
     Integer(i64),
     Bulk(Vec<u8>),
     Null,
+    /// Also a set, or the names and values of a map.
     Array(Vec<Reply>),
+    Push(Vec<Reply>),
 }
 
 impl Reply {
@@ -125,7 +127,10 @@ impl RawClient {
             Some(b':') => number().map(Reply::Integer),
             Some(b'$' | b'*') if line[1..].starts_with('-') => Ok(Reply::Null),
             Some(b'$') => self.bulk(usize::try_from(number()?).map_err(|_| malformed(&line))?),
-            Some(b'*') => (0..number()?).map(|_| self.try_reply()).collect::<io::Result<_>>().map(Reply::Array),
+            Some(b'*' | b'~') => self.elements(number()?).map(Reply::Array),
+            Some(b'%') => self.elements(2 * number()?).map(Reply::Array),
+            Some(b'>') => self.elements(number()?).map(Reply::Push),
+            Some(b'_') => Ok(Reply::Null),
             _ => Err(malformed(&line)),
         }
     }
@@ -157,6 +162,10 @@ impl RawClient {
         String::from_utf8(line).map_err(|error| malformed(&error.to_string()))
     }
 
+    fn elements(&mut self, count: i64) -> io::Result<Vec<Reply>> {
+        (0..count).map(|_| self.try_reply()).collect()
+    }
+
     fn bulk(&mut self, length: usize) -> io::Result<Reply> {
         let mut bytes = vec![0; length + 2];
         self.reader.read_exact(&mut bytes)?;
@@ -166,5 +175,5 @@ impl RawClient {
 }
 
 fn malformed(what: &str) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, format!("no reply of RESP2: {what}"))
+    io::Error::new(ErrorKind::InvalidData, format!("no reply: {what}"))
 }

@@ -151,3 +151,19 @@ fn a_message_to_the_publisher_itself_comes_after_the_reply_of_its_transaction() 
     let received = String::from_utf8_lossy(&received).replace("\r\n", " ");
     assert!(received.ends_with("+QUEUED *2 :1 +PONG >3 $7 message $1 c $3 own "), "{received}");
 }
+
+#[test]
+fn no_message_stands_within_the_reply_to_exec() {
+    let cluster = Cluster::start(&Layout::of(3));
+    let message = Reply::Push(["message", "news", "a"].map(Reply::bulk).into());
+    for second in ["PUBLISH other b", "UNSUBSCRIBE news", "HELLO 3", "CLIENT REPLY ON"] {
+        let mut client = cluster.node(0).client();
+        for line in ["HELLO 3", "SUBSCRIBE news", "INCR count", "MULTI", "PUBLISH news a", second] {
+            assert!(!ask(&mut client, line).is_error(""), "{line}");
+        }
+        let reply = ask(&mut client, "EXEC");
+        assert!(matches!(&reply, Reply::Array(replies) if !replies.contains(&message)), "{second}: {reply:?}");
+        assert_eq!(client.reply(), message);
+        assert_eq!(ask(&mut client, "ECHO next"), Reply::bulk("next"));
+    }
+}

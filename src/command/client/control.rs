@@ -9,7 +9,7 @@ use crate::command::catalog::frame::{integer, map};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
-use crate::command::pubsub;
+use crate::command::pubsub::output::write_messages;
 use crate::topology::Quorum;
 
 use super::pause::PauseScope;
@@ -29,7 +29,7 @@ pub(crate) fn reply_mode(context: &mut Context<'_>) -> Result<Flow, CommandError
     match mode {
         ReplyMode::On => {
             context.state.reply_mode = mode;
-            pubsub::write_messages(context);
+            write_messages(context.client, context.state, context.batch);
             context.ok();
         }
         // With replies off, the next command gets no reply anyway.

@@ -16,6 +16,7 @@ use crate::command::catalog::table;
 use crate::command::pubsub::subscriber::SubscriptionCounts;
 use crate::config::ClientView;
 use crate::database::Database;
+use crate::pubsub::Inbox;
 use crate::ring::NodeNumber;
 use crate::time::{LastClockStep, UnixMs};
 
@@ -87,6 +88,8 @@ pub struct Client {
     info: Mutex<ClientInfo>,
     /// Ends its session, by CLIENT KILL or when the server stops.
     pub kill_token: KillToken,
+    /// The messages for it.
+    pub(crate) inbox: Inbox,
 }
 
 impl Client {
@@ -102,6 +105,7 @@ impl Client {
             last_command: AtomicU16::new(NO_COMMAND),
             info: Mutex::default(),
             kill_token: KillToken::default(),
+            inbox: Inbox::default(),
         }
     }
 

@@ -3,24 +3,24 @@
 //! A confirmation is an ordinary reply in its place among the others, while a message waits in the client's feed until
 //! its session sends it between two batches. So a message never comes before the confirmation of its subscription. Where
 //! one has to come before a reply (the client publishes to itself, or unsubscribes), the feed is emptied into the
-//! replies first. Confirmations and messages also reach a client that has switched off its replies, as in Redis.
+//! replies first (`output.rs`). Confirmations and messages also reach a client that has switched off its replies, as in Redis.
 
+pub(super) mod output;
 mod query;
 pub(super) mod specs;
 pub(super) mod subscriber;
-
-use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::codec::{LARGE_BULK_BYTES, Protocol, reply};
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::pubsub::{INVALIDATION_CHANNEL, Message, MessageFeed, SubscriptionKind};
+use crate::pubsub::{INVALIDATION_CHANNEL, Message, SubscriptionKind};
 
+use super::batch::RequestBatch;
 use super::batch::recent_updates::UpdatedSlots;
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::client::registry::Client;
-use super::client::state::{ReplyMode, SessionState};
+use super::client::state::SessionState;
 use super::context::{Context, Flow};
 use super::deferred::{DeferredContext, infallible};
 use super::errors::CommandError;
@@ -28,6 +28,7 @@ use super::pattern;
 use super::scripting::subscribers;
 use super::server::Server;
 
+use output::{gets_replies, write_messages};
 use query::{PubSubQuery, channels, defer_query, subscriber_counts};
 use subscriber::{Subscriber, SubscriptionCounts};
 
@@ -86,10 +87,8 @@ pub(super) fn is_subscriber_in_resp2(state: &SessionState) -> bool {
 
 /// Sets the protocol of the client's messages. Those that wait already are sent first, in the protocol before.
 pub(super) fn set_protocol(context: &mut Context<'_>, protocol: Protocol) {
-    write_messages(context);
-    if let Some(subscriber) = &context.state.subscriber {
-        subscriber.feed.set_protocol(protocol);
-    }
+    write_messages(context.client, context.state, context.batch);
+    context.client.inbox.set_protocol(protocol);
 }
 
 /// Ends all subscriptions of a client, and its tracking.
@@ -114,8 +113,8 @@ pub(crate) fn unsubscribe_from_all(server: &Server, client: &Client, state: &mut
 
 /// RESET and QUIT: ends all subscriptions without a confirmation. Messages that wait are sent before the reply.
 pub(super) fn reset(context: &mut Context<'_>) {
-    write_messages(context);
     unsubscribe_from_all(context.server, context.client, context.state);
+    write_messages(context.client, context.state, context.batch);
 }
 
 /// PUBLISH and SPUBLISH. Messages of one pipeline are sent together and counted together.
@@ -128,15 +127,13 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
     if !updated.is_empty() && context.server.coordinator.quorum().replicas > 1 {
         let (channel, payload) = (context.request.bytes(1), context.request.bytes(2));
         let request = PublishRequest { is_sharded, channel, payload, updated };
-        return Flow::defer(move |DeferredContext { server, state, batch, .. }| {
-            infallible(publish_after_updates(&server.coordinator, state, request, &mut batch.out))
+        return Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
+            infallible(publish_after_updates(&server.coordinator, client, state, request, batch))
         });
     }
     let (channel, payload) = (context.request.arg(1), context.request.arg(2));
     let pending = context.server.coordinator.start_publish(Message { is_sharded, channel, payload });
-    if !context.batch.is_within_exec {
-        write_messages(context);
-    }
+    write_messages(context.client, context.state, context.batch);
     match pending.known_count() {
         Some(count) => drop(context.integer(count.cast_signed())),
         None => context.batch.push_publish(pending, context.state.protocol),
@@ -149,10 +146,7 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
 pub(super) fn take_subscriber(context: &mut Context<'_>) -> Subscriber {
     let Context { server, client, state, .. } = context;
     state.subscriber.take().map_or_else(
-        || {
-            let limit = server.runtime_config.subscriber_output_limit();
-            Subscriber::new(Arc::new(MessageFeed::new(client.id, state.protocol, limit)))
-        },
+        || Subscriber::new(client.inbox.open(client.id, server.runtime_config.subscriber_output_limit())),
         |subscriber| *subscriber,
     )
 }
@@ -218,7 +212,7 @@ fn unsubscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
         if subscriber.names(kind).remove(name) {
             server.node.subscriptions.unsubscribe(kind, name, &subscriber.feed);
         }
-        write_messages_of(context, &subscriber);
+        write_messages(context.client, context.state, context.batch);
         confirm(context, &subscriber, (kind, word), Some(name));
     }
     let rest = match request.len() {
@@ -260,43 +254,19 @@ fn write_confirmation(out: &mut Vec<u8>, protocol: Protocol, word: &str, name: O
     reply::count(out, left);
 }
 
-/// Whether what is written to the batch reaches the client.
-fn gets_replies(state: &SessionState) -> bool {
-    matches!(state.reply_mode, ReplyMode::On | ReplyMode::SkipNext)
-}
-
-/// Writes the client's messages that have arrived, so that they come before the next reply.
-pub(super) fn write_messages(context: &mut Context<'_>) {
-    if let Some(subscriber) = context.state.subscriber.take() {
-        write_messages_of(context, &subscriber);
-        context.state.subscriber = Some(subscriber);
-    }
-}
-
-fn write_messages_of(context: &mut Context<'_>, subscriber: &Subscriber) {
-    if gets_replies(context.state) {
-        append_messages(subscriber, &mut context.batch.out);
-    }
-}
-
-fn append_messages(subscriber: &Subscriber, out: &mut Vec<u8>) {
-    subscriber.feed.take_all().iter().for_each(|message| out.extend_from_slice(message));
-}
-
 /// Publishes a message once all replicas have the last updates of the same connection.
 pub(super) async fn publish_after_updates(
     coordinator: &ConsistentHashingKvStore,
+    client: &Client,
     state: &SessionState,
     request: PublishRequest,
-    out: &mut Vec<u8>,
+    batch: &mut RequestBatch,
 ) {
     let PublishRequest { is_sharded, channel, payload, updated } = request;
     coordinator.wait_for_updates(updated).await;
     let count = coordinator.publish(Message { is_sharded, channel: &channel, payload: &payload }).await;
-    if let Some(subscriber) = state.subscriber.as_ref().filter(|_| gets_replies(state)) {
-        append_messages(subscriber, out);
-    }
-    reply::integer(out, count.cast_signed());
+    write_messages(client, state, batch);
+    reply::integer(&mut batch.out, count.cast_signed());
 }
 
 #[cfg(test)]

@@ -1,0 +1,21 @@
+//! The only way by which a client's messages get among its replies. They stand between two replies, never within one.
+
+use crate::command::batch::RequestBatch;
+use crate::command::client::registry::Client;
+use crate::command::client::state::{ReplyMode, SessionState};
+
+/// Whether what is written to the batch reaches the client.
+pub(super) fn gets_replies(state: &SessionState) -> bool {
+    matches!(state.reply_mode, ReplyMode::On | ReplyMode::SkipNext)
+}
+
+/// Writes the messages that have arrived, so that they come before the next reply. They go on waiting if the batch is not sent
+/// as it is: its replies are switched off, or become a part of the reply to EXEC.
+pub(crate) fn write_messages(client: &Client, state: &SessionState, batch: &mut RequestBatch) {
+    if gets_replies(state)
+        && !batch.is_within_exec
+        && let Some(feed) = client.inbox.feed()
+    {
+        feed.take_all().iter().for_each(|message| batch.out.extend_from_slice(message));
+    }
+}
