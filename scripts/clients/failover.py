@@ -128,6 +128,22 @@ def check_silent_client(nodes: list[Node], state: Path) -> None:
         require(client.recv(100) == b"*-1\r\n", "HAProxy has cut a blocked client")
 
 
+def check_full_nodes(nodes: list[Node], state: Path) -> None:
+    """A client stays connected while all nodes refuse further ones for longer than two checks take."""
+    with ExitStack() as stack:
+        port = stack.enter_context(haproxy(nodes, state))
+        client = stack.enter_context(socket.create_connection((HOST, port), PATIENCE_SECONDS))
+        client.sendall(b"PING\r\n")
+        require(client.recv(100) == b"+PONG\r\n", "HAProxy reaches no node")
+        for node in nodes:
+            operator = stack.enter_context(redis.Redis(HOST, node.port, socket_timeout=PATIENCE_SECONDS))
+            limit = operator.execute_command("CONFIG GET", "maxclients")["maxclients"]
+            stack.callback(operator.config_set, "maxclients", limit)
+            operator.config_set("maxclients", 1)
+        client.sendall(b"BLPOP failover:empty 3.5\r\n")
+        require(client.recv(100) == b"*-1\r\n", "HAProxy has cut a client of a full node")
+
+
 def master_port(sentinel: redis.Redis) -> int | None:
     address = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
     return int(address[1]) if address else None
@@ -149,6 +165,7 @@ def run(options: argparse.Namespace, nodes: list[Node], stack: ExitStack) -> Non
         ports = [sentinels[node.name] for node in sorted(nodes, key=lambda node: node.port != master)]
     elif options.way == "haproxy":
         check_silent_client(nodes, options.dir)
+        check_full_nodes(nodes, options.dir)
         ports = [stack.enter_context(haproxy(nodes, options.dir))]
     before = {node.name: node.writes() for node in nodes}
     writers = [Writer(stack, library, options.way, ports, options.dir) for library in options.libraries]
