@@ -185,6 +185,13 @@ impl Users {
         self.state.lock().accounts.get(name).cloned()
     }
 
+    /// Checks the password of a user, and returns whether that user may do everything; `None` if it is refused.
+    pub(crate) fn verify(&self, name: &[u8], password: &[u8]) -> Option<bool> {
+        let hash = super::user::hash(password);
+        let account = self.get(name).filter(|account| !self.is_loading() && account.user.accepts(&hash))?;
+        Some(account.user.permissions.root.is_unlimited())
+    }
+
     pub(in crate::command) fn contains(&self, name: &[u8]) -> bool {
         self.get(name).is_some()
     }
