@@ -145,7 +145,10 @@ def check_full_nodes(nodes: list[Node], state: Path) -> None:
 
 
 def master_port(sentinel: redis.Redis) -> int | None:
-    address = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+    try:
+        address = sentinel.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+    except redis.ConnectionError:  # A node that knows no master ends the handshake.
+        return None
     return int(address[1]) if address else None
 
 

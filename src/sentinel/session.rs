@@ -15,6 +15,7 @@ use crate::command::{REDIS_VERSION, hex_node_id, parse_protocol, printable, writ
 
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 const NO_MASTER: &str = "MASTERDOWN this node knows of no node that is ready; ask another Sentinel";
+const FAILOVER_NOT_PERMITTED: &str = "NOPERM SENTINEL FAILOVER needs a user with all permissions";
 
 type Served = Result<(), CommandError>;
 
@@ -38,6 +39,15 @@ enum Access {
     Login,
 }
 
+/// As whom a client has logged in.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Login {
+    Missing,
+    /// A user of the data port who may not do everything there.
+    Limited,
+    Unlimited,
+}
+
 const ANY: usize = usize::MAX;
 
 #[expect(clippy::redundant_closure_for_method_calls, reason = "a method is bound to one lifetime of the session")]
@@ -58,14 +68,23 @@ const COMMANDS: &[Command] = &[
     }),
     // No list shows the library, but some clients take an error for a failed connection.
     command("client|setinfo", 2..=2, Access::Normal, |session, _| session.ok()),
+    // Libraries set up all their connections alike. This port has no keys to track, and evicts no client.
+    command("client|tracking", 1..=ANY, Access::Normal, |session, args| session.accept_switch(args[0])),
+    command("client|no-evict", 1..=1, Access::Normal, |session, args| session.accept_switch(args[0])),
+    command("client|no-touch", 1..=1, Access::Normal, |session, args| session.accept_switch(args[0])),
     command("sentinel|ckquorum", 1..=1, Access::Normal, |session, args| session.check_quorum(args[0])),
     command("sentinel|failover", 1..=1, Access::Normal, |session, args| session.fail_over(args[0])),
     command("sentinel|get-master-addr-by-name", 1..=1, Access::Normal, |session, args| session.master_address(args[0])),
+    command("sentinel|get-primary-addr-by-name", 1..=1, Access::Normal, |session, args| {
+        session.master_address(args[0])
+    }),
     command("sentinel|help", 0..=0, Access::Normal, |session, _| session.help("sentinel")),
     command("client|help", 0..=0, Access::Normal, |session, _| session.help("client")),
     command("sentinel|master", 1..=1, Access::Normal, |session, args| session.master(args[0])),
     command("sentinel|masters", 0..=0, Access::Normal, |session, _| session.masters()),
     command("sentinel|myid", 0..=0, Access::Normal, |session, _| session.my_id()),
+    command("sentinel|primaries", 0..=0, Access::Normal, |session, _| session.masters()),
+    command("sentinel|primary", 1..=1, Access::Normal, |session, args| session.master(args[0])),
     command("sentinel|replicas", 1..=1, Access::Normal, |session, args| session.replicas(args[0])),
     command("sentinel|sentinels", 1..=1, Access::Normal, |session, args| session.sentinels(args[0])),
     command("sentinel|slaves", 1..=1, Access::Normal, |session, args| session.replicas(args[0])),
@@ -109,7 +128,7 @@ pub(super) struct Session<'a> {
     id: u64,
     endpoint: Endpoint,
     protocol: Protocol,
-    is_authenticated: bool,
+    login: Login,
     name: String,
     subscriptions: Subscriptions,
     /// The view that the last events have led to.
@@ -128,7 +147,11 @@ impl<'a> Session<'a> {
             id,
             endpoint: Endpoint { local, uses_tls: origin.uses_tls },
             protocol: Protocol::default(),
-            is_authenticated: monitor.server.settings.sentinel_requirepass.is_none(),
+            login: if monitor.server.settings.sentinel_requirepass.is_none() {
+                Login::Unlimited
+            } else {
+                Login::Missing
+            },
             name: String::new(),
             subscriptions: Subscriptions::default(),
             announced: monitor.view(),
@@ -146,6 +169,9 @@ impl<'a> Session<'a> {
             reply::ok(&mut self.out);
             return ControlFlow::Break(());
         }
+        if self.fails_handshake(name) {
+            return ControlFlow::Break(());
+        }
         if let Err(error) = self.run(name, args) {
             reply::error(&mut self.out, &error.to_string());
         }
@@ -160,9 +186,18 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Whether a client tries the connection of a node that knows no master. Lettuce and Redisson stay with the first Sentinel
+    /// that passes their handshake, and redis-py gives up at an error reply, but all ask the next one if the connection ends.
+    /// Subscribers stay, to hear of the next master.
+    fn fails_handshake(&self, name: &[u8]) -> bool {
+        (name.eq_ignore_ascii_case(b"HELLO") || name.eq_ignore_ascii_case(b"PING"))
+            && self.subscriptions.count() == 0
+            && !self.monitor.view().is_up
+    }
+
     fn run(&mut self, name: &[u8], args: &[&[u8]]) -> Served {
         let (command, args) = resolve(name, args)?;
-        if !self.is_authenticated && command.access != Access::Login {
+        if self.login == Login::Missing && command.access != Access::Login {
             return Err(CommandError::AuthenticationRequired);
         }
         if self.is_subscriber_in_resp2() && command.access != Access::Subscribers {
@@ -183,12 +218,19 @@ impl<'a> Session<'a> {
         self.ok()
     }
 
+    /// `default` has the password of this port. All other users are those of the data port.
     fn authenticate(&mut self, user: &[u8], password: &[u8]) -> Served {
-        let required = self.monitor.server.settings.sentinel_requirepass.as_ref();
-        if user != b"default" || required.is_some_and(|required| !required.matches(password)) {
-            return Err(CommandError::WrongPassword);
-        }
-        self.is_authenticated = true;
+        let server = &self.monitor.server;
+        let login = if user == b"default" {
+            let required = server.settings.sentinel_requirepass.as_ref();
+            required.is_none_or(|required| required.matches(password)).then_some(Login::Unlimited)
+        } else {
+            server
+                .users()
+                .verify(user, password)
+                .map(|is_unlimited| if is_unlimited { Login::Unlimited } else { Login::Limited })
+        };
+        self.login = login.ok_or(CommandError::WrongPassword)?;
         Ok(())
     }
 
@@ -204,7 +246,7 @@ impl<'a> Session<'a> {
                 _ => Err(CommandError::hello_option(option)),
             }?;
         }
-        if !self.is_authenticated {
+        if self.login == Login::Missing {
             return Err(CommandError::HelloAuthenticationRequired);
         }
         self.protocol = protocol;
@@ -268,6 +310,11 @@ impl<'a> Session<'a> {
     fn set_name(&mut self, name: &[u8]) -> Served {
         printable(name).ok_or(CommandError::ClientName)?.clone_into(&mut self.name);
         Ok(())
+    }
+
+    fn accept_switch(&mut self, word: &[u8]) -> Served {
+        let is_switch = word.eq_ignore_ascii_case(b"on") || word.eq_ignore_ascii_case(b"off");
+        if is_switch { self.ok() } else { Err(CommandError::Syntax) }
     }
 
     fn help(&mut self, container: &str) -> Served {
@@ -351,6 +398,9 @@ impl<'a> Session<'a> {
         self.check_name(name)?;
         if let Some(refusal) = Guards::of(&self.monitor.server).failover_refusal(self.origin) {
             return Err(CommandError::text(refusal));
+        }
+        if self.login != Login::Unlimited {
+            return Err(CommandError::text(FAILOVER_NOT_PERMITTED));
         }
         if !self.monitor.fail_over() {
             return Err(CommandError::text("NOGOODSLAVE No suitable replica to promote"));

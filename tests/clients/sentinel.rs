@@ -100,6 +100,11 @@ fn a_master_that_is_cut_off_names_none_and_closes_its_clients() {
     assert!(ask(&mut cut_off, "SENTINEL FAILOVER mymaster").is_error("NOGOODSLAVE"));
     let Reply::Array(masters) = ask(&mut cut_off, "SENTINEL MASTERS") else { panic!("no array") };
     assert!(matches!(&masters[0], Reply::Array(fields) if fields.contains(&Reply::bulk("s_down,master,disconnected"))));
+    for handshake in ["HELLO 3\r\n", "PING\r\n"] {
+        let mut library = sentinel(&cluster, old);
+        library.send(handshake);
+        assert!(library.is_closed(), "{handshake}");
+    }
 
     links.heal();
     assert_eq!(agreed_master(&cluster, &[0, 1, 2], Some(old)), new);
@@ -177,4 +182,29 @@ fn the_port_reaches_no_key_and_bounds_what_a_client_sends() {
     let mut browser = sentinel(&cluster, 0);
     browser.send("POST / HTTP/1.1\r\n\r\nPING\r\n");
     assert!(browser.is_closed());
+}
+
+#[test]
+fn users_log_in_and_valkeys_names_are_known() {
+    let server = "sentinel_requirepass = 'sesame'".to_owned();
+    let cluster = Cluster::start(&Layout { sentinels: 1, server, ..Layout::of(1) });
+    for rules in ["app on >one +get", "admin on >two ~* &* +@all", "former off >three"] {
+        assert_eq!(ask(&mut cluster.node(0).client(), &format!("ACL SETUSER {rules}")), Reply::ok());
+    }
+    let mut client = sentinel(&cluster, 0);
+    for login in ["app two", "app sesame", "former three", "nobody one", "default one"] {
+        assert!(ask(&mut client, &format!("AUTH {login}")).is_error("WRONGPASS"), "{login}");
+    }
+    for (login, refusal) in [("admin two", "NOGOODSLAVE"), ("app one", "NOPERM")] {
+        assert_eq!(ask(&mut client, &format!("AUTH {login}")), Reply::ok());
+        assert!(ask(&mut client, "SENTINEL FAILOVER mymaster").is_error(refusal), "{login}");
+    }
+    wait_until("there is a master", || !ask(&mut client, "SENTINEL CKQUORUM mymaster").is_error(""));
+    for (valkey, redis) in [
+        ("PRIMARIES", "MASTERS"),
+        ("PRIMARY mymaster", "MASTER mymaster"),
+        ("GET-PRIMARY-ADDR-BY-NAME mymaster", "GET-MASTER-ADDR-BY-NAME mymaster"),
+    ] {
+        assert_eq!(ask(&mut client, &format!("SENTINEL {valkey}")), ask(&mut client, &format!("SENTINEL {redis}")));
+    }
 }
