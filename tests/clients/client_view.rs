@@ -126,3 +126,25 @@ fn in_a_cluster_view_a_node_counts_its_own_subscribers() {
     ask(&mut other, "CLIENT VIEW mixed");
     wait_until("all nodes are asked", || ask(&mut other, "PUBSUB NUMSUB news") == counted(1));
 }
+
+#[test]
+fn an_id_reaches_its_client_in_a_single_view_and_never_another_client() {
+    let cluster = start(3, "single");
+    let [mut asking, mut waiting] = [0, 2].map(|node| cluster.node(node).client());
+    let id = integer(&ask(&mut waiting, "CLIENT ID"));
+    waiting.send("BLPOP empty 0\r\n");
+    wait_until("it waits", || cluster.node(2).info("blocked_clients").as_deref() == Some("1"));
+    for (view, count) in [("mixed", 0), ("single", 1)] {
+        ask(&mut asking, &format!("CLIENT VIEW {view}"));
+        assert_eq!(ask(&mut asking, &format!("CLIENT UNBLOCK {id} ERROR")), Reply::Integer(count));
+    }
+    assert!(waiting.reply().is_error("UNBLOCKED"));
+    assert_eq!(ask(&mut asking, &format!("CLIENT UNBLOCK {id}")), Reply::Integer(0));
+}
+
+#[test]
+fn ids_are_unique_in_the_default_view() {
+    let cluster = start(3, "mixed");
+    let ids = (0..60).map(|number| integer(&ask(&mut cluster.node(number % 3).client(), "CLIENT ID")));
+    assert_eq!(ids.collect::<BTreeSet<_>>().len(), 60);
+}

@@ -19,10 +19,11 @@ use crate::command::integer::parse_i64;
 use crate::config::ClientView;
 use crate::time::UnixMs;
 
+use super::control;
 use super::registry::{Client, ClientInfo};
 use super::view::Forwarded;
 
-/// CLIENT ID: the connection's number on this node.
+/// CLIENT ID: the connection's number in the cluster.
 pub(crate) fn id(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     Ok(context.integer(client_id(context.client)))
 }
@@ -101,7 +102,7 @@ pub(crate) fn kill(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     }))
 }
 
-/// RCLIENTS: this node's part of a CLIENT LIST or CLIENT KILL that a peer has got.
+/// RCLIENTS: this node's part of a CLIENT LIST, KILL or UNBLOCK that a peer has got.
 #[inline(never)]
 pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let args: Vec<&[u8]> = context.request.args().skip(2).collect();
@@ -110,6 +111,7 @@ pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, 
             let lines = client_lines(context, &select(context, ClientView::Single, &args)?);
             reply::bulk(&mut context.batch.out, lines.as_bytes());
         }
+        b"unblock" => return control::unblock(context),
         b"kill" => {
             let killed = kill_all(context, ClientView::Single, &KillFilter::parse(&args, context.server.users())?);
             reply::count(&mut context.batch.out, killed.count);

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use crate::codec::reply;
 use crate::command::blocking::Unblock;
 use crate::command::catalog::frame::{integer, map};
 use crate::command::context::{Context, Flow};
@@ -14,6 +15,7 @@ use crate::topology::Quorum;
 
 use super::pause::PauseScope;
 use super::state::ReplyMode;
+use super::view::{Forwarded, remote_node};
 
 /// CLIENT REPLY: begins a new batch, because the replies of a batch are either all sent or all dropped.
 pub(crate) fn reply_mode(context: &mut Context<'_>) -> Result<Flow, CommandError> {
@@ -63,7 +65,7 @@ pub(crate) fn unpause(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     Ok(context.ok())
 }
 
-/// CLIENT UNBLOCK: ends the wait of a client of this node in a blocking command other than WAIT.
+/// CLIENT UNBLOCK: ends the wait of a client in a blocking command other than WAIT.
 pub(crate) fn unblock(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let request = context.request;
     let how = match request.len() {
@@ -73,8 +75,16 @@ pub(crate) fn unblock(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         4 => return Err(CommandError::UnblockReason),
         _ => return Err(CommandError::subcommand_syntax(b"UNBLOCK", "CLIENT")),
     };
-    let client = parse_i64(request.arg(2)).ok_or(CommandError::NotAnInteger)?;
-    Ok(context.integer(context.server.clients.blocked.unblock(client.cast_unsigned(), how).into()))
+    let client = parse_i64(request.arg(2)).ok_or(CommandError::NotAnInteger)?.cast_unsigned();
+    let Some(node) = remote_node(context, client) else {
+        return Ok(context.integer(context.server.clients.blocked.unblock(client, how).into()));
+    };
+    let forwarded = Forwarded::send_to(context.server, std::iter::once(node), request);
+    Ok(Flow::task(async move {
+        let mut out = Vec::new();
+        reply::count(&mut out, forwarded.count().await);
+        out
+    }))
 }
 
 /// SHUTDOWN: stops the node as SIGTERM does, without a reply. SAVE and NOSAVE say whether it writes a snapshot; a log is

@@ -14,7 +14,6 @@ use crate::command::blocking::BlockedClients;
 use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
 use crate::command::pubsub::subscriber::SubscriptionCounts;
-use crate::config::ClientView;
 use crate::database::Database;
 use crate::pubsub::Inbox;
 use crate::ring::NodeNumber;
@@ -61,8 +60,13 @@ impl ClientInfo {
     }
 }
 
-/// In the client view `single`, the ids of a node's clients begin at a multiple of this.
-const IDS_PER_NODE: u64 = 1_000_000_000_000;
+/// An id is the number of its node, followed by so many bits. All ids are below 2^53, so JavaScript and Lua hold them exactly.
+const ID_COUNTER_BITS: u32 = f64::MANTISSA_DIGITS - u16::BITS;
+
+/// The node that gives a client this id.
+pub(super) fn node_of(id: u64) -> Option<NodeNumber> {
+    u16::try_from(id >> ID_COUNTER_BITS).ok().map(NodeNumber)
+}
 
 /// Stands for the last [`CommandId`] of a client that has not sent any command yet.
 const NO_COMMAND: u16 = u16::MAX;
@@ -70,7 +74,7 @@ const NO_COMMAND: u16 = u16::MAX;
 /// One connected client, shared by its session and the registry.
 #[derive(Debug)]
 pub struct Client {
-    /// Unique within the life of the process, and increasing.
+    /// Unique in the cluster, and increasing at each node.
     pub id: u64,
     /// Its address and port.
     pub address: String,
@@ -202,15 +206,16 @@ pub struct Clients {
     /// Those that wait in blocking commands.
     pub blocked: BlockedClients,
     connected: Mutex<BTreeMap<u64, Arc<Client>>>,
-    next_id: AtomicU64,
+    id_base: u64,
+    /// How many ids have been drawn.
+    drawn_ids: AtomicU64,
 }
 
 impl Clients {
-    /// The registry of `node`. Where CLIENT LIST shows the clients of all nodes, each node has ids of its own.
+    /// The registry of `node`, which has ids of its own.
     #[must_use]
-    pub fn new(node: NodeNumber, view: ClientView) -> Self {
-        let first = if view == ClientView::Single { (u64::from(node.0) + 1) * IDS_PER_NODE } else { 0 };
-        Self { next_id: first.into(), ..Self::default() }
+    pub fn new(node: NodeNumber) -> Self {
+        Self { id_base: u64::from(node.0) << ID_COUNTER_BITS, ..Self::default() }
     }
 
     /// Registers a client that has just connected; `None` if there are `max` already. `stop` ends its session too.
@@ -226,7 +231,8 @@ impl Clients {
         if connected.len() >= max {
             return None;
         }
-        let id = self.next_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let draw = || self.id_base + 1 + self.drawn_ids.fetch_add(1, Ordering::Relaxed) % ((1 << ID_COUNTER_BITS) - 1);
+        let id = std::iter::repeat_with(draw).find(|id| !connected.contains_key(id))?;
         let client = Arc::new(Client { id, address, local_address, kill_token: stop.child(), ..Client::unlisted(now) });
         connected.insert(client.id, Arc::clone(&client));
         Some(client)
@@ -245,6 +251,12 @@ impl Clients {
         }
     }
 
+    /// The client with this id.
+    #[must_use]
+    pub fn get(&self, id: u64) -> Option<Arc<Client>> {
+        self.connected.lock().get(&id).cloned()
+    }
+
     /// Every client, oldest first.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Client>> {
@@ -261,6 +273,16 @@ impl Clients {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_stay_within_the_range_of_their_node() {
+        let (clients, stop) = (Clients::new(NodeNumber(u16::MAX)), KillToken::default());
+        let connect = || clients.connect(String::new(), String::new(), UnixMs(0), usize::MAX, &stop).unwrap().id;
+        let first = connect();
+        clients.drawn_ids.store((1 << ID_COUNTER_BITS) - 2, Ordering::Relaxed);
+        assert_eq!([connect(), connect()], [(1 << 53) - 1, first + 1]);
+        assert_eq!([first, 1 << 53].map(node_of), [Some(NodeNumber(u16::MAX)), None]);
+    }
 
     #[test]
     fn only_silent_waiting_clients_are_idle() {

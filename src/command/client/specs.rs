@@ -90,7 +90,7 @@ const CLIENT: &[CommandSpec] = &[
         .flags(NOSCRIPT),
     command(CommandId::ClientGetName, "client|getname", 2, "2.6.9", "Returns the connection's name.").flags(NOSCRIPT),
     command(CommandId::ClientHelp, "client|help", 2, "5.0.0", "Lists the subcommands of CLIENT.").flags(LOADING_STALE),
-    command(CommandId::ClientId, "client|id", 2, "5.0.0", "Returns the connection's number on this node.")
+    command(CommandId::ClientId, "client|id", 2, "5.0.0", "Returns the connection's number in the cluster.")
         .flags(NOSCRIPT),
     command(CommandId::ClientInfo, "client|info", 2, "6.2.0", "Describes this connection.")
         .flags(NOSCRIPT)

@@ -1,8 +1,8 @@
-//! The client view of a connection, and what the view `single` means for CLIENT LIST and CLIENT KILL.
+//! The client view of a connection, and what the view `single` means for commands on other clients.
 //!
-//! Behind a balancer a client does not know its node, so in that view both commands cover all nodes. They are passed on as
-//! `RCLIENTS LIST|KILL argument..`, to which a node replies with its lines or its count. Nodes that do not answer, and those
-//! of earlier releases, are left out.
+//! Behind a balancer a client does not know its node, so in that view CLIENT LIST and KILL cover all nodes. They are passed
+//! on as `RCLIENTS LIST|KILL argument..`, to which a node replies with its lines or its count. Nodes that do not answer, and
+//! those of earlier releases, are left out. `RCLIENTS UNBLOCK argument..` goes only to the node that the id belongs to.
 
 use crate::codec::{Request, reply};
 use crate::command::context::{Context, Flow};
@@ -10,6 +10,9 @@ use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::config::ClientView;
 use crate::peer::{Exchange, PeerMessage, PeerReply, Release};
+use crate::ring::NodeNumber;
+
+use super::registry::node_of;
 
 /// CLIENT VIEW: shows the connection's view, or chooses between the node's and `mixed`, in which nothing is hidden.
 pub(crate) fn view(context: &mut Context<'_>) -> Result<Flow, CommandError> {
@@ -26,19 +29,30 @@ pub(crate) fn view(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     Ok(context.ok())
 }
 
-/// A CLIENT LIST or CLIENT KILL that was sent to the other nodes.
+/// The other node at which the connection can reach the client with this id, if there is one.
+pub(super) fn remote_node(context: &Context<'_>, id: u64) -> Option<NodeNumber> {
+    let Server { replica, coordinator, .. } = context.server;
+    let owner = node_of(id).filter(|_| context.state.view == ClientView::Single)?;
+    coordinator.publishing_nodes().find(|&node| node == owner && replica.peer_has(node, Release::Fourth))
+}
+
+/// A subcommand of CLIENT that was sent to other nodes.
 pub(super) struct Forwarded(Vec<Exchange>);
 
 impl Forwarded {
-    pub(super) fn send(Server { replica, coordinator, .. }: &Server, request: &Request<'_>) -> Self {
+    pub(super) fn send(server: &Server, request: &Request<'_>) -> Self {
+        let nodes = server.coordinator.publishing_nodes().filter(|&node| server.replica.peer_has(node, Release::Third));
+        Self::send_to(server, nodes, request)
+    }
+
+    pub(super) fn send_to(server: &Server, nodes: impl Iterator<Item = NodeNumber>, request: &Request<'_>) -> Self {
         let mut message = PeerMessage::new();
         message.push_with(|out| {
             reply::array(out, request.len());
             reply::bulk(out, b"RCLIENTS");
             request.args().skip(1).for_each(|argument| reply::bulk(out, argument));
         });
-        let nodes = coordinator.publishing_nodes().filter(|&node| replica.peer_has(node, Release::Third));
-        Self(nodes.map(|node| coordinator.peers.exchange(node, message.clone())).collect())
+        Self(nodes.map(|node| server.coordinator.peers.exchange(node, message.clone())).collect())
     }
 
     /// The other nodes' lines.
@@ -48,7 +62,7 @@ impl Forwarded {
         texts.collect::<Vec<_>>().concat()
     }
 
-    /// How many clients the other nodes have closed.
+    /// How many clients the other nodes have closed or unblocked.
     pub(super) async fn count(self) -> u64 {
         self.replies().await.map(|reply| if let PeerReply::Integer(count) = reply { count } else { 0 }).sum()
     }
