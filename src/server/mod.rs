@@ -190,7 +190,7 @@ impl RunningNode {
         let announcer = Announcer::new(Arc::clone(&local), peers.clone(), link_options, seeds, directory);
         let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&local), writer)).transpose()?;
         let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&local), peers.clone()));
-        let clients = Clients::new(index, settings.client_view);
+        let clients = Clients::new(index);
         let server = Arc::new_cyclic(|server| Server {
             replica: Arc::clone(&replica),
             updates: Arc::new(UpdateEngine::new(
