@@ -27,6 +27,8 @@ mod same_keys;
 mod scripts;
 #[path = "processes/stopping.rs"]
 mod stopping;
+#[path = "processes/tracking.rs"]
+mod tracking;
 #[path = "processes/transactions.rs"]
 mod transactions;
 

@@ -68,6 +68,17 @@ async function checkResp3() {
   three.destroy();
 }
 
+async function checkCache() {
+  const cached = await plain(ports[0], { RESP: 3, clientSideCache: { ttl: 0, maxEntries: 0 } });
+  for (const number of range(200)) {
+    const key = `nr:cached:${number}`;
+    await cached.get(key);
+    await (number % 2 ? cached.incr(key) : cached.set(key, "1"));
+    expect("its own write", "1", await cached.get(key));
+  }
+  cached.destroy();
+}
+
 async function checkTransactions() {
   const replies = await first.multi().set("{nr:tx}a", "1").incr("{nr:tx}a").get("{nr:tx}a").exec();
   expect("a transaction", ["OK", 2, "2"], replies);
@@ -145,6 +156,7 @@ await runChecks(`node-redis ${version}`, {
   pipeline: checkPipeline,
   scan: checkScan,
   RESP3: checkResp3,
+  "client-side cache": checkCache,
   transactions: checkTransactions,
   messages: checkMessages,
   scripts: checkScripts,

@@ -41,6 +41,7 @@ pub struct MessageFeed {
 #[derive(Debug)]
 struct FeedState {
     protocol: Protocol,
+    has_subscriptions: bool,
     queue: VecDeque<Bytes>,
     /// The bytes in `queue`, and those that the session is sending.
     unsent: usize,
@@ -56,6 +57,7 @@ impl MessageFeed {
     pub fn new(client: u64, protocol: Protocol, limit: OutputLimit) -> Self {
         let state = FeedState {
             protocol,
+            has_subscriptions: false,
             queue: VecDeque::new(),
             unsent: 0,
             limit,
@@ -72,6 +74,17 @@ impl MessageFeed {
     /// Sets the protocol of later messages.
     pub fn set_protocol(&self, protocol: Protocol) {
         self.state.lock().protocol = protocol;
+    }
+
+    /// Notes whether the client is subscribed to anything.
+    pub(crate) fn set_subscribed(&self, has_subscriptions: bool) {
+        self.state.lock().has_subscriptions = has_subscriptions;
+    }
+
+    /// Whether the client can tell a message from a reply.
+    pub(super) fn expects_messages(&self) -> bool {
+        let state = self.state.lock();
+        state.protocol == Protocol::Resp3 || state.has_subscriptions
     }
 
     /// Queues something that is encoded already.

@@ -15,7 +15,10 @@
 mod events;
 mod feed;
 mod followers;
+mod history;
 mod inbox;
+mod invalidation;
+mod key_use;
 mod message;
 mod peer_counts;
 mod query;
@@ -39,15 +42,21 @@ use crate::vec_map::VecMap;
 pub use events::{EventSetting, KeyEvent};
 pub use feed::{MessageFeed, OutputLimitExceeded};
 pub use inbox::Inbox;
+pub use invalidation::{INVALIDATION_CHANNEL, Redirect};
+pub use key_use::KeyState;
 pub use message::{Message, OwnedMessage};
 pub use query::{NAMES_BYTES_MAX, NameFilter, SubscriberCount, SubscriptionQuery};
-pub use tracking::{INVALIDATION_CHANNEL, Tracker, Tracking};
+pub use tracking::{Tracker, Tracking};
 pub use watchers::{Changed, Watchers};
 
 pub(crate) use followers::{Follower, Outdated};
 pub(crate) use peer_counts::PeerCounts;
 
 use followers::Followers;
+pub(crate) use invalidation::{Receiver, invalidate_redirected};
+pub(crate) use key_use::{Accesses, KeyUse};
+pub(crate) use watchers::PendingChanges;
+
 use message::EncodedMessage;
 
 /// For how long a node without subscribers promises to stay so. The first one waits that long at most.

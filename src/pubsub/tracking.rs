@@ -3,33 +3,38 @@
 //! The store reports each change under the lock of its slot, and a key enters the table before it is read. So a client
 //! that has read an old value is told, and its next read at this node finds the new one. As in Redis, the table has
 //! names, whatever their database.
+//!
+//! What a client's own commands have changed, and what its scripts have read, is known only when they have ended. Until then it
+//! has a *window*, in which changes are held back. Its [`KeyUse`]s are then applied as Redis would have applied them, and the
+//! changes of the meantime follow, except for those that `history.rs` recognizes as its own.
 
-use std::cell::Cell;
+use std::cell::{Cell, LazyCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::MessageFeed;
-use crate::codec::{Protocol, reply};
+use super::history::{History, Moment};
+use super::invalidation::{Redirect, invalidation};
+use super::key_use::{Accesses, KeyState, KeyUse};
+use crate::codec::Protocol;
 use crate::database::{Database, name_of};
-
-/// The channel to which a client subscribes in order to get the invalidations of others.
-pub const INVALIDATION_CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// The memory of the table. Beyond it, keys are invalidated although they have not changed.
 const TABLE_BYTES_MAX: usize = 64 << 20;
 /// What an entry takes beside its name, and for each client.
 const ENTRY_BYTES: usize = 80;
 const READER_BYTES: usize = size_of::<u64>();
-/// The longest key and value together that NOLOOP recognizes when they reach the store later.
-const OWN_WRITE_BYTES_MAX: usize = 64 << 10;
+/// The memory of the changes that a window holds back. The client is told of further ones at once.
+const HELD_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
-    /// The client with NOLOOP whose command this thread is serving.
+    /// The tracking client whose command this thread is serving.
     static WRITER: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
@@ -39,9 +44,11 @@ pub struct Tracker {
     /// Its own messages.
     pub feed: Arc<MessageFeed>,
     /// The client that is told in its place.
-    pub redirect: Option<u64>,
+    pub redirect: Option<Redirect>,
     /// It is told of all names that begin with one of these, whether it has read them or not.
     pub prefixes: BTreeSet<Bytes>,
+    /// Whether it is not told of its own changes.
+    pub no_loop: bool,
 }
 
 /// The tracking clients of a node, and their keys.
@@ -53,31 +60,38 @@ struct Table {
     trackers: HashMap<u64, Tracker>,
     /// The trackers that have prefixes.
     broadcast: BTreeSet<u64>,
-    /// The subscribers of [`INVALIDATION_CHANNEL`].
-    receivers: HashMap<u64, Arc<MessageFeed>>,
     /// The clients that have read each name, in ascending order. Some may have left.
     readers: BTreeMap<Bytes, SmallVec<[u64; 2]>>,
     bytes: usize,
-    /// The key and the string that a client with NOLOOP is writing.
-    own_writes: HashMap<u64, (Vec<u8>, Vec<u8>)>,
+    windows: HashMap<u64, Window>,
+    history: History,
+}
+
+/// What waits until the commands of a client have ended.
+#[derive(Debug, Default)]
+struct Window {
+    since: Moment,
+    /// Changes that may be its own.
+    held: Vec<(Bytes, Option<KeyState>)>,
+    held_bytes: usize,
+    /// The keys that its commands have used.
+    used: Vec<Bytes>,
+    /// The names that it is going to be told.
+    invalid: BTreeSet<Bytes>,
 }
 
 impl Tracking {
     /// The clients that track keys, and those that receive their invalidations.
     pub fn clients(&self) -> BTreeSet<u64> {
-        self.0
-            .lock()
-            .trackers
-            .iter()
-            .flat_map(|(&client, tracker)| [client, tracker.redirect.unwrap_or(client)])
-            .collect()
+        let trackers = &self.0.lock().trackers;
+        let receivers = trackers.values().filter_map(|tracker| Some(tracker.redirect.as_ref()?.id));
+        trackers.keys().copied().chain(receivers).collect()
     }
 
     /// Returns whether the client is new.
     pub(crate) fn insert(&self, client: u64, tracker: Tracker) -> bool {
         let mut table = self.0.lock();
         table.broadcast.extend((!tracker.prefixes.is_empty()).then_some(client));
-        table.own_writes.remove(&client);
         table.trackers.insert(client, tracker).is_none()
     }
 
@@ -85,52 +99,33 @@ impl Tracking {
     pub(crate) fn remove(&self, client: u64) -> bool {
         let mut table = self.0.lock();
         table.broadcast.remove(&client);
-        table.own_writes.remove(&client);
+        table.windows.remove(&client);
         let was_tracking = table.trackers.remove(&client).is_some();
         if table.trackers.is_empty() {
-            (table.readers, table.bytes) = (BTreeMap::new(), 0);
+            *table = Table::default();
         }
         was_tracking
     }
 
-    /// Notes that a client has subscribed to [`INVALIDATION_CHANNEL`] with this feed, or has unsubscribed.
-    pub fn set_receiver(&self, client: u64, feed: Option<&Arc<MessageFeed>>) {
-        let receivers = &mut self.0.lock().receivers;
-        match feed {
-            Some(feed) => receivers.insert(client, Arc::clone(feed)),
-            None => receivers.remove(&client),
-        };
-    }
-
     /// Notes that a client is about to read a key.
     pub fn add_reader(&self, client: u64, key: &[u8]) {
-        let (table, name) = (&mut *self.0.lock(), name_of(key));
-        let readers = table.readers.entry(Bytes::copy_from_slice(name)).or_default();
-        if let Err(position) = readers.binary_search(&client) {
-            table.bytes += READER_BYTES + if readers.is_empty() { ENTRY_BYTES + name.len() } else { 0 };
-            readers.insert(position, client);
-        }
-        while table.bytes > TABLE_BYTES_MAX {
-            let behind = table.readers.range::<[u8], _>((Bound::Excluded(name), Bound::Unbounded));
-            let Some(victim) = behind.chain(&table.readers).next().map(|(name, _)| name.clone()) else { break };
-            for reader in table.take_readers(&victim) {
-                table.send(reader, Some(&victim));
-            }
-        }
+        self.0.lock().add_reader(client, name_of(key));
     }
 
-    /// Before each command of a client with NOLOOP: notes the key and the string that it writes, if any. The client is not
-    /// told when they reach the store.
-    pub fn expect_write(&self, client: u64, written: Option<(&[u8], &[u8])>) {
-        let own_writes = &mut self.0.lock().own_writes;
-        match written.filter(|(key, value)| key.len() + value.len() <= OWN_WRITE_BYTES_MAX) {
-            Some((key, value)) => own_writes.insert(client, (key.to_vec(), value.to_vec())),
-            None => own_writes.remove(&client),
-        };
+    /// Whether a client would be told of a change of this key.
+    pub(crate) fn is_tracked(&self, client: u64, key: &[u8]) -> bool {
+        let (table, name) = (self.0.lock(), name_of(key));
+        table.has_prefix(client, name) || table.readers.get(name).is_some_and(|readers| readers.contains(&client))
     }
 
-    /// Calls `serve`, of whose changes the client is not told.
-    pub fn without_loop<T>(client: u64, serve: impl FnOnce() -> T) -> T {
+    /// Opens the window of a client, unless it is open.
+    pub(crate) fn open_window(&self, client: u64) {
+        let Table { windows, history, .. } = &mut *self.0.lock();
+        windows.entry(client).or_insert_with(|| Window { since: history.now(), ..Window::default() });
+    }
+
+    /// Calls `serve`. What it changes on this thread is known to be the client's own change.
+    pub(crate) fn as_writer<T>(client: u64, serve: impl FnOnce() -> T) -> T {
         struct Reset;
         impl Drop for Reset {
             fn drop(&mut self) {
@@ -142,20 +137,72 @@ impl Tracking {
         serve()
     }
 
-    /// Tells the clients that a key has changed, to `string` if it now holds one.
-    pub(crate) fn invalidate(&self, key: &[u8], string: Option<&[u8]>) {
+    /// Applies what a client has done with a key within its window.
+    pub(crate) fn apply(&self, client: u64, used: &KeyUse) {
+        let (mut table, name) = (self.0.lock(), name_of(&used.key));
+        let Some(window) = table.windows.get_mut(&client) else { return };
+        window.used.push(used.key.clone());
+        if used.accesses.contains(Accesses::READ_EARLIER) {
+            table.add_reader(client, name);
+        }
+        if used.accesses.contains(Accesses::CHANGED) {
+            table.history.expect(client, used);
+            table.note_own_change(client, name);
+        }
+        if used.accesses.contains(Accesses::READ_LAST) {
+            table.add_reader(client, name);
+        }
+    }
+
+    /// Closes the window of a client, and tells it what has changed meanwhile.
+    pub(crate) fn close_window(&self, client: u64) {
+        let table = &mut *self.0.lock();
+        let Some(Window { since, mut held, mut used, mut invalid, .. }) = table.windows.remove(&client) else { return };
+        held.retain(|(key, state)| table.history.writer(key, || *state) != Some(client));
+        used.retain(|key| table.history.has_news(client, key, since));
+        for key in held.iter().map(|(key, _)| key).chain(&used) {
+            if table.take_interest(client, name_of(key)) {
+                invalid.insert(key.slice_ref(name_of(key)));
+            }
+        }
+        for name in &invalid {
+            table.send(client, Some(name));
+        }
+    }
+
+    /// Tells a client that it may have changed a key, unless it has NOLOOP.
+    pub(crate) fn invalidate_own(&self, client: u64, key: &[u8]) {
+        let mut table = self.0.lock();
+        if table.trackers.get(&client).is_some_and(|tracker| !tracker.no_loop) {
+            table.note_own_change(client, name_of(key));
+        }
+    }
+
+    /// Tells the clients that a key has changed. It has a `state` if that was a write.
+    pub(crate) fn invalidate(&self, key: &[u8], state: impl FnOnce() -> Option<KeyState>) {
         if Database::of(key) == Database::INTERNAL {
             return;
         }
-        let (mut table, name) = (self.0.lock(), name_of(key));
+        let (table, name, state) = (&mut *self.0.lock(), name_of(key), LazyCell::new(state));
+        if !table.windows.is_empty() {
+            table.history.note(key, *state);
+        }
+        if let Some(client) = WRITER.get()
+            && let Some(state) = *state
+        {
+            table.history.attribute(client, key, state.version);
+            table.note_own_change(client, name);
+        }
+        let writer = table.history.writer(key, || *state);
         let mut clients = table.take_readers(name);
-        let has_prefix = |client: &u64| table.trackers[client].prefixes.iter().any(|prefix| name.starts_with(prefix));
-        clients.extend(table.broadcast.iter().copied().filter(has_prefix));
+        clients.extend(table.broadcast.iter().copied().filter(|&client| table.has_prefix(client, name)));
         for client in clients {
-            if table.own_writes.get(&client).is_some_and(|own| own.0 == key && Some(&*own.1) == string) {
-                table.own_writes.remove(&client);
-            } else if WRITER.get() != Some(client) {
+            let is_spared =
+                writer == Some(client) || table.windows.get_mut(&client).is_some_and(|window| window.hold(key, *state));
+            if !is_spared {
                 table.send(client, Some(name));
+            } else if !table.broadcast.contains(&client) {
+                table.add_reader(client, name);
             }
         }
     }
@@ -166,9 +213,50 @@ impl Tracking {
         (table.readers, table.bytes) = (BTreeMap::new(), 0);
         table.trackers.keys().for_each(|&client| table.send(client, None));
     }
+
+    /// Tells a client that an invalidation has not reached this `receiver`, if it still redirects to it.
+    pub(crate) fn report_broken(&self, client: u64, receiver: u64) {
+        if let Some(Tracker { feed, redirect: Some(redirect), .. }) = self.0.lock().trackers.get(&client)
+            && redirect.id == receiver
+        {
+            redirect.report_broken(feed);
+        }
+    }
+
+    /// Whether an invalidation of a client has not reached the one to which it redirects.
+    pub(crate) fn is_broken(&self, client: u64) -> bool {
+        let table = self.0.lock();
+        let redirect = table.trackers.get(&client).and_then(|tracker| tracker.redirect.as_ref());
+        redirect.is_some_and(|redirect| redirect.is_broken.load(Ordering::Relaxed))
+    }
+}
+
+impl Window {
+    /// Holds back a change, if there is room.
+    fn hold(&mut self, key: &[u8], state: Option<KeyState>) -> bool {
+        self.held_bytes += ENTRY_BYTES + key.len();
+        let has_room = self.held_bytes <= HELD_BYTES_MAX;
+        self.held.extend(has_room.then(|| (Bytes::copy_from_slice(key), state)));
+        has_room
+    }
 }
 
 impl Table {
+    fn add_reader(&mut self, client: u64, name: &[u8]) {
+        let readers = self.readers.entry(Bytes::copy_from_slice(name)).or_default();
+        if let Err(position) = readers.binary_search(&client) {
+            self.bytes += READER_BYTES + if readers.is_empty() { ENTRY_BYTES + name.len() } else { 0 };
+            readers.insert(position, client);
+        }
+        while self.bytes > TABLE_BYTES_MAX {
+            let behind = self.readers.range::<[u8], _>((Bound::Excluded(name), Bound::Unbounded));
+            let Some(victim) = behind.chain(&self.readers).next().map(|(name, _)| name.clone()) else { break };
+            for reader in self.take_readers(&victim) {
+                self.send(reader, Some(&victim));
+            }
+        }
+    }
+
     fn take_readers(&mut self, name: &[u8]) -> SmallVec<[u64; 2]> {
         let Some(mut readers) = self.readers.remove(name) else { return SmallVec::new() };
         self.bytes -= ENTRY_BYTES + name.len() + READER_BYTES * readers.len();
@@ -176,41 +264,44 @@ impl Table {
         readers
     }
 
-    /// Invalidates a name, or all. In RESP2 only a subscriber can be told.
+    fn has_prefix(&self, client: u64, name: &[u8]) -> bool {
+        self.trackers.get(&client).is_some_and(|tracker| tracker.prefixes.iter().any(|prefix| name.starts_with(prefix)))
+    }
+
+    /// Whether a change of a name concerns a client. If it has read the name, the next change does not.
+    fn take_interest(&mut self, client: u64, name: &[u8]) -> bool {
+        if self.broadcast.contains(&client) {
+            return self.has_prefix(client, name);
+        }
+        let Some(readers) = self.readers.get_mut(name) else { return false };
+        let Ok(position) = readers.binary_search(&client) else { return false };
+        readers.remove(position);
+        self.bytes -= READER_BYTES;
+        if readers.is_empty() {
+            self.take_readers(name);
+        }
+        true
+    }
+
+    /// As in Redis, a client's own change ends the tracking of the name also with NOLOOP.
+    fn note_own_change(&mut self, client: u64, name: &[u8]) {
+        if self.take_interest(client, name) && self.trackers.get(&client).is_some_and(|tracker| !tracker.no_loop) {
+            match self.windows.get_mut(&client) {
+                Some(window) => window.invalid.extend([Bytes::copy_from_slice(name)]),
+                None => self.send(client, Some(name)),
+            }
+        }
+    }
+
+    /// Invalidates a name, or all. In RESP2 that takes a redirect.
     fn send(&self, client: u64, name: Option<&[u8]>) {
         let Some(Tracker { feed, redirect, .. }) = self.trackers.get(&client) else { return };
-        if let Some(receiver) = redirect.and_then(|receiver| self.receivers.get(&receiver)) {
-            receiver.push_with(|protocol| invalidation(name, protocol));
+        if let Some(redirect) = redirect {
+            redirect.invalidate(name, feed);
         } else if feed.protocol() == Protocol::Resp3 {
-            feed.push(redirect.map_or_else(|| invalidation(name, Protocol::Resp3), broken_redirect));
+            feed.push(invalidation(name, Protocol::Resp3));
         }
     }
-}
-
-fn invalidation(name: Option<&[u8]>, protocol: Protocol) -> Bytes {
-    let mut out = Vec::new();
-    let head: &[&[u8]] =
-        if protocol == Protocol::Resp2 { &[b"message", INVALIDATION_CHANNEL] } else { &[b"invalidate"] };
-    reply::push(&mut out, protocol, head.len() + 1);
-    for word in head {
-        reply::bulk(&mut out, word);
-    }
-    match name {
-        Some(name) => {
-            reply::array(&mut out, 1);
-            reply::bulk(&mut out, name);
-        }
-        None => reply::null(&mut out, protocol),
-    }
-    out.into()
-}
-
-fn broken_redirect(receiver: u64) -> Bytes {
-    let mut out = Vec::new();
-    reply::push(&mut out, Protocol::Resp3, 2);
-    reply::bulk(&mut out, b"tracking-redir-broken");
-    reply::integer(&mut out, receiver.cast_signed());
-    out.into()
 }
 
 #[cfg(test)]
@@ -222,7 +313,8 @@ mod tests {
     fn a_full_table_invalidates_keys_and_the_last_client_leaves_nothing() {
         let (tracking, feed) =
             (Tracking::default(), Arc::new(MessageFeed::new(1, Protocol::Resp3, OutputLimit::default())));
-        tracking.insert(1, Tracker { feed: Arc::clone(&feed), redirect: None, prefixes: BTreeSet::new() });
+        tracking
+            .insert(1, Tracker { feed: Arc::clone(&feed), redirect: None, prefixes: BTreeSet::new(), no_loop: false });
         let name = |number: u8| vec![number; TABLE_BYTES_MAX / 8];
         (0..8).for_each(|number| tracking.add_reader(1, &name(number)));
         let is_first_invalidated = feed.take_all() == [invalidation(Some(&name(0)), Protocol::Resp3)];

@@ -3,13 +3,14 @@
 //! A watcher has a lease, which it renews. Each lease has a number of its own, and ends early if the watcher may have missed a
 //! change. So a watcher that gets the same number again knows that it has been told of everything.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::key_use::KeyState;
 use crate::ring::NodeNumber;
 use crate::vec_map::VecMap;
 use crate::version::Incarnation;
@@ -17,7 +18,7 @@ use crate::version::Incarnation;
 /// The memory of the keys that wait to be sent. Beyond it, watchers are told that everything has changed.
 const CHANGED_BYTES_MAX: usize = 512 << 10;
 /// What a key takes beside its bytes.
-const KEY_BYTES: usize = 48;
+const KEY_BYTES: usize = 80;
 
 /// The process of a peer and the number of the lease that it has confirmed; `None` if it has not answered.
 type Lease = Option<(Incarnation, u64)>;
@@ -25,10 +26,40 @@ type Lease = Option<(Incarnation, u64)>;
 /// What watchers have not been told yet.
 #[derive(PartialEq, Eq, Debug)]
 pub enum Changed {
-    /// These keys.
-    Keys(BTreeSet<Bytes>),
+    /// These keys, each with its state if its last change was a write.
+    Keys(BTreeMap<Bytes, Option<KeyState>>),
     /// Any key.
     All,
+}
+
+/// Changes that wait to be sent to another node, in bounded memory.
+#[derive(Debug, Default)]
+pub(crate) struct PendingChanges {
+    changed: Option<Changed>,
+    bytes: usize,
+}
+
+impl PendingChanges {
+    /// Adds a change of a key, or of all.
+    pub(crate) fn add(&mut self, key: Option<&[u8]>, state: Option<KeyState>) {
+        let changed = self.changed.get_or_insert_with(|| Changed::Keys(BTreeMap::new()));
+        let (Changed::Keys(keys), Some(key)) = (&mut *changed, key) else {
+            *changed = Changed::All;
+            return;
+        };
+        if let Some(last) = keys.get_mut(key) {
+            *last = state;
+        } else if self.bytes + KEY_BYTES + key.len() <= CHANGED_BYTES_MAX {
+            self.bytes += KEY_BYTES + key.len();
+            keys.insert(Bytes::copy_from_slice(key), state);
+        } else {
+            *changed = Changed::All;
+        }
+    }
+
+    pub(crate) fn take(&mut self) -> Option<Changed> {
+        std::mem::take(self).changed
+    }
 }
 
 /// The watchers of a node, and what they have to be told.
@@ -46,8 +77,7 @@ struct State {
     /// The number of each lease, and when it ends.
     leases: VecMap<NodeNumber, (u64, Instant)>,
     last_number: u64,
-    changed: Option<Changed>,
-    changed_bytes: usize,
+    pending: PendingChanges,
 }
 
 impl Watchers {
@@ -69,32 +99,23 @@ impl Watchers {
     }
 
     /// Notes that a key has changed, or all of them.
-    pub(crate) fn note(&self, key: Option<&[u8]>) {
-        let State { changed, changed_bytes, .. } = &mut *self.state.lock();
-        if changed.is_none() {
+    pub(crate) fn note(&self, key: Option<&[u8]>, state: Option<KeyState>) {
+        let pending = &mut self.state.lock().pending;
+        if pending.changed.is_none() {
             self.has_changes.notify_one();
         }
-        let changed = changed.get_or_insert_with(|| Changed::Keys(BTreeSet::new()));
-        match (&mut *changed, key) {
-            (Changed::Keys(keys), Some(key)) if keys.contains(key) => {}
-            (Changed::Keys(keys), Some(key)) if *changed_bytes + KEY_BYTES + key.len() <= CHANGED_BYTES_MAX => {
-                *changed_bytes += KEY_BYTES + key.len();
-                keys.insert(Bytes::copy_from_slice(key));
-            }
-            _ => *changed = Changed::All,
-        }
+        pending.add(key, state);
     }
 
     /// The changes since the last call, and the nodes to tell.
     pub fn take(&self) -> Option<(Changed, Vec<NodeNumber>)> {
         let mut state = self.state.lock();
-        state.changed_bytes = 0;
-        Some((state.changed.take()?, state.leases.keys().copied().collect()))
+        Some((state.pending.take()?, state.leases.keys().copied().collect()))
     }
 
     /// The memory of the keys that wait to be sent.
     pub fn pending_bytes(&self) -> usize {
-        self.state.lock().changed_bytes
+        self.state.lock().pending.bytes
     }
 }
 
@@ -119,9 +140,9 @@ mod tests {
     #[test]
     fn too_many_changes_become_one_of_all_keys() {
         let watchers = Watchers::default();
-        (0..100_000).for_each(|_| watchers.note(Some(b"k")));
-        assert_eq!(watchers.take().unwrap().0, Changed::Keys(["k".into()].into()));
-        (0..100_000_u32).for_each(|number| watchers.note(Some(&number.to_be_bytes())));
+        (0..100_000).for_each(|_| watchers.note(Some(b"k"), None));
+        assert_eq!(watchers.take().unwrap().0, Changed::Keys([("k".into(), None)].into()));
+        (0..100_000_u32).for_each(|number| watchers.note(Some(&number.to_be_bytes()), None));
         assert!(watchers.pending_bytes() <= CHANGED_BYTES_MAX);
         assert_eq!((watchers.take().unwrap().0, watchers.take()), (Changed::All, None));
     }

@@ -1,8 +1,9 @@
 //! What a client gets without having asked for it: messages of the channels that it has subscribed to, and in MONITOR
 //! mode the commands of others.
 //!
-//! It is sent while the session waits for the client's next request, so never within a reply. A subscriber that does not
-//! take its output is closed by the limits of the class `pubsub`: its messages go on arriving while it is waited for.
+//! It is sent behind the replies of a batch, or while the session waits for the next request, so never within a reply.
+//! A subscriber that does not take its output is closed by the limits of the class `pubsub`: its messages go on arriving
+//! while it is waited for.
 
 use std::future::{Future, pending};
 use std::io::{self, ErrorKind};
@@ -14,13 +15,24 @@ use bytes::Bytes;
 use super::connection::Received;
 use super::read_ahead::InputLimits;
 use super::{Session, output_limits};
-use crate::command::{KillToken, Statistics};
+use crate::codec::Protocol;
+use crate::command::{self, KillToken, Statistics, Subscriber};
 use crate::pubsub::OutputLimitExceeded;
 
 impl Session {
-    /// Whether the client may get something without a request.
+    /// Whether the client may get something without a request. In RESP3, others may redirect their invalidations to it.
     pub(super) fn gets_pushes(&self) -> bool {
-        self.state.subscriber.is_some() || self.state.monitor_feed.is_some()
+        self.state.subscriber.is_some() || self.state.monitor_feed.is_some() || self.state.protocol == Protocol::Resp3
+    }
+
+    /// Puts what the batch has caused behind its replies, unless the last of them is incomplete. So a client has the invalidation
+    /// for its own write before it acts on the reply.
+    #[cold]
+    pub(super) fn append_pushes(&mut self) {
+        command::settle_own_writes(&self.server, &self.client, &mut self.batch);
+        if self.resume_at.is_none_or(|argument| argument == 0) {
+            command::write_messages(&self.client, &self.state, &mut self.batch);
+        }
     }
 
     /// Waits for bytes of the client, and meanwhile sends it what others cause.
@@ -29,6 +41,13 @@ impl Session {
         mut kill_signal: Pin<&mut impl Future<Output = ()>>,
         killed: &KillToken,
     ) -> io::Result<Received> {
+        if self.state.subscriber.is_none() && self.state.monitor_feed.is_none() {
+            tokio::select! {
+                biased;
+                feed = self.client.inbox.opened() => self.state.subscriber = Some(Box::new(Subscriber::new(feed))),
+                received = self.connection.receive(kill_signal.as_mut(), killed) => return received,
+            }
+        }
         loop {
             let (subscriber, monitor_feed) = (&self.state.subscriber, &self.state.monitor_feed);
             let messages = async {

@@ -8,6 +8,7 @@ mod decoding;
 pub mod delta;
 mod encoding;
 mod field_expiries;
+pub(crate) mod fingerprint;
 mod flat;
 mod hash;
 mod kind;

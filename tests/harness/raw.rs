@@ -144,6 +144,11 @@ impl RawClient {
         Ok(replies)
     }
 
+    /// Whether more has arrived together with the last reply.
+    pub(crate) fn has_buffered_bytes(&self) -> bool {
+        !self.reader.buffer().is_empty()
+    }
+
     /// Whether the node closes the connection without another byte.
     pub(crate) fn is_closed(&mut self) -> bool {
         match self.reader.fill_buf() {

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `RTRACK WATCH` | begins or renews the sender's lease (`pubsub/watchers.rs`); the reply is its number |
 //! | `RTRACK KEYS key [key ...]` | the other way: these keys have changed |
+//! | `RTRACK STATES key state [key state ...]` | the same from the fourth release on; a [`KeyState`] is empty if there was no write |
 //! | `RTRACK ALL` | any key may have changed |
 //!
 //! A node that cannot be sure to have heard of all changes invalidates all keys: when a peer stops answering, when it answers
@@ -15,18 +16,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::codec::reply;
 use crate::command::context::{Context, Flow};
-use crate::command::deferred::{DeferredContext, infallible};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::database::Database;
 use crate::peer::{PeerMessage, PeerReply, Release};
-use crate::pubsub::Changed;
+use crate::pubsub::{Changed, KeyState};
 use crate::ring::{NodeNumber, Slot};
+
+use super::redirect::{self, request};
 
 /// Leases are renewed after this fraction of `request_timeout`, and last so many whole ones.
 const RENEWAL_DIVISOR: u32 = 4;
@@ -45,20 +47,9 @@ pub(super) fn check_release(server: &Server) -> Result<(), CommandError> {
     }
 }
 
-/// The reply to CLIENT TRACKING ON, which comes once the other nodes report their changes.
-pub(super) fn confirm(context: &mut Context<'_>) -> Flow {
-    let Context { server, .. } = *context;
-    if server.replica.topology.is_fully_replicated()
-        || !server.replica.store.observers().watchers.own_leases.lock().is_empty()
-    {
-        return context.ok();
-    }
-    Flow::defer(|DeferredContext { server, batch, .. }| {
-        infallible(async move {
-            renew_leases(server).await;
-            reply::ok(&mut batch.out);
-        })
-    })
+/// Whether this node hears of the changes of all keys. CLIENT TRACKING ON is confirmed only then.
+pub(super) fn is_informed(Server { replica, .. }: &Server) -> bool {
+    replica.topology.is_fully_replicated() || !replica.store.observers().watchers.own_leases.lock().is_empty()
 }
 
 /// Watches the other nodes while that is needed, and serves this node's own watchers, until the future is dropped.
@@ -106,7 +97,7 @@ fn close_trackers(server: &Server) {
 }
 
 /// Asks all peers for their leases, and invalidates all keys if one is not the same as before.
-async fn renew_leases(server: &Server) {
+pub(super) async fn renew_leases(server: &Server) {
     let replica = &server.replica;
     let deadline = Instant::now() + replica.config.request_timeout() / 2;
     let peers = replica.topology.numbers().filter(|&node| node != replica.number);
@@ -147,15 +138,15 @@ async fn report_changes(server: &Server) {
             let message = match &changed {
                 Changed::All => request(b"ALL", &[]),
                 Changed::Keys(keys) => {
-                    let is_remote = |key: &&[u8]| {
+                    let is_remote = |key: &[u8]| {
                         Database::of(key) != Database::INTERNAL
                             && !replica.topology.replicas(Slot::of_key(key)).contains(node)
                     };
-                    let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).filter(is_remote).collect();
+                    let keys: Vec<_> = keys.iter().filter(|(key, _)| is_remote(key)).collect();
                     if keys.is_empty() {
                         continue;
                     }
-                    request(b"KEYS", &keys)
+                    report(&keys, replica.peer_has(node, Release::Fourth))
                 }
             };
             let exchange = server.coordinator.peers.exchange(node, message);
@@ -165,13 +156,14 @@ async fn report_changes(server: &Server) {
     }
 }
 
-fn request(verb: &[u8], keys: &[&[u8]]) -> PeerMessage {
-    let mut message = PeerMessage::new();
-    message.push_with(|out| {
-        reply::array(out, 2 + keys.len());
-        [b"RTRACK", verb].iter().chain(keys).for_each(|word| reply::bulk(out, word));
-    });
-    message
+/// The report of these changes, with their states for a node that `takes_states`.
+fn report(changes: &[(&Bytes, &Option<KeyState>)], takes_states: bool) -> PeerMessage {
+    let keys = changes.iter().map(|(key, _)| &key[..]);
+    if !takes_states {
+        return request(b"KEYS", &keys.collect::<Vec<_>>());
+    }
+    let states: Vec<_> = changes.iter().map(|(_, state)| state.map(KeyState::encode).unwrap_or_default()).collect();
+    request(b"STATES", &keys.zip(&states).flat_map(|(key, state)| [key, state]).collect::<Vec<_>>())
 }
 
 /// RTRACK.
@@ -184,9 +176,14 @@ pub(in crate::command) fn serve_peer(context: &mut Context<'_>, peer: NodeNumber
             let until = Instant::now() + replica.config.request_timeout() * LEASE_TIMEOUTS;
             return Ok(context.integer(observers.renew_watcher(peer, until).cast_signed()));
         }
-        b"KEYS" => request.args().skip(2).for_each(|key| observers.tracking.invalidate(key, None)),
+        b"KEYS" => request.args().skip(2).for_each(|key| observers.tracking.invalidate(key, || None)),
+        b"STATES" => {
+            for at in (3..request.len()).step_by(2) {
+                observers.tracking.invalidate(request.arg(at - 1), || KeyState::decode(&mut request.arg(at)));
+            }
+        }
         b"ALL" => observers.tracking.invalidate_all(),
-        _ => return Err(CommandError::Syntax),
+        _ => return redirect::serve_peer(context),
     }
     Ok(context.ok())
 }

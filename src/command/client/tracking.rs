@@ -1,26 +1,26 @@
 //! CLIENT TRACKING and the commands around it. The table is [`crate::pubsub::Tracking`].
-//!
-//! A tracking client is a subscriber, perhaps without subscriptions, so its commands take the dispatcher's restricted
-//! path and those of others cost nothing more.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
+use crate::codec::reply;
 use crate::command::catalog::frame::{array, bulk, bulk_copy, integer, map, set};
-use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
-use crate::command::catalog::table;
 use crate::command::context::{Context, Flow};
+use crate::command::deferred::{DeferredContext, infallible};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::pubsub;
 use crate::command::server::Server;
-use crate::pubsub::{Tracker, Tracking};
+use crate::pubsub::{Redirect, Tracker};
 
-use super::remote_tracking;
+use super::registry::Client;
 use super::state::SessionState;
 use super::tracking_options::{TrackingMode, TrackingOptions};
+use super::view::remote_node;
+use super::{redirect, remote_tracking};
+
+const NO_RECEIVER: &str = "ERR The client ID you want redirect to does not exist";
 
 /// The most prefixes of one client. Each write is compared with all.
 const PREFIXES_MAX: usize = 1024;
@@ -31,84 +31,60 @@ impl SessionState {
     }
 }
 
-/// Notes the keys that a command of a tracking client reads, and has it served.
-pub(crate) fn serve(
-    context: &mut Context<'_>,
-    spec: &CommandSpec,
-    serve: impl FnOnce(&mut Context<'_>) -> Flow,
-) -> Flow {
-    let Some(&mut TrackingOptions { mode, no_loop, has_exception, .. }) = context.state.tracking() else {
-        return serve(context);
-    };
-    let Context { server, client, request, resume_at, .. } = *context;
-    let tracking = &server.replica.store.observers().tracking;
-    let add_keys = |args: &[&[u8]]| {
-        if let Ok(spec) = table::resolve(args.iter().copied())
-            && (spec.flags.contains(Flags::READONLY) || spec.flags.contains(Flags::COUNTED_KEYS))
-        {
-            spec.keys_with_access(args).for_each(|(position, _)| tracking.add_reader(client.id, args[position]));
-        }
-    };
-    let is_tracked =
-        resume_at == 0 && mode != TrackingMode::Broadcast && has_exception == (mode == TrackingMode::OptIn);
-    match &context.state.transaction {
-        Some(transaction) if is_tracked && spec.id == CommandId::Exec => {
-            transaction.commands().for_each(|args| add_keys(&args));
-        }
-        None if is_tracked => add_keys(&request.args().collect::<SmallVec<[&[u8]; 8]>>()),
-        _ => {}
-    }
-    let written = match spec.id {
-        CommandId::Set => Some((request.arg(1), request.arg(2))),
-        CommandId::SetEx | CommandId::PSetEx => Some((request.arg(1), request.arg(3))),
-        _ => None,
-    };
-    if no_loop {
-        tracking.expect_write(client.id, written);
-    }
-    // A transaction or a script may read a key after it has written it. Its write takes the key out of the table, so the
-    // client has to be told.
-    let may_read_own = is_tracked && (spec.id == CommandId::Exec || spec.flags.contains(Flags::COUNTED_KEYS));
-    let flow =
-        if no_loop && !may_read_own { Tracking::without_loop(client.id, || serve(context)) } else { serve(context) };
-    let keeps_exception =
-        flow == Flow::Barrier || context.state.transaction.is_some() || spec.name.starts_with("client|");
-    if let Some(options) = context.state.tracking() {
-        options.has_exception &= keeps_exception;
-    }
-    flow
-}
-
 /// CLIENT TRACKING ON|OFF \[REDIRECT id\] \[PREFIX prefix ...\] \[BCAST\] \[OPTIN\] \[OPTOUT\] \[NOLOOP\].
 pub(crate) fn tracking(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let Context { server, client, request, .. } = *context;
-    let (mut options, modes) = parse_options(server, request.args().skip(3))?;
-    let observers = server.replica.store.observers();
+    let (mut options, modes) = parse_options(request.args().skip(3))?;
+    let remote = options.redirect.and_then(|id| Some((id, remote_node(context, id)?)));
+    let local =
+        options.redirect.filter(|_| remote.is_none()).map(|id| redirect::local_feed(server, id).ok_or(NO_RECEIVER));
+    let mut redirect = local.transpose().map_err(CommandError::text)?.as_ref().map(Redirect::local);
     match request.arg(2).to_ascii_lowercase().as_slice() {
-        b"on" => {
-            remote_tracking::check_release(server)?;
-            options.combine(&modes, context.state.tracking().as_deref())?;
-            let mut subscriber = pubsub::take_subscriber(context);
-            let (feed, redirect, prefixes) = (Arc::clone(&subscriber.feed), options.redirect, options.prefixes.clone());
-            observers.add_tracker(client.id, Tracker { feed, redirect, prefixes });
-            subscriber.tracking = Some(options);
-            context.state.subscriber = Some(Box::new(subscriber));
-            return Ok(remote_tracking::confirm(context));
-        }
+        b"on" => remote_tracking::check_release(server)?,
         b"off" => {
-            observers.remove_tracker(client.id);
+            server.replica.store.observers().remove_tracker(client.id);
             if let Some(subscriber) = &mut context.state.subscriber {
                 subscriber.tracking = None;
             }
+            return Ok(context.ok());
         }
         _ => return Err(CommandError::Syntax),
     }
-    Ok(context.ok())
+    options.combine(&modes, context.state.tracking().as_deref())?;
+    Ok(Flow::defer(move |DeferredContext { server, client, state, batch, .. }| {
+        infallible(async move {
+            if let Some((id, node)) = remote {
+                redirect = redirect::connect(server, client.id, id, node).await;
+                if redirect.is_none() {
+                    return reply::error(&mut batch.out, NO_RECEIVER);
+                }
+            }
+            begin(server, client, state, options, redirect);
+            if !remote_tracking::is_informed(server) {
+                remote_tracking::renew_leases(server).await;
+            }
+            reply::ok(&mut batch.out);
+        })
+    }))
+}
+
+/// Starts the tracking of a client, or changes its options.
+fn begin(
+    server: &Server,
+    client: &Client,
+    state: &mut SessionState,
+    options: TrackingOptions,
+    redirect: Option<Redirect>,
+) {
+    let mut subscriber = pubsub::take_subscriber(server, client, state);
+    let (feed, prefixes, no_loop) = (Arc::clone(&subscriber.feed), options.prefixes.clone(), options.no_loop);
+    server.replica.store.observers().add_tracker(client.id, Tracker { feed, redirect, prefixes, no_loop });
+    subscriber.tracking = Some(options);
+    state.subscriber = Some(Box::new(subscriber));
 }
 
 /// The options, and all modes that are named.
 fn parse_options<'a>(
-    server: &Server,
     mut words: impl Iterator<Item = &'a [u8]>,
 ) -> Result<(TrackingOptions, Vec<TrackingMode>), CommandError> {
     let (mut options, mut modes) = (TrackingOptions::default(), Vec::new());
@@ -124,9 +100,6 @@ fn parse_options<'a>(
                 let id = parse_i64(value()?).ok_or(CommandError::NotAnInteger)?.cast_unsigned();
                 if options.redirect.replace(id).is_some() {
                     return Err(CommandError::text("ERR A client can only redirect to a single other client"));
-                }
-                if !server.clients.all().iter().any(|client| client.id == id) {
-                    return Err(CommandError::text("ERR The client ID you want redirect to does not exist"));
                 }
             }
             _ => return Err(CommandError::Syntax),
@@ -210,6 +183,8 @@ pub(crate) fn tracking_info(context: &mut Context<'_>) -> Flow {
             (TrackingMode::OptOut, true) => vec!["on", "optout", "caching-no"],
         };
         flags.extend(options.no_loop.then_some("noloop"));
+        let is_broken = context.server.replica.store.observers().tracking.is_broken(context.client.id);
+        flags.extend(is_broken.then_some("broken_redirect"));
         prefixes.extend(options.prefixes.iter().map(|prefix| bulk_copy(prefix)));
     }
     context.frame(&map([

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use crate::codec::{LARGE_BULK_BYTES, Protocol, reply};
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::pubsub::{INVALIDATION_CHANNEL, Message, SubscriptionKind};
+use crate::pubsub::{Message, SubscriptionKind};
 
 use super::batch::RequestBatch;
 use super::batch::recent_updates::UpdatedSlots;
@@ -95,9 +95,8 @@ pub(super) fn set_protocol(context: &mut Context<'_>, protocol: Protocol) {
 pub(crate) fn unsubscribe_from_all(server: &Server, client: &Client, state: &mut SessionState) {
     let Some(subscriber) = state.subscriber.take() else { return };
     let Subscriber { feed, channels, patterns, shard_channels, .. } = *subscriber;
-    let observers = server.replica.store.observers();
-    observers.remove_tracker(client.id);
-    observers.tracking.set_receiver(client.id, None);
+    server.replica.store.observers().remove_tracker(client.id);
+    feed.set_subscribed(false);
     let subscriptions = &server.node.subscriptions;
     for (kind, names) in [
         (SubscriptionKind::Channel, channels),
@@ -143,8 +142,7 @@ fn publish(context: &mut Context<'_>, is_sharded: bool) -> Flow {
 }
 
 /// What the client is subscribed to, perhaps nothing. The caller puts it back.
-pub(super) fn take_subscriber(context: &mut Context<'_>) -> Subscriber {
-    let Context { server, client, state, .. } = context;
+pub(super) fn take_subscriber(server: &Server, client: &Client, state: &mut SessionState) -> Subscriber {
     state.subscriber.take().map_or_else(
         || Subscriber::new(client.inbox.open(client.id, server.runtime_config.subscriber_output_limit())),
         |subscriber| *subscriber,
@@ -153,15 +151,14 @@ pub(super) fn take_subscriber(context: &mut Context<'_>) -> Subscriber {
 
 /// Puts back what a client is subscribed to, and shows it to others.
 fn put_subscriber(context: &mut Context<'_>, subscriber: Subscriber) {
-    let receiver = subscriber.channels.contains(INVALIDATION_CHANNEL).then_some(&subscriber.feed);
-    context.server.replica.store.observers().tracking.set_receiver(context.client.id, receiver);
+    subscriber.feed.set_subscribed(subscriber.counts().any());
     context.client.update_info(|client_info| client_info.subscriptions = subscriber.counts());
     context.state.subscriber = Some(Box::new(subscriber));
 }
 
 fn subscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
     let Context { server, request, .. } = *context;
-    let mut subscriber = take_subscriber(context);
+    let mut subscriber = take_subscriber(server, context.client, context.state);
     let word = match kind {
         SubscriptionKind::Channel => "subscribe",
         SubscriptionKind::Pattern => "psubscribe",
@@ -202,7 +199,7 @@ fn unsubscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
         SubscriptionKind::Pattern => "punsubscribe",
         SubscriptionKind::ShardChannel => "sunsubscribe",
     };
-    let mut subscriber = take_subscriber(context);
+    let mut subscriber = take_subscriber(server, context.client, context.state);
     let begin = context.resume_at.max(1);
     let names: Vec<Bytes> = match request.len() {
         1 => subscriber.names(kind).iter().take(NAMES_PER_BATCH).cloned().collect(),
@@ -211,6 +208,7 @@ fn unsubscribe(context: &mut Context<'_>, kind: SubscriptionKind) -> Flow {
     for name in &names {
         if subscriber.names(kind).remove(name) {
             server.node.subscriptions.unsubscribe(kind, name, &subscriber.feed);
+            subscriber.feed.set_subscribed(subscriber.counts().any());
         }
         write_messages(context.client, context.state, context.batch);
         confirm(context, &subscriber, (kind, word), Some(name));

@@ -39,7 +39,7 @@ impl SubscriptionCounts {
 }
 
 impl Subscriber {
-    pub(super) fn new(feed: Arc<MessageFeed>) -> Self {
+    pub(crate) fn new(feed: Arc<MessageFeed>) -> Self {
         Self {
             feed,
             channels: BTreeSet::new(),
