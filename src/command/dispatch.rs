@@ -87,7 +87,7 @@ fn dispatch_restricted(spec: &'static CommandSpec, context: &mut Context<'_>) ->
     }
     match context.admit(spec) {
         Ok(Disposition::Serve) if context.state.tracking().is_some() && !spec.is_internal() => {
-            Some(tracking::serve(context, spec, |context| dispatch_timed(spec, context)))
+            Some(client::tracked_commands::serve(context, spec, |context| dispatch_timed(spec, context)))
         }
         Ok(Disposition::Serve) if context.is_notified_write(spec) => Some(dispatch_timed(spec, context)),
         Ok(Disposition::Serve) => None,

@@ -284,6 +284,9 @@ impl Session {
             self.state.detach_transaction();
             self.requests.release();
         }
+        if self.state.subscriber.is_some() {
+            self.append_pushes();
+        }
         let (out, large) = (std::mem::take(&mut self.batch.out), self.batch.take_large());
         let mut sent = Ok(());
         if self.advance_reply_mode() {

@@ -37,6 +37,7 @@ use recent_updates::RecentUpdates;
 use reply_writer::{LargeValue, ReplyWriter, push_encoded, push_large};
 
 use super::catalog::spec::CommandId;
+use super::client::own_writes::OwnWrites;
 use super::metrics::{BatchTimer, error_code};
 use super::updates::{Earlier, reply_of};
 
@@ -72,6 +73,7 @@ pub(crate) struct UpdateOrder {
 
 /// The requests of one batch: their operations, and the replies as far as they are known.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct RequestBatch {
     /// Whether the node refused some writes or published events when the batch began, so that each command is checked.
     pub(crate) checks_writes: bool,
@@ -79,6 +81,8 @@ pub struct RequestBatch {
     pub(crate) is_degraded: bool,
     /// Whether its reply becomes an element of the reply to EXEC, among which no message may stand.
     pub(crate) is_within_exec: bool,
+    /// Set once a tracking client has sent a write or a script.
+    pub(crate) own_writes: Option<Box<OwnWrites>>,
     /// Replies that are known during dispatch; after [`Self::finish`], all replies.
     pub(crate) out: Vec<u8>,
     /// Large values that belong between the bytes of `out`, in order, and their total size.
@@ -87,7 +91,7 @@ pub struct RequestBatch {
     /// The commands of the batch and their times, for the statistics.
     pub(crate) timer: BatchTimer,
     replies: Vec<PendingReply>,
-    operations: Operations,
+    pub(super) operations: Operations,
     /// Reads that are answered by writes of the same batch.
     own_reads: ReadYourWrites,
     /// Updates, in order.
@@ -161,7 +165,10 @@ impl RequestBatch {
     }
 
     /// Queues an update. Its reply belongs to the next pending reply.
-    pub(crate) fn push_update(&mut self, update: Update) {
+    pub(crate) fn push_update(&mut self, mut update: Update) {
+        if let Some(own_writes) = &mut self.own_writes {
+            own_writes.add_update(&mut update);
+        }
         match &update.keys[..] {
             [] | [_] => self.updated_slots.push(update.slot),
             _ => self.updated_slots.extend(update.slots()),
@@ -343,6 +350,9 @@ impl RequestBatch {
     /// Makes the only reply, after [`RequestBatch::take_single`].
     pub(crate) fn finish_single(&mut self, outcome: &Outcome) {
         let outcomes = std::slice::from_ref(outcome);
+        if let Some(own_writes) = &mut self.own_writes {
+            own_writes.finish(outcomes, &mut []);
+        }
         let totals = ReadTotals::of(outcomes);
         self.timer.add_lookups(totals.reads, totals.found);
         self.read_window.adapt(totals.reads, totals.bytes, OPERATIONS_MAX);
@@ -412,7 +422,10 @@ impl RequestBatch {
     /// Puts all replies together, in order: those known during dispatch and those made from `outcomes`; `updated` are
     /// the results of the updates.
     #[allow(clippy::needless_pass_by_value, reason = "the outcomes are not used afterwards")]
-    pub(crate) fn finish(&mut self, outcomes: Outcomes, updated: Vec<UpdateResult>) {
+    pub(crate) fn finish(&mut self, outcomes: Outcomes, mut updated: Vec<UpdateResult>) {
+        if let Some(own_writes) = &mut self.own_writes {
+            own_writes.finish(&outcomes, &mut updated);
+        }
         if self.replies.is_empty() {
             return;
         }

@@ -190,7 +190,7 @@ impl Context<'_> {
 
 /// Runs a script outside of a batch, and appends its reply.
 async fn run_alone(server: &Server, call: ScriptCall, protocol: Protocol, batch: &mut RequestBatch) {
-    let result = updates::run(server, update_of(server, call, protocol)).await;
+    let result = updates::run_tracked(server, update_of(server, call, protocol), batch.own_writes.as_deref_mut()).await;
     batch.record_results(&server.coordinator, SmallVec::new(), std::slice::from_ref(&result));
     batch.push_encoded(&reply_of(result));
 }

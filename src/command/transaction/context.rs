@@ -25,7 +25,7 @@ use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
 use crate::command::admin::config_get;
-use crate::command::catalog::spec::{CommandId, CommandSpec};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::catalog::table;
 use crate::command::client::connection;
 use crate::command::errors::CommandError;
@@ -34,7 +34,7 @@ use crate::command::updates::{self, Handler};
 use crate::config::EventClasses;
 use crate::coordinator::RunScope;
 use crate::handler::{Change, CurrentValue, Interruption, UpdateContext};
-use crate::pubsub::{Message, OwnedMessage};
+use crate::pubsub::{Accesses, Message, OwnedMessage};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
@@ -55,6 +55,7 @@ const PUBLISHED_BYTES_MAX: usize = 64 << 20;
 pub(in crate::command) struct MissingKeys;
 
 /// The keys of an update while its commands are carried out.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(in crate::command) struct TransactionContext<'a> {
     /// In the order of [`UpdateContext::keys`], then further ones.
     keys: WorkingCopies<'a>,
@@ -174,6 +175,9 @@ impl<'a> TransactionContext<'a> {
         if is_message(spec.id) {
             let message = Message { is_sharded: spec.id == CommandId::SPublish, channel: args[1], payload: args[2] };
             return self.publish(message, out).or_else(|error| reply_error(out, &error));
+        } else if spec.id == CommandId::RTrack {
+            self.keys.write_uses(self.now, out);
+            return Ok(());
         } else if !is_executable(spec) {
             return reply_error(out, &CommandError::NotInUpdate(spec.name));
         }
@@ -183,6 +187,11 @@ impl<'a> TransactionContext<'a> {
             return reply_error(out, &refusal);
         }
         let keys = self.find_keys(key_names(spec, args))?;
+        if spec.flags.contains(Flags::READONLY) {
+            for &key in &keys {
+                self.keys[key].reads |= Accesses::READ_LAST;
+            }
+        }
         let reply_at = out.len();
         if let Err(error) = self.run(spec, args, &keys, protocol, out) {
             out.truncate(reply_at);
@@ -221,7 +230,13 @@ impl<'a> TransactionContext<'a> {
             Some(given) => (given, None),
             None => (None, self.own_copy(scope, key).ok()?),
         };
-        Some(self.keys.push(WorkingCopy { name: Cow::Owned(key.to_vec()), given, peeked, change: None }))
+        Some(self.keys.push(WorkingCopy {
+            name: Cow::Owned(key.to_vec()),
+            given,
+            peeked,
+            change: None,
+            reads: Accesses::empty(),
+        }))
     }
 
     /// This node's own live record of a key, if the run can have it.

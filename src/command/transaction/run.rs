@@ -139,7 +139,7 @@ async fn run_update(server: &Server, update: Update, batch: &mut RequestBatch) -
         return reply::encoded_error(&error);
     }
     let slots = (!update.keys.is_empty()).then(|| update.slots());
-    let result = updates::run(server, update).await;
+    let result = updates::run_tracked(server, update, batch.own_writes.as_deref_mut()).await;
     batch.record_results(&server.coordinator, slots.unwrap_or_default(), std::slice::from_ref(&result));
     reply_of(result)
 }

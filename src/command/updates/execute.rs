@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 
 use crate::codec::reply;
+use crate::command::client::own_writes::OwnWrites;
 use crate::command::errors::CommandError;
 use crate::command::metrics::ScriptTrace;
 use crate::command::server::Server;
@@ -68,6 +69,19 @@ pub(crate) async fn run_batch(server: &Server, updates: Vec<Update>) -> Vec<Upda
         take_trace(server, result);
     }
     results
+}
+
+/// As [`run`], for a client that may track keys.
+pub(crate) async fn run_tracked(
+    server: &Server,
+    mut update: Update,
+    own_writes: Option<&mut OwnWrites>,
+) -> UpdateResult {
+    let Some(own_writes) = own_writes else { return run(server, update).await };
+    let (report, keys) = (own_writes.ask(&mut update), update.keys.clone());
+    let mut result = run(server, update).await;
+    own_writes.finish_deferred(report, &keys, &mut result);
+    result
 }
 
 /// An open update that names no key is tried here first, to find out where it has to go.

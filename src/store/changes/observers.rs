@@ -4,6 +4,7 @@
 
 mod removals;
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -13,10 +14,11 @@ use tokio::time::Instant;
 
 use super::feed::ChangedKeys;
 use crate::config::EventClasses;
-use crate::pubsub::{KeyEvent, Tracker, Tracking, Watchers};
+use crate::pubsub::{KeyEvent, KeyState, Tracker, Tracking, Watchers};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::writes::commit::CommitRules;
 use crate::store::{DroppedRecords, LocalKvStore, StoredRecord};
+use crate::value::fingerprint::fingerprint;
 
 use removals::Removals;
 
@@ -127,14 +129,17 @@ impl Observers {
         self.present.load(Ordering::Relaxed) & REMOVALS != 0
     }
 
-    /// Reports a change of a key, to `string` if it now holds one.
-    pub(in crate::store) fn note_change(&self, key: &[u8], string: Option<&[u8]>) {
+    /// Reports a change of a key, to `record` if that was a write.
+    pub(in crate::store) fn note_change(&self, key: &[u8], record: Option<&StoredRecord>) {
+        let state = LazyCell::new(|| {
+            record.map(|new| KeyState { version: new.version(), content: fingerprint(new.value(), new.expires_at()) })
+        });
         let present = self.present.load(Ordering::Relaxed);
         if present >= TRACKER {
-            self.tracking.invalidate(key, string);
+            self.tracking.invalidate(key, || *state);
         }
         if present & WATCHERS != 0 {
-            self.watchers.note(Some(key));
+            self.watchers.note(Some(key), *state);
         }
     }
 
@@ -142,7 +147,7 @@ impl Observers {
     pub(in crate::store) fn note_flush(&self, has_dropped: bool) {
         self.tracking.invalidate_all();
         if has_dropped && self.present.load(Ordering::Relaxed) & WATCHERS != 0 {
-            self.watchers.note(None);
+            self.watchers.note(None, None);
         }
     }
 }
@@ -197,7 +202,7 @@ impl CommitRules {
             match replaces_expired() {
                 // Only a store without replicas overwrites in place, and its removals need no version.
                 true => self.note_removal(before.unwrap_or(record), KeyEvent::EXPIRED),
-                false => self.observers.note_change(record.key(), record.string()),
+                false => self.observers.note_change(record.key(), Some(record)),
             }
         }
     }

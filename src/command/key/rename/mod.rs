@@ -27,6 +27,7 @@ use std::hash::BuildHasher;
 use bytes::Bytes;
 use foldhash::quality::FixedState;
 
+use crate::command::batch::RequestBatch;
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::context::{Context, Flow};
 use crate::command::deferred::DeferredContext;
@@ -82,7 +83,7 @@ impl Context<'_> {
         let transaction = is_distributed.then(|| self.to_update(spec, self.slot, &[1, 2]));
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(async move {
-                run(server, task, transaction, &mut batch.out).await;
+                run(server, task, transaction, batch).await;
                 batch.record_updates(&server.coordinator, &slots);
                 Ok(())
             })
@@ -90,10 +91,11 @@ impl Context<'_> {
     }
 }
 
-/// Renames or copies by a distributed `transaction`, or else in several steps, and appends the reply to `out`.
-async fn run(server: &Server, task: Move, transaction: Option<Update>, out: &mut Vec<u8>) {
+/// Renames or copies by a distributed `transaction`, or else in several steps, and appends the reply to the batch.
+async fn run(server: &Server, task: Move, transaction: Option<Update>, batch: &mut RequestBatch) {
+    let out = &mut batch.out;
     if let Some(transaction) = transaction {
-        match updates::run(server, transaction).await {
+        match updates::run_tracked(server, transaction, batch.own_writes.as_deref_mut()).await {
             UpdateResult::NotDone { reason: Reason::TooLarge, .. } => {}
             result => return out.extend_from_slice(&updates::reply_of(result)),
         }

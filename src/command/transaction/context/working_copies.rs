@@ -5,9 +5,12 @@ use std::ops::{Index, IndexMut};
 
 use foldhash::HashMap;
 
+use crate::codec::reply;
 use crate::handler::{Change, CurrentValue};
+use crate::pubsub::{Accesses, KeyUse};
 use crate::store::StoredRecord;
 use crate::time::UnixMs;
+use crate::value::fingerprint::fingerprint;
 
 /// Up to so many keys are searched one by one, which takes less than hashing them.
 const FEW_KEYS: usize = 16;
@@ -24,7 +27,13 @@ impl<'a> WorkingCopies<'a> {
     pub(super) fn new(names: &[&'a [u8]], values: &[Option<CurrentValue<'a>>]) -> Self {
         let mut copies = Self { all: Vec::with_capacity(names.len() + 1), positions: HashMap::default() };
         for (&name, &given) in names.iter().zip(values) {
-            copies.push(WorkingCopy { name: Cow::Borrowed(name), given, peeked: None, change: None });
+            copies.push(WorkingCopy {
+                name: Cow::Borrowed(name),
+                given,
+                peeked: None,
+                change: None,
+                reads: Accesses::empty(),
+            });
         }
         copies
     }
@@ -36,6 +45,14 @@ impl<'a> WorkingCopies<'a> {
         }
         self.all.push(copy);
         self.all.len() - 1
+    }
+
+    /// Replies to `RTRACK USES`.
+    #[cold]
+    pub(super) fn write_uses(&self, now: UnixMs, out: &mut Vec<u8>) {
+        let mut uses = Vec::new();
+        self.all.iter().filter_map(|copy| copy.key_use(now)).for_each(|used| used.encode(&mut uses));
+        reply::bulk(out, &uses);
     }
 
     pub(super) fn position_of(&self, key: &[u8]) -> Option<usize> {
@@ -67,6 +84,8 @@ pub(super) struct WorkingCopy<'a> {
     /// This node's own copy of a key that it was not given.
     pub(super) peeked: Option<StoredRecord>,
     pub(super) change: Option<Change>,
+    /// Whether commands that only read have used it, for CLIENT TRACKING.
+    pub(super) reads: Accesses,
 }
 
 impl WorkingCopy<'_> {
@@ -89,10 +108,27 @@ impl WorkingCopy<'_> {
     }
 
     pub(super) fn apply(&mut self, change: Change) {
+        if !self.reads.is_empty() {
+            self.reads = Accesses::READ_EARLIER;
+        }
         match (&mut self.change, change) {
             (Some(Change::Put { expires_at, .. }), Change::Expire(at)) => *expires_at = at,
             (earlier, change) => *earlier = Some(change),
         }
+    }
+
+    /// What the commands so far have done with it, if anything.
+    fn key_use(&self, now: UnixMs) -> Option<KeyUse> {
+        let (before, after, mut accesses) = (self.before(), self.current(now), self.reads);
+        accesses.set(Accesses::CHANGED, self.change.is_some());
+        let is_written = self.change.is_some() && (before.is_some() || after.is_some());
+        let content = || fingerprint(after.map(|after| after.value), after.and_then(|after| after.expires_at));
+        (!accesses.is_empty()).then(|| KeyUse {
+            key: self.name.to_vec().into(),
+            accesses,
+            supersedes: before.map(|before| before.version).unwrap_or_default(),
+            content: is_written.then(content).flatten(),
+        })
     }
 
     /// The change to carry out. A key that was absent and is absent again does not change.
