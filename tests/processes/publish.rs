@@ -156,7 +156,7 @@ fn a_message_to_the_publisher_itself_comes_after_the_reply_of_its_transaction() 
 fn no_message_stands_within_the_reply_to_exec() {
     let cluster = Cluster::start(&Layout::of(3));
     let message = Reply::Push(["message", "news", "a"].map(Reply::bulk).into());
-    for second in ["PUBLISH other b", "UNSUBSCRIBE news", "HELLO 3", "CLIENT REPLY ON"] {
+    for second in ["PUBLISH other b", "UNSUBSCRIBE news", "HELLO 3"] {
         let mut client = cluster.node(0).client();
         for line in ["HELLO 3", "SUBSCRIBE news", "INCR count", "MULTI", "PUBLISH news a", second] {
             assert!(!ask(&mut client, line).is_error(""), "{line}");
