@@ -1,5 +1,7 @@
 //! The commands of one client on a node without peers. Replies were recorded from redis-server 7.0.15.
 
+use std::sync::Arc;
+
 use super::super::testing::{TestBench, request};
 use super::*;
 use crate::command::RequestBatch;
