@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The gate: runs all checks that a change has to pass, locally and in CI. The stages are format, lints, documentation, every Rust test,
-# the release build, the smoke test with redis-cli, redis-benchmark and redis-py (scripts/smoke.sh), upgrades of running clusters from
+# the release build, the files of the Docker image (scripts/image.sh),
+# the smoke test with redis-cli, redis-benchmark and redis-py (scripts/smoke.sh), upgrades of running clusters from
 # earlier releases (scripts/upgrade.sh), client libraries (scripts/clients.sh), BullMQ while nodes are killed (scripts/job_queue_faults.sh)
 # and while nodes join and leave (scripts/job_queue_growth.sh), the dashboard in a browser (scripts/dashboard.sh), and the budget of
 # instructions per operation (scripts/budget.sh).
@@ -35,7 +36,7 @@ SCENARIOS_TEST=fixed_scenarios::all_pass
 
 ALL_STAGES=(
     format lints script-lints docs test-build tests rdb-samples earlier-releases release-build
-    smoke upgrade clients job-queue growth dashboard seeds budget
+    image smoke upgrade clients job-queue growth dashboard seeds budget
 )
 QUICK_STAGES=(format lints script-lints test-build tests load-tests scenarios doc-tests rdb-samples simulated-tests)
 
@@ -203,6 +204,7 @@ run_all_stages() {
         export RINGKV_BIN
     fi
     start_background_tests seeds --test simulation "$SEEDS_TEST"
+    stage image "$ROOT/scripts/image.sh"
     stage smoke "$ROOT/scripts/smoke.sh"
     stage upgrade "$ROOT/scripts/upgrade.sh"
     stage clients "$ROOT/scripts/clients.sh"
