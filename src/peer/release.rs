@@ -45,6 +45,17 @@
 //! | Sentinel mode and ROLE | it is never named as the master | `sentinel/monitor.rs` |
 //! | one list of clients | CLIENT LIST and KILL leave its clients out | `command/client/view.rs` |
 //! | PUBLISH inside a transaction | the messages are sent after its writes | `command/transaction` |
+//! | the ways of a degraded cluster | writes stay plain, and single keys unlocked, while a member is down | `command/key/degraded_writes.rs` |
+//!
+//! # What the third release lacks, and the earlier ones too
+//!
+//! | it lacks | so, beside such a node | where |
+//! |---|---|---|
+//! | reports of its subscribers | PUBLISH in a script does not count them | `command/scripting/subscribers.rs` |
+//! | the client's node in the call of a script | listings wait for no write, and commands of scripts are not shown or counted | `command/scripting/mod.rs`, `command/scripting/barrier.rs` |
+//! | reports of the keys that an update has used | scripts track their declared keys, and NOLOOP covers only plain writes | `command/client/tracked_commands.rs` |
+//! | the states of changed keys | it is sent only their names | `command/client/remote_tracking.rs` |
+//! | ids of clients that name their node | CLIENT UNBLOCK and REDIRECT do not reach its clients from other nodes | `command/client/view.rs` |
 //!
 //! # How a release extends the protocol between nodes
 //!
