@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 
 from measure.basics import ask, machine, redis_version
-from measure.storage import PIPELINE, Connection, Node, ascending, at_random, running, write_all, write_paced
+from measure.storage import PIPELINE, Connection, Node, ascending, at_random, benchmark_sets, running, with_log, write_all, write_paced
 
 # A row of a table; the first has the headings.
 Row = list[str]
@@ -23,6 +23,16 @@ MILLION = 1_000_000
 PER_SECOND = 100_000
 LIMIT = 100 << 20
 EVICTING = f"--maxmemory {LIMIT} --maxmemory-policy allkeys-lru"
+
+
+def log() -> Iterator[Row]:
+    """SETs per second of redis-benchmark on 100,000 keys, at one node with `appendonly yes`: medians of five runs in turn."""
+    yield ["clients", "per pipeline", f"Valkey {redis_version(os.environ['VALKEY'])}", "ringkv", "ratio"]
+    with with_log(os.environ["VALKEY"]) as valkey, with_log(os.environ["RINGKV_BIN"]) as ringkv:
+        for clients, pipeline, count in ((50, 1, 150_000), (50, 16, 600_000), (1, 1, 20_000), (1, 16, 200_000)):
+            runs = [[benchmark_sets(node, clients, pipeline, count) for node in (valkey, ringkv)] for _ in range(5)]
+            theirs, ours = map(statistics.median, zip(*runs, strict=True))
+            yield [str(clients), str(pipeline), f"{theirs:,.0f}", f"{ours:,.0f}", f"{ours / theirs:.2f}"]
 
 
 def throughput() -> Iterator[Row]:
@@ -151,7 +161,7 @@ def hits() -> Iterator[Row]:
 def main() -> None:
     """Prints a table for each part."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    parts = {part.__name__: part for part in (throughput, room, start, turns, eviction, hits)}
+    parts = {part.__name__: part for part in (log, throughput, room, start, turns, eviction, hits)}
     wanted = sys.argv[1].split(",") if sys.argv[1] else list(parts)
     if unknown := set(wanted) - set(parts):
         sys.exit(f"there is no part {unknown.pop()}; choose from {', '.join(parts)}")

@@ -82,6 +82,26 @@ def running(nodes: int, settings: str = "") -> Iterator[list[Node]]:
         yield started
 
 
+@contextmanager
+def with_log(program: str) -> Iterator[Node]:
+    """One ringkv or Valkey with `appendonly yes`, and otherwise its default settings."""
+    with tempfile.TemporaryDirectory(dir=".") as directory:
+        port = free_base_port(1)
+        node = Node([program, *f"--bind {HOST} --port {port} --dir . --appendonly yes --loglevel warning".split()], port, Path(directory))
+        try:
+            node.wait_until("loading", "0")
+            yield node
+        finally:
+            node.kill()
+
+
+def benchmark_sets(node: Node, clients: int, pipeline: int, count: int) -> float:
+    """The SETs per second of redis-benchmark."""
+    options = f"-h {HOST} -p {node.port} -t set -r 100000 -d {VALUE_BYTES} -c {clients} -P {pipeline} -n {count} --csv"
+    done = subprocess.run(["redis-benchmark", *options.split()], check=True, capture_output=True, text=True, timeout=REPLY_SECONDS_MAX)
+    return float(done.stdout.splitlines()[-1].split(",")[1].strip('"'))
+
+
 class Connection:
     """A connection for pipelines of SET and GET."""
 
