@@ -172,3 +172,30 @@ fn a_joined_node_starts_as_the_systemd_unit_starts_it_beside_a_first_node_with_a
         assert!(machine.info(1).unwrap().contains("alpha"));
     }
 }
+
+#[test]
+fn nodes_move_with_the_restart_that_changes_their_password() {
+    let mut machine = Machine::new();
+    let start = |machine: &Machine, node: usize, password: &str| {
+        let layout = Layout { server: format!("requirepass = '{password}'"), ..Layout::of(2) };
+        machine.write(&format!("{node}.toml"), &layout.text(&[0, 1].map(|node| machine.port(node))));
+        machine.spawn(node, &format!("--config {node}.toml --node node-{} --dir d{node}", node + 1))
+    };
+    let wait_until_known = |machine: &Machine, node: u8| {
+        let address = format!("127.0.0.1:{}", machine.port(node.into()));
+        let has_it =
+            |file: AddressFile| file.members.get(NodeNumber(node.into())).is_some_and(|known| known.address == address);
+        wait_until("the address", || machine.saved((1 - node).into()).is_some_and(has_it));
+    };
+    let before = [0, 1].map(|node| start(&machine, node, "first"));
+    (0..2).for_each(|node| wait_until_known(&machine, node));
+    let restart = |(node, process): (u8, Process)| {
+        drop(process);
+        machine.move_node(node.into());
+        let process = start(&machine, node.into(), "second");
+        wait_until_known(&machine, node);
+        process
+    };
+    let _after: Vec<Process> = (0..).zip(before).map(restart).collect();
+    wait_until("the change", || (0..2).all(|node| machine.log(node).contains("all members have the new secret")));
+}

@@ -13,7 +13,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::{acl, blocking, client, notifications, scripting};
 use crate::node::addresses::Trust;
-use crate::peer::{DialbackQuestion, PeerRequest, SignedAnnouncement, UpdateRequest};
+use crate::peer::{DialbackQuestion, LocalNode, PeerRequest, SignedAnnouncement, UpdateRequest};
 use crate::record::Record;
 use crate::replica::Trees;
 use crate::ring::NodeNumber;
@@ -159,7 +159,12 @@ fn handshake(context: &mut Context<'_>) -> Flow {
 fn serve_announcement(context: &mut Context<'_>, announcement: SignedAnnouncement<'_>) -> Flow {
     let (server, address) = (context.server, &context.client.address);
     let trust = if acl::needs_dialback(server) { Trust::Signature } else { Trust::Secret };
-    match server.node.addresses.serve(announcement, server.node.history.cluster_id(), trust) {
+    match server.node.addresses.serve(
+        announcement,
+        server.node.history.cluster_id(),
+        trust,
+        server.node.pending_secret().as_deref(),
+    ) {
         Ok((reply, moved)) => {
             context.batch.out.extend(reply);
             for peer in moved {

@@ -11,9 +11,8 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::codec::ReplyFrame;
 use crate::node::Node;
-use crate::peer::{Announcement, LinkOptions, LinkState, NodeCommunicator, Release, ask_at};
+use crate::peer::{Announcement, LinkOptions, LinkState, LocalNode, NodeCommunicator, Release, ask_at};
 use crate::ring::NodeNumber;
 use crate::topology::{AddressBook, AddressFile};
 use crate::vec_map::VecMap;
@@ -50,7 +49,27 @@ struct Call {
     address: String,
     /// The process that it was meant for, if there is a link to it.
     to: Option<(NodeNumber, Incarnation)>,
-    reply: Result<ReplyFrame, String>,
+    /// `None` is that of an earlier release.
+    reply: Result<Option<Announcement>, String>,
+}
+
+/// This node's announcement under one secret, which the reply has to have, too.
+#[derive(Clone)]
+struct Request {
+    bytes: Vec<u8>,
+    secret: Vec<u8>,
+}
+
+impl Request {
+    async fn send(
+        &self,
+        address: &str,
+        options: &LinkOptions,
+        limit: Duration,
+    ) -> Result<Option<Announcement>, String> {
+        let frame = ask_at(address, options, limit, &self.bytes).await?;
+        Announcement::from_reply(&frame, &self.secret).map_err(|error| error.to_string())
+    }
 }
 
 impl Announcer {
@@ -106,13 +125,22 @@ impl Announcer {
         if due.is_empty() {
             return;
         }
-        let Some(request) = self.local.addresses.request(self.local.history.cluster_id()) else { return };
+        let (addresses, cluster_id) = (&self.local.addresses, self.local.history.cluster_id());
+        let with_secret = |secret: Vec<u8>| Some(Request { bytes: addresses.request(cluster_id, &secret)?, secret });
+        let Some(request) = with_secret(addresses.secret().to_vec()) else { return };
+        // The others may have finished a change of the password, which this node learns only once they can reach it.
+        let fallback = self.local.pending_secret().and_then(with_secret);
         for (address, to) in due {
-            let (options, request) = (self.options.clone(), request.clone());
+            let (options, request, fallback) = (self.options.clone(), request.clone(), fallback.clone());
             let limit = self.local.replica.config.request_timeout();
             self.next_calls.insert(address.clone(), None);
-            self.calls
-                .spawn(async move { Call { reply: ask_at(&address, &options, limit, &request).await, address, to } });
+            self.calls.spawn(async move {
+                let reply = match (request.send(&address, &options, limit).await, fallback) {
+                    (Err(_), Some(fallback)) => fallback.send(&address, &options, limit).await,
+                    (reply, _) => reply,
+                };
+                Call { address, to, reply }
+            });
         }
     }
 
@@ -149,7 +177,7 @@ impl Announcer {
     fn finish(&mut self, Call { address, to, reply }: Call) {
         self.next_calls.insert(address.clone(), Some(Instant::now() + PAUSE_MAX));
         let is_seed = self.seeds.contains(&address);
-        match reply.and_then(|frame| self.read(&frame)) {
+        match reply.and_then(|reply| self.read(reply)) {
             Ok(Some(heard)) => {
                 self.local.addresses.learn(&heard).into_iter().for_each(|peer| self.peers.dial_now(peer));
                 self.told.extend(to);
@@ -164,10 +192,10 @@ impl Announcer {
     }
 
     /// The addresses in a reply; `None` for that of an earlier release.
-    fn read(&self, frame: &ReplyFrame) -> Result<Option<AddressBook>, String> {
+    fn read(&self, reply: Option<Announcement>) -> Result<Option<AddressBook>, String> {
         let addresses = &self.local.addresses;
         let ours = addresses.announcement(self.local.history.cluster_id(), AddressBook::default());
-        match Announcement::from_reply(frame, addresses.secret()).map_err(|error| error.to_string())? {
+        match reply {
             Some(theirs) if !ours.is_of_same_cluster(&theirs) => Err("it is a node of another cluster".to_owned()),
             theirs => Ok(theirs.map(|theirs| theirs.members)),
         }

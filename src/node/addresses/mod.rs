@@ -95,6 +95,7 @@ impl Addresses {
     }
 
     /// Serves the announcement of another node. Returns the reply, and the members that are now known to be elsewhere.
+    /// While the password changes, the request may have the `pending` secret, and the reply then has it, too.
     ///
     /// # Errors
     /// Why it is not believed. Nothing has changed then.
@@ -103,8 +104,10 @@ impl Addresses {
         request: SignedAnnouncement<'_>,
         cluster_id: Option<ClusterId>,
         trust: Trust,
+        pending: Option<&[u8]>,
     ) -> Result<(Vec<u8>, Vec<NodeNumber>), HandshakeError> {
-        let (theirs, known) = (request.open(self.secret())?, self.announcement(cluster_id, self.book()));
+        let secret = pending.filter(|pending| request.open(pending).is_ok()).unwrap_or(self.secret());
+        let (theirs, known) = (request.open(secret)?, self.announcement(cluster_id, self.book()));
         if !known.is_of_same_cluster(&theirs) {
             return Err(HandshakeError::Announcement("it is of another cluster"));
         }
@@ -119,7 +122,7 @@ impl Addresses {
             return Err(HandshakeError::Announcement("it is not signed with the key of the member's directory"));
         }
         let moved = self.learn(&theirs.members);
-        Ok((Announcement { members: self.book(), ..known }.to_reply(self.secret()), moved))
+        Ok((Announcement { members: self.book(), ..known }.to_reply(secret), moved))
     }
 
     /// Takes over what a node of this cluster knows. Returns the other members that are now known to be elsewhere.
@@ -161,10 +164,10 @@ impl Addresses {
     }
 
     /// This node's announcement, as a request.
-    fn request(&self, cluster_id: Option<ClusterId>) -> Option<Vec<u8>> {
+    fn request(&self, cluster_id: Option<ClusterId>, secret: &[u8]) -> Option<Vec<u8>> {
         let mut members = self.book();
         members.retain(|member| member == self.replica.number);
-        Some(self.announcement(cluster_id, members).to_request(self.secret(), &self.own.get()?.keys))
+        Some(self.announcement(cluster_id, members).to_request(secret, &self.own.get()?.keys))
     }
 
     /// What the node's directory has to hold.
