@@ -16,6 +16,9 @@ use crate::command::limits::{COMMANDS_MAX, QUEUE_BYTES_MAX};
 use crate::coordinator::{ScriptCall, Step, Transaction};
 use crate::database::Database;
 
+/// Room for the words of a short transaction. To grow the list costs as much as to queue a command.
+const USUAL_WORDS: usize = 8;
+
 /// The place of a command relative to the transaction's update.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Placement {
@@ -123,6 +126,9 @@ impl QueuedCommands {
             words: request.len(),
             placement: Placement::of(spec),
         });
+        if self.words.is_empty() {
+            self.words.reserve(USUAL_WORDS);
+        }
         self.words.extend((0..request.len()).map(|argument| request.bytes(argument)));
         Ok(())
     }

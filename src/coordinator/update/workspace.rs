@@ -164,7 +164,9 @@ impl Workspace {
         for (key, change) in result.changes {
             let key = &mut self.keys[positions[key]];
             key.copy.apply(change, now);
-            output.changed_slots.push(key.slot);
+            if output.changed_slots.last() != Some(&key.slot) {
+                output.changed_slots.push(key.slot);
+            }
             self.has_changes = true;
         }
         self.messages.extend(result.messages);
