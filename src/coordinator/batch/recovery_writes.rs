@@ -86,6 +86,8 @@ impl Batch<'_> {
                         let completion = write_outcome(progress.outcome(), progress.needed());
                         if !matches!(completion, Completion::Outcome(Outcome::Written(_))) {
                             self.hints.get_or_insert_default().exclude(progress.stamps());
+                        } else if progress.has_failed_replica() {
+                            self.copy_if_refused_here(operation, now);
                         }
                         if let Completion::Outcome(Outcome::Failed(QuorumError::Indeterminate { .. })) = completion
                             && let OperationState { key, progress: Progress::Write { .. }, .. } =
@@ -97,6 +99,20 @@ impl Batch<'_> {
                     }
                 }
             }
+        }
+    }
+
+    /// Stores the acknowledged writes of an update if this node's own replica has refused them. Other replicas get hints.
+    #[cold]
+    fn copy_if_refused_here(&self, operation: usize, now: UnixMs) {
+        let (replica, OperationState { slot, progress, .. }) = (&self.coordinator.replica, &self.operations[operation]);
+        let Some(here) = self.plan.replicas(*slot).iter().position(|&node| node == replica.number) else { return };
+        match progress {
+            Progress::Accept { progress, write } if !progress.may_hold(here) => write.copy_to(replica, now),
+            Progress::Transaction { progress, writes } if !progress.may_hold(here) => {
+                writes.writes.iter().for_each(|write| write.copy_to(replica, now));
+            }
+            _ => {}
         }
     }
 

@@ -17,7 +17,7 @@ use crate::peer::{Format, Payload, PayloadRef, PeerRequest, ReadValue, Release, 
 use crate::record::Record;
 use crate::replica::{MissedWrites, Replica};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{NewValue, UpdateWrite};
+use crate::store::{CopyResult, NewValue, UpdateWrite};
 use crate::time::UnixMs;
 use crate::value::{Value, ValueRef, delta};
 use crate::version::Version;
@@ -179,6 +179,16 @@ impl KeyWrite {
                 (self.base, self.ballot),
                 now,
             );
+        }
+    }
+
+    /// Stores the write, which is acknowledged, in this node's own replica, or else has the key repaired.
+    pub(in crate::coordinator) fn copy_to(&self, replica: &Replica, now: UnixMs) {
+        match replica.store.copy(self.slot, self.local().record, self.ballot, now) {
+            CopyResult::Newest | CopyResult::Older(_) => {}
+            CopyResult::Conflict(_) | CopyResult::NeedsRefresh(_) => {
+                replica.request_repair(&self.key, self.ballot, replica.number);
+            }
         }
     }
 

@@ -368,6 +368,11 @@ impl WriteProgress {
         WriteAction::Revert
     }
 
+    /// Whether some replica has met a conflict, has not answered, or does not count.
+    pub(crate) fn has_failed_replica(&self) -> bool {
+        self.replicas.contains(&ReplicaState::Failed)
+    }
+
     /// Whether `replica` may hold a stamp of this write.
     pub(crate) fn may_hold(&self, replica: usize) -> bool {
         self.incarnations[replica].is_some()

@@ -258,7 +258,7 @@ impl Replica {
 
     /// Has `proposer` asked for the whole value of a key, unless this replica has something newer than `lacking`.
     /// Fetching it would not do: the deltas that come meanwhile would be missing then.
-    pub(in crate::replica) fn request_repair(&self, key: &[u8], lacking: Version, proposer: NodeNumber) {
+    pub(crate) fn request_repair(&self, key: &[u8], lacking: Version, proposer: NodeNumber) {
         let slot = Slot::of_key(key);
         if self.may_serve_reads(slot) && self.store.version_of(slot, key).is_none_or(|newest| newest <= lacking) {
             self.forwarded.repair(key, proposer);
