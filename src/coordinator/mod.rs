@@ -57,6 +57,7 @@ pub use update::{
 };
 
 pub use cluster::written_slots::WrittenSlots;
+pub(crate) use writes::further_copies::{check_reachable, ensure_copies};
 pub use writes::write::ReplacedRecord;
 
 /// A key-value store that keeps each key on the N nodes that the ring names. Every node serves every key.

@@ -10,40 +10,38 @@ use crate::coordinator::{Action, Traits, Update};
 use crate::peer::Release;
 use crate::ring::Slot;
 
-impl Context<'_> {
-    /// Whether the plain write of the key at this argument has to be an update.
-    #[inline]
-    pub(super) fn is_degraded_write(&self, key: usize) -> bool {
-        self.batch.is_degraded && self.may_write_as_update(key)
-    }
+/// Whether the plain write of the key at this argument has to be an update.
+#[inline]
+pub(super) fn is_degraded_write(context: &Context<'_>, key: usize) -> bool {
+    context.batch.is_degraded && may_write_as_update(context, key)
+}
 
-    /// A write that needs one ack cannot be kept from it, and an update knows only the cluster's quorums. A proposer
-    /// before the third release stops without finishing the updates of others.
-    #[cold]
-    fn may_write_as_update(&self, key: usize) -> bool {
-        let acks = self.state.quorum.write;
-        acks > 1
-            && acks == self.server.coordinator.quorum().write
-            && self.server.replica.all_have(Release::Third)
-            && self.server.replica.reaches_quorums(std::iter::once(self.request.arg(key)))
-    }
+/// A write that needs one ack cannot be kept from it, and an update knows only the cluster's quorums. A proposer
+/// before the third release stops without finishing the updates of others.
+#[cold]
+fn may_write_as_update(context: &Context<'_>, key: usize) -> bool {
+    let acks = context.state.quorum.write;
+    acks > 1
+        && acks == context.server.coordinator.quorum().write
+        && context.server.replica.all_have(Release::Third)
+        && context.server.replica.reaches_quorums(std::iter::once(context.request.arg(key)))
+}
 
-    /// Serves SET, SETEX or PSETEX as an update.
-    #[cold]
-    pub(super) fn write_as_update(&mut self) -> Flow {
-        self.join_batch_with_single_key(self.batch.timer.current())
-    }
+/// Serves SET, SETEX or PSETEX as an update.
+#[cold]
+pub(super) fn write_as_update(context: &mut Context<'_>) -> Flow {
+    context.join_batch_with_single_key(context.batch.timer.current())
+}
 
-    /// Queues an update for the pair of MSET whose key is at this argument.
-    #[cold]
-    pub(super) fn write_pair_as_update(&mut self, key: usize, slot: Slot) {
-        self.batch.order.waits |= self.batch.has_write_of(slot);
-        self.batch.push_update(self.update_of_pair(key));
-    }
+/// Queues an update for the pair of MSET whose key is at this argument.
+#[cold]
+pub(super) fn write_pair_as_update(context: &mut Context<'_>, key: usize, slot: Slot) {
+    context.batch.order.waits |= context.batch.has_write_of(slot);
+    context.batch.push_update(update_of_pair(context, key));
+}
 
-    /// The update that writes the pair of MSET whose key is at this argument.
-    pub(in crate::command) fn update_of_pair(&self, key: usize) -> Update {
-        let words = vec![Bytes::from_static(b"SET"), self.request.bytes(key), self.request.bytes(key + 1)];
-        Update::new(Action::Command(words), [self.request.bytes(key)].into(), Traits::empty(), self.state.protocol)
-    }
+/// The update that writes the pair of MSET whose key is at this argument.
+pub(in crate::command) fn update_of_pair(context: &Context<'_>, key: usize) -> Update {
+    let words = vec![Bytes::from_static(b"SET"), context.request.bytes(key), context.request.bytes(key + 1)];
+    Update::new(Action::Command(words), [context.request.bytes(key)].into(), Traits::empty(), context.state.protocol)
 }

@@ -16,6 +16,7 @@ use crate::store::{Lookup, StoredRecord};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 
+use super::degraded_writes::{is_degraded_write, write_as_update, write_pair_as_update};
 use super::expiry::{ExpiryUnit, parse_set_options};
 use super::read_query::{self, ParseRead, ReadQuery};
 
@@ -183,8 +184,8 @@ impl Context<'_> {
         let mut queued = 0;
         for argument in keys {
             let slot = Slot::of_key(request.arg(argument));
-            match self.is_degraded_write(argument) {
-                true => self.write_pair_as_update(argument, slot),
+            match is_degraded_write(self, argument) {
+                true => write_pair_as_update(self, argument, slot),
                 false => queued += usize::from(self.write_key(request, (argument, argument + 1), slot, None)),
             }
         }
@@ -229,8 +230,8 @@ impl Context<'_> {
     #[inline(never)]
     fn write_single(&mut self, value: usize, expires_at: Option<UnixMs>) -> Flow {
         let (request, slot) = (self.request, self.slot);
-        if self.is_degraded_write(1) {
-            return self.write_as_update();
+        if is_degraded_write(self, 1) {
+            return write_as_update(self);
         }
         if self.batch.has_read_of(slot) {
             return self.follow();

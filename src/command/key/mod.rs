@@ -2,7 +2,7 @@
 
 pub(super) mod cursor;
 pub(super) mod databases;
-mod degraded_writes;
+pub(super) mod degraded_writes;
 pub mod expiry;
 pub(super) mod keyspace;
 pub(super) mod objects;

@@ -12,13 +12,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::codec::{count_of, is_error, reply};
-use crate::coordinator::{QuorumError, Traits, Update, UpdateEngine};
+use crate::coordinator::{QuorumError, Traits, Update, UpdateEngine, check_reachable, ensure_copies};
 use crate::ring::Slot;
 
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
 use super::errors::CommandError;
+use super::key::degraded_writes::update_of_pair;
 use super::key::expiry::parse_set_options;
 use super::updates;
 
@@ -69,7 +70,7 @@ impl Context<'_> {
     /// Serves such a write by an update of each key, in words that nodes of every release know.
     pub(super) fn write_by_updates(&mut self, spec: &CommandSpec) -> Result<Flow, CommandError> {
         let (request, protocol) = (self.request, self.state.protocol);
-        let set = |key| self.update_of_pair(key);
+        let set = |key| update_of_pair(self, key);
         // One proposer for all updates of a key keeps their events in order.
         let delete = |key| Update {
             traits: Traits::empty(),
@@ -106,7 +107,7 @@ async fn update_each(engine: &Arc<UpdateEngine>, updates: &[Update], copies: Opt
     let (coordinator, mut deleted) = (&engine.coordinator, 0);
     let encode = |error: QuorumError| reply::encoded_error(&error.to_string());
     if let Some(copies) = copies {
-        updates.iter().try_for_each(|update| coordinator.check_reachable(update.slot, copies)).map_err(encode)?;
+        updates.iter().try_for_each(|update| check_reachable(coordinator, update.slot, copies)).map_err(encode)?;
     }
     for updates in updates.chunks(KEYS_AT_ONCE) {
         for reply in engine.update(updates.to_vec()).await.into_iter().map(updates::reply_of) {
@@ -117,7 +118,7 @@ async fn update_each(engine: &Arc<UpdateEngine>, updates: &[Update], copies: Opt
         }
         if let Some(copies) = copies {
             let keys = updates.iter().map(|update| (update.slot, update.keys[0].clone())).collect();
-            coordinator.ensure_copies(keys, copies).await.map_err(encode)?;
+            ensure_copies(coordinator, keys, copies).await.map_err(encode)?;
         }
     }
     Ok(deleted)

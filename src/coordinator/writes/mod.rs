@@ -1,7 +1,7 @@
 //! Plain writes: the rules by which one reaches its quorum or is reverted, and how single ones leave together.
 
 mod deferral;
-mod further_copies;
+pub(super) mod further_copies;
 pub(super) mod hint_collector;
 pub(super) mod in_flight_writes;
 pub(super) mod indeterminate_keys;
