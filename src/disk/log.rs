@@ -1,4 +1,4 @@
-//! The open log. Two threads append to it: the writer in each of its steps, and the log's own thread whenever a reply waits.
+//! The open log. The writer appends to it in each of its steps, and another thread whenever a reply waits.
 //!
 //! The log is locked while a block is written, but not while it is synced. So no reply waits for a sync that it does not
 //! need, nor for a snapshot. All that is unusual is left to the writer: errors, another format, a new log.
@@ -15,15 +15,17 @@ pub(super) const SPARE_BYTES_MIN: usize = 512 << 10;
 const SPARE_BYTES_MAX: usize = 16 << 20;
 /// With each block, and each step of an idle writer, that block counts less by this fraction.
 const SPARE_DECAY_DIVISOR: usize = 32;
+/// A thread that serves clients writes no more than this at once.
+const QUICK_BYTES_MAX: usize = 256 << 10;
 
 /// The file, and the changes on their way into it.
 #[derive(Default)]
 pub(super) struct Log {
     /// The journal keeps changes as long as there is one.
     pub(super) file: Option<BlockWriter>,
-    /// Whether the log's own thread may append: not after an error, nor once the next log has been told this one's length.
+    /// Whether other threads than the writer may append: not after an error, nor once the next log has been told this one's length.
     pub(super) is_shared: bool,
-    /// What that thread has met, until the writer takes it.
+    /// What one of them has met, until the writer takes it.
     pub(super) error: Option<io::Error>,
     /// Whether the format of the directory allows hashes with expiries of fields.
     pub(super) allows_field_expiries: bool,
@@ -68,7 +70,7 @@ impl Log {
         if self.needs_seal { self.write_block() } else { Ok(()) }
     }
 
-    /// Fails if the log's own thread has.
+    /// Fails if another thread has.
     pub(super) fn check(&mut self) -> io::Result<()> {
         self.error.take().map_or(Ok(()), Err)
     }
@@ -88,7 +90,19 @@ impl Log {
 impl Disk {
     /// Appends all changes so far to the log, or else asks the writer to. It blocks, and may run beside a step of the writer.
     pub fn write_log(&self) {
-        let mut log = self.log.lock();
+        self.append_to(&mut self.log.lock());
+    }
+
+    /// The same on a thread that serves clients, unless the changes are large or another thread has the log.
+    pub(super) fn try_write_log(&self) {
+        if self.backlog_bytes() <= QUICK_BYTES_MAX
+            && let Some(mut log) = self.log.try_lock()
+        {
+            self.append_to(&mut log);
+        }
+    }
+
+    fn append_to(&self, log: &mut Log) {
         if log.is_shared && self.has_log_room() {
             let append = AssertUnwindSafe(|| log.take_changes(self).map(|last| log.append(last, self)));
             match catch_unwind(append).unwrap_or_else(|_| Ok(Err(io::Error::other("a panic, which is a bug")))) {

@@ -1,8 +1,8 @@
 //! Persistence: a node's log and snapshots.
 //!
 //! The store notes its changes in a journal. One thread, the [`Writer`], appends them to the log, syncs it, and now and
-//! then writes a snapshot, after which older files go. A second one only appends, whenever a reply waits. Sessions touch
-//! no file and see only [`Disk`], which says how far the log is written and synced, and whether the disk is well.
+//! then writes a snapshot, after which older files go. A second one only appends, whenever a reply waits. Sessions
+//! see only [`Disk`], which says how far the log is written and synced, and whether the disk is well.
 //!
 //! What a node loads does not make it count toward a quorum. It catches up like a node without a disk, only sooner.
 //! `docs/internals/disk.md` has the rules and the format.

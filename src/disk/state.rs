@@ -84,7 +84,7 @@ pub struct Disk {
     pub(super) journal: Arc<Journal>,
     /// What the directory held at the start.
     pub(crate) loaded: Loaded,
-    /// Locked during system calls, so never by a session.
+    /// Locked during system calls, so no session waits for it.
     pub(super) log: Mutex<Log>,
     pub(super) write_waits: WriteWaits,
     /// Never locked during a system call.

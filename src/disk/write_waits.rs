@@ -4,7 +4,8 @@
 //! all their changes, and is the only one that this thread has to wake.
 //!
 //! If keys have other replicas, a disk that hangs must not hold up the node. So replies wait for a limited time, and then not
-//! at all until the write has returned.
+//! at all until the write has returned. Without other replicas they wait in any case, so the first makes a small write
+//! itself, which saves two switches of threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -77,6 +78,12 @@ impl Disk {
             return true;
         }
         tokio::task::yield_now().await;
+        if wait.time_limit.is_none() {
+            self.try_write_log();
+        }
+        if self.is_over(wait) {
+            return true;
+        }
         self.request_write();
         let end = self.until(|shared| self.end_of(wait, shared));
         let Some(time_limit) = wait.time_limit else { return end.await };

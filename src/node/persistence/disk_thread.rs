@@ -1,4 +1,4 @@
-//! The threads that write a node's files, so that no session ever waits in a system call for the disk.
+//! The threads that write a node's files, so that no session syncs, and no replica stops when its disk hangs.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
