@@ -13,7 +13,7 @@ use crate::record::Record;
 use crate::replica::Replica;
 use crate::replica::requests::payloads::{ReceivedValue, UnknownValue};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{Decided, IntentPart, PartResult, RevertResult, UpdateWrite, is_large_record};
+use crate::store::{Decided, IntentPart, PartResult, RevertResult, UpdateWrite, is_commit_record, is_large_record};
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -255,8 +255,22 @@ impl Replica {
     pub(crate) fn settle_abandoned(&self, now: UnixMs) {
         let patience_ms = self.config.request_timeout_ms;
         self.store.large_intents().drop_incomplete(self.is_abandoned(patience_ms, 0, now));
+        if self.store.has_intents() && !self.all_have(Release::Second) {
+            self.unlock_single_keys();
+        }
         for keys in self.store.abandoned_transactions(self.is_abandoned(patience_ms, 0, now)) {
             self.settle(keys, patience_ms, now);
+        }
+    }
+
+    /// Drops the intents of updates of one key, which nothing can settle beside a node of the first release. Their promises
+    /// keep them safe. A key that is left of a larger transaction has another slot than its commit record.
+    fn unlock_single_keys(&self) {
+        for (ballot, _, keys) in self.store.undecided_transactions() {
+            let has_one_key = keys.iter().filter(|key| !is_commit_record(key)).count() == 1;
+            if has_one_key && keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])) {
+                self.store.resolve_transaction(ballot, false);
+            }
         }
     }
 
