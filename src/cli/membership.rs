@@ -129,7 +129,7 @@ impl RecoverArguments {
         if self.dry_run {
             return print(&format!("{}\n", preview?));
         }
-        // An earlier release knows no dry run, and any other error is that of the request itself.
+        // If the dry run fails, the request itself reports the reason.
         if let Ok(line) = preview {
             // Scripts must not fail because standard error is closed.
             let _ = writeln!(io::stderr(), "this cannot be undone: {line}");

@@ -305,8 +305,7 @@ impl<'a> Report<'a> {
             let tls = with_tls
                 .map(|member| format!(",tls_port={}", line::host_and_port(member.address(true)).1))
                 .unwrap_or_default();
-            // The newest protocol version that the peer supports: 5 is that of the first release, 0 means that there
-            // was no handshake yet.
+            // The newest protocol version that the peer supports; 0 means that there was no handshake yet.
             let speaks = coordinator.replica.peer_newest_protocol(*node).unwrap_or_default();
             let line = format!(
                 "id={},host={host},port={port},state={},health={},link_age_ms={},clock_offset_ms={},in_flight={},speaks={speaks}{tls}",

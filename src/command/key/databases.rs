@@ -10,7 +10,6 @@ use crate::command::deferred::DeferredContext;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::database::Database;
-use crate::peer::Release;
 
 use super::qualify::{parse_database, qualify};
 
@@ -49,10 +48,7 @@ impl Context<'_> {
 
     /// FLUSHDB, whose options were checked.
     pub(crate) fn flush_database(&self) -> Result<Flow, CommandError> {
-        let (database, replica) = (self.state.database, &self.server.replica);
-        if database != Database::DEFAULT {
-            replica.require(Release::Second, "database-flushes").map_err(CommandError::text)?;
-        }
+        let database = self.state.database;
         Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(
                 async move { server.coordinator.flush_database(database).await.map(|()| reply::ok(&mut batch.out)) },

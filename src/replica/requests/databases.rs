@@ -3,7 +3,6 @@
 use std::sync::atomic::{Ordering, fence};
 
 use crate::database::Database;
-use crate::peer::Release;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
@@ -21,7 +20,6 @@ impl Replica {
     /// The error for the client if a node of the cluster has only one database.
     pub(crate) fn use_database(&self, database: Database) -> Result<(), String> {
         if ![Database::DEFAULT, Database::INTERNAL].contains(&database) {
-            self.require(Release::Second, "databases")?;
             self.has_selected_database.store(true, Ordering::SeqCst);
         }
         Ok(())
