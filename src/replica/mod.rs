@@ -38,7 +38,7 @@ pub(crate) use repair::syncing_slots::{SourceState, SyncingSpan, is_in_sync};
 pub use requests::payloads::{LargeRecord, Trees};
 pub(crate) use requests::writes::listed;
 pub(crate) use update::adoptions::{AdoptionEnd, Adoptions};
-pub(crate) use update::forwarded::{ForwardResult, PendingForward};
+pub(crate) use update::forwarded::PendingForward;
 pub use update::forwarded::{ForwardedUpdate, ForwardedUpdates};
 pub use update::limits::UpdateLimits;
 

@@ -1,7 +1,7 @@
 //! The commit record of a distributed transaction: an internal key whose value is all writes of the transaction.
 //!
 //! The value is a row of log entries (`store/changes/entry.rs`), so that every release which opens a directory can read it. A
-//! long value is there as a delta, unless a node of an older release might have to apply it.
+//! long value is there as a delta.
 
 use bytes::Bytes;
 

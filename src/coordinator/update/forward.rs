@@ -11,13 +11,13 @@ use tokio::time::{Instant, timeout_at};
 use super::forwarding::{Forwarding, Proposers, Target};
 use super::queued_update::{QueuedUpdate, ReplyTo};
 use super::result::{failed, refused};
-use super::{Traits, Update, UpdateEngine, older_releases, words};
+use super::{Traits, Update, UpdateEngine, words};
 use crate::codec::{LARGE_BULK_BYTES, Protocol};
 use crate::coordinator::QuorumError;
 use crate::peer::{
-    Exchange, LinkFault, LinkState, PeerMessage, PeerReply, PeerRequest, Reason, Release, UpdateRequest, UpdateResult,
+    Exchange, LinkFault, LinkState, PeerMessage, PeerReply, PeerRequest, Reason, UpdateRequest, UpdateResult,
 };
-use crate::replica::{ForwardResult, PendingForward};
+use crate::replica::PendingForward;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
@@ -40,7 +40,7 @@ struct Sent<'a> {
     position: usize,
     /// Its proposer if that is another node: the message among [`Messages`], its place there, and the entry for its result.
     peer: Option<(usize, usize, PendingForward<'a>)>,
-    result: oneshot::Receiver<ForwardResult>,
+    result: oneshot::Receiver<UpdateResult>,
 }
 
 /// The message for each other proposer, and how many updates it has.
@@ -200,11 +200,7 @@ impl UpdateEngine {
                     }
                 }
             };
-            let result = match result {
-                Some(ForwardResult::Result(result)) => result,
-                Some(ForwardResult::Reply(reply)) => older_releases::read_result(reply, &updates[position]),
-                None => self.unknown_outcome(proposer),
-            };
+            let result = result.unwrap_or_else(|| self.unknown_outcome(proposer));
             if let UpdateResult::Unknown { .. } = result {
                 updates[position].keys.iter().for_each(|key| self.coordinator.indeterminate_keys.insert(key));
             }
@@ -227,10 +223,8 @@ impl UpdateEngine {
             messages.len() - 1
         });
         let (_, requests, count) = &mut messages[message];
-        let is_open = update.is_open()
-            || older_releases::is_sent_as_open(update) && !self.replica.peer_has(proposer, Release::Third);
-        let mut words = update.to_words(is_open);
-        if update.traits.contains(Traits::REWRITE) && self.replica.peer_has(proposer, Release::Third) {
+        let mut words = update.to_words();
+        if update.traits.contains(Traits::REWRITE) {
             words::mark_rewrite(words.to_mut(), self.replica.clock.last());
         }
         push_update(requests, pending.id, update.protocol, &words);
@@ -288,9 +282,9 @@ impl UpdateEngine {
     /// Waits for the result of an update that its proposer has accepted. `None` if none comes.
     async fn await_result(
         &self,
-        mut result: oneshot::Receiver<ForwardResult>,
+        mut result: oneshot::Receiver<UpdateResult>,
         deadline: &mut ReplyDeadline,
-    ) -> Option<ForwardResult> {
+    ) -> Option<UpdateResult> {
         let (peers, request_timeout) = (&self.coordinator.peers, self.replica.config.request_timeout());
         while let Some(next_check) = deadline.next_check(request_timeout) {
             if let Ok(result) = timeout_at(next_check, &mut result).await {

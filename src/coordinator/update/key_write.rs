@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::prepare::{LONG_BYTES, PreparedKey};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{Format, Payload, PayloadRef, PeerRequest, ReadValue, Release, Summary, UpdateRequest};
+use crate::peer::{Format, Payload, PayloadRef, PeerRequest, ReadValue, Summary, UpdateRequest};
 use crate::record::Record;
 use crate::replica::{MissedWrites, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -73,7 +73,7 @@ impl KeyWrite {
         let is_agreed = prepared.holder_count() >= usize::from(coordinator.quorum().update_quorum());
         let newest = prepared.newest.as_ref();
         let before = newest.and_then(|newest| newest.value.as_ref()).and_then(ReadValue::whole);
-        let delta = before.zip(value.as_ref()).and_then(|(before, after)| delta_of(replica, before, after));
+        let delta = before.zip(value.as_ref()).and_then(|(before, after)| delta_of(before, after));
         let delivery = |(position, &node): (usize, &NodeNumber)| {
             let is_lacking = prepared.lacking[position];
             // A delta is refused without its base, so only a replica that is known to lack that needs it.
@@ -224,15 +224,15 @@ pub(in crate::coordinator) fn split(payload: Option<&Payload>, is_large: bool) -
     }
 }
 
-/// The delta from one value to the next, if it is worth sending and all nodes can apply it.
-pub(super) fn delta_of(replica: &Replica, before: &Value, after: &Value) -> Option<Payload> {
-    if before.as_ref().byte_len() < LONG_BYTES || !replica.all_have(Release::Second) {
+/// The delta from one value to the next, if it is worth sending.
+pub(super) fn delta_of(before: &Value, after: &Value) -> Option<Payload> {
+    if before.as_ref().byte_len() < LONG_BYTES {
         return None;
     }
     let bytes = match (before, after) {
         (Value::String(before), Value::String(after)) if before.as_ptr_range() == after.as_ptr_range() => Bytes::new(),
         _ => {
-            let bytes = match after.as_ref().is_paged() && replica.all_have(Release::Third) {
+            let bytes = match after.as_ref().is_paged() {
                 true => delta::diff_in_steps(before.as_ref(), after.as_ref())?.concat(),
                 false => delta::diff(before.as_ref(), after.as_ref())?,
             };

@@ -35,7 +35,6 @@ mod forward;
 mod forwarding;
 pub(super) mod key_write;
 mod local;
-mod older_releases;
 mod one_round;
 pub(super) mod prepare;
 mod proposal;

@@ -20,8 +20,8 @@ use super::words::take_rewrite_mark;
 use super::{Action, LocalResult, Traits, Update, UpdateEngine, repair, slow};
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, TransactionError};
-use crate::peer::{Reason, Release, UpdateResult};
-use crate::replica::{ForwardResult, ForwardedUpdate};
+use crate::peer::{Reason, UpdateResult};
+use crate::replica::ForwardedUpdate;
 use crate::ring::NodeNumber;
 use crate::task;
 
@@ -105,7 +105,7 @@ impl UpdateEngine {
             },
             Err(message) => refused_with(message),
         };
-        self.send_result(ReplyTo::Peer(from, id), (None, result), Instant::now());
+        self.send_result(ReplyTo::Peer(from, id), result, Instant::now());
         None
     }
 
@@ -187,7 +187,7 @@ impl UpdateEngine {
                     continue;
                 }
             };
-            self.send_result(update.reply_to, (Some(command), result), update.arrived_at);
+            self.send_result(update.reply_to, result, update.arrived_at);
         }
     }
 
@@ -215,17 +215,17 @@ impl UpdateEngine {
     /// Ends an update whose latest attempt has had no effect.
     pub(super) fn end(&self, update: QueuedUpdate, result: UpdateResult) {
         let result = update.failure(result, self.coordinator.quorum().write);
-        self.send_result(update.reply_to, (Some(&update.command), result), Instant::now());
+        self.send_result(update.reply_to, result, Instant::now());
     }
 
     /// Sends the result of a single update, in which this node has had a part since `began`.
-    fn send_result(&self, reply_to: ReplyTo, (update, result): (Option<&Update>, UpdateResult), began: Instant) {
+    fn send_result(&self, reply_to: ReplyTo, result: UpdateResult, began: Instant) {
         match reply_to {
             // The session may have ended.
-            ReplyTo::Session(session) => drop(session.send(ForwardResult::Result(result))),
+            ReplyTo::Session(session) => drop(session.send(result)),
             ReplyTo::Peer(node, id) => {
                 let mut replies = PeerReplies::default();
-                replies.push(&self.replica, (node, id), (update, result), std::iter::empty());
+                replies.push(&self.replica, (node, id), result, std::iter::empty());
                 self.send_all_replies(&mut replies, began);
             }
             ReplyTo::Discard => {}
@@ -267,8 +267,7 @@ impl UpdateEngine {
 
     /// How many keys the updates of a group may name. The rest of what a transaction may have is for further keys.
     fn group_keys_max(&self) -> usize {
-        let has_transactions = self.replica.all_have(Release::Second);
-        if has_transactions { GROUP_KEYS_MAX.min(self.coordinator.small_transaction_keys_max() / 4).max(1) } else { 1 }
+        (self.coordinator.small_transaction_keys_max() / 4).clamp(1, GROUP_KEYS_MAX)
     }
 
     /// Releases keys, so that the next updates of them can start.

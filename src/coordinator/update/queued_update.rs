@@ -10,7 +10,6 @@ use super::result::failed;
 use super::{KeyListings, Update};
 use crate::coordinator::QuorumError;
 use crate::peer::{Reason, UpdateResult};
-use crate::replica::ForwardResult;
 use crate::ring::NodeNumber;
 
 /// While these exist, further updates of their keys at this node take two rounds: see `one_round/schedule.rs`.
@@ -75,7 +74,7 @@ impl QueuedUpdate {
 /// Where the reply is sent.
 pub(super) enum ReplyTo {
     /// A session of this node.
-    Session(oneshot::Sender<ForwardResult>),
+    Session(oneshot::Sender<UpdateResult>),
     /// The node that has forwarded the update, and its id there.
     Peer(NodeNumber, u64),
     /// Nowhere: the node itself has started the update.

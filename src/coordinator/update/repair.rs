@@ -14,7 +14,6 @@ use tokio::time::timeout;
 use super::forward::{REPLY_TIMEOUTS, push_update};
 use super::{Update, UpdateEngine};
 use crate::peer::{PeerMessage, PeerReply};
-use crate::replica::ForwardResult;
 use crate::ring::NodeNumber;
 
 /// Waits for the repairs of the keys of these updates, which this node has forwarded. It may have refused their deltas, and
@@ -33,12 +32,12 @@ pub(super) async fn request(engine: Arc<UpdateEngine>, key: Bytes, proposer: Nod
     let replica = &engine.replica;
     let (pending, done) = replica.forwarded.begin(proposer);
     let (update, mut message) = (Update::repair(key.clone()), PeerMessage::new());
-    push_update(&mut message, pending.id, update.protocol, &update.to_words(false));
+    push_update(&mut message, pending.id, update.protocol, &update.to_words());
     let is_accepted =
         proposer != replica.number && engine.send_to_proposer(proposer, message).await.replies == [PeerReply::Ok];
     let reply = match is_accepted {
         true => timeout(replica.config.request_timeout() * REPLY_TIMEOUTS, done).await.ok().and_then(Result::ok),
-        false => engine.forward(&[update]).await.pop().map(ForwardResult::Result),
+        false => engine.forward(&[update]).await.pop(),
     };
     tracing::debug!(?reply, "asked for a value whose delta could not be applied");
     replica.forwarded.end_repair(&key);

@@ -15,11 +15,8 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::{Update, older_releases};
 use crate::codec::LARGE_BULK_BYTES;
-use crate::peer::{
-    Exchange, LinkState, NodeCommunicator, PeerMessage, PeerRequest, Release, UpdateRequest, UpdateResult,
-};
+use crate::peer::{Exchange, LinkState, NodeCommunicator, PeerMessage, PeerRequest, UpdateRequest, UpdateResult};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::version::Version;
@@ -33,9 +30,8 @@ const KEPT_BYTES_MAX: usize = 64 << 20;
 pub(super) struct UpdateReply {
     /// The peer's id of the update.
     id: u64,
-    bytes: Bytes,
-    /// The result without its bytes. `None` for a node of an older release.
-    details: Option<(UpdateResult<()>, KeyVersions)>,
+    result: UpdateResult,
+    versions: KeyVersions,
     made_at: Instant,
 }
 
@@ -45,13 +41,11 @@ type KeyVersions = SmallVec<[(Bytes, Version); 1]>;
 impl UpdateReply {
     /// The request that carries it, with `reply` in place of its bytes.
     fn request<'a>(&'a self, reply: &'a [u8]) -> PeerRequest<'a> {
-        let id = self.id;
-        PeerRequest::Update(match &self.details {
-            None => UpdateRequest::ForwardReply { id, reply },
-            Some((result, versions)) => {
-                let versions = versions.iter().map(|(key, version)| (&**key, *version)).collect();
-                UpdateRequest::ForwardResult { id, result: result.with_bytes(reply), versions }
-            }
+        let versions = self.versions.iter().map(|(key, version)| (&**key, *version)).collect();
+        PeerRequest::Update(UpdateRequest::ForwardResult {
+            id: self.id,
+            result: self.result.with_bytes(reply),
+            versions,
         })
     }
 }
@@ -62,25 +56,18 @@ pub(super) struct PeerReplies(pub(super) Vec<(NodeNumber, Vec<UpdateReply>)>);
 
 impl PeerReplies {
     /// Adds the result of the update that `node` has forwarded under this id, and has left its keys with these versions.
-    /// There is no `update` if its words were refused.
     pub(super) fn push<'k>(
         &mut self,
         replica: &Replica,
         (node, id): (NodeNumber, u64),
-        (update, result): (Option<&Update>, UpdateResult),
+        result: UpdateResult,
         versions: impl Iterator<Item = (Slot, &'k Bytes, Version)>,
     ) {
         let kept = versions.filter(|&(slot, ..)| replica.topology.replicas(slot).contains(node));
-        let (bytes, details) = match replica.peer_has(node, Release::Third) {
-            true => (
-                result.bytes().clone(),
-                Some((result.with_bytes(()), kept.map(|(_, key, version)| (key.clone(), version)).collect())),
-            ),
-            false => (older_releases::write_result(result, update, replica.topology.quorum.write), None),
-        };
+        let versions = kept.map(|(_, key, version)| (key.clone(), version)).collect();
         match self.0.iter_mut().find(|(to, _)| *to == node) {
-            Some((_, replies)) => replies.push(UpdateReply { id, bytes, details, made_at: replies[0].made_at }),
-            None => self.0.push((node, vec![UpdateReply { id, bytes, details, made_at: Instant::now() }])),
+            Some((_, replies)) => replies.push(UpdateReply { id, result, versions, made_at: replies[0].made_at }),
+            None => self.0.push((node, vec![UpdateReply { id, result, versions, made_at: Instant::now() }])),
         }
     }
 }
@@ -189,10 +176,10 @@ impl NodeReplies {
             return peers.dial_now(to);
         }
         let (large, small): (Vec<UpdateReply>, Vec<UpdateReply>) =
-            self.waiting.drain(..).partition(|reply| reply.bytes.len() >= LARGE_BULK_BYTES);
+            self.waiting.drain(..).partition(|reply| reply.result.bytes().len() >= LARGE_BULK_BYTES);
         let mut message = PeerMessage::new();
         for reply in &small {
-            message.push(&reply.request(&reply.bytes));
+            message.push(&reply.request(reply.result.bytes()));
         }
         if !small.is_empty() {
             self.sent.push_back(Sent { exchange: peers.exchange(to, message), replies: small });
@@ -200,7 +187,7 @@ impl NodeReplies {
         // Each of these has its own message, so that no other reply waits for it.
         for reply in large {
             let mut message = PeerMessage::new();
-            message.push_with_args(&reply.request(b""), slice::from_ref(&reply.bytes));
+            message.push_with_args(&reply.request(b""), slice::from_ref(reply.result.bytes()));
             message.allow_reordering();
             self.sent.push_back(Sent { exchange: peers.exchange(to, message), replies: vec![reply] });
         }
@@ -208,8 +195,8 @@ impl NodeReplies {
 }
 
 fn bytes_of(replies: &[UpdateReply]) -> usize {
-    let keys = replies.iter().flat_map(|reply| &reply.details).flat_map(|(_, versions)| versions);
-    replies.iter().map(|reply| reply.bytes.len()).chain(keys.map(|(key, _)| key.len())).sum()
+    let keys = replies.iter().flat_map(|reply| &reply.versions);
+    replies.iter().map(|reply| reply.result.bytes().len()).chain(keys.map(|(key, _)| key.len())).sum()
 }
 
 #[cfg(test)]
@@ -217,7 +204,12 @@ mod tests {
     use super::*;
 
     fn reply(id: u64, bytes: usize) -> UpdateReply {
-        UpdateReply { id, bytes: vec![b'r'; bytes].into(), details: None, made_at: Instant::now() }
+        UpdateReply {
+            id,
+            result: UpdateResult::unchanged(vec![b'r'; bytes]),
+            versions: KeyVersions::new(),
+            made_at: Instant::now(),
+        }
     }
 
     fn waiting(unconfirmed: &NodeReplies) -> Vec<u64> {

@@ -22,7 +22,6 @@ use crate::coordinator::batch::Batch;
 use crate::coordinator::batch::operation_state::{Completion, OperationState};
 use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
-use crate::replica::ForwardResult;
 
 /// The proposals that wait for a round although they have their keys, mostly because they have to start again.
 #[derive(Clone, Default)]
@@ -222,16 +221,16 @@ impl Round<'_> {
         let (settles, replica) = (proposal.settles(), &self.engine.replica);
         let (keys, updates) = proposal.into_parts();
         let now = replica.wall.now();
-        for (QueuedUpdate { reply_to, command, .. }, (result, versions)) in updates.into_iter().zip(replies) {
+        for (QueuedUpdate { reply_to, .. }, (result, versions)) in updates.into_iter().zip(replies) {
             match reply_to {
                 ReplyTo::Session(session) => {
                     versions.iter().for_each(|(_, key, version)| replica.expect_version(key, *version, now));
                     // The session may have ended.
-                    drop(session.send(ForwardResult::Result(result)));
+                    drop(session.send(result));
                 }
                 ReplyTo::Peer(node, id) => {
                     let versions = versions.iter().map(|(slot, key, version)| (*slot, key, *version));
-                    self.replies.push(replica, (node, id), (Some(&command), result), versions);
+                    self.replies.push(replica, (node, id), result, versions);
                 }
                 ReplyTo::Discard => {}
             }

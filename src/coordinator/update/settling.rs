@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::coordinator::UpdateEngine;
-use crate::peer::{PeerMessage, PeerReply, PeerRequest, Release, TransactionRequest};
+use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::ring::Slot;
 use crate::store::{is_commit_record, is_large_record};
 
@@ -20,7 +20,7 @@ impl UpdateEngine {
     pub(super) async fn hand_over_settling(&self, keys: &[Bytes]) -> bool {
         let replicas = self.coordinator.replicas_of(keys.iter().map(|key| Slot::of_key(key)));
         for node in replicas.into_iter().take_while(|&node| node != self.replica.number) {
-            if self.is_linked(node) && self.replica.peer_has(node, Release::Second) {
+            if self.is_linked(node) {
                 let mut message = PeerMessage::new();
                 let keys = keys.iter().map(|key| &**key).collect();
                 message.push(&PeerRequest::Transaction(TransactionRequest::Settle { keys }));
@@ -53,8 +53,7 @@ impl UpdateEngine {
         let (age_ms, now) = (replica.config.request_timeout_ms * (4 + rank) / 2, replica.wall.now());
         let may_leave_out = !records.is_empty()
             && !records.iter().any(|record| is_large_record(record))
-            && records.iter().all(|record| replica.store.has_old_intent(record, age_ms, now))
-            && replica.all_have(Release::Third);
+            && records.iter().all(|record| replica.store.has_old_intent(record, age_ms, now));
         // Keys with the same replicas may have been written together, without the commit record.
         let (groups, count) =
             (self.coordinator.group_by_replicas(others.iter().copied(), |key| Slot::of_key(key)), others.len());

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::peer::{NodeCommunicator, PeerMessage, PeerReply, PeerRequest, Release, UpdateRequest};
+use crate::peer::{NodeCommunicator, PeerMessage, PeerReply, PeerRequest, UpdateRequest};
 use crate::replica::Replica;
 
 /// The pause before a peer that awaits results is asked again.
@@ -19,8 +19,7 @@ pub(super) async fn announce(replica: &Replica, peers: &dyn NodeCommunicator) {
         message.push(&PeerRequest::Update(UpdateRequest::Stop(replica.incarnation())));
         peers.exchange(node, message)
     };
-    let others =
-        replica.topology.numbers().filter(|&node| node != replica.number && replica.peer_has(node, Release::Third));
+    let others = replica.topology.numbers().filter(|&node| node != replica.number);
     // All are told at once, so that they move to the next proposer together.
     let exchanges: Vec<_> = others.map(|node| (node, tell(node))).collect();
     for (node, mut exchange) in exchanges {

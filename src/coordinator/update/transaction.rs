@@ -14,14 +14,12 @@ use smallvec::SmallVec;
 use super::key_write::KeyWrite;
 use crate::config::TRANSACTION_KEYS_MAX;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{PeerMessage, PeerRequest, Release, TransactionRequest};
+use crate::peer::{PeerMessage, PeerRequest, TransactionRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::version::Version;
 
 /// How much a distributed transaction may send in its commit record: the deltas of long values, and other values whole.
 pub(super) const RECORDED_BYTES_MAX: usize = 64 << 20;
-/// How large its values may be in all beside a node of an older release, which needs them whole.
-pub(super) const OLDER_RELEASE_BYTES_MAX: usize = 8 << 20;
 
 /// How many keys a transaction may send at once for each millisecond of `request_timeout`. Each of its rounds has to end within
 /// that time, and one that never does could not be settled either. With more keys it is *large*, and travels in parts.
@@ -67,13 +65,6 @@ pub enum TransactionError {
         RECORDED_BYTES_MAX >> 20
     )]
     TooLarge,
-    /// The keys are on different nodes, and their values are too large as long as these nodes have an older release.
-    #[error(
-        "CROSSSLOT Keys in request are kept by different nodes, and their values exceed {mib} MiB: give them a common {{hash tag}}, or \
-         upgrade {0}",
-        mib = OLDER_RELEASE_BYTES_MAX >> 20
-    )]
-    TooLargeForOlderRelease(String),
     /// It has more keys than this, and its changes are too large for that.
     #[error(
         "ERR not done: a transaction or script of more than {0} keys may change {mib} MiB at most; divide it, use a pipeline \
@@ -87,15 +78,12 @@ pub enum TransactionError {
          is the setting transaction-keys-max)"
     )]
     TooManyKeys(usize),
-    /// There are more keys than can be sent at once, which is the first field, and the second would allow parts.
+    /// There are more keys than can be sent at once, which is this, and the quorums do not allow parts.
     #[error(
         "ERR not done: more than {0} keys in one transaction or script; divide it, use a pipeline without MULTI, raise \
-         request_timeout_ms, or {1}"
+         request_timeout_ms, or make write_quorum more than half of replication_factor"
     )]
-    TooManyKeysAtOnce(usize, String),
-    /// Nodes of an earlier release are left in the cluster.
-    #[error("ERR keys of several slots can be updated at once when all nodes run this release; upgrade {0}")]
-    EarlierRelease(String),
+    TooManyKeysAtOnce(usize),
 }
 
 impl ConsistentHashingKvStore {
@@ -107,30 +95,16 @@ impl ConsistentHashingKvStore {
         if slots.iter().all(|slot| *slot == slots[0]) {
             return Ok(());
         }
-        let quorum = self.quorum();
-        match self.have_same_replicas(slots.iter().copied()) {
-            true if quorum.replicas == 1 => return Ok(()),
-            false if quorum.replicas == 1 || 2 * quorum.write <= quorum.replicas => {
-                return Err(TransactionError::DifferentReplicas);
-            }
-            true | false => {}
+        match self.allows_commit_records() || self.have_same_replicas(slots.iter().copied()) {
+            true => Ok(()),
+            false => Err(TransactionError::DifferentReplicas),
         }
-        if self.replica.all_have(Release::Second) {
-            return Ok(());
-        }
-        Err(TransactionError::EarlierRelease(self.names_before(Release::Second)))
-    }
-
-    /// The names of the nodes that have an older release than this one.
-    pub(super) fn names_before(&self, release: Release) -> String {
-        self.replica.nodes_before(release).map(|node| self.name(node)).collect::<Vec<_>>().join(", ")
     }
 
     /// Whether keys in these slots can be updated at once, all or none of them, whatever the size of their values.
     #[must_use]
     pub fn supports_transaction(&self, slots: &[Slot]) -> bool {
-        let is_supported = self.quorum().replicas == 1 || self.replica.all_have(Release::Second);
-        is_supported && self.have_same_replicas(slots.iter().copied())
+        self.have_same_replicas(slots.iter().copied())
     }
 
     /// How many keys a transaction can send at once.
@@ -139,10 +113,10 @@ impl ConsistentHashingKvStore {
         timeout_ms.saturating_mul(KEYS_PER_TIMEOUT_MS)
     }
 
-    /// Whether transactions can travel in parts, which takes a commit record.
-    fn allows_parts(&self) -> bool {
+    /// Whether transactions can have a commit record, which they need for keys with different replicas and to travel in parts.
+    fn allows_commit_records(&self) -> bool {
         let quorum = self.quorum();
-        quorum.replicas > 1 && 2 * quorum.write > quorum.replicas && self.replica.all_have(Release::Third)
+        quorum.replicas > 1 && 2 * quorum.write > quorum.replicas
     }
 
     /// Whether a transaction of so many keys travels in parts.
@@ -151,7 +125,7 @@ impl ConsistentHashingKvStore {
             0 => self.keys_at_once(),
             keys => keys,
         };
-        keys > small_keys_max && self.allows_parts()
+        keys > small_keys_max && self.allows_commit_records()
     }
 
     /// How many of the next items, which have these sizes, make a part.
@@ -175,7 +149,7 @@ impl ConsistentHashingKvStore {
     /// Checks that a transaction may have so many keys.
     pub(super) fn check_key_count(&self, keys: usize) -> Result<(), TransactionError> {
         let keys_max = match self.replica.limits.keys_max.load(Ordering::Relaxed) {
-            0 if keys > self.keys_at_once() && self.allows_parts() => {
+            0 if keys > self.keys_at_once() && self.allows_commit_records() => {
                 usize::try_from(TRANSACTION_KEYS_MAX.max).unwrap_or(usize::MAX)
             }
             0 => self.keys_at_once(),
@@ -183,14 +157,10 @@ impl ConsistentHashingKvStore {
         };
         if keys <= keys_max {
             return Ok(());
-        } else if self.allows_parts() || self.replica.limits.keys_max.load(Ordering::Relaxed) > 0 {
+        } else if self.allows_commit_records() || self.replica.limits.keys_max.load(Ordering::Relaxed) > 0 {
             return Err(TransactionError::TooManyKeys(keys_max));
         }
-        let remedy = match self.replica.all_have(Release::Third) {
-            true => "make write_quorum more than half of replication_factor".to_owned(),
-            false => format!("upgrade {}", self.names_before(Release::Third)),
-        };
-        Err(TransactionError::TooManyKeysAtOnce(keys_max, remedy))
+        Err(TransactionError::TooManyKeysAtOnce(keys_max))
     }
 
     /// Whether the same nodes keep all these slots.
@@ -242,8 +212,7 @@ impl ConsistentHashingKvStore {
     pub(super) fn announce_keys(&self, ballot: Version, keys: Vec<&[u8]>) {
         let replica = &self.replica;
         replica.key_proposers.note(&keys, replica.number, replica.wall.now());
-        let is_told = |&node: &NodeNumber| node != replica.number && replica.peer_has(node, Release::Third);
-        let nodes: Vec<_> = replica.topology.numbers().filter(is_told).collect();
+        let nodes: Vec<_> = replica.topology.numbers().collect();
         self.tell_participants(&nodes, TransactionRequest::Announce { ballot, keys });
     }
 

@@ -22,7 +22,6 @@ use std::vec::IntoIter;
 use bytes::Bytes;
 
 use super::executor::Executor;
-use super::older_releases;
 use super::request::{
     Action, Query, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
     WatchedKey,
@@ -49,18 +48,18 @@ const SCRIPT_HEADER_WORDS: usize = 5;
 const MALFORMED: &str = "ERR syntax error";
 
 impl Update {
-    /// Its words. A script or transaction is marked as open if it `is_open`.
-    pub(super) fn to_words(&self, is_open: bool) -> Cow<'_, [Bytes]> {
+    /// Its words.
+    pub(super) fn to_words(&self) -> Cow<'_, [Bytes]> {
         if let Action::Command(words) = &self.action {
             return words.into();
         }
         let mut words = Vec::new();
-        self.encode(is_open, &mut words);
+        self.encode(&mut words);
         words.into()
     }
 
-    fn encode(&self, is_open: bool, words: &mut Vec<Bytes>) {
-        if is_open && matches!(self.action, Action::Script(_) | Action::Transaction(_)) {
+    fn encode(&self, words: &mut Vec<Bytes>) {
+        if self.is_open() && matches!(self.action, Action::Script(_) | Action::Transaction(_)) {
             let found = if self.traits.contains(Traits::FOUND_KEYS) { &self.keys[..] } else { &[] };
             words.extend([OPEN.into(), numbers([found.len()])]);
             words.extend_from_slice(found);
@@ -78,7 +77,7 @@ impl Update {
                 let header = words.len() - 1;
                 let lengths = numbers(members.iter().map(|member| {
                     let before = words.len();
-                    member.encode(member.is_open(), words);
+                    member.encode(words);
                     words.len() - before
                 }));
                 words[header] = lengths;
@@ -99,7 +98,6 @@ impl Update {
                 let mut rest = words.into_iter().skip(2);
                 lengths.map(|lengths| lengths.into_iter().map(|length| rest.by_ref().take(length).collect()).collect())
             }
-            [name, key, commands] if name == older_releases::SERIES => older_releases::parse_series(key, commands),
             _ => return parse_single(words, protocol, executor),
         };
         let members = members.filter(|members: &Vec<_>| !members.is_empty()).ok_or(MALFORMED)?.into_iter();
@@ -313,7 +311,7 @@ mod tests {
             "RSYNC|k",
         ] {
             let update = Update::parse(words(line), Protocol::Resp3, &OneKey).unwrap();
-            assert_eq!(update.to_words(update.is_open()), words(line));
+            assert_eq!(update.to_words(), words(line));
         }
     }
 
@@ -337,8 +335,6 @@ mod tests {
             "ROPEN|2|a|b",
             "RMANY|",
             "RMANY|3|INCR|k",
-            "RSERIES|k|",
-            "RSERIES|k|\x02\x05RPUSH\x01e\x02\x05RPUSH",
         ] {
             assert_eq!(Update::parse(words(line), Protocol::Resp2, &OneKey), Err(MALFORMED.to_owned()), "{line}");
         }

@@ -200,9 +200,7 @@ fn is_independent_of_placement(request: &PeerRequest<'_>) -> bool {
             | PeerRequest::Heartbeat
             | PeerRequest::Publish(_)
             | PeerRequest::Subscriptions(_)
-            | PeerRequest::Update(
-                UpdateRequest::ForwardReply { .. } | UpdateRequest::ForwardResult { .. } | UpdateRequest::Stop(_)
-            )
+            | PeerRequest::Update(UpdateRequest::ForwardResult { .. } | UpdateRequest::Stop(_))
     )
 }
 

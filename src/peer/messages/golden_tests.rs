@@ -160,7 +160,6 @@ fn updates() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("base-tombstone", UpdateRequest::BaseRecord { record: Record::new(key, None, None), version: base, ballot }),
         ("call", forward(Protocol::Resp2)),
         ("call-resp3", forward(Protocol::Resp3)),
-        ("done", UpdateRequest::ForwardReply { id: 3, reply: b":1\r\n" }),
     ];
     requests.into_iter().map(|(name, request)| (name, PeerRequest::Update(request))).collect()
 }

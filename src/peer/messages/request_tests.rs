@@ -6,6 +6,7 @@ use super::*;
 use crate::codec::Protocol;
 use crate::peer::OmittedValues;
 use crate::peer::Payload;
+use crate::peer::UpdateResult;
 use crate::peer::testing::{decode_requests, versions};
 use crate::record::Record;
 
@@ -94,7 +95,11 @@ fn update(parts: &Parts) -> UpdateRequest<'_> {
             protocol: Protocol::Resp3,
             command: [b"INCR".as_slice(), key].as_slice().into(),
         },
-        _ => UpdateRequest::ForwardReply { id, reply: key },
+        _ => UpdateRequest::ForwardResult {
+            id,
+            result: UpdateResult::Unknown { message: key },
+            versions: [(key, parts.version)].into_iter().collect(),
+        },
     }
 }
 

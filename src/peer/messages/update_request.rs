@@ -86,14 +86,7 @@ pub enum UpdateRequest<'a> {
         /// The client's command.
         command: SmallVec<[&'a [u8]; 4]>,
     },
-    /// The result of an update that the receiver has forwarded: `RDONE id reply`.
-    ForwardReply {
-        /// The `id` of the forwarded update.
-        id: u64,
-        /// The client's reply, as RESP.
-        reply: &'a [u8],
-    },
-    /// The same for peers from the third release on:
+    /// The result of an update that the receiver has forwarded:
     /// `RDONE id end slots (key version)* reply|error`.
     ForwardResult {
         /// The `id` of the forwarded update.
@@ -158,11 +151,6 @@ impl<'a> UpdateRequest<'a> {
                 reply::bulk(out, protocol_word(*protocol));
                 command.iter().for_each(|word| reply::bulk(out, word));
             }
-            Self::ForwardReply { id, reply } => {
-                out.extend_from_slice(b"*3\r\n$5\r\nRDONE\r\n");
-                bulk_number(*id, out);
-                reply::bulk(out, reply);
-            }
             Self::ForwardResult { id, result, versions } => {
                 reply::array(out, 5 + 2 * versions.len());
                 out.extend_from_slice(b"$5\r\nRDONE\r\n");
@@ -203,7 +191,6 @@ impl<'a> UpdateRequest<'a> {
                 let protocol = parse_protocol(protocol).ok_or_else(|| wrong_argument("version of RESP", protocol))?;
                 Ok(Self::Forward { id: parse_id(id)?, protocol, command: command.into() })
             }
-            ("RDONE", &[id, reply]) => Ok(Self::ForwardReply { id: parse_id(id)?, reply }),
             ("RDONE", &[id, end, slots, ref pairs @ .., reply]) if pairs.len().is_multiple_of(2) => {
                 let versions = pairs.chunks_exact(2).map(|pair| Ok((pair[0], parse_version(pair[1])?)));
                 let versions = versions.collect::<Result<_, ParseError>>()?;

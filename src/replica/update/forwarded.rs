@@ -46,14 +46,6 @@ pub struct ForwardedUpdate {
     pub command: Vec<Bytes>,
 }
 
-/// What a proposer has returned for an update.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum ForwardResult {
-    Result(UpdateResult),
-    /// A node of an older release sends only the client's reply.
-    Reply(Bytes),
-}
-
 #[derive(Default)]
 struct IncomingUpdates {
     updates: Vec<ForwardedUpdate>,
@@ -111,7 +103,7 @@ pub struct ForwardedUpdates {
     /// Notified when there is something to drain.
     pub(crate) arrived: Notify,
     /// This node's forwarded updates that wait for their replies, by id, each with its proposer.
-    pending: Mutex<FnvHashMap<u64, (NodeNumber, oneshot::Sender<ForwardResult>)>>,
+    pending: Mutex<FnvHashMap<u64, (NodeNumber, oneshot::Sender<UpdateResult>)>>,
     next_id: AtomicU64,
     stops: Mutex<VecMap<NodeNumber, AnnouncedStop>>,
     /// When each proposer has last renewed a large transaction. The updates that wait for one are not overdue meanwhile.
@@ -238,7 +230,7 @@ impl ForwardedUpdates {
     }
 
     /// Begins forwarding an update of this node. The receiver gets the reply.
-    pub(crate) fn begin(&self, proposer: NodeNumber) -> (PendingForward<'_>, oneshot::Receiver<ForwardResult>) {
+    pub(crate) fn begin(&self, proposer: NodeNumber) -> (PendingForward<'_>, oneshot::Receiver<UpdateResult>) {
         let (sender, receiver) = oneshot::channel();
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         self.pending.lock().insert(id, (proposer, sender));
@@ -267,7 +259,7 @@ impl ForwardedUpdates {
     }
 
     /// Delivers the reply to an update that this node has forwarded.
-    pub(in crate::replica) fn complete(&self, id: u64, result: ForwardResult) {
+    pub(in crate::replica) fn complete(&self, id: u64, result: UpdateResult) {
         let sender = self.pending.lock().remove(&id);
         if let Some((_, sender)) = sender {
             // The session may have stopped waiting just now.
@@ -345,7 +337,7 @@ mod tests {
         assert!(!updates.is_stopping(proposer, old));
         assert_eq!(updates.note_stop(proposer, old), 1);
         let _later = updates.begin(proposer);
-        updates.complete(sent.id, ForwardResult::Reply(Bytes::new()));
+        updates.complete(sent.id, UpdateResult::unchanged(Bytes::new()));
         assert_eq!(updates.note_stop(proposer, old), 0);
         assert!(updates.is_stopping(proposer, old) && !updates.is_stopping(proposer, old.next()));
 
@@ -361,7 +353,7 @@ mod tests {
         let ((first, one), (second, other)) = (updates.begin(NodeNumber(1)), updates.begin(NodeNumber(1)));
         let (first_id, second_id) = (first.id, second.id);
         drop(first);
-        let result = |number| ForwardResult::Reply(format!(":{number}\r\n").into());
+        let result = |number| UpdateResult::unchanged(format!(":{number}\r\n"));
         updates.complete(first_id, result(1));
         updates.complete(second_id, result(2));
         updates.complete(second_id, result(3));

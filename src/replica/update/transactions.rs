@@ -8,12 +8,12 @@ use tokio::time::Instant;
 use super::updates::accept_reply;
 use crate::codec::LARGE_BULK_BYTES;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{ArrivedValue, Intent, PeerReply, Question, Release, TransactionRequest, TransactionWrite};
+use crate::peer::{ArrivedValue, Intent, PeerReply, Question, TransactionRequest, TransactionWrite};
 use crate::record::Record;
 use crate::replica::Replica;
 use crate::replica::requests::payloads::{ReceivedValue, UnknownValue};
 use crate::ring::{NodeNumber, Slot};
-use crate::store::{Decided, IntentPart, PartResult, RevertResult, UpdateWrite, is_commit_record, is_large_record};
+use crate::store::{Decided, IntentPart, PartResult, RevertResult, UpdateWrite, is_large_record};
 use crate::time::UnixMs;
 use crate::version::Version;
 
@@ -140,11 +140,11 @@ impl Replica {
         self.store.has_intents() && self.must_defer(key, version) && !is_on(Mutation::DeferredWriteIsRead)
     }
 
-    /// A node of an earlier release would take a deferred ack for a refusal. If write quorums do not meet, nothing is gained.
+    /// If write quorums do not meet, nothing is gained.
     #[cold]
     fn must_defer(&self, key: &[u8], version: Version) -> bool {
         let quorum = self.topology.quorum;
-        self.store.defers(key, version) && 2 * quorum.write > quorum.replicas && self.all_have(Release::Third)
+        self.store.defers(key, version) && 2 * quorum.write > quorum.replicas
     }
 
     /// Whether enough replicas of each key are reachable and in sync for an update, as far as known here. The commit record of a
@@ -255,22 +255,8 @@ impl Replica {
     pub(crate) fn settle_abandoned(&self, now: UnixMs) {
         let patience_ms = self.config.request_timeout_ms;
         self.store.large_intents().drop_incomplete(self.is_abandoned(patience_ms, 0, now));
-        if self.store.has_intents() && !self.all_have(Release::Second) {
-            self.unlock_single_keys();
-        }
         for keys in self.store.abandoned_transactions(self.is_abandoned(patience_ms, 0, now)) {
             self.settle(keys, patience_ms, now);
-        }
-    }
-
-    /// Drops the intents of updates of one key, which nothing can settle beside a node of the first release. Their promises
-    /// keep them safe. A key that is left of a larger transaction has another slot than its commit record.
-    fn unlock_single_keys(&self) {
-        for (ballot, _, keys) in self.store.undecided_transactions() {
-            let has_one_key = keys.iter().filter(|key| !is_commit_record(key)).count() == 1;
-            if has_one_key && keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])) {
-                self.store.resolve_transaction(ballot, false);
-            }
         }
     }
 

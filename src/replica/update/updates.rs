@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{ArrivedValue, Format, OmittedValues, Payload, PeerReply, UpdateRequest, WireRecord};
 use crate::record::Record;
+use crate::replica::Replica;
 use crate::replica::requests::payloads::{LargeRecord, ReceivedValue, Trees, UnknownValue, encode_lookup, share};
-use crate::replica::{ForwardResult, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{
     AcceptResult, CopyResult, Lookup, NewRecord, PrepareResult, StoredRecord, UpdateWrite, WriteResult,
@@ -71,15 +71,11 @@ impl Replica {
                 let command = command.iter().map(|word| share(word, values));
                 self.forwarded.enqueue(from, id, protocol, command).encode(out);
             }
-            UpdateRequest::ForwardReply { id, reply } => {
-                self.forwarded.complete(id, ForwardResult::Reply(share(reply, values)));
-                PeerReply::Ok.encode(out);
-            }
             UpdateRequest::ForwardResult { id, result, versions } => {
                 for (key, version) in versions {
                     self.expect_version(key, version, now);
                 }
-                self.forwarded.complete(id, ForwardResult::Result(result.with_bytes(share(result.bytes(), values))));
+                self.forwarded.complete(id, result.with_bytes(share(result.bytes(), values)));
                 PeerReply::Ok.encode(out);
             }
             UpdateRequest::Stop(incarnation) => {

@@ -91,7 +91,7 @@ impl Computed {
         if let Some((Some(value), _)) = &content {
             let long =
                 record.as_ref().filter(|record| record.value().is_some_and(|value| value.byte_len() >= LONG_BYTES));
-            encoded = long.and_then(StoredRecord::to_value).and_then(|before| delta_of(replica, &before, value));
+            encoded = long.and_then(StoredRecord::to_value).and_then(|before| delta_of(&before, value));
             if encoded.as_ref().map_or_else(|| value.as_ref().byte_len(), |delta| delta.bytes.len()) > PAYLOAD_BYTES_MAX
             {
                 return None;

@@ -70,7 +70,7 @@ impl UpdateEngine {
             && record.is_some_and(|record| record.value().is_some_and(|value| !fits_in_hint(value)))
     }
 
-    /// Whether the cluster's quorums and releases allow updates in one round.
+    /// Whether the cluster's quorums allow updates in one round.
     pub(super) fn allows_one_round(&self) -> bool {
         let quorum = self.coordinator.quorum();
         quorum.write == 2 && quorum.replicas <= 3 && self.replica.has_one_round_updates()

@@ -449,7 +449,7 @@ impl RoundKey {
                 let computed = self.computed.as_ref().filter(|_| self.is_committed);
                 let version =
                     computed.map(|computed| (self.slot, &self.name, self.ballot.unwrap_or(computed.base.version)));
-                for_peers.push(replica, (node, id), (Some(&update.command), result), version.into_iter());
+                for_peers.push(replica, (node, id), result, version.into_iter());
             }
         }
     }

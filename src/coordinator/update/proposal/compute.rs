@@ -19,7 +19,6 @@ use crate::coordinator::update::workspace::{Stop, Workspace};
 use crate::coordinator::{Action, UpdateEngine};
 use crate::handler::Interruption;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::Release;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
@@ -188,10 +187,9 @@ impl Proposal {
                 return false;
             }
             let slots: Vec<Slot> = names.iter().map(|name| Slot::of_key(name)).collect();
-            let may_take = engine.replica.all_have(Release::Second)
-                && coordinator
-                    .check_transaction(&ascending_slots(slots.iter().copied().chain([self.keys[0].slot])))
-                    .is_ok()
+            let may_take = coordinator
+                .check_transaction(&ascending_slots(slots.iter().copied().chain([self.keys[0].slot])))
+                .is_ok()
                 && coordinator.check_key_count(self.keys.len() + taken.len()).is_ok()
                 && engine.queues.try_acquire(&names, update.arrived_at);
             let options = PrepareOptions::TENTATIVE;

@@ -315,18 +315,14 @@ impl Proposal {
     }
 
     fn compute_separate_writes(&mut self, engine: &UpdateEngine) -> Vec<SeparateWrite> {
-        if self.refuse_for_older_release(engine) {
-            return Vec::new();
-        }
         self.keys.iter_mut().for_each(|key| key.find_value(engine, self.settles));
         if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
             return Vec::new();
         }
         let needed = usize::from(engine.coordinator.quorum().update_quorum());
-        self.is_preliminary = self.rewrite_base_first(engine, needed);
+        self.is_preliminary = self.rewrite_base_first(needed);
         let goes_on = self.is_preliminary
             || self.apply_updates(engine)
-                && !self.refuse_for_older_release(engine)
                 && if self.settles { self.apply_commit_records() } else { self.fill_commit_record(engine, needed) };
         if !goes_on {
             return Vec::new();

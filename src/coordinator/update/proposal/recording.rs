@@ -17,11 +17,10 @@ use crate::coordinator::update::commit_record::{self, RecordedWrite};
 use crate::coordinator::update::key_write::{KeyContent, delta_of};
 use crate::coordinator::update::prepare::{LONG_BYTES, PreparedKey};
 use crate::coordinator::update::result::refused;
-use crate::coordinator::update::transaction::{OLDER_RELEASE_BYTES_MAX, RECORDED_BYTES_MAX};
+use crate::coordinator::update::transaction::RECORDED_BYTES_MAX;
 use crate::coordinator::{TransactionError, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Format, Payload, ReadRecord, ReadValue, Release};
-use crate::replica::Replica;
+use crate::peer::{Format, Payload, ReadRecord, ReadValue};
 use crate::store::Body;
 use crate::time::UnixMs;
 use crate::value::Value;
@@ -31,24 +30,6 @@ const PROLONGED_BYTES_MAX: usize = 64 << 10;
 const PROLONGED_LIFE_MS_MIN: u64 = 60_000;
 
 impl Proposal {
-    /// Ends a distributed transaction whose values are too large for a node of an older release. Returns whether it has.
-    pub(super) fn refuse_for_older_release(&mut self, engine: &UpdateEngine) -> bool {
-        let bytes = |key: &ProposalKey| match &key.state {
-            KeyState::Seen { content: (Some(value), _), .. } => value.as_ref().byte_len(),
-            KeyState::Seen { prepared, .. } => base_bytes(prepared),
-            _ => 0,
-        };
-        let is_refused = self.is_distributed
-            && !self.settles
-            && !engine.replica.all_have(Release::Third)
-            && self.keys.iter().map(bytes).sum::<usize>() > OLDER_RELEASE_BYTES_MAX;
-        if is_refused {
-            let nodes = engine.coordinator.names_before(Release::Third);
-            self.refuse(engine, &TransactionError::TooLargeForOlderRelease(nodes));
-        }
-        is_refused
-    }
-
     /// Ends a single update with an error, and has the members of a group proposed again one by one.
     fn refuse(&mut self, engine: &UpdateEngine, error: &TransactionError) {
         if !self.divide(engine) {
@@ -62,12 +43,12 @@ impl Proposal {
 
     /// Before a distributed transaction is computed: if too few replicas show one of its long values, the attempt only writes
     /// that one again. Returns whether it does.
-    pub(super) fn rewrite_base_first(&mut self, engine: &UpdateEngine, needed: usize) -> bool {
+    pub(super) fn rewrite_base_first(&mut self, needed: usize) -> bool {
         let has_rare_base = |key: &ProposalKey| match &key.state {
             KeyState::Seen { prepared, .. } => prepared.holder_count() < needed && base_bytes(prepared) >= LONG_BYTES,
             _ => false,
         };
-        let has_deltas = self.is_distributed && !self.settles && engine.replica.all_have(Release::Third);
+        let has_deltas = self.is_distributed && !self.settles;
         let Some(first) = self
             .keys
             .iter()
@@ -104,10 +85,10 @@ impl Proposal {
             self.keys[place].state = KeyState::Done;
             return true;
         }
-        let (now, has_deltas) = (engine.replica.wall.now(), engine.replica.all_have(Release::Third));
-        let delta = |prepared, content| has_deltas.then(|| recorded_delta(&engine.replica, prepared, content, now))?;
-        let writes: Vec<_> =
-            written.map(|(key, prepared, content)| (key, prepared, content, delta(prepared, content))).collect();
+        let now = engine.replica.wall.now();
+        let writes: Vec<_> = written
+            .map(|(key, prepared, content)| (key, prepared, content, recorded_delta(prepared, content, now)))
+            .collect();
         let sizes = writes.iter().map(|(key, _, (value, _), delta)| match delta {
             Some(delta) => key.name.len() + delta.bytes.len(),
             None => key.name.len() + value.as_ref().map_or(0, |value| value.as_ref().byte_len()),
@@ -236,12 +217,7 @@ fn base_bytes(prepared: &PreparedKey) -> usize {
 }
 
 /// The delta that stands for a write in the commit record, if one may.
-fn recorded_delta(
-    replica: &Replica,
-    prepared: &PreparedKey,
-    (value, expires_at): &KeyContent,
-    now: UnixMs,
-) -> Option<Payload> {
+fn recorded_delta(prepared: &PreparedKey, (value, expires_at): &KeyContent, now: UnixMs) -> Option<Payload> {
     let newest = prepared.newest.as_ref()?;
     let (base, value): (&Value, _) = (newest.value.as_ref()?.whole()?, value.as_ref()?);
     let lasts = |base_expires_at: UnixMs| {
@@ -249,5 +225,5 @@ fn recorded_delta(
             || base_bytes(prepared) > PROLONGED_BYTES_MAX && base_expires_at.0 >= now.0 + PROLONGED_LIFE_MS_MIN
     };
     (base.as_ref().ends_at(newest.expires_at).is_none_or(lasts) || is_on(Mutation::RecordedBaseMayExpire))
-        .then(|| delta_of(replica, base, value))?
+        .then(|| delta_of(base, value))?
 }

@@ -13,7 +13,6 @@ use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
 use crate::coordinator::{QuorumError, Traits, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::Release;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{is_commit_record, is_large_record};
 use crate::version::Version;
@@ -34,8 +33,7 @@ impl Proposal {
                 || engine.coordinator.check_key_count(self.keys.len()).is_err() && self.is_divisible()
         };
         let locks_only_key = self.must_lock_only_key(engine);
-        // With nodes of an earlier release, keys of one slot are written one by one.
-        if self.keys.len() == 1 && !locks_only_key || is_divided() || !replica.all_have(Release::Second) {
+        if self.keys.len() == 1 && !locks_only_key || is_divided() {
             if let Some(record) = self.own_record.take_if(|_| self.is_too_large_to_record) {
                 self.keys.retain(|key| key.name != record);
                 self.is_distributed = false;
@@ -65,11 +63,7 @@ impl Proposal {
             false => engine.coordinator.replicas_of(self.keys.iter().map(|key| key.slot)),
         };
         if is_large {
-            let takes_part = |node| {
-                engine.is_linked(node)
-                    && replica.peer_has(node, Release::Third)
-                    && !(self.settles && replica.is_peer_syncing(node))
-            };
+            let takes_part = |node| engine.is_linked(node) && !(self.settles && replica.is_peer_syncing(node));
             participants.retain(|&mut node| node == replica.number || takes_part(node));
         }
         self.transaction = Some(Arc::new(TransactionKeys {
@@ -90,7 +84,6 @@ impl Proposal {
             && !self.settles
             && 2 * quorum.write > quorum.replicas
             && engine.replica.is_degraded()
-            && engine.replica.all_have(Release::Third)
     }
 
     /// Whether its keys may be written one by one if they cannot be a transaction.
@@ -195,7 +188,6 @@ impl Proposal {
                 .updates
                 .iter()
                 .all(|update| !matches!(update.reply_to, super::ReplyTo::Discard) && !update.has_left_write)
-            && replica.all_have(Release::Second)
             && engine.is_linked(other)
     }
 
