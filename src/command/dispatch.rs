@@ -381,7 +381,7 @@ impl Context<'_> {
             }
             Id::ConfigRewrite => config_set::rewrite(self),
             Id::ConfigSet => config_set::set(self),
-            Id::FunctionDelete => functions::delete(self),
+            Id::FunctionDelete => Ok(functions::delete(self)),
             Id::FunctionDump => Ok(functions::dump()),
             Id::FunctionFlush => functions::flush(self),
             Id::FunctionList => functions::list(self),

@@ -81,13 +81,6 @@ struct Window {
 }
 
 impl Tracking {
-    /// The clients that track keys, and those that receive their invalidations.
-    pub fn clients(&self) -> BTreeSet<u64> {
-        let trackers = &self.0.lock().trackers;
-        let receivers = trackers.values().filter_map(|tracker| Some(tracker.redirect.as_ref()?.id));
-        trackers.keys().copied().chain(receivers).collect()
-    }
-
     /// Returns whether the client is new.
     pub(crate) fn insert(&self, client: u64, tracker: Tracker) -> bool {
         let mut table = self.0.lock();

@@ -1,8 +1,7 @@
 //! Watches the cluster for the Sentinel port: exchanges reports with the peers, and keeps the view up to date.
 //!
 //! A node sends its report when that changes, and four times in each `request_timeout`. A node without a Sentinel port
-//! takes part while a peer has one, so a cluster without any sends nothing. Nodes of earlier releases are
-//! sent nothing either, and are never the master: they lack ROLE, which clients ask of a master.
+//! takes part while a peer has one, so a cluster without any sends nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use super::choice::Knowledge;
 use super::report::{PeerReports, Report};
 use super::view::{OtherSentinel, View};
 use crate::command::{ReportExchange, Server, not_ready_reason};
-use crate::peer::{LinkState, PeerReply, PeerResponse, Release};
+use crate::peer::{PeerReply, PeerResponse};
 use crate::ring::NodeNumber;
 use crate::topology::{Member, Role};
 use crate::vec_map::VecMap;
@@ -151,7 +150,8 @@ impl Monitor {
     }
 
     fn knowledge(&self, State { own, peers }: &mut State) -> Knowledge {
-        let (replica, linked) = (&self.server.replica, linked_peers(&self.server));
+        let replica = &self.server.replica;
+        let linked: BTreeSet<_> = self.server.coordinator.publishing_nodes().collect();
         peers.retain(&linked, |node| replica.topology.member(node).is_some());
         Knowledge {
             me: replica.number,
@@ -232,7 +232,8 @@ struct ReportSender {
 
 impl ReportSender {
     fn send(&mut self, server: &Server, report: &Report) {
-        let (peers, linked) = (&server.coordinator.peers, linked_peers(server));
+        let peers = &server.coordinator.peers;
+        let linked: BTreeSet<_> = server.coordinator.publishing_nodes().collect();
         self.sent.retain(|node, _| linked.contains(node));
         for node in linked {
             let sent = (peers.incarnation(node), report.version);
@@ -242,12 +243,6 @@ impl ReportSender {
             }
         }
     }
-}
-
-/// The peers that can be asked for their reports.
-fn linked_peers(Server { replica, coordinator, .. }: &Server) -> BTreeSet<NodeNumber> {
-    let is_up = |node| node != replica.number && coordinator.peers.link_state(node) == LinkState::Up;
-    replica.topology.numbers().filter(|&node| is_up(node) && replica.peer_has(node, Release::Third)).collect()
 }
 
 fn log_change(before: &View, view: &View) {

@@ -10,7 +10,6 @@ use crate::command::catalog::table;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
-use crate::peer::Release;
 use crate::version::Version;
 
 use super::command_rules::commands_in;
@@ -77,18 +76,12 @@ fn write_selector(out: &mut Vec<u8>, selector: &Selector) {
 
 /// ACL SETUSER: creates or changes a user by all of the rules, or by none.
 pub(in crate::command) fn set_user(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let (name, replica) = (context.request.arg(2), &context.server.replica);
+    let name = context.request.arg(2);
     if !is_word(name) {
         return Err(CommandError::text("ERR Usernames can't contain spaces or null characters"));
     }
     let rules = join_selectors(context.request.args().skip(3))
         .map_err(|word| quoting("Unmatched parenthesis in acl selector starting at", word, "."))?;
-    if let Some(node) = replica.nodes_before(Release::Second).next() {
-        let node = replica.topology.name(node);
-        return Err(CommandError::text(format!(
-            "ERR {node} runs an earlier release, which has no users; upgrade it first"
-        )));
-    }
     let source = RuleSource::Operator(context.server.users().pubsub_default());
     let generation = context.server.users().generation();
     context.server.users().change(name, new_version(context), |mut user| {

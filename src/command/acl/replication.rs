@@ -18,7 +18,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{Exchange, LinkState, PeerMessage, PeerReply, Release, UserDirectory};
+use crate::peer::{Exchange, LinkState, PeerMessage, PeerReply, UserDirectory};
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
 
@@ -31,9 +31,11 @@ const SAVE_RETRY: Duration = Duration::from_secs(10);
 
 /// The peers that can be sent changes now.
 fn linked(coordinator: &ConsistentHashingKvStore) -> impl Iterator<Item = NodeNumber> {
-    coordinator.replica.topology.numbers().filter(|&node| {
-        coordinator.peers.link_state(node) == LinkState::Up && coordinator.replica.peer_has(node, Release::Second)
-    })
+    coordinator
+        .replica
+        .topology
+        .numbers()
+        .filter(|&node| coordinator.peers.link_state(node) == LinkState::Up && node != coordinator.replica.number)
 }
 
 fn send(coordinator: &ConsistentHashingKvStore, to: NodeNumber, changes: &[u8]) -> Exchange {

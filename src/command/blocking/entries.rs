@@ -9,7 +9,6 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use crate::command::server::Server;
-use crate::peer::Release;
 use crate::ring::{NodeNumber, Slot};
 use crate::vec_map::VecMap;
 
@@ -56,7 +55,6 @@ pub(super) async fn keep_renewed(server: &Server) {
 
 /// Renews the entries of these clients, and moves those whose queue is at another node now.
 fn renew(server: &Server, waits: &[Arc<Wait>]) {
-    let replica = &server.replica;
     let mut by_node = VecMap::<NodeNumber, Vec<(WaiterId, Bytes)>>::new();
     for wait in waits {
         let mut entries = wait.entries.lock();
@@ -66,9 +64,7 @@ fn renew(server: &Server, waits: &[Arc<Wait>]) {
         for (position, node) in wait.command.keys.clone().zip(&mut entries.nodes) {
             let key = &wait.command.words[position];
             match queue_node(server, key) {
-                Some(same)
-                    if *node == Some(same) && (same == replica.number || replica.peer_has(same, Release::Third)) =>
-                {
+                Some(same) if *node == Some(same) => {
                     by_node.get_or_insert_default(same).push((wait.id, key.clone()));
                 }
                 first => place(server, wait, position, node, first),

@@ -3,7 +3,7 @@
 //! | request | meaning |
 //! |---|---|
 //! | `RBLOCK WAIT began client key word ...` | adds or renews an entry, with the client's command for this key |
-//! | `RBLOCK RENEW began client key [began client key ...]` | renews entries; from the third release on |
+//! | `RBLOCK RENEW began client key [began client key ...]` | renews entries |
 //! | `RBLOCK DONE began client key` | removes an entry |
 //! | `RBLOCK WAKE began client key` | the other way: the key has something for this client |
 //! | `RBLOCK LOST began client key` | the other way, after RENEW: this entry has to be added again |

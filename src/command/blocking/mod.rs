@@ -18,7 +18,7 @@ pub(super) mod specs;
 mod wait;
 mod waking;
 
-use super::catalog::spec::{Blocking, CommandSpec, Release};
+use super::catalog::spec::{Blocking, CommandSpec};
 use super::context::{Context, Flow};
 use super::errors::CommandError;
 use super::updates::require_release;
@@ -45,8 +45,6 @@ impl Context<'_> {
             // The replies before it must not wait with it.
             Some(_) if !self.batch.is_empty() => Ok(Flow::Barrier),
             Some(command) => {
-                // Nodes of the first release keep no wait queues.
-                self.server.replica.require(Release::Second, "collections").map_err(CommandError::text)?;
                 require_release(&self.server.replica, spec, self.request.args())?;
                 Ok(Flow::Block(Box::new(command)))
             }

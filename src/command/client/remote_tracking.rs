@@ -36,17 +36,6 @@ const LEASE_TIMEOUTS: u32 = 3;
 /// The changes of this time share a message, after one that was sent at once.
 const REPORT_PAUSE: Duration = Duration::from_millis(1);
 
-/// Fails unless this node can learn of the changes of all keys.
-pub(super) fn check_release(server: &Server) -> Result<(), CommandError> {
-    match server.replica.topology.is_fully_replicated() {
-        true => Ok(()),
-        false => server
-            .replica
-            .require(Release::Third, "CLIENT TRACKING of keys that other nodes keep")
-            .map_err(CommandError::text),
-    }
-}
-
 /// Whether this node hears of the changes of all keys. CLIENT TRACKING ON is confirmed only then.
 pub(super) fn is_informed(Server { replica, .. }: &Server) -> bool {
     replica.topology.is_fully_replicated() || !replica.store.observers().watchers.own_leases.lock().is_empty()
@@ -72,9 +61,7 @@ async fn keep_watching(server: &Server) {
             leases.retain(|&node, _| is_watching && replica.topology.member(node).is_some());
             is_watching
         };
-        if is_watching && check_release(server).is_err() {
-            close_trackers(server);
-        } else if is_watching {
+        if is_watching {
             renew_leases(server).await;
         }
         if has_moved && (is_watching || was_watching) {
@@ -82,18 +69,6 @@ async fn keep_watching(server: &Server) {
         }
         was_watching = is_watching;
     }
-}
-
-/// Closes the connections that track keys, as a node of an older release would leave them untold. Clients empty their caches
-/// when such a connection breaks.
-fn close_trackers(server: &Server) {
-    let trackers = server.replica.store.observers().tracking.clients();
-    server
-        .clients
-        .all()
-        .iter()
-        .filter(|client| trackers.contains(&client.id))
-        .for_each(|client| client.kill_token.kill());
 }
 
 /// Asks all peers for their leases, and invalidates all keys if one is not the same as before.

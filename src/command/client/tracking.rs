@@ -40,7 +40,7 @@ pub(crate) fn tracking(context: &mut Context<'_>) -> Result<Flow, CommandError> 
         options.redirect.filter(|_| remote.is_none()).map(|id| redirect::local_feed(server, id).ok_or(NO_RECEIVER));
     let mut redirect = local.transpose().map_err(CommandError::text)?.as_ref().map(Redirect::local);
     match request.arg(2).to_ascii_lowercase().as_slice() {
-        b"on" => remote_tracking::check_release(server)?,
+        b"on" => {}
         b"off" => {
             server.replica.store.observers().remove_tracker(client.id);
             if let Some(subscriber) = &mut context.state.subscriber {

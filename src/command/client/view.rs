@@ -1,8 +1,8 @@
 //! The client view of a connection, and what the view `single` means for commands on other clients.
 //!
 //! Behind a balancer a client does not know its node, so in that view CLIENT LIST and KILL cover all nodes. They are passed
-//! on as `RCLIENTS LIST|KILL argument..`, to which a node replies with its lines or its count. Nodes that do not answer, and
-//! those of earlier releases, are left out. `RCLIENTS UNBLOCK argument..` goes only to the node that the id belongs to.
+//! on as `RCLIENTS LIST|KILL argument..`, to which a node replies with its lines or its count. Nodes that do not answer
+//! are left out. `RCLIENTS UNBLOCK argument..` goes only to the node that the id belongs to.
 
 use crate::codec::{Request, reply};
 use crate::command::context::{Context, Flow};
@@ -41,8 +41,7 @@ pub(super) struct Forwarded(Vec<Exchange>);
 
 impl Forwarded {
     pub(super) fn send(server: &Server, request: &Request<'_>) -> Self {
-        let nodes = server.coordinator.publishing_nodes().filter(|&node| server.replica.peer_has(node, Release::Third));
-        Self::send_to(server, nodes, request)
+        Self::send_to(server, server.coordinator.publishing_nodes(), request)
     }
 
     pub(super) fn send_to(server: &Server, nodes: impl Iterator<Item = NodeNumber>, request: &Request<'_>) -> Self {

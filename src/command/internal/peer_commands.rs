@@ -85,19 +85,19 @@ fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) -> Flo
         Ok(request @ (PeerRequest::Read { key } | PeerRequest::ReadWhole { key })) => {
             let trees = if matches!(request, PeerRequest::Read { .. }) { Trees::Summarized } else { Trees::Whole };
             if let Some(large) = replica.read((peer, context.slot), key, trees, context.now, &mut context.batch.out) {
-                value_transfer::reply_large(context, peer, key, &large);
+                value_transfer::reply_large(context, key, &large);
             }
         }
         Ok(PeerRequest::ReadHeld { key }) => {
             if let Some(large) = replica.read_held(context.slot, key, context.now, &mut context.batch.out) {
-                value_transfer::reply_large(context, peer, key, &large);
+                value_transfer::reply_large(context, key, &large);
             }
         }
         Ok(PeerRequest::Update(UpdateRequest::Prepare { key, ballot, force, omitted })) => {
             if let Some(large) =
                 replica.reply_to_prepare(key, (ballot, force), omitted, context.now, &mut context.batch.out)
             {
-                value_transfer::reply_large(context, peer, key, &large);
+                value_transfer::reply_large(context, key, &large);
             }
         }
         Ok(request @ (PeerRequest::Update(UpdateRequest::Accept { .. }) | PeerRequest::Transaction(_)))

@@ -7,9 +7,7 @@ use smallvec::SmallVec;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
 use crate::command::context::{Context, Flow};
-use crate::peer::{
-    ArrivedValue, Format, OfferedRecord, Payload, PeerReply, PeerRequest, Release, ValueRequest, encode_offer,
-};
+use crate::peer::{ArrivedValue, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ValueRequest, encode_offer};
 use crate::record::Record;
 use crate::replica::{LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -94,17 +92,16 @@ fn serve_with_values(
     Flow::Next
 }
 
-/// Replies to a read whose value is too large to be copied. A peer that can fetch values in chunks is offered a very
-/// large one; otherwise the value is sent as a whole.
+/// Replies to a read whose value is too large to be copied. A very large one is offered to be fetched in chunks.
 #[cold]
-pub(crate) fn reply_large(context: &mut Context<'_>, peer: NodeNumber, key: &[u8], record: &LargeRecord) {
-    let (replica, out) = (&context.server.replica, &mut context.batch.out);
+pub(crate) fn reply_large(context: &mut Context<'_>, key: &[u8], record: &LargeRecord) {
+    let out = &mut context.batch.out;
     let &LargeRecord { version, expires_at, ref value } = record;
     let format = Format::of(value.as_ref());
     let bytes_min = if format == Format::String { LARGE_BULK_BYTES } else { OFFERED_COLLECTION_BYTES_MIN };
     let unsent = Encoder::new(value.clone());
     let bytes = unsent.remaining();
-    if bytes < bytes_min || !replica.peer_has(peer, Release::Second) {
+    if bytes < bytes_min {
         PeerReply::encode_record_head(version, expires_at, format, out);
         return context.batch.push_large_value(Payload::of(value).bytes.into());
     }

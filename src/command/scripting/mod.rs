@@ -26,13 +26,12 @@ use smallvec::SmallVec;
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{Action, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update, off_thread};
 use crate::database::Database;
-use crate::peer::{Exchange, LinkState, PeerReply, Release};
+use crate::peer::{Exchange, PeerReply, Release};
 use crate::ring::NodeNumber;
 use crate::script::{self, Library, ScriptDigest};
 
 use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec};
-use super::catalog::table;
 use super::client::state::SessionState;
 use super::context::{Context, Flow};
 use super::deferred::{DeferredContext, infallible};
@@ -48,7 +47,7 @@ pub(super) use run::{apply, execute};
 
 /// Between nodes: a script for the receiver's cache, none to empty it, or `GET` and the SHA1 of one to return.
 const CACHE_COMMAND: &[u8] = b"RSCRIPT";
-/// Its arguments that end the receiver's slow scripts, from the third release on. The reply is their number.
+/// Its arguments that end the receiver's slow scripts. The reply is their number.
 const KILL: &[&[u8]] = &[b"KILL", b"ALL"];
 /// Those that ask it for a running function. The reply is the description for a client of that protocol, or nil.
 const fn running_request(protocol: Protocol) -> &'static [&'static [u8]] {
@@ -137,7 +136,9 @@ impl Context<'_> {
     pub(super) fn script_exists(&mut self) -> Flow {
         let Self { server, request, .. } = *self;
         let digests: Vec<Bytes> = (2..request.len()).map(|argument| request.bytes(argument)).collect();
-        if linked_nodes(server).next().is_some() && !unknown_digests(server, request.args().skip(2)).is_empty() {
+        if server.coordinator.publishing_nodes().next().is_some()
+            && !unknown_digests(server, request.args().skip(2)).is_empty()
+        {
             return Flow::defer(move |DeferredContext { server, batch, .. }| {
                 infallible(find(server, digests, &mut batch.out))
             });
@@ -173,8 +174,7 @@ impl Context<'_> {
     /// SCRIPT KILL: ends the slow scripts of all nodes. Nothing of them is done, so those that have written can be ended, too.
     pub(super) fn script_kill(&mut self) -> Result<Flow, CommandError> {
         let server = self.server;
-        let nodes = linked_nodes(server).filter(|&node| server.replica.peer_has(node, Release::Third));
-        let exchanges: Vec<_> = nodes.map(|node| send(server, node, KILL)).collect();
+        let exchanges: Vec<_> = server.coordinator.publishing_nodes().map(|node| send(server, node, KILL)).collect();
         let mut has_killed = server.replica.limits.kill_runs() > 0;
         if exchanges.is_empty() {
             return has_killed.then(|| self.ok()).ok_or(CommandError::NoScriptRuns);
@@ -202,20 +202,9 @@ fn update_of(server: &Server, call: ScriptCall, protocol: Protocol) -> Update {
     let is_open = server.replica.topology.is_single_node()
         || call.key_count == 0
         || !source.is_some_and(declared::uses_only_declared_keys);
-    let (keys, mut traits) = (call.keys().into(), if is_open { Traits::OPEN } else { Traits::empty() });
-    // An older proposer would call these unknown. This node has the global, and tells which nodes to upgrade for a command.
-    if !server.replica.all_have(Release::Third) && source.is_some_and(mentions_new_name) {
-        traits |= Traits::PROPOSE_LOCALLY;
-    }
+    let keys = call.keys().into();
+    let traits = if is_open { Traits::OPEN } else { Traits::empty() };
     Update::new(Action::Script(Arc::new(call)), keys, traits, protocol)
-}
-
-/// Whether the text of a script contains the global `server`, or the name of a command that needs this release.
-#[cold]
-fn mentions_new_name(source: &[u8]) -> bool {
-    let commands = table::everything().filter(|spec| spec.needs == Release::Third).map(CommandSpec::short_name);
-    let mut names = commands.chain(["server"]);
-    names.any(|name| source.windows(name.len()).any(|word| word.eq_ignore_ascii_case(name.as_bytes())))
 }
 
 /// The call that EVAL, FCALL or a variant asks for with a script, its SHA1 or the name of a function, a number of keys,
@@ -275,7 +264,6 @@ fn find_function(
     name: &Bytes,
     key_count: Result<usize, CommandError>,
 ) -> Result<(ScriptCode, usize), CommandError> {
-    functions::commands::require_release(server)?;
     let library = server.libraries.find(name).map(|found| found.origin);
     if library.is_none() && (key_count.is_err() || Library::valid_name(name).is_none()) {
         return Err(CommandError::text(FUNCTION_NOT_FOUND));
@@ -317,7 +305,7 @@ pub(super) fn unknown_digests<'a>(server: &Server, words: impl Iterator<Item = &
 /// Copies scripts from the first nodes that have them.
 pub(super) async fn fetch(server: &Server, digests: HashSet<ScriptDigest>) {
     for digest in digests {
-        let nodes: Vec<_> = peers::alive(&server.coordinator, Release::Second).collect();
+        let nodes: Vec<_> = peers::alive(&server.coordinator, Release::Third).collect();
         for node in nodes {
             let exchange = send(server, node, &[b"GET", digest.to_string().as_bytes()]);
             if let Some(PeerReply::Text(source)) = exchange.await.replies.first() {
@@ -342,14 +330,6 @@ fn write_known(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {
     }
 }
 
-/// The other nodes that can be reached and know of scripts.
-fn linked_nodes(server: &Server) -> impl Iterator<Item = NodeNumber> {
-    let (replica, peers) = (&server.replica, &server.coordinator.peers);
-    replica.topology.numbers().filter(move |&node| {
-        node != replica.number && peers.link_state(node) == LinkState::Up && replica.peer_has(node, Release::Second)
-    })
-}
-
 fn send(server: &Server, to: NodeNumber, arguments: &[&[u8]]) -> Exchange {
     server.coordinator.peers.exchange(to, peers::request(CACHE_COMMAND, arguments))
 }
@@ -359,8 +339,8 @@ async fn running_function(server: &Server, protocol: Protocol) -> Option<Bytes> 
     if let Some(own) = server.libraries.running.describe(protocol) {
         return Some(own);
     }
-    let nodes = linked_nodes(server).filter(|&node| server.replica.peer_has(node, Release::Third));
-    let exchanges: Vec<_> = nodes.map(|node| send(server, node, running_request(protocol))).collect();
+    let exchanges: Vec<_> =
+        server.coordinator.publishing_nodes().map(|node| send(server, node, running_request(protocol))).collect();
     for exchange in exchanges {
         if let Some(PeerReply::Text(description)) = exchange.await.replies.pop() {
             return Some(description);
@@ -373,7 +353,8 @@ async fn running_function(server: &Server, protocol: Protocol) -> Option<Bytes> 
 pub(super) async fn change_caches(server: &Server, change: CacheChange, out: &mut Vec<u8>) {
     let replica = &server.replica;
     let source = if let CacheChange::Add(source) = &change { Some(&**source) } else { None };
-    let exchanges: Vec<_> = linked_nodes(server).map(|node| (node, send(server, node, source.as_slice()))).collect();
+    let exchanges: Vec<_> =
+        server.coordinator.publishing_nodes().map(|node| (node, send(server, node, source.as_slice()))).collect();
     for (node, exchange) in exchanges {
         let replies = exchange.await.replies;
         if replies.first() != Some(&PeerReply::Ok) {

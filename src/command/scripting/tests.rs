@@ -8,7 +8,6 @@ use crate::command::transaction::context::is_about_node;
 use crate::command::updates::Commands;
 use crate::coordinator::{Executor, Keys, LocalResult, RunScope, UpdateEngine};
 use crate::handler::UpdateContext;
-use crate::peer::{Capabilities, Hello, LocalNode};
 
 use super::super::testing::{NOW, TestBench, assert_replies};
 use super::*;
@@ -154,36 +153,6 @@ fn every_command_that_redis_allows_in_a_script_is_carried_out() {
             !reply.contains("cannot be carried out") && !reply.contains("not allowed from"),
             "{}: {reply}",
             spec.name
-        );
-    }
-}
-
-#[tokio::test]
-async fn a_script_is_told_which_node_lacks_a_new_command() {
-    let bench = TestBench::three_nodes();
-    let source = "return redis.call('HGetDel', 'h', 'FIELDS', 1, 'a')";
-    let is_proposed_here = |source| eval(&bench, source, 0, []).traits.contains(Traits::PROPOSE_LOCALLY);
-    assert!(!is_proposed_here(source));
-    let hello = Hello { capabilities: Capabilities::of(Release::Second), ..bench.server.node.hello() };
-    bench.server.replica.note_hello(NodeNumber(2), &hello);
-    assert!(is_proposed_here(source) && !is_proposed_here("return redis.call('HGET', 'h', 'a')"));
-    assert!(is_proposed_here("return server.call('HGET', 'h', 'a')"));
-    let reply = bench.server.updates.update_without_keys(&eval(&bench, source, 0, [])).await.unwrap();
-    assert!(
-        reply.starts_with(b"-ERR HGETDEL can be used when all nodes run this release; upgrade node-3"),
-        "{reply:?}"
-    );
-}
-
-#[test]
-fn functions_are_refused_beside_an_earlier_release() {
-    let mut bench = TestBench::three_nodes();
-    let hello = Hello { capabilities: Capabilities::of(Release::Second), ..bench.server.node.hello() };
-    bench.server.replica.note_hello(NodeNumber(2), &hello);
-    for request in ["FCALL f 0", "FCALL_RO f 1 k", "FUNCTION LOAD x", "FUNCTION DELETE x", "FUNCTION RESTORE x"] {
-        assert_eq!(
-            bench.ask(request),
-            "-ERR functions can be used when all nodes run this release; upgrade node-3\r\n"
         );
     }
 }

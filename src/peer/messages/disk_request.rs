@@ -1,5 +1,5 @@
-//! The requests that nodes with disks need of their peers. They are one command, `RDISK`, and are sent only to peers
-//! from the second release on, whether they have a directory or not.
+//! The requests that nodes with disks need of their peers. They are one command, `RDISK`, and are sent to all peers,
+//! whether they have a directory or not.
 
 use bytes::Bytes;
 

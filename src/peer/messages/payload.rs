@@ -1,8 +1,7 @@
 //! Values in messages between nodes: strings, collections, deltas and summaries.
 //!
 //! A value is one bulk string, and the word of its expiry says how to read it: a letter in front names any format but
-//! that of strings, as in `c-` or `d1700000000000`. So messages about strings have the bytes that they always had. The
-//! other formats go only to peers from the second release on.
+//! that of strings, as in `c-` or `d1700000000000`. So messages about strings have the bytes that they always had.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
 //! What a node asks others before it acts on a key that is gone, or is about to go, since its own copy may be behind.
-//! The requests are one command, `RREMOVAL`, and are sent only to peers from the third release on.
+//! The requests are one command, `RREMOVAL`.
 
 use super::wire::{
     ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument, wrong_arguments,

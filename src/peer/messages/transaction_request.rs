@@ -2,7 +2,7 @@
 //!
 //! Each key is prepared like that of any other update. What differs is that every replica notes the keys before it
 //! promises anything, and accepts or reverts the writes of all keys at once. A large transaction has its keys noted in parts,
-//! and writes them one by one. All these requests are one command, `RTXN`, and are sent only to peers from the second release on.
+//! and writes them one by one. All these requests are one command, `RTXN`.
 
 use bytes::Bytes;
 
@@ -28,7 +28,7 @@ pub enum TransactionRequest<'a> {
         keys: Vec<&'a [u8]>,
     },
     /// Note the next keys of a large transaction: `RTXN PART ballot -|SETTLE before total key [key ..]`. The reply lists
-    /// intents, as that to [`Self::List`] does. Only for peers from the third release on.
+    /// intents, as that to [`Self::List`] does.
     Part {
         /// The version that the transaction is going to write.
         ballot: Version,
@@ -41,7 +41,7 @@ pub enum TransactionRequest<'a> {
         /// The keys of this part.
         keys: Vec<&'a [u8]>,
     },
-    /// The sender is still at work on a large transaction: `RTXN RENEW ballot`. Only for peers from the third release on.
+    /// The sender is still at work on a large transaction: `RTXN RENEW ballot`.
     Renew {
         /// The ballot of the transaction.
         ballot: Version,
@@ -73,13 +73,12 @@ pub enum TransactionRequest<'a> {
     /// `RTXN LIST`.
     List,
     /// Asks the receiver to settle the transactions of these keys: `RTXN SETTLE key key [key ..]`. It replies at once, with
-    /// `OK` if it is going to. Only for peers from the second release on.
+    /// `OK` if it is going to.
     Settle {
         /// All keys of these transactions.
         keys: Vec<&'a [u8]>,
     },
-    /// A settling transaction has succeeded for these keys and left out its others: `RTXN RELEASE ballot key [key ..]`. Only
-    /// for peers from the third release on.
+    /// A settling transaction has succeeded for these keys and left out its others: `RTXN RELEASE ballot key [key ..]`.
     Release {
         /// The ballot of the settling transaction.
         ballot: Version,
@@ -87,7 +86,7 @@ pub enum TransactionRequest<'a> {
         keys: Vec<&'a [u8]>,
     },
     /// The sender proposes transactions of these keys, which it does not keep, and asks for their other updates, too:
-    /// `RTXN ANNOUNCE ballot key [key ..]`. Only for peers from the third release on.
+    /// `RTXN ANNOUNCE ballot key [key ..]`.
     Announce {
         /// The ballot of its latest transaction.
         ballot: Version,
@@ -95,7 +94,7 @@ pub enum TransactionRequest<'a> {
         keys: Vec<&'a [u8]>,
     },
     /// A coordinator asks about a write of its own that has met a transaction or another update:
-    /// `RTXN ASK version question key`. Only for peers from the third release on.
+    /// `RTXN ASK version question key`.
     Ask {
         /// What it wants to know.
         question: Question,

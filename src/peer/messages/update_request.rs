@@ -24,11 +24,10 @@ const TENTATIVE: &[u8] = b"-";
 /// In place of a known version: no long value is needed.
 const OMIT_LONG: &[u8] = b"BRIEF";
 
-/// Which values the reply to a [`Prepare`](UpdateRequest::Prepare) omits. Only for peers from the
-/// second release on.
+/// Which values the reply to a [`Prepare`](UpdateRequest::Prepare) omits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OmittedValues {
-    /// None. Only for peers from the second release on.
+    /// None.
     Nothing,
     /// Large collections, for which the reply has a summary. This is what a request without the argument means.
     Trees,
@@ -75,7 +74,7 @@ pub enum UpdateRequest<'a> {
         /// The ballot that was promised to the update.
         ballot: Version,
     },
-    /// Updates in one round. Only for peers from the second release on.
+    /// Updates in one round.
     Conditional(Vec<ConditionalWrite<'a>>),
     /// An update for the receiver to carry out: `RCALL id 2|3 word [word ..]`. `OK` only says that it was accepted.
     Forward {
@@ -97,7 +96,7 @@ pub enum UpdateRequest<'a> {
         versions: Vec<(&'a [u8], Version)>,
     },
     /// This incarnation of the sender stops, so no further updates are to be forwarded to it: `RSTOP incarnation`. The reply
-    /// is the number of results that the receiver still awaits from it. Only for peers from the third release on.
+    /// is the number of results that the receiver still awaits from it.
     Stop(Incarnation),
 }
 

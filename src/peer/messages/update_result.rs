@@ -27,7 +27,7 @@ pub enum UpdateResult<B = Bytes> {
     Done {
         /// The client's reply as RESP, which may be an error of the command or script.
         reply: B,
-        /// What it has changed. A node of an older release may name more.
+        /// What it has changed.
         changed_slots: ChangedSlots,
     },
     /// It has had no effect, and never will have one.

@@ -14,10 +14,8 @@ use crate::command::errors::{CommandError, sanitize};
 use crate::command::key::databases::has_flush_mode;
 use crate::command::pattern;
 use crate::command::scripting::running_function;
-use crate::command::server::Server;
 use crate::coordinator::off_thread;
 use crate::glob::{Case, Glob};
-use crate::peer::Release;
 use crate::rdb::{self, RdbError};
 use crate::script::{self, Library};
 
@@ -31,7 +29,6 @@ pub(in crate::command) fn load(context: &mut Context<'_>) -> Result<Flow, Comman
         return Err(CommandError::text(format!("ERR Unknown option given: {}", sanitize(word))));
     }
     let (source, policy) = (context.request.bytes(last), if last > 2 { Policy::Replace } else { Policy::Append });
-    require_release(context.server)?;
     let mut success = Vec::new();
     reply::bulk(&mut success, Library::name_in(&source).map_err(CommandError::Script)?.as_bytes());
     Ok(defer_change(async move { Ok(Edit::Load(load_library(source).await?, policy)) }, success))
@@ -52,19 +49,17 @@ pub(in crate::command) fn restore(context: &mut Context<'_>) -> Result<Flow, Com
             ));
         }
     };
-    require_release(context.server)?;
     let payload = context.request.bytes(2);
     Ok(defer_change(async move { Ok(Edit::Restore(load_payload(payload).await?, policy)) }, ok()))
 }
 
 /// `FUNCTION DELETE library`
-pub(in crate::command) fn delete(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    require_release(context.server)?;
+pub(in crate::command) fn delete(context: &mut Context<'_>) -> Flow {
     let name = String::from_utf8_lossy(context.request.arg(2)).into_owned();
-    Ok(defer_change(async { Ok(Edit::Delete(name)) }, ok()))
+    defer_change(async { Ok(Edit::Delete(name)) }, ok())
 }
 
-/// `FUNCTION FLUSH [ASYNC | SYNC]`. Earlier releases have it, too.
+/// `FUNCTION FLUSH [ASYNC | SYNC]`
 pub(in crate::command) fn flush(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     if context.request.len() > 3 {
         return Err(CommandError::subcommand_syntax(context.request.arg(1), "FUNCTION"));
@@ -132,11 +127,6 @@ pub(in crate::command) fn stats() -> Flow {
             reply::count(out, functions);
         })
     })
-}
-
-/// Fails, with the names of the nodes to upgrade, unless all nodes can keep libraries and run their functions.
-pub(in crate::command) fn require_release(server: &Server) -> Result<(), CommandError> {
-    server.replica.require(Release::Third, "functions").map_err(CommandError::text)
 }
 
 /// Runs the text of a library, on a thread that serves no clients.

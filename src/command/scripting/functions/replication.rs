@@ -22,7 +22,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::coordinator::QuorumError;
-use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, Release};
+use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply};
 use crate::ring::NodeNumber;
 use crate::version::{Incarnation, Version};
 
@@ -44,10 +44,8 @@ pub(in crate::command) async fn catch_up(server: &Server) {
 pub(super) async fn change(server: &Server, edit: Edit) -> Result<(), CommandError> {
     let (replica, failed) = (&server.replica, |error: QuorumError| CommandError::text(error.to_string()));
     let count = |nodes: usize| u16::try_from(nodes).unwrap_or(u16::MAX);
-    // Only FUNCTION FLUSH gets here beside nodes of an earlier release, which have nothing to flush.
-    let earlier = count(replica.nodes_before(Release::Third).count());
-    let (needed, reachable) =
-        (server.coordinator.quorum().write.saturating_sub(earlier), count(1 + linked(server).count()));
+    let needed = server.coordinator.quorum().write;
+    let reachable = count(1 + linked(server).count());
     if reachable < needed {
         return Err(failed(QuorumError::TooFewForWrite { reachable, needed }));
     }
@@ -70,12 +68,10 @@ pub(super) async fn change(server: &Server, edit: Edit) -> Result<(), CommandErr
     Ok(())
 }
 
-/// The peers that can be reached and know of functions.
+/// The peers that can be reached.
 fn linked(server: &Server) -> impl Iterator<Item = NodeNumber> {
     let (replica, peers) = (&server.replica, &server.coordinator.peers);
-    replica.topology.numbers().filter(move |&node| {
-        node != replica.number && peers.link_state(node) == LinkState::Up && replica.peer_has(node, Release::Third)
-    })
+    replica.topology.numbers().filter(move |&node| node != replica.number && peers.link_state(node) == LinkState::Up)
 }
 
 /// Makes this node's table and those of `nodes` equal.
