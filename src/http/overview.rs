@@ -12,14 +12,13 @@ use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::codec::reply;
 use crate::command::Server;
 use crate::command::catalog::table;
 use crate::health::Survey;
 use crate::health::node_report::NodeReport;
 use crate::health::verdict::{Assessment, Row, assess};
 use crate::node::membership::Proposer;
-use crate::peer::{PeerMessage, PeerReply};
+use crate::peer::{PeerMessage, PeerReply, ServerRequest};
 use crate::vec_map::VecMap;
 
 use super::Service;
@@ -89,13 +88,8 @@ async fn describe_change(server: &Server) -> Option<String> {
 
 /// The INFO of each node in the order of their numbers, or why there is none.
 async fn ask_peers(server: &Server, own_info: &str) -> Vec<Result<String, String>> {
-    let (replica, mut message) = (&server.replica, PeerMessage::new());
-    message.push_with(|out| {
-        reply::array(out, 1 + SECTIONS.len());
-        for word in ["INFO"].into_iter().chain(SECTIONS) {
-            reply::bulk(out, word.as_bytes());
-        }
-    });
+    let replica = &server.replica;
+    let message = PeerMessage::from(ServerRequest::Info(SECTIONS.map(str::as_bytes).into()));
     let ask = |node| (node != replica.number).then(|| server.coordinator.peers.exchange(node, message.clone()));
     let exchanges: Vec<_> = replica.topology.numbers().map(ask).collect();
     let mut infos = Vec::new();

@@ -111,9 +111,12 @@ impl LocalNode for Node {
     }
 
     fn handle(&self, from: NodeNumber, request: PeerRequest<'_>, out: &mut Vec<u8>) {
-        let is_fenced = self.membership.is_active() && !matches!(request, PeerRequest::Membership(_));
-        match is_fenced.then(|| self.membership.fence(from, || Some(request.clone()))).transpose() {
-            Ok(_admission) => self.serve(from, request, None, self.replica.wall.now(), out),
+        match self.membership.is_active().then(|| self.membership.fence(from, &request)).transpose() {
+            Ok(_admission) => match self.serve(from, request, None, self.replica.wall.now(), out) {
+                None => {}
+                Some(super::Unanswered::LargeRecord(_, large)) => large.encode(out),
+                Some(_) => crate::codec::reply::error(out, "ERR only a session serves this request"),
+            },
             Err(refusal) => refusal.encode(out),
         }
     }

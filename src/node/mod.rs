@@ -36,6 +36,7 @@ pub(crate) use persistence::{DISK_UNWELL, LogReports};
 pub use persistence::{DiskThread, Persistence};
 pub(crate) use removals::Removals;
 pub use repair::{PeerAgreement, Repairs, SyncProgress};
+pub use serve::Unanswered;
 
 /// The parts of a node that its coordinator, its links and its background work share.
 pub struct Node {

@@ -2,23 +2,36 @@
 
 use super::{Node, membership, persistence, removals};
 use crate::flush::FlushMarker;
-use crate::peer::{PeerReply, PeerRequest};
+use crate::peer::{ArrivedValue, PeerReply, PeerRequest, ServerRequest, ValueRequest};
 use crate::pubsub::{Message, SubscriptionQuery};
-use crate::replica::Trees;
+use crate::record::Record;
+use crate::replica::{LargeRecord, Trees};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
+
+/// What a node leaves to the session of the peer's connection. No reply has been written yet.
+pub enum Unanswered<'r> {
+    /// A read of this key has found a record that is too large to be copied into the reply.
+    LargeRecord(&'r [u8], LargeRecord),
+    /// The values in transfer belong to the connection.
+    Value(ValueRequest<'r>),
+    /// A node knows nothing of clients and scripts.
+    Server(ServerRequest<'r>),
+}
 
 impl Node {
     /// Serves one request of the peer `from` and appends the reply to `out`. `slot` is that of the first argument, if
     /// known.
-    pub fn serve(
+    #[expect(clippy::inline_always, reason = "the caller with large values must not cost the other one a call")]
+    #[inline(always)]
+    pub fn serve<'r>(
         &self,
         from: NodeNumber,
-        request: PeerRequest<'_>,
+        request: PeerRequest<'r>,
         slot: Option<Slot>,
         now: UnixMs,
         out: &mut Vec<u8>,
-    ) {
+    ) -> Option<Unanswered<'r>> {
         let replica = &*self.replica;
         let slot_of = |key| slot.unwrap_or_else(|| Slot::of_key(key));
         match request {
@@ -35,14 +48,12 @@ impl Node {
             PeerRequest::Revert { key, version } => replica.revert(key, version, now).encode(out),
             PeerRequest::Read { key } | PeerRequest::ReadWhole { key } => {
                 let trees = if matches!(request, PeerRequest::Read { .. }) { Trees::Summarized } else { Trees::Whole };
-                if let Some(large) = replica.read((from, slot_of(key)), key, trees, now, out) {
-                    large.encode(out);
-                }
+                let large = replica.read((from, slot_of(key)), key, trees, now, out)?;
+                return Some(Unanswered::LargeRecord(key, large));
             }
             PeerRequest::ReadHeld { key } => {
-                if let Some(large) = replica.read_held(slot_of(key), key, now, out) {
-                    large.encode(out);
-                }
+                let large = replica.read_held(slot_of(key), key, now, out)?;
+                return Some(Unanswered::LargeRecord(key, large));
             }
             PeerRequest::Evict { horizon } => self.memory.raise_horizon(horizon, now).encode(out),
             PeerRequest::Disk(request) => persistence::serve(self, from, request, now).encode(out),
@@ -88,9 +99,40 @@ impl Node {
                     .serve_flush(from, FlushMarker { database: Some(database), version }, is_committed, now)
                     .encode(out);
             }
-            PeerRequest::Update(request) => replica.serve_update(from, request, &[], now, out),
+            PeerRequest::Update(request) => {
+                let (key, large) = replica.serve_update(from, request, &[], now, out)?;
+                return Some(Unanswered::LargeRecord(key, large));
+            }
             PeerRequest::Transaction(request) => replica.serve_transaction(request, &[], now).encode(out),
+            PeerRequest::Value(request) => return Some(Unanswered::Value(request)),
+            PeerRequest::Server(request) => return Some(Unanswered::Server(request)),
         }
+        None
+    }
+
+    /// As [`Self::serve`], for a request whose large arguments lie in `values`. Writes and updates store them without a copy.
+    pub(crate) fn serve_with_values<'r>(
+        &self,
+        from: NodeNumber,
+        request: PeerRequest<'r>,
+        values: &[ArrivedValue],
+        now: UnixMs,
+        out: &mut Vec<u8>,
+    ) -> Option<Unanswered<'r>> {
+        let replica = &*self.replica;
+        match (request, values) {
+            (PeerRequest::Write { record: record @ Record { value: Some(_), .. }, version }, [value]) => {
+                let record = record.with_value(value.bytes.clone());
+                replica.write_large(Slot::of_key(record.key), record, version, now).encode(out);
+            }
+            (PeerRequest::Update(request), _) => {
+                let (key, large) = replica.serve_update(from, request, values, now, out)?;
+                return Some(Unanswered::LargeRecord(key, large));
+            }
+            (PeerRequest::Transaction(request), _) => replica.serve_transaction(request, values, now).encode(out),
+            (request, _) => return self.serve(from, request, None, now, out),
+        }
+        None
     }
 
     fn deliver(&self, message: Message<'_>) -> PeerReply {

@@ -73,6 +73,10 @@ pub use messages::removal_request::{Holding, RemovalRequest, RemovedKey, Witness
 pub use messages::reply::{PeerReply, ReplyError};
 pub use messages::request::PeerRequest;
 pub use messages::scan::{PeerScanReply, PeerScanRequest, PeerTableCursor, ScanStop, ScannedKey};
+pub use messages::server::{
+    BarrierRequest, ClientsRequest, FollowRequest, QueueEntry, ScriptRequest, ServerRequest, TrackingRequest,
+    WaitQueueRequest,
+};
 pub use messages::transaction_request::{Intent, Question, TransactionRequest, TransactionWrite};
 pub use messages::update_request::{OmittedValues, UpdateRequest};
 pub use messages::update_result::{ChangedSlots, Reason, UpdateResult};

@@ -6,7 +6,7 @@ use std::fmt;
 const DIGITS: usize = 40;
 
 /// The SHA1 of a script's text. It is shown as 40 small hex digits.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ScriptDigest([u8; DIGITS / 2]);
 
 impl ScriptDigest {

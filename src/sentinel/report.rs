@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::choice::Opinion;
-use crate::codec::reply;
-use crate::peer::PeerMessage;
+use crate::peer::{PeerMessage, ServerRequest};
 use crate::ring::NodeNumber;
 use crate::vec_map::VecMap;
 
@@ -37,13 +36,7 @@ impl Report {
     }
 
     pub(super) fn to_request(&self) -> PeerMessage {
-        let mut message = PeerMessage::new();
-        message.push_with(|out| {
-            reply::array(out, 2);
-            reply::bulk(out, b"RSENTINEL");
-            reply::bulk(out, &self.to_json());
-        });
-        message
+        ServerRequest::Sentinel(&self.to_json()).into()
     }
 }
 

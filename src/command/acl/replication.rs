@@ -14,11 +14,11 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::codec::reply;
-use crate::command::context::{Context, Flow};
+use crate::command::context::Flow;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{Exchange, LinkState, PeerMessage, PeerReply, UserDirectory};
+use crate::peer::{Exchange, LinkState, PeerReply, ServerRequest, UserDirectory};
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
 
@@ -39,13 +39,7 @@ fn linked(coordinator: &ConsistentHashingKvStore) -> impl Iterator<Item = NodeNu
 }
 
 fn send(coordinator: &ConsistentHashingKvStore, to: NodeNumber, changes: &[u8]) -> Exchange {
-    let mut message = PeerMessage::new();
-    message.push_with(|out| {
-        reply::array(out, 2);
-        reply::bulk(out, b"RUSERS");
-        reply::bulk(out, changes);
-    });
-    coordinator.peers.exchange(to, message)
+    coordinator.peers.exchange(to, ServerRequest::Users(changes).into())
 }
 
 /// Replies with `success` once this node and all linked ones have stored the changes after `generation`.
@@ -82,10 +76,9 @@ pub(super) fn save(server: &Server) -> Flow {
 }
 
 /// RUSERS: merges the changes of a peer.
-#[inline(never)]
-pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    context.server.users().merge(context.request.arg(1)).map_err(|why| CommandError::text(format!("ERR {why}")))?;
-    Ok(save(context.server))
+pub(in crate::command) fn serve_peer(server: &Server, changes: &[u8]) -> Result<Flow, CommandError> {
+    server.users().merge(changes).map_err(|why| CommandError::text(format!("ERR {why}")))?;
+    Ok(save(server))
 }
 
 /// Ends the loading of the users, and then acts on their changes until it is dropped.

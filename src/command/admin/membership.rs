@@ -10,7 +10,7 @@ use crate::codec::reply;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::config::{SECRET_BYTES_MAX, check_announced, check_name};
-use crate::node::membership::{self, Proposer};
+use crate::node::membership::Proposer;
 use crate::topology::{ChangeOptions, ChangeRequest, NewMember, Setting, TopologyFile, join_proof};
 
 /// `CLUSTER JOIN name address [TLS address] [REPLACE member] [ZONE zone] [MAXMEMORY bytes] [CONFIGURED | WITHSECRET]
@@ -128,14 +128,6 @@ pub(crate) fn progress(context: &mut Context<'_>) -> Result<Flow, CommandError> 
         );
         out
     }))
-}
-
-/// `RMEMBER request`, between nodes.
-#[inline(never)]
-pub(crate) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let peer = context.state.peer.ok_or(CommandError::HandshakeRequired("rmember"))?;
-    membership::serve(&context.server.node, peer, context.request.arg(1)).encode(&mut context.batch.out);
-    Ok(Flow::Next)
 }
 
 /// The arguments of the subcommand. Errors repeat them, so they must be short and printable.

@@ -18,10 +18,13 @@ pub(crate) fn role(context: &mut Context<'_>) -> Flow {
 }
 
 /// RSENTINEL: replies to the report of a peer with this node's.
-#[inline(never)]
-pub(in crate::command) fn serve_peer(context: &mut Context<'_>, peer: NodeNumber) -> Result<Flow, CommandError> {
+pub(in crate::command) fn serve_peer(
+    context: &mut Context<'_>,
+    peer: NodeNumber,
+    report: &[u8],
+) -> Result<Flow, CommandError> {
     let monitor = context.server.sentinel.get().and_then(Weak::upgrade);
     let monitor = monitor.ok_or_else(|| CommandError::text("ERR this node is stopping"))?;
-    let report = monitor.exchange(peer, context.request.arg(1));
+    let report = monitor.exchange(peer, report);
     Ok(context.bulk(report.map_err(|error| CommandError::text(format!("ERR not a report: {error}")))?))
 }

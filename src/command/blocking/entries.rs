@@ -4,17 +4,16 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use crate::command::server::Server;
+use crate::peer::{QueueEntry, WaitQueueRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::vec_map::VecMap;
 
 use super::clients::Wait;
-use super::messages::{WaitMessage, send, send_renewals};
-use super::queues::WaiterId;
+use super::messages::{entry, send};
 
 /// The entries of so many clients are renewed before other tasks run.
 const CLIENTS_AT_ONCE: usize = 512;
@@ -55,7 +54,7 @@ pub(super) async fn keep_renewed(server: &Server) {
 
 /// Renews the entries of these clients, and moves those whose queue is at another node now.
 fn renew(server: &Server, waits: &[Arc<Wait>]) {
-    let mut by_node = VecMap::<NodeNumber, Vec<(WaiterId, Bytes)>>::new();
+    let mut by_node = VecMap::<NodeNumber, Vec<QueueEntry<'_>>>::new();
     for wait in waits {
         let mut entries = wait.entries.lock();
         if !entries.are_renewed {
@@ -65,7 +64,7 @@ fn renew(server: &Server, waits: &[Arc<Wait>]) {
             let key = &wait.command.words[position];
             match queue_node(server, key) {
                 Some(same) if *node == Some(same) => {
-                    by_node.get_or_insert_default(same).push((wait.id, key.clone()));
+                    by_node.get_or_insert_default(same).push(entry(wait.id, key));
                 }
                 first => place(server, wait, position, node, first),
             }
@@ -73,7 +72,7 @@ fn renew(server: &Server, waits: &[Arc<Wait>]) {
     }
     for (node, entries) in by_node {
         for entries in entries.chunks(ENTRIES_PER_MESSAGE) {
-            send_renewals(server, node, entries);
+            send(server, node, WaitQueueRequest::Renew(entries.to_vec()));
         }
     }
 }
@@ -87,9 +86,10 @@ fn queue_node(server: &Server, key: &[u8]) -> Option<NodeNumber> {
 fn place(server: &Server, wait: &Wait, position: usize, node: &mut Option<NodeNumber>, to: Option<NodeNumber>) {
     let key = &wait.command.words[position];
     if let Some(former) = std::mem::replace(node, to).filter(|&former| Some(former) != to) {
-        send(server, former, wait.id, key, WaitMessage::Done);
+        send(server, former, WaitQueueRequest::Done(entry(wait.id, key)));
     }
     if let Some(to) = to {
-        send(server, to, wait.id, key, WaitMessage::Wait(wait.command.for_key(position)));
+        let command = wait.command.for_key(position);
+        send(server, to, WaitQueueRequest::Wait(entry(wait.id, key), command.iter().map(AsRef::as_ref).collect()));
     }
 }

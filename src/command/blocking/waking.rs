@@ -8,11 +8,12 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::command::server::Server;
 use crate::handler::CurrentValue;
+use crate::peer::WaitQueueRequest;
 use crate::ring::Slot;
 use crate::store::StoredRecord;
 
 use super::entries;
-use super::messages::{WaitMessage, send};
+use super::messages::{entry, send};
 use super::queues::WAKE_TIMEOUT;
 
 /// The queues of so many keys are swept before other tasks run.
@@ -29,8 +30,9 @@ async fn wake_on_changes(server: &Server) {
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let keys = tokio::select! {
-            changed = store.awaited_keys.changed() => changed,
+            biased;
             _ = turns.tick() => queues.lock().take_keys_with_turns(),
+            changed = store.awaited_keys.changed() => changed,
         };
         for key in &keys {
             wake(server, key);
@@ -68,6 +70,6 @@ fn wake(server: &Server, key: &Bytes) {
     };
     drop(queues);
     for id in woken {
-        send(server, id.node, id, key, WaitMessage::Wake);
+        send(server, id.node, WaitQueueRequest::Wake(entry(id, key)));
     }
 }

@@ -12,14 +12,15 @@ use redis_protocol::resp3::types::VerbatimStringFormat;
 
 use crate::codec::reply;
 use crate::command::acl::Users;
+use crate::command::blocking::Unblock;
 use crate::command::context::{Context, Flow};
 use crate::command::deferred::{DeferredContext, infallible};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::config::ClientView;
+use crate::peer::ClientsRequest;
 use crate::time::UnixMs;
 
-use super::control;
 use super::registry::{Client, ClientInfo};
 use super::view::Forwarded;
 
@@ -64,11 +65,13 @@ pub(crate) fn info(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 
 /// CLIENT LIST: a line for each connection, oldest first. TYPE and ID select some of them.
 pub(crate) fn list(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let clients = select(context, context.state.view, &context.request.args().skip(2).collect::<Vec<_>>())?;
+    let args: Vec<&[u8]> = context.request.args().skip(2).collect();
+    let clients = select(context, context.state.view, &args)?;
     if context.state.view != ClientView::Single {
         return Ok(reply_client_lines(context, &clients));
     }
-    let (own, others) = (client_lines(context, &clients), Forwarded::send(context.server, context.request));
+    let own = client_lines(context, &clients);
+    let others = Forwarded::send(context.server, ClientsRequest::List(args));
     Ok(Flow::defer(move |DeferredContext { state, batch, .. }| {
         infallible(async move {
             let lines = [own.into_bytes(), others.lines().await].concat();
@@ -91,7 +94,7 @@ pub(crate) fn kill(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         write_reply(killed.count, &mut context.batch.out);
         return Ok(killed.flow());
     }
-    let others = Forwarded::send(context.server, context.request);
+    let others = Forwarded::send(context.server, ClientsRequest::Kill(args));
     Ok(Flow::defer(move |DeferredContext { client, batch, .. }| {
         infallible(async move {
             write_reply(killed.count + others.count().await, &mut batch.out);
@@ -103,20 +106,23 @@ pub(crate) fn kill(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 }
 
 /// RCLIENTS: this node's part of a CLIENT LIST, KILL or UNBLOCK that a peer has got.
-#[inline(never)]
-pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let args: Vec<&[u8]> = context.request.args().skip(2).collect();
-    match context.request.arg(1).to_ascii_lowercase().as_slice() {
-        b"list" => {
+pub(in crate::command) fn serve_peer(
+    context: &mut Context<'_>,
+    request: ClientsRequest<'_>,
+) -> Result<Flow, CommandError> {
+    match request {
+        ClientsRequest::List(args) => {
             let lines = client_lines(context, &select(context, ClientView::Single, &args)?);
             reply::bulk(&mut context.batch.out, lines.as_bytes());
         }
-        b"unblock" => return control::unblock(context),
-        b"kill" => {
+        ClientsRequest::Unblock { client, with_error } => {
+            let how = if with_error { Unblock::Error } else { Unblock::Timeout };
+            reply::integer(&mut context.batch.out, context.server.clients.blocked.unblock(client, how).into());
+        }
+        ClientsRequest::Kill(args) => {
             let killed = kill_all(context, ClientView::Single, &KillFilter::parse(&args, context.server.users())?);
             reply::count(&mut context.batch.out, killed.count);
         }
-        _ => return Err(CommandError::Syntax),
     }
     Ok(Flow::Next)
 }

@@ -11,6 +11,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::pubsub::output::write_messages;
+use crate::peer::ClientsRequest;
 use crate::topology::Quorum;
 
 use super::pause::PauseScope;
@@ -79,6 +80,7 @@ pub(crate) fn unblock(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let Some(node) = remote_node(context, client) else {
         return Ok(context.integer(context.server.clients.blocked.unblock(client, how).into()));
     };
+    let request = ClientsRequest::Unblock { client, with_error: matches!(how, Unblock::Error) };
     let forwarded = Forwarded::send_to(context.server, std::iter::once(node), request);
     Ok(Flow::task(async move {
         let mut out = Vec::new();

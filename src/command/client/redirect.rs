@@ -1,11 +1,4 @@
 //! The REDIRECT of CLIENT TRACKING to a client of another node. Keys are tracked here, and a task sends on their invalidations.
-//!
-//! | request | meaning |
-//! |---|---|
-//! | `RTRACK FIND id` | the reply is the node's `run_id` if it has this client, else 0 |
-//! | `RTRACK TELL id run_id [name ...]` | invalidates these names, or all; the reply is 0 if the client has left, else 1 |
-//!
-//! The `run_id` keeps invalidations from a client that has got the same id after a restart.
 
 use std::sync::Arc;
 
@@ -13,13 +6,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::codec::reply;
-use crate::command::context::{Context, Flow};
-use crate::command::errors::CommandError;
-use crate::command::integer::parse_i64;
 use crate::command::server::Server;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{PeerMessage, PeerReply};
+use crate::peer::{PeerReply, ServerRequest, TrackingRequest};
 use crate::pubsub::{Changed, MessageFeed, PendingChanges, Receiver, Redirect, invalidate_redirected};
 use crate::ring::NodeNumber;
 
@@ -35,7 +24,8 @@ pub(super) fn local_feed(server: &Server, id: u64) -> Option<Arc<MessageFeed>> {
 /// The redirect from the client `tracker` to the client `receiver` of `node`; `None` if that node does not confirm that it exists.
 pub(super) async fn connect(server: &Server, tracker: u64, receiver: u64, node: NodeNumber) -> Option<Redirect> {
     let coordinator = Arc::clone(&server.coordinator);
-    let mut response = coordinator.peers.exchange(node, request(b"FIND", &[receiver.to_string().as_bytes()])).await;
+    let request = ServerRequest::Tracking(TrackingRequest::Find { client: receiver });
+    let mut response = coordinator.peers.exchange(node, request.into()).await;
     let Some(PeerReply::Text(run_id)) = response.replies.pop() else { return None };
     let (sender, names) = watch::channel(Mutex::default());
     tokio::spawn(crate::task::boxed(
@@ -75,42 +65,27 @@ impl Relay {
         if self.coordinator.replica.topology.member(self.node).is_none() {
             return Some(false);
         }
-        let id = self.receiver.to_string();
-        let mut words = vec![id.as_bytes(), &self.run_id];
-        if let Changed::Keys(names) = changed {
-            words.extend(names.keys().map(|name| &name[..]));
-        }
-        let response = self.coordinator.peers.exchange(self.node, request(b"TELL", &words)).await;
+        let names = match changed {
+            Changed::Keys(names) => names.keys().map(|name| &name[..]).collect(),
+            Changed::All => Vec::new(),
+        };
+        let request = TrackingRequest::Tell { client: self.receiver, run_id: &self.run_id, names };
+        let response = self.coordinator.peers.exchange(self.node, ServerRequest::Tracking(request).into()).await;
         response.replies.first().map(|reply| *reply == PeerReply::Integer(1))
     }
 }
 
-/// An RTRACK.
-pub(super) fn request(verb: &[u8], words: &[&[u8]]) -> PeerMessage {
-    let mut message = PeerMessage::new();
-    message.push_with(|out| {
-        reply::array(out, 2 + words.len());
-        [b"RTRACK", verb].iter().chain(words).for_each(|word| reply::bulk(out, word));
-    });
-    message
-}
-
-/// RTRACK FIND and RTRACK TELL.
-pub(super) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let Context { server, request, .. } = *context;
-    let feed_of = |id| local_feed(server, parse_i64(id)?.cast_unsigned());
-    match request.args().skip(1).collect::<Vec<_>>()[..] {
-        [b"FIND", id] if feed_of(id).is_some() => Ok(context.bulk(&server.run_id)),
-        [b"FIND", _] => Ok(context.integer(0)),
-        [b"TELL", id, run_id, ref names @ ..] => {
-            let feed = (run_id == server.run_id.as_bytes()).then(|| feed_of(id)).flatten();
-            match &feed {
-                Some(feed) if names.is_empty() => invalidate_redirected(feed, None),
-                Some(feed) => names.iter().for_each(|name| invalidate_redirected(feed, Some(name))),
-                None => {}
-            }
-            Ok(context.integer(feed.is_some().into()))
-        }
-        _ => Err(CommandError::Syntax),
+/// Serves a [`TrackingRequest::Tell`]. Returns whether the client is still there.
+pub(super) fn deliver(server: &Server, client: u64, run_id: &[u8], names: &[&[u8]]) -> bool {
+    if run_id != server.run_id.as_bytes() {
+        return false;
     }
+    let Some(feed) = local_feed(server, client) else { return false };
+    if names.is_empty() {
+        invalidate_redirected(&feed, None);
+    }
+    for name in names {
+        invalidate_redirected(&feed, Some(name));
+    }
+    true
 }

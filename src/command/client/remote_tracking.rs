@@ -3,32 +3,23 @@
 //! While it has tracking clients, a node *watches* all others, and each tells it which of these keys have changed there. So the
 //! replica that has served a read reports the next change of its copy, however far behind the others it is.
 //!
-//! | request | meaning |
-//! |---|---|
-//! | `RTRACK WATCH` | begins or renews the sender's lease (`pubsub/watchers.rs`); the reply is its number |
-//! | `RTRACK KEYS key [key ...]` | the other way: these keys have changed |
-//! | `RTRACK STATES key state [key state ...]` | the same from the fourth release on; a [`KeyState`] is empty if there was no write |
-//! | `RTRACK ALL` | any key may have changed |
-//!
 //! A node that cannot be sure to have heard of all changes invalidates all keys: when a peer stops answering, when it answers
 //! again or with another lease, and when slots have moved.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::command::context::{Context, Flow};
-use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::database::Database;
-use crate::peer::{PeerMessage, PeerReply, Release};
-use crate::pubsub::{Changed, KeyState};
+use crate::peer::{PeerMessage, PeerReply, Release, ServerRequest, TrackingRequest};
+use crate::pubsub::Changed;
 use crate::ring::{NodeNumber, Slot};
 
-use super::redirect::{self, request};
+use super::redirect;
 
 /// Leases are renewed after this fraction of `request_timeout`, and last so many whole ones.
 const RENEWAL_DIVISOR: u32 = 4;
@@ -76,8 +67,8 @@ pub(super) async fn renew_leases(server: &Server) {
     let replica = &server.replica;
     let deadline = Instant::now() + replica.config.request_timeout() / 2;
     let peers = replica.topology.numbers().filter(|&node| node != replica.number);
-    let exchanges: Vec<_> =
-        peers.map(|node| (node, server.coordinator.peers.exchange(node, request(b"WATCH", &[])))).collect();
+    let watch = PeerMessage::from(ServerRequest::Tracking(TrackingRequest::Watch));
+    let exchanges: Vec<_> = peers.map(|node| (node, server.coordinator.peers.exchange(node, watch.clone()))).collect();
     let mut renewed = Vec::with_capacity(exchanges.len());
     for (node, exchange) in exchanges {
         let lease = timeout_at(deadline, exchange).await.ok().and_then(|response| match response.replies[..] {
@@ -100,65 +91,77 @@ async fn report_changes(server: &Server) {
     let observers = replica.store.observers();
     loop {
         tokio::select! {
-            () = observers.watchers.has_changes.notified() => {}
+            biased;
             Some(Ok((node, is_told))) = reports.join_next() => {
                 if !is_told {
                     observers.end_watchers(Some(node), Instant::now());
                 }
                 continue;
             }
+            () = observers.watchers.has_changes.notified() => {}
         }
         let Some((changed, watchers)) = observers.watchers.take() else { continue };
         for node in watchers {
-            let message = match &changed {
-                Changed::All => request(b"ALL", &[]),
+            let report = match &changed {
+                Changed::All => TrackingRequest::All,
                 Changed::Keys(keys) => {
                     let is_remote = |key: &[u8]| {
                         Database::of(key) != Database::INTERNAL
                             && !replica.topology.replicas(Slot::of_key(key)).contains(node)
                     };
-                    let keys: Vec<_> = keys.iter().filter(|(key, _)| is_remote(key)).collect();
+                    let keys: Vec<_> =
+                        keys.iter().filter(|(key, _)| is_remote(key)).map(|(key, state)| (&key[..], *state)).collect();
                     if keys.is_empty() {
                         continue;
                     }
-                    report(&keys, replica.peer_has(node, Release::Fourth))
+                    match replica.peer_has(node, Release::Fourth) {
+                        true => TrackingRequest::States(keys),
+                        false => TrackingRequest::Keys(keys.into_iter().map(|(key, _)| key).collect()),
+                    }
                 }
             };
-            let exchange = server.coordinator.peers.exchange(node, message);
+            let exchange = server.coordinator.peers.exchange(node, ServerRequest::Tracking(report).into());
             reports.spawn(async move { (node, exchange.await.replies == [PeerReply::Ok]) });
         }
         sleep(REPORT_PAUSE).await;
     }
 }
 
-/// The report of these changes, with their states for a node that `takes_states`.
-fn report(changes: &[(&Bytes, &Option<KeyState>)], takes_states: bool) -> PeerMessage {
-    let keys = changes.iter().map(|(key, _)| &key[..]);
-    if !takes_states {
-        return request(b"KEYS", &keys.collect::<Vec<_>>());
-    }
-    let states: Vec<_> = changes.iter().map(|(_, state)| state.map(KeyState::encode).unwrap_or_default()).collect();
-    request(b"STATES", &keys.zip(&states).flat_map(|(key, state)| [key, state]).collect::<Vec<_>>())
-}
-
 /// RTRACK.
-#[inline(never)]
-pub(in crate::command) fn serve_peer(context: &mut Context<'_>, peer: NodeNumber) -> Result<Flow, CommandError> {
-    let (replica, request) = (&context.server.replica, context.request);
-    let observers = replica.store.observers();
-    match request.arg(1) {
-        b"WATCH" => {
-            let until = Instant::now() + replica.config.request_timeout() * LEASE_TIMEOUTS;
-            return Ok(context.integer(observers.renew_watcher(peer, until).cast_signed()));
+pub(in crate::command) fn serve_peer(
+    context: &mut Context<'_>,
+    peer: NodeNumber,
+    request: TrackingRequest<'_>,
+) -> Flow {
+    let server = context.server;
+    let observers = server.replica.store.observers();
+    match request {
+        TrackingRequest::Watch => {
+            let until = Instant::now() + server.replica.config.request_timeout() * LEASE_TIMEOUTS;
+            context.integer(observers.renew_watcher(peer, until).cast_signed())
         }
-        b"KEYS" => request.args().skip(2).for_each(|key| observers.tracking.invalidate(key, || None)),
-        b"STATES" => {
-            for at in (3..request.len()).step_by(2) {
-                observers.tracking.invalidate(request.arg(at - 1), || KeyState::decode(&mut request.arg(at)));
+        TrackingRequest::Keys(keys) => {
+            for key in keys {
+                observers.tracking.invalidate(key, || None);
             }
+            context.ok()
         }
-        b"ALL" => observers.tracking.invalidate_all(),
-        _ => return redirect::serve_peer(context),
+        TrackingRequest::States(changes) => {
+            for (key, state) in changes {
+                observers.tracking.invalidate(key, || state);
+            }
+            context.ok()
+        }
+        TrackingRequest::All => {
+            observers.tracking.invalidate_all();
+            context.ok()
+        }
+        TrackingRequest::Find { client } => match redirect::local_feed(server, client) {
+            Some(_) => context.bulk(&server.run_id),
+            None => context.integer(0),
+        },
+        TrackingRequest::Tell { client, run_id, names } => {
+            context.integer(redirect::deliver(server, client, run_id, &names).into())
+        }
     }
-    Ok(context.ok())
 }

@@ -4,12 +4,11 @@
 //! on as `RCLIENTS LIST|KILL argument..`, to which a node replies with its lines or its count. Nodes that do not answer
 //! are left out. `RCLIENTS UNBLOCK argument..` goes only to the node that the id belongs to.
 
-use crate::codec::{Request, reply};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::config::ClientView;
-use crate::peer::{Exchange, PeerMessage, PeerReply, Release};
+use crate::peer::{ClientsRequest, Exchange, PeerMessage, PeerReply, Release, ServerRequest};
 use crate::ring::NodeNumber;
 
 use super::registry::node_of;
@@ -40,17 +39,16 @@ pub(super) fn remote_node(context: &Context<'_>, id: u64) -> Option<NodeNumber> 
 pub(super) struct Forwarded(Vec<Exchange>);
 
 impl Forwarded {
-    pub(super) fn send(server: &Server, request: &Request<'_>) -> Self {
+    pub(super) fn send(server: &Server, request: ClientsRequest<'_>) -> Self {
         Self::send_to(server, server.coordinator.publishing_nodes(), request)
     }
 
-    pub(super) fn send_to(server: &Server, nodes: impl Iterator<Item = NodeNumber>, request: &Request<'_>) -> Self {
-        let mut message = PeerMessage::new();
-        message.push_with(|out| {
-            reply::array(out, request.len());
-            reply::bulk(out, b"RCLIENTS");
-            request.args().skip(1).for_each(|argument| reply::bulk(out, argument));
-        });
+    pub(super) fn send_to(
+        server: &Server,
+        nodes: impl Iterator<Item = NodeNumber>,
+        request: ClientsRequest<'_>,
+    ) -> Self {
+        let message = PeerMessage::from(ServerRequest::Clients(request));
         Self(nodes.map(|node| server.coordinator.peers.exchange(node, message.clone())).collect())
     }
 

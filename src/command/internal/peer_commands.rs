@@ -1,5 +1,5 @@
-//! Commands between nodes. They are dispatched like those of clients, but served by the local replica, without the
-//! coordinator.
+//! The one entry for the requests of peers. They are dispatched like the commands of clients, parsed as a [`PeerRequest`],
+//! and served by this node alone, without the coordinator.
 //!
 //! Only a connection that has identified itself as a node of this cluster by a handshake may use them; otherwise any
 //! client could forge a version.
@@ -7,15 +7,15 @@
 use bytes::Bytes;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::command::admin::{membership, sentinel};
+use crate::command::admin::{info, sentinel};
 use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::{acl, blocking, client, notifications, scripting};
+use crate::node::Unanswered;
 use crate::node::addresses::Trust;
-use crate::peer::{DialbackQuestion, LocalNode, PeerRequest, SignedAnnouncement, UpdateRequest};
+use crate::peer::{DialbackQuestion, LocalNode, PeerRequest, ServerRequest, SignedAnnouncement, UpdateRequest};
 use crate::record::Record;
-use crate::replica::Trees;
 use crate::ring::NodeNumber;
 
 use super::{slow_deltas, value_transfer};
@@ -29,89 +29,59 @@ pub(crate) fn dispatch(context: &mut Context<'_>, spec: &'static CommandSpec) ->
         return Ok(handshake(context));
     }
     let peer = context.state.peer.ok_or(CommandError::HandshakeRequired(spec.name))?;
-    match spec.id {
-        CommandId::RBlock => return blocking::serve_peer(context),
-        CommandId::RClients => return client::commands::serve_peer(context),
-        CommandId::RFunctions => return scripting::functions::replication::serve_peer(context),
-        CommandId::RMember => return membership::serve_peer(context),
-        CommandId::RNotify => return notifications::serve_peer(context),
-        CommandId::RSentinel => return sentinel::serve_peer(context, peer),
-        CommandId::RTrack => return client::remote_tracking::serve_peer(context, peer),
-        CommandId::RUsers => return acl::serve_peer(context),
-        CommandId::RBarrier => {
-            context.server.barriers.serve_peer(&context.server.coordinator, peer, context.request)?;
-            reply::ok(&mut context.batch.out);
+    let Context { server, slot, now, .. } = *context;
+    let request = PeerRequest::parse(context.request).map_err(|error| CommandError::text(format!("ERR {error}")))?;
+    let out = &mut context.batch.out;
+    let membership = &server.node.membership;
+    let _admission = match membership.is_active().then(|| membership.fence(peer, &request)) {
+        None => None,
+        Some(Ok(admission)) => admission,
+        Some(Err(refusal)) => {
+            refusal.encode(out);
+            return Ok(Flow::Next);
         }
-        CommandId::RFollow => {
-            scripting::subscribers::serve_peer(&context.server.coordinator, peer, context.request)?;
-            reply::ok(&mut context.batch.out);
+    };
+    match request {
+        PeerRequest::Write { record: Record { key, value: Some(value), expires_at }, version }
+            if value.len() >= LARGE_BULK_BYTES =>
+        {
+            let value = context.request.unshared_bytes(VALUE).unwrap_or_else(|| Bytes::copy_from_slice(value));
+            server.replica.write_large(slot, Record { key, value, expires_at }, version, now).encode(out);
         }
-        CommandId::RScript => scripting::serve_peer(context),
-        _ if context.server.node.membership.is_active() => return Ok(serve_fenced(context, spec, peer)),
-        _ => return Ok(serve(context, spec, peer)),
+        PeerRequest::Update(UpdateRequest::Accept { .. }) | PeerRequest::Transaction(_)
+            if slow_deltas::has_any(&server.replica, &request) =>
+        {
+            let args = (0..context.request.len()).map(|index| context.request.bytes(index));
+            return Ok(slow_deltas::serve(peer, args.collect(), Vec::new()));
+        }
+        request => match server.node.serve(peer, request, Some(slot), now, out) {
+            None => {}
+            Some(Unanswered::LargeRecord(key, record)) => value_transfer::reply_large(context, key, &record),
+            Some(Unanswered::Value(request)) => return Ok(value_transfer::serve(context, peer, request)),
+            Some(Unanswered::Server(request)) => return serve(context, peer, request),
+        },
     }
     Ok(Flow::Next)
 }
 
-/// As [`serve`], in a cluster that has changed.
+/// Passes a request to the family of commands that it belongs to.
 #[inline(never)]
-fn serve_fenced(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) -> Flow {
-    let Context { server, request, .. } = *context;
-    match server.node.membership.fence(peer, || PeerRequest::parse(request).ok()) {
-        Ok(_admission) => serve(context, spec, peer),
-        Err(refusal) => {
-            refusal.encode(&mut context.batch.out);
-            Flow::Next
-        }
+fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>) -> Result<Flow, CommandError> {
+    let server = context.server;
+    match request {
+        ServerRequest::WaitQueue(request) => blocking::serve_peer(server, peer, request)?,
+        ServerRequest::Barrier(request) => server.barriers.serve_peer(&server.coordinator, peer, request),
+        ServerRequest::Follow(request) => scripting::subscribers::serve_peer(&server.coordinator, peer, request),
+        ServerRequest::Events { changed_at, classes } => notifications::merge(&server.node, changed_at, classes),
+        ServerRequest::Clients(request) => return client::commands::serve_peer(context, request),
+        ServerRequest::Tracking(request) => return Ok(client::remote_tracking::serve_peer(context, peer, request)),
+        ServerRequest::Script(request) => return Ok(scripting::serve_peer(context, request)),
+        ServerRequest::Users(changes) => return acl::serve_peer(server, changes),
+        ServerRequest::Functions(offer) => return scripting::functions::replication::serve_peer(server, offer),
+        ServerRequest::Sentinel(report) => return sentinel::serve_peer(context, peer, report),
+        ServerRequest::Info(_) => return info::info(context),
     }
-}
-
-/// Passes a request to the replica.
-#[expect(clippy::inline_always, reason = "its second caller must not cost the first one a call")]
-#[inline(always)]
-fn serve(context: &mut Context<'_>, spec: &CommandSpec, peer: NodeNumber) -> Flow {
-    if spec.id == CommandId::RValue {
-        return value_transfer::dispatch(context, peer);
-    }
-    let replica = &context.server.replica;
-    match PeerRequest::parse(context.request) {
-        Ok(PeerRequest::Write { record: Record { key, value: Some(value), expires_at }, version })
-            if value.len() >= LARGE_BULK_BYTES =>
-        {
-            let value = context.request.unshared_bytes(VALUE).unwrap_or_else(|| Bytes::copy_from_slice(value));
-            let reply = replica.write_large(context.slot, Record { key, value, expires_at }, version, context.now);
-            reply.encode(&mut context.batch.out);
-        }
-        Ok(request @ (PeerRequest::Read { key } | PeerRequest::ReadWhole { key })) => {
-            let trees = if matches!(request, PeerRequest::Read { .. }) { Trees::Summarized } else { Trees::Whole };
-            if let Some(large) = replica.read((peer, context.slot), key, trees, context.now, &mut context.batch.out) {
-                value_transfer::reply_large(context, key, &large);
-            }
-        }
-        Ok(PeerRequest::ReadHeld { key }) => {
-            if let Some(large) = replica.read_held(context.slot, key, context.now, &mut context.batch.out) {
-                value_transfer::reply_large(context, key, &large);
-            }
-        }
-        Ok(PeerRequest::Update(UpdateRequest::Prepare { key, ballot, force, omitted })) => {
-            if let Some(large) =
-                replica.reply_to_prepare(key, (ballot, force), omitted, context.now, &mut context.batch.out)
-            {
-                value_transfer::reply_large(context, key, &large);
-            }
-        }
-        Ok(request @ (PeerRequest::Update(UpdateRequest::Accept { .. }) | PeerRequest::Transaction(_)))
-            if slow_deltas::has_any(replica, &request) =>
-        {
-            let args = (0..context.request.len()).map(|index| context.request.bytes(index));
-            return slow_deltas::serve(peer, args.collect(), Vec::new());
-        }
-        Ok(request) => {
-            context.server.node.serve(peer, request, Some(context.slot), context.now, &mut context.batch.out);
-        }
-        Err(error) => reply::error(&mut context.batch.out, &format!("ERR {error}")),
-    }
-    Flow::Next
+    Ok(context.ok())
 }
 
 /// RHELLO: the handshake. It identifies the peer and checks that both nodes belong to the same cluster. If it is

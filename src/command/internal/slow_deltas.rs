@@ -60,17 +60,13 @@ pub(super) fn serve(peer: NodeNumber, args: Vec<Bytes>, mut values: Vec<ArrivedV
                     Err(error) => return reply::error(out, &format!("ERR the delta was not applied: {error}")),
                 }
             }
-            let (membership, now) = (&server.node.membership, replica.wall.now());
-            let admission = membership.is_active().then(|| membership.fence(peer, || None)).transpose();
-            match (admission, request) {
-                (Err(refusal), _) => refusal.encode(out),
-                (Ok(_admission), PeerRequest::Update(request)) => {
-                    replica.serve_update(peer, request, &values, now, out);
+            let membership = &server.node.membership;
+            match membership.is_active().then(|| membership.fence(peer, &request)).transpose() {
+                Ok(_admission) => {
+                    let unanswered = server.node.serve_with_values(peer, request, &values, replica.wall.now(), out);
+                    debug_assert!(unanswered.is_none(), "only writes have deltas");
                 }
-                (Ok(_admission), PeerRequest::Transaction(request)) => {
-                    replica.serve_transaction(request, &values, now).encode(out);
-                }
-                _ => unreachable!("no other request has a delta"),
+                Err(refusal) => refusal.encode(out),
             }
         })
     })

@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 
 use crate::codec::{LARGE_BULK_BYTES, reply};
 use crate::command::context::{Context, Flow};
+use crate::node::Unanswered;
 use crate::peer::{ArrivedValue, Format, OfferedRecord, Payload, PeerReply, PeerRequest, ValueRequest, encode_offer};
-use crate::record::Record;
 use crate::replica::{LargeRecord, Replica};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::Lookup;
@@ -24,32 +24,33 @@ const FETCH_TIMEOUTS: u64 = 10;
 /// From this size on a collection is offered in chunks, since decoding it takes about a millisecond.
 const OFFERED_COLLECTION_BYTES_MIN: usize = 128 << 10;
 
+const NO_LARGE_VALUES: &str = "ERR this request has no large values";
+
 /// Serves `RVALUE`.
-pub(crate) fn dispatch(context: &mut Context<'_>, peer: NodeNumber) -> Flow {
-    let args: SmallVec<[&[u8]; 8]> = context.request.args().collect();
+#[inline(never)]
+pub(super) fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ValueRequest<'_>) -> Flow {
     let (values, out) = (&mut context.state.value_transfers, &mut context.batch.out);
-    match ValueRequest::parse(&args[1..]) {
-        Ok(ValueRequest::Put { number, bytes, chunk }) => match values.put(number, bytes, chunk) {
+    match request {
+        ValueRequest::Put { number, bytes, chunk } => match values.put(number, bytes, chunk) {
             Ok(()) => reply::ok(out),
             Err(error) => reply::error(out, &format!("ERR {error}")),
         },
-        Ok(ValueRequest::Use { values, request }) => return serve_with_values(context, peer, &values, request),
-        Ok(ValueRequest::Get { number, bytes }) => send_chunk(context, number, bytes),
-        Ok(ValueRequest::Drop { number }) => {
+        ValueRequest::Use { values, request } => return serve_with_values(context, peer, &values, &request),
+        ValueRequest::Get { number, bytes } => send_chunk(context, number, bytes),
+        ValueRequest::Drop { number } => {
             values.forget(number);
             reply::ok(out);
         }
-        Ok(ValueRequest::Decline { number }) => {
+        ValueRequest::Decline { number } => {
             values.decline(number);
             reply::ok(out);
         }
-        Err(error) => reply::error(out, &format!("ERR {error}")),
     }
     Flow::Next
 }
 
 /// Serves a request whose large arguments were sent before it, given by the numbers of these values and their positions
-/// among the arguments. Writes and updates store them without a copy.
+/// among the arguments.
 fn serve_with_values(
     context: &mut Context<'_>,
     peer: NodeNumber,
@@ -68,26 +69,22 @@ fn serve_with_values(
     for (&(_, position), value) in positions.iter().zip(&values) {
         args[position] = &value.bytes;
     }
-    match (PeerRequest::parse_args(&args), values.as_slice()) {
-        (Ok(PeerRequest::Write { record: record @ Record { value: Some(_), .. }, version }), [value]) => {
-            replica
-                .write_large(Slot::of_key(record.key), record.with_value(value.bytes.clone()), version, now)
-                .encode(out);
-        }
-        (Ok(parsed), values) if slow_deltas::has_any(replica, &parsed) => {
+    match PeerRequest::parse_args(&args) {
+        Ok(parsed) if slow_deltas::has_any(replica, &parsed) => {
             let mut args: Vec<Bytes> = request.iter().copied().map(Bytes::copy_from_slice).collect();
-            for (&(_, position), value) in positions.iter().zip(values) {
+            for (&(_, position), value) in positions.iter().zip(&values) {
                 args[position] = value.bytes.clone();
             }
             return slow_deltas::serve(peer, args, values.to_vec());
         }
-        (Ok(PeerRequest::Update(request)), values) => replica.serve_update(peer, request, values, now, out),
-        (Ok(PeerRequest::Transaction(request)), values) => {
-            replica.serve_transaction(request, values, now).encode(out);
-        }
-        (Ok(PeerRequest::Membership(_)), _) => reply::error(out, "ERR RMEMBER has no large values"),
-        (Ok(request), _) => context.server.node.serve(peer, request, None, now, out),
-        (Err(error), _) => reply::error(out, &format!("ERR {error}")),
+        // It might wait for the admission that the request around it holds.
+        Ok(PeerRequest::Membership(_)) => reply::error(out, NO_LARGE_VALUES),
+        Ok(parsed) => match context.server.node.serve_with_values(peer, parsed, &values, now, out) {
+            None => {}
+            Some(Unanswered::LargeRecord(key, record)) => reply_large(context, key, &record),
+            Some(Unanswered::Value(_) | Unanswered::Server(_)) => reply::error(out, NO_LARGE_VALUES),
+        },
+        Err(error) => reply::error(out, &format!("ERR {error}")),
     }
     Flow::Next
 }

@@ -24,7 +24,7 @@ use super::key::expiry::parse_set_options;
 use super::updates;
 
 pub(crate) use setting::start_notifications;
-pub(super) use setting::{serve_peer, set_classes};
+pub(super) use setting::{merge, set_classes};
 
 /// How many keys of MSET or DEL are updated at a time.
 const KEYS_AT_ONCE: usize = 1024;

@@ -7,13 +7,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::codec::reply;
-use crate::command::context::{Context, Flow};
-use crate::command::errors::CommandError;
+use crate::command::context::Context;
 use crate::command::server::Server;
 use crate::config::EventClasses;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{PeerMessage, PeerReply};
+use crate::node::Node;
+use crate::peer::{PeerMessage, PeerReply, ServerRequest};
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
 
@@ -30,7 +29,7 @@ pub(in crate::command) fn set_classes(
 ) -> impl Future<Output = ()> + use<> {
     let coordinator = Arc::clone(&context.server.coordinator);
     let (changed_at, _) = coordinator.node.subscriptions.events.latest();
-    merge(&coordinator, context.now.0.max(changed_at.saturating_add(1)), classes);
+    merge(&coordinator.node, context.now.0.max(changed_at.saturating_add(1)), classes);
     async move {
         offer(&coordinator, &mut Confirmations::new()).await;
     }
@@ -39,24 +38,15 @@ pub(in crate::command) fn set_classes(
 /// Applies the configured classes. The future passes changes on and publishes expiries, until it is dropped.
 pub(crate) fn start_notifications(server: &Server) -> impl Future<Output = ()> + use<> {
     let coordinator = Arc::clone(&server.coordinator);
-    merge(&coordinator, 0, server.settings.notify_keyspace_events);
+    merge(&coordinator.node, 0, server.settings.notify_keyspace_events);
     async move {
         tokio::join!(keep_offering(&coordinator), coordinator.run_removal_events());
     }
 }
 
-#[inline(never)]
-pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let word = |index| String::from_utf8_lossy(context.request.arg(index));
-    let (changed_at, classes) = word(1).parse().ok().zip(word(2).parse().ok()).ok_or(CommandError::Syntax)?;
-    merge(&context.server.coordinator, changed_at, classes);
-    Ok(context.ok())
-}
-
-fn merge(coordinator: &ConsistentHashingKvStore, changed_at: u64, classes: EventClasses) {
-    coordinator.node.subscriptions.events.merge(changed_at, classes, |active| {
-        coordinator.replica.store.observers().keep_removed(active);
-    });
+/// Applies a change, unless a later one is known.
+pub(in crate::command) fn merge(node: &Node, changed_at: u64, classes: EventClasses) {
+    node.subscriptions.events.merge(changed_at, classes, |active| node.replica.store.observers().keep_removed(active));
 }
 
 async fn keep_offering(coordinator: &ConsistentHashingKvStore) {
@@ -70,13 +60,8 @@ async fn keep_offering(coordinator: &ConsistentHashingKvStore) {
 /// Sends the latest change, if any, to the linked nodes that have not confirmed it.
 async fn offer(coordinator: &ConsistentHashingKvStore, confirmed: &mut Confirmations) {
     let (changed_at @ 1.., classes) = coordinator.node.subscriptions.events.latest() else { return };
-    let (mut message, mut exchanges) = (PeerMessage::new(), Vec::new());
-    message.push_with(|out| {
-        reply::array(out, 3);
-        for word in ["RNOTIFY", &changed_at.to_string(), &classes.to_string()] {
-            reply::bulk(out, word.as_bytes());
-        }
-    });
+    let message = PeerMessage::from(ServerRequest::Events { changed_at, classes });
+    let mut exchanges = Vec::new();
     for node in coordinator.publishing_nodes() {
         let confirmation = (coordinator.peers.incarnation(node), changed_at, classes);
         if confirmed.get(&node) != Some(&confirmation) {

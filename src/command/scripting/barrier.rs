@@ -2,39 +2,30 @@
 //!
 //! A script that lists or counts keys reads one copy of each, which a write of its own client may not have reached yet. Links
 //! keep their order, so that write has arrived once every node has had a later request answered on each of its links.
-//!
-//! | request | meaning |
-//! |---|---|
-//! | `RBARRIER BEGIN number` | asks the receiver to make such a round trip to all its peers |
-//! | `RBARRIER DONE number` | the other way: it has. As a reply, this would hold up all others on the link. |
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::codec::Request;
-use crate::command::errors::CommandError;
-use crate::command::integer::parse_i64;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{PeerMessage, PeerRequest, Release};
+use crate::peer::{BarrierRequest, PeerMessage, PeerRequest, Release, ServerRequest};
 use crate::ring::NodeNumber;
 use crate::task;
 use crate::vec_map::VecMap;
 
 use super::peers;
 
-const COMMAND: &[u8] = b"RBARRIER";
 /// How long a node is waited for, as a fraction of `request_timeout`.
 const PATIENCE_DIVISOR: u32 = 2;
 
 /// The barriers that this node has begun.
 #[derive(Debug, Default)]
 pub struct Barriers {
-    last_number: AtomicI64,
+    last_number: AtomicU64,
     /// The highest number that each peer has confirmed, which stands for the lower ones, too.
-    confirmed: watch::Sender<VecMap<NodeNumber, i64>>,
+    confirmed: watch::Sender<VecMap<NodeNumber, u64>>,
 }
 
 impl Barriers {
@@ -43,7 +34,7 @@ impl Barriers {
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let nodes: Vec<_> = peers::alive(coordinator, Release::Fourth).collect();
         for &node in &nodes {
-            send(coordinator, node, "BEGIN", number);
+            send(coordinator, node, BarrierRequest::Begin(number));
         }
         let mut confirmed = self.confirmed.subscribe();
         let all = confirmed.wait_for(|confirmed| nodes.iter().all(|node| confirmed.get(node) >= Some(&number)));
@@ -58,25 +49,24 @@ impl Barriers {
         &self,
         coordinator: &Arc<ConsistentHashingKvStore>,
         peer: NodeNumber,
-        request: &Request<'_>,
-    ) -> Result<(), CommandError> {
-        let number = parse_i64(request.arg(2)).ok_or(CommandError::NotAnInteger)?;
-        match request.arg(1) {
-            b"BEGIN" => drop(tokio::spawn(task::boxed(confirm(Arc::clone(coordinator), peer, number)))),
+        request: BarrierRequest,
+    ) {
+        match request {
+            BarrierRequest::Begin(number) => {
+                drop(tokio::spawn(task::boxed(confirm(Arc::clone(coordinator), peer, number))))
+            }
             // It is meant for an earlier process of this node.
-            b"DONE" if number > self.last_number.load(Ordering::Relaxed) => {}
-            b"DONE" => self.confirmed.send_modify(|confirmed| {
+            BarrierRequest::Done(number) if number > self.last_number.load(Ordering::Relaxed) => {}
+            BarrierRequest::Done(number) => self.confirmed.send_modify(|confirmed| {
                 let highest = confirmed.get_or_insert_default(peer);
                 *highest = number.max(*highest);
             }),
-            _ => return Err(CommandError::Syntax),
         }
-        Ok(())
     }
 }
 
 /// Confirms a barrier after a round trip to each other peer. On the link to the `asker`, the confirmation itself comes last.
-async fn confirm(coordinator: Arc<ConsistentHashingKvStore>, asker: NodeNumber, number: i64) {
+async fn confirm(coordinator: Arc<ConsistentHashingKvStore>, asker: NodeNumber, number: u64) {
     let deadline = Instant::now() + coordinator.replica.config.request_timeout() / PATIENCE_DIVISOR;
     let mut message = PeerMessage::new();
     message.push(&PeerRequest::Heartbeat);
@@ -87,10 +77,10 @@ async fn confirm(coordinator: Arc<ConsistentHashingKvStore>, asker: NodeNumber, 
             return;
         }
     }
-    send(&coordinator, asker, "DONE", number);
+    send(&coordinator, asker, BarrierRequest::Done(number));
 }
 
 /// Sends a request whose loss only costs its time limit.
-fn send(coordinator: &ConsistentHashingKvStore, to: NodeNumber, verb: &str, number: i64) {
-    drop(coordinator.peers.exchange(to, peers::request(COMMAND, &[verb, &number.to_string()])));
+fn send(coordinator: &ConsistentHashingKvStore, to: NodeNumber, request: BarrierRequest) {
+    drop(coordinator.peers.exchange(to, ServerRequest::Barrier(request).into()));
 }

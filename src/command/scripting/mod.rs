@@ -16,7 +16,7 @@ mod run;
 pub(super) mod specs;
 pub(super) mod subscribers;
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use smallvec::SmallVec;
 use crate::codec::{Protocol, reply};
 use crate::coordinator::{Action, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update, off_thread};
 use crate::database::Database;
-use crate::peer::{Exchange, PeerReply, Release};
+use crate::peer::{Exchange, PeerReply, Release, ScriptRequest, ServerRequest};
 use crate::ring::NodeNumber;
 use crate::script::{self, Library, ScriptDigest};
 
@@ -44,18 +44,6 @@ use super::updates::{self, reply_of};
 use functions::FUNCTION_NOT_FOUND;
 
 pub(super) use run::{apply, execute};
-
-/// Between nodes: a script for the receiver's cache, none to empty it, or `GET` and the SHA1 of one to return.
-const CACHE_COMMAND: &[u8] = b"RSCRIPT";
-/// Its arguments that end the receiver's slow scripts. The reply is their number.
-const KILL: &[&[u8]] = &[b"KILL", b"ALL"];
-/// Those that ask it for a running function. The reply is the description for a client of that protocol, or nil.
-const fn running_request(protocol: Protocol) -> &'static [&'static [u8]] {
-    match protocol {
-        Protocol::Resp2 => &[b"RUNNING", b"2"],
-        Protocol::Resp3 => &[b"RUNNING", b"3"],
-    }
-}
 
 /// A text of this length is compiled in about a millisecond.
 const QUICK_SOURCE_BYTES: usize = 64 << 10;
@@ -174,7 +162,8 @@ impl Context<'_> {
     /// SCRIPT KILL: ends the slow scripts of all nodes. Nothing of them is done, so those that have written can be ended, too.
     pub(super) fn script_kill(&mut self) -> Result<Flow, CommandError> {
         let server = self.server;
-        let exchanges: Vec<_> = server.coordinator.publishing_nodes().map(|node| send(server, node, KILL)).collect();
+        let exchanges: Vec<_> =
+            server.coordinator.publishing_nodes().map(|node| send(server, node, ScriptRequest::Kill)).collect();
         let mut has_killed = server.replica.limits.kill_runs() > 0;
         if exchanges.is_empty() {
             return has_killed.then(|| self.ok()).ok_or(CommandError::NoScriptRuns);
@@ -298,16 +287,16 @@ pub(super) fn prepare_queued(
 }
 
 /// The digests among these words whose scripts this node lacks.
-pub(super) fn unknown_digests<'a>(server: &Server, words: impl Iterator<Item = &'a [u8]>) -> HashSet<ScriptDigest> {
+pub(super) fn unknown_digests<'a>(server: &Server, words: impl Iterator<Item = &'a [u8]>) -> BTreeSet<ScriptDigest> {
     words.filter_map(ScriptDigest::parse).filter(|&digest| !server.scripts.contains(digest)).collect()
 }
 
 /// Copies scripts from the first nodes that have them.
-pub(super) async fn fetch(server: &Server, digests: HashSet<ScriptDigest>) {
+pub(super) async fn fetch(server: &Server, digests: BTreeSet<ScriptDigest>) {
     for digest in digests {
         let nodes: Vec<_> = peers::alive(&server.coordinator, Release::Third).collect();
         for node in nodes {
-            let exchange = send(server, node, &[b"GET", digest.to_string().as_bytes()]);
+            let exchange = send(server, node, ScriptRequest::Get(digest.to_string().as_bytes()));
             if let Some(PeerReply::Text(source)) = exchange.await.replies.first() {
                 server.scripts.insert(source);
                 break;
@@ -330,8 +319,8 @@ fn write_known(server: &Server, digests: &[Bytes], out: &mut Vec<u8>) {
     }
 }
 
-fn send(server: &Server, to: NodeNumber, arguments: &[&[u8]]) -> Exchange {
-    server.coordinator.peers.exchange(to, peers::request(CACHE_COMMAND, arguments))
+fn send(server: &Server, to: NodeNumber, request: ScriptRequest<'_>) -> Exchange {
+    server.coordinator.peers.exchange(to, ServerRequest::Script(request).into())
 }
 
 /// The description of a function that this node is running, or else one that another node is.
@@ -339,8 +328,11 @@ async fn running_function(server: &Server, protocol: Protocol) -> Option<Bytes> 
     if let Some(own) = server.libraries.running.describe(protocol) {
         return Some(own);
     }
-    let exchanges: Vec<_> =
-        server.coordinator.publishing_nodes().map(|node| send(server, node, running_request(protocol))).collect();
+    let exchanges: Vec<_> = server
+        .coordinator
+        .publishing_nodes()
+        .map(|node| send(server, node, ScriptRequest::Running(protocol)))
+        .collect();
     for exchange in exchanges {
         if let Some(PeerReply::Text(description)) = exchange.await.replies.pop() {
             return Some(description);
@@ -352,9 +344,12 @@ async fn running_function(server: &Server, protocol: Protocol) -> Option<Bytes> 
 /// Tells all nodes that can be reached, and appends the reply.
 pub(super) async fn change_caches(server: &Server, change: CacheChange, out: &mut Vec<u8>) {
     let replica = &server.replica;
-    let source = if let CacheChange::Add(source) = &change { Some(&**source) } else { None };
+    let request = match &change {
+        CacheChange::Add(source) => ScriptRequest::Add(source),
+        CacheChange::Clear => ScriptRequest::Clear,
+    };
     let exchanges: Vec<_> =
-        server.coordinator.publishing_nodes().map(|node| (node, send(server, node, source.as_slice()))).collect();
+        server.coordinator.publishing_nodes().map(|node| (node, send(server, node, request))).collect();
     for (node, exchange) in exchanges {
         let replies = exchange.await.replies;
         if replies.first() != Some(&PeerReply::Ok) {
@@ -368,26 +363,24 @@ pub(super) async fn change_caches(server: &Server, change: CacheChange, out: &mu
 }
 
 /// RSCRIPT: returns a script to a peer, or does what its client has told it.
-pub(super) fn serve_peer(context: &mut Context<'_>) {
-    let is = |arguments: &[&[u8]]| context.request.args().skip(1).eq(arguments.iter().copied());
-    if is(KILL) {
-        return reply::count(&mut context.batch.out, context.server.replica.limits.kill_runs());
-    } else if let Some(protocol) = [Protocol::Resp2, Protocol::Resp3].into_iter().find(|&it| is(running_request(it))) {
-        return match context.server.libraries.running.describe(protocol) {
-            Some(description) => reply::bulk(&mut context.batch.out, &description),
-            None => reply::null(&mut context.batch.out, context.state.protocol),
-        };
-    } else if let Some(digest) = context.request.args().nth(2) {
-        return match ScriptDigest::parse(digest).and_then(|digest| context.server.scripts.get(digest)) {
-            Some(source) => reply::bulk(&mut context.batch.out, &source),
-            None => reply::null(&mut context.batch.out, context.state.protocol),
-        };
-    }
-    match context.request.args().nth(1) {
-        Some(source) => drop(context.server.scripts.insert(source)),
-        None => context.server.scripts.clear(),
-    }
-    reply::ok(&mut context.batch.out);
+pub(super) fn serve_peer(context: &mut Context<'_>, request: ScriptRequest<'_>) -> Flow {
+    let server = context.server;
+    let text = |text: Option<Bytes>| text.map_or(PeerReply::Missing, PeerReply::Text);
+    let reply = match request {
+        ScriptRequest::Add(source) => {
+            server.scripts.insert(source);
+            PeerReply::Ok
+        }
+        ScriptRequest::Clear => {
+            server.scripts.clear();
+            PeerReply::Ok
+        }
+        ScriptRequest::Get(digest) => text(ScriptDigest::parse(digest).and_then(|digest| server.scripts.get(digest))),
+        ScriptRequest::Kill => PeerReply::Integer(server.replica.limits.kill_runs() as u64),
+        ScriptRequest::Running(protocol) => text(server.libraries.running.describe(protocol)),
+    };
+    reply.encode(&mut context.batch.out);
+    Flow::Next
 }
 
 #[cfg(test)]

@@ -3,33 +3,21 @@
 //! A script needs that number before its message is sent, and a round trip for each would make it slow. So a node whose
 //! scripts publish *follows* its peers: they report their numbers of subscribers, and then each change. A subscription is
 //! confirmed only when the followers know of it. Where no script publishes, none of this happens.
-//!
-//! | request | meaning |
-//! |---|---|
-//! | `RFOLLOW START` | asks for all numbers, and for their changes from then on |
-//! | `RFOLLOW CLEAR` | the other way: a report of all numbers begins |
-//! | `RFOLLOW SET kind key count [kind key count ...]` | these are the numbers of some names now |
-//! | `RFOLLOW COMPLETE` | the report of all numbers has ended |
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::codec::Request;
-use crate::command::errors::CommandError;
-use crate::command::integer::parse_i64;
 use crate::coordinator::ConsistentHashingKvStore;
-use crate::peer::{PeerReply, Release};
-use crate::pubsub::{Follower, Message, Outdated, PeerCounts, SubscriptionKind};
+use crate::peer::{FollowRequest, PeerReply, Release, ServerRequest};
+use crate::pubsub::{Follower, Message, Outdated, PeerCounts};
 use crate::ring::NodeNumber;
 use crate::task;
 use crate::vec_map::VecMap;
 
 use super::peers;
 
-const COMMAND: &[u8] = b"RFOLLOW";
 /// How long a report is waited for, as a fraction of `request_timeout`.
 const PATIENCE_DIVISOR: u32 = 4;
 /// The pause after a report has failed.
@@ -72,7 +60,7 @@ pub(crate) async fn follow(coordinator: &ConsistentHashingKvStore) {
     let nodes: Vec<_> = peers::alive(coordinator, Release::Fourth).collect();
     for &node in nodes.iter().filter(|&&node| counts_of(coordinator, &all.borrow(), node).is_none()) {
         // If it is lost, the next script asks again.
-        drop(coordinator.peers.exchange(node, peers::request(COMMAND, &["START"])));
+        drop(coordinator.peers.exchange(node, ServerRequest::Follow(FollowRequest::Start).into()));
     }
     let reported = all.wait_for(|all| {
         nodes.iter().all(|&node| counts_of(coordinator, all, node).is_some_and(|counts| counts.is_complete))
@@ -121,72 +109,54 @@ async fn keep_reporting(coordinator: Weak<ConsistentHashingKvStore>, node: NodeN
 async fn report(coordinator: &ConsistentHashingKvStore, to: NodeNumber, outdated: Outdated) -> Option<()> {
     let is_complete = matches!(outdated, Outdated::All);
     if is_complete {
-        send(coordinator, to, &["CLEAR".into()]).await?;
+        send(coordinator, to, FollowRequest::Clear).await?;
     }
     let mut counts = coordinator.node.subscriptions.counts(outdated);
     while !counts.is_empty() {
-        let (mut words, mut bytes) = (vec![Bytes::from("SET")], 0);
+        let mut part = Vec::new();
+        let mut bytes = 0;
         while bytes < KEY_BYTES_MAX
             && let Some((kind, name, count)) = counts.pop()
         {
             let key = PeerCounts::key_of(kind, &name);
             bytes += key.len();
-            words.extend([word_of(kind).into(), key, count.to_string().into()]);
+            part.push((kind, key, count));
         }
-        send(coordinator, to, &words).await?;
+        send(coordinator, to, FollowRequest::Set(part)).await?;
     }
     if is_complete {
-        send(coordinator, to, &["COMPLETE".into()]).await?;
+        send(coordinator, to, FollowRequest::Complete).await?;
     }
     Some(())
 }
 
 /// Sends a part of a report. `None`: it was not confirmed.
-async fn send(coordinator: &ConsistentHashingKvStore, to: NodeNumber, words: &[Bytes]) -> Option<()> {
-    (coordinator.peers.exchange(to, peers::request(COMMAND, words)).await.replies == [PeerReply::Ok]).then_some(())
-}
-
-fn word_of(kind: SubscriptionKind) -> &'static [u8] {
-    match kind {
-        SubscriptionKind::Channel => b"C",
-        SubscriptionKind::Pattern => b"P",
-        SubscriptionKind::ShardChannel => b"S",
-    }
-}
-
-fn parse_count<'a>(words: &[&'a [u8]]) -> Option<(SubscriptionKind, &'a [u8], usize)> {
-    let &[word, key, count] = words else { return None };
-    let kind = SubscriptionKind::ALL.into_iter().find(|&kind| word_of(kind) == word)?;
-    Some((kind, key, parse_i64(count)?.try_into().ok()?))
+async fn send(coordinator: &ConsistentHashingKvStore, to: NodeNumber, part: FollowRequest) -> Option<()> {
+    (coordinator.peers.exchange(to, ServerRequest::Follow(part).into()).await.replies == [PeerReply::Ok]).then_some(())
 }
 
 /// RFOLLOW.
-pub(crate) fn serve_peer(
-    coordinator: &Arc<ConsistentHashingKvStore>,
-    peer: NodeNumber,
-    request: &Request<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn serve_peer(coordinator: &Arc<ConsistentHashingKvStore>, peer: NodeNumber, request: FollowRequest) {
     let subscriptions = &coordinator.node.subscriptions;
     // Without a CLEAR before it, a report is meant for an earlier process of this node.
     let change = |change: &dyn Fn(&mut PeerCounts)| {
         subscriptions.peer_counts.send_if_modified(|all| all.get_mut(&peer).map(change).is_some());
     };
-    match request.args().skip(1).collect::<Vec<_>>()[..] {
-        [b"START"] => {
+    match request {
+        FollowRequest::Start => {
             if let Some(follower) = subscriptions.followers.add(peer) {
                 tokio::spawn(task::boxed(keep_reporting(Arc::downgrade(coordinator), peer, follower)));
             }
         }
-        [b"CLEAR"] => subscriptions.peer_counts.send_modify(|all| {
+        FollowRequest::Clear => subscriptions.peer_counts.send_modify(|all| {
             all.retain(|&node, _| coordinator.replica.topology.member(node).is_some());
             all.insert(peer, PeerCounts::new(coordinator.peers.incarnation(peer)));
         }),
-        [b"SET", ref words @ ..] => {
-            let parsed: Vec<_> = words.chunks(3).map(parse_count).collect::<Option<_>>().ok_or(CommandError::Syntax)?;
-            change(&|counts| parsed.iter().for_each(|&(kind, key, count)| counts.set(kind, key, count)));
-        }
-        [b"COMPLETE"] => change(&|counts| counts.is_complete = true),
-        _ => return Err(CommandError::Syntax),
+        FollowRequest::Set(numbers) => change(&|counts| {
+            for (kind, key, count) in &numbers {
+                counts.set(*kind, key, *count);
+            }
+        }),
+        FollowRequest::Complete => change(&|counts| counts.is_complete = true),
     }
-    Ok(())
 }

@@ -229,8 +229,7 @@ fn encode(operations: &[OperationState]) -> (PeerMessage, SharedRequests) {
         let request = &operations[first..first + request_len(&operations[first..])];
         if request.len() > 1 {
             shared.push((first, request.len()));
-            message.push_with(|out| {
-                BatchedWrite::encode_head(request.iter().map(version), out);
+            message.push_writes(request.iter().map(version), |out| {
                 for OperationState { key, progress, .. } in request {
                     BatchedWrite::encode_record(key, progress.value().map(AsRef::as_ref).unwrap_or_default(), out);
                 }

@@ -233,7 +233,7 @@ impl MessageBuilder {
                 }
                 Some((first, from)) => {
                     if let Ok([source, copy]) = self.messages.get_disjoint_mut([first, position]) {
-                        copy.requests.push_encoded(&source.requests.bytes()[from..]);
+                        copy.requests.push_last_of(&source.requests, from);
                     }
                 }
             }
@@ -285,7 +285,7 @@ impl MessageBuilder {
             ..
         } = &mut messages[position];
         if *read_count > 0 {
-            requests.push_with(|out| ReadResults::encode_request(*read_count, read_marks, read_keys, out));
+            requests.push_reads(*read_count, read_marks, read_keys);
             if *read_count > 1 {
                 shared.push((targets.len() - *read_count, *read_count));
             }
@@ -298,12 +298,11 @@ impl MessageBuilder {
         match waiting.as_slice() {
             [] => return,
             &[index] => {
-                requests.push_with(|out| BatchedWrite::encode_single(record(index), writes[index].version, out));
+                requests.push_single_write(record(index), writes[index].version);
             }
             indices => {
                 shared.push((targets.len() - indices.len(), indices.len()));
-                requests.push_with(|out| {
-                    BatchedWrite::encode_head(indices.iter().map(|&place| writes[place].version), out);
+                requests.push_writes(indices.iter().map(|&place| writes[place].version), |out| {
                     for &index in indices {
                         out.extend_from_slice(record(index));
                     }

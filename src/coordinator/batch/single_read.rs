@@ -54,7 +54,7 @@ impl<'a> SingleRead<'a> {
             (positions.find(|&position| coordinator.is_healthy(replicas[position], slot))?, operations.pop()?);
         coordinator.count_forwarded(slot);
         let mut message = PeerMessage::with_capacity(REQUEST_BYTES + operation.key.len());
-        message.push_with(|out| PeerRequest::Read { key: &operation.key }.encode(out));
+        message.push(&PeerRequest::Read { key: &operation.key });
         let exchange = coordinator.peers.exchange(replicas[position], message);
         Some(Box::new(Self {
             coordinator,

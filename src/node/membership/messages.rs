@@ -71,7 +71,7 @@ impl Request {
 }
 
 /// Serves a [`PeerRequest::Membership`] of `from`. The fence must not be held meanwhile.
-pub fn serve(local: &Node, from: NodeNumber, json: &[u8]) -> PeerReply {
+pub(in crate::node) fn serve(local: &Node, from: NodeNumber, json: &[u8]) -> PeerReply {
     let serve = |request| match request {
         Request::Pull(pull) => Ok(serve_pull(local, from, &pull)),
         Request::Step { incarnation, state, step } => {

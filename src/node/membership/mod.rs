@@ -22,7 +22,7 @@ mod view;
 
 pub(super) use install::restore_topology;
 pub use install::run;
-pub use messages::serve;
+pub(super) use messages::serve;
 pub use proposer::Proposer;
 pub use requests::CANCELLED;
 pub use state::Membership;

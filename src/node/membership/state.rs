@@ -91,20 +91,24 @@ impl Membership {
         self.is_switching.load(Ordering::Acquire)
     }
 
-    /// Checks whether the request of `from` that `parse` returns may be served, which it may while the result lives.
+    /// Checks whether a request of `from` may be served, which it may while the result lives.
     ///
     /// # Errors
     ///
     /// The reply if the two nodes may place keys differently.
-    pub fn fence<'r>(
+    #[inline(never)]
+    pub fn fence(
         &self,
         from: NodeNumber,
-        parse: impl FnOnce() -> Option<PeerRequest<'r>>,
+        request: &PeerRequest<'_>,
     ) -> Result<Option<parking_lot::RwLockReadGuard<'_, Vec<NodeNumber>>>, PeerReply> {
+        // These take no lock, since a step of a change may itself change who is admitted.
+        if is_independent_of_placement(request) {
+            return Ok(None);
+        }
         let admitted = self.admitted.read();
         match admitted.binary_search(&from) {
             Ok(_) => Ok(Some(admitted)),
-            Err(_) if parse().is_some_and(|request| is_independent_of_placement(&request)) => Ok(None),
             Err(_) => Err(other_epoch()),
         }
     }
@@ -197,6 +201,8 @@ fn is_independent_of_placement(request: &PeerRequest<'_>) -> bool {
     matches!(
         request,
         PeerRequest::Watermark(_)
+            | PeerRequest::Membership(_)
+            | PeerRequest::Server(_)
             | PeerRequest::Heartbeat
             | PeerRequest::Publish(_)
             | PeerRequest::Subscriptions(_)

@@ -15,6 +15,7 @@ pub(crate) const KEYED_DIGESTS: &str = include_str!("../../../tests/golden/keyed
 pub(crate) const CLUSTER_ID: &str = include_str!("../../../tests/golden/cluster-id.txt");
 pub(crate) const PUBSUB: &str = include_str!("../../../tests/golden/pubsub.txt");
 pub(crate) const DISK: &str = include_str!("../../../tests/golden/disk.txt");
+pub(crate) const SERVER: &str = include_str!("../../../tests/golden/server.txt");
 
 /// The lines of a golden file by name, with the bytes in the form of `escape_ascii`.
 pub(crate) fn lines(golden: &str) -> BTreeMap<&str, &str> {

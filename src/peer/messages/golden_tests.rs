@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::codec::{Protocol, reply};
+use crate::codec::Protocol;
 use crate::database::Database;
 use crate::flush::{FlushMarker, FlushMarkers};
 use crate::peer::{ConditionalWrite, Format, Payload, ReadValue, Summary};
@@ -23,7 +23,7 @@ use crate::version::{Base, DigestKind, Hlc, Incarnation, LogPosition, Version};
 
 use super::golden::{
     CLUSTER_ID, COLLECTIONS, CONTENTION, DATABASE_FLUSHES, DISK, KEYED_DIGESTS, MEMBERSHIP, ONE_ROUND, PROTOCOL_5,
-    PROTOCOL_6, PUBSUB, REMOVALS, SETTLING, bytes_of, lines,
+    PROTOCOL_6, PUBSUB, REMOVALS, SERVER, SETTLING, bytes_of, lines,
 };
 use crate::peer::testing::{decode_replies, decode_requests};
 use crate::peer::values::{ValueOffer, ValueRequest, encode_offer};
@@ -264,7 +264,7 @@ const CAPABILITIES_6: Capabilities = Capabilities { newest_protocol: 6, release:
 
 fn value_requests() -> Vec<(&'static str, ValueRequest<'static>)> {
     let request: &[&[u8]] = &[b"RSET", b"k", b"", b"0000000000001234-0002-000000000007"];
-    let places = |values: &[(u64, usize)]| ValueRequest::Use { values: values.into(), request };
+    let places = |values: &[(u64, usize)]| ValueRequest::Use { values: values.into(), request: request.to_vec() };
     vec![
         ("put", ValueRequest::Put { number: 7, bytes: 300_000, chunk: b"part\xff" }),
         ("use", places(&[(7, 2)])),
@@ -402,15 +402,20 @@ fn requests_keep_their_bytes() {
         ),
     ];
     for (golden, kind, messages) in messages {
-        let encoded = |(name, request): (&'static str, PeerRequest<'_>)| {
-            let mut bytes = Vec::new();
-            request.encode(&mut bytes);
-            (name, (bytes, format!("{request:?}")))
-        };
-        let messages: Vec<_> = messages.into_iter().map(encoded).collect();
-        let read = |bytes: &[u8]| (bytes.to_vec(), request_in(bytes));
-        assert_golden(golden, kind, &messages, |(bytes, _), out| out.extend_from_slice(bytes), read);
+        assert_golden_requests(golden, kind, messages);
     }
+}
+
+/// As [`assert_golden`], for requests.
+pub(super) fn assert_golden_requests(golden: &str, kind: &str, messages: Vec<(&'static str, PeerRequest<'_>)>) {
+    let encoded = |(name, request): (&'static str, PeerRequest<'_>)| {
+        let mut bytes = Vec::new();
+        request.encode(&mut bytes);
+        (name, (bytes, format!("{request:?}")))
+    };
+    let messages: Vec<_> = messages.into_iter().map(encoded).collect();
+    let read = |bytes: &[u8]| (bytes.to_vec(), request_in(bytes));
+    assert_golden(golden, kind, &messages, |(bytes, _), out| out.extend_from_slice(bytes), read);
 }
 
 #[test]
@@ -465,22 +470,8 @@ fn what_this_release_adds_keeps_its_bytes() {
         hello_reply_in,
     );
 
-    let encoded = |(name, request): (&'static str, ValueRequest<'_>)| {
-        let mut bytes = Vec::new();
-        request.encode(&mut bytes);
-        if let ValueRequest::Put { chunk, .. } = request {
-            bytes.extend_from_slice(chunk);
-            reply::line_end(&mut bytes);
-        }
-        (name, (bytes, format!("{request:?}")))
-    };
-    let read = |bytes: &[u8]| {
-        let requests = decode_requests(bytes);
-        let args: Vec<&[u8]> = requests.first().args().collect();
-        (bytes.to_vec(), format!("{:?}", ValueRequest::parse(&args[1..]).expect("a request")))
-    };
-    let write = |(bytes, _): &(Vec<u8>, String), out: &mut Vec<u8>| out.extend_from_slice(bytes);
-    assert_golden(PROTOCOL_6, "value:", &value_requests().into_iter().map(encoded).collect::<Vec<_>>(), write, read);
+    let values = value_requests().into_iter().map(|(name, request)| (name, PeerRequest::Value(request)));
+    assert_golden_requests(PROTOCOL_6, "value:", values.collect());
 
     let offers = vec![("plain", None), ("expiring", Some(UnixMs(1_700_000_000_000)))];
     let write = |expires_at: &Option<UnixMs>, out: &mut Vec<u8>| {
@@ -495,7 +486,9 @@ fn every_command_is_in_a_golden_file() {
     for name in super::wire::NAMES {
         let is_in = |golden: &str| golden.contains(&format!("\\n{name}\\r"));
         assert!(
-            [PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB, MEMBERSHIP, ONE_ROUND, REMOVALS, CONTENTION].into_iter().any(is_in),
+            [PROTOCOL_5, PROTOCOL_6, DISK, PUBSUB, MEMBERSHIP, ONE_ROUND, REMOVALS, CONTENTION, COLLECTIONS, SERVER]
+                .into_iter()
+                .any(is_in),
             "{name}"
         );
     }

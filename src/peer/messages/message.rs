@@ -2,14 +2,17 @@
 //!
 //! They are encoded where they are created, so that handing the message to the link only moves bytes. Large values are
 //! not copied: the message shares their memory, and the link decides how to send them (see `values`).
+//!
+//! A message takes only [`PeerRequest`]s. The frequent ones can also be put together from parts that were encoded once for
+//! several peers.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::request;
 use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::peer::PeerRequest;
 use crate::peer::values::{ValueRequest, encode_use};
+use crate::peer::{BatchedWrite, ConditionalWrite, PeerRequest, ReadResults, ServerRequest};
 use crate::record::Record;
 use crate::version::Version;
 
@@ -110,23 +113,67 @@ impl PeerMessage {
 
     /// The request that sends a chunk of a large value. The chunk is not copied.
     pub(in crate::peer) fn value_chunk(number: u64, bytes: usize, chunk: Bytes) -> Self {
-        let mut message = Self { count: 1, ..Self::default() };
-        ValueRequest::Put { number, bytes, chunk: &chunk }.encode(&mut message.bytes);
+        let mut message = Self::new();
+        message.push(&PeerRequest::Value(ValueRequest::Put { number, bytes, chunk: b"" }));
+        message.bytes.truncate(message.bytes.len() - EMPTY_BULK.len());
+        reply::bulk_header(&mut message.bytes, chunk.len());
         let at = message.bytes.len();
         reply::line_end(&mut message.bytes);
         message.large.get_or_insert_default().push(LargeValue { value: chunk, at, request_start: 0, argument: 0 });
         message
     }
 
-    /// Appends the one request that `encode` writes.
-    pub fn push_with(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
-        encode(&mut self.bytes);
+    /// Appends a [`PeerRequest::Write`] of a `record` from [`BatchedWrite::encode_record`].
+    #[inline]
+    pub(crate) fn push_single_write(&mut self, record: &[u8], version: Version) {
+        BatchedWrite::encode_single(record, version, &mut self.bytes);
         self.count += 1;
     }
 
-    /// Appends a request that [`PeerRequest::encode`] has encoded before, so that several peers get the same bytes.
-    pub fn push_encoded(&mut self, request: &[u8]) {
-        self.bytes.extend_from_slice(request);
+    /// Appends a [`PeerRequest::WriteMany`]. `add_records` appends one from [`BatchedWrite::encode_record`] for each version.
+    #[inline]
+    pub(crate) fn push_writes(
+        &mut self,
+        versions: impl ExactSizeIterator<Item = Version> + Clone,
+        add_records: impl FnOnce(&mut Vec<u8>),
+    ) {
+        BatchedWrite::encode_head(versions, &mut self.bytes);
+        add_records(&mut self.bytes);
+        self.count += 1;
+    }
+
+    /// Appends the request that reads `count` keys from [`ReadResults::encode_key`].
+    #[inline]
+    pub(crate) fn push_reads(&mut self, count: usize, marks: &[u8], keys: &[u8]) {
+        ReadResults::encode_request(count, marks, keys, &mut self.bytes);
+        self.count += 1;
+    }
+
+    /// Appends the request for `count` encoded [`ConditionalWrite`]s.
+    #[inline]
+    pub(crate) fn push_conditional_writes(&mut self, count: usize, entries: &[u8]) {
+        ConditionalWrite::encode_request(count, entries, &mut self.bytes);
+        self.count += 1;
+    }
+
+    /// Appends an encoded [`PeerRequest::Copy`], as a hint keeps it.
+    pub(crate) fn push_hint(&mut self, copy: &[u8]) {
+        debug_assert!(copy[read_array_header(copy).1..].starts_with(b"$5\r\nRCOPY\r\n"));
+        self.bytes.extend_from_slice(copy);
+        self.count += 1;
+    }
+
+    /// Appends the last request of `other`, which begins at `start` in its [`bytes`](Self::bytes) and has no large values.
+    #[inline]
+    pub(crate) fn push_last_of(&mut self, other: &Self, start: usize) {
+        self.bytes.extend_from_slice(&other.bytes[start..]);
+        self.count += 1;
+    }
+
+    /// Appends so many bytes in place of a request.
+    #[cfg(test)]
+    pub(in crate::peer) fn push_filler(&mut self, bytes: usize) {
+        self.bytes.resize(self.bytes.len() + bytes, b'x');
         self.count += 1;
     }
 
@@ -229,6 +276,14 @@ impl PeerMessage {
     }
 }
 
+impl From<ServerRequest<'_>> for PeerMessage {
+    fn from(request: ServerRequest<'_>) -> Self {
+        let mut message = Self::new();
+        message.push(&PeerRequest::Server(request));
+        message
+    }
+}
+
 /// The number of elements of the array at the start of `bytes`, and the length of its header.
 fn read_array_header(bytes: &[u8]) -> (usize, usize) {
     let digits = bytes[1..].iter().take_while(|byte| byte.is_ascii_digit());
@@ -260,7 +315,7 @@ mod tests {
         assert!(one.is_empty());
 
         one.push(&request);
-        other.push_encoded(one.bytes());
+        other.push_last_of(&one, 0);
 
         assert_eq!(one, other);
         assert_eq!(one.len(), 1);

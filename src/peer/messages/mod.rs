@@ -18,6 +18,7 @@ pub(super) mod reply;
 pub(super) mod reply_reader;
 pub(super) mod request;
 pub(super) mod scan;
+pub(super) mod server;
 pub(super) mod transaction_request;
 pub(super) mod update_request;
 pub(super) mod update_result;

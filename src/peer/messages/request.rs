@@ -21,8 +21,8 @@ use super::wire::{
 };
 use super::{batched_writes, publish, scan};
 use crate::peer::{
-    BatchedWrite, DigestScope, DiskRequest, Payload, PeerScanRequest, ReadResults, RemovalRequest, SyncState,
-    TransactionRequest, UpdateRequest, Watermark, WireRecord,
+    BatchedWrite, DigestScope, DiskRequest, Payload, PeerScanRequest, ReadResults, RemovalRequest, ServerRequest,
+    SyncState, TransactionRequest, UpdateRequest, ValueRequest, Watermark, WireRecord,
 };
 
 /// One request of a node to a peer. Each is answered by exactly one [`PeerReply`](crate::peer::PeerReply).
@@ -181,30 +181,22 @@ pub enum PeerRequest<'a> {
         /// Whether the flush is known to be committed.
         is_committed: bool,
     },
+    /// A step in the transfer of a large value: `RVALUE`.
+    Value(ValueRequest<'a>),
+    /// A request about the receiver's clients, scripts or shared tables.
+    Server(ServerRequest<'a>),
 }
+
+const _: () = assert!(size_of::<PeerRequest<'_>>() <= 96, "every write of a peer moves one");
 
 /// The commands of [`UpdateRequest`].
 const UPDATE_NAMES: [&str; 7] = ["RCAS", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE", "RSTOP"];
-/// The longest of [`NAMES`].
+/// Only rare requests have longer names.
 const NAME_BYTES_MAX: usize = 8;
 /// Follows the marker of a committed flush.
 const COMMITTED: &[u8] = b"DECIDED";
-const _: () = {
-    let mut i = 0;
-    while i < NAMES.len() {
-        assert!(NAMES[i].len() <= NAME_BYTES_MAX);
-        i += 1;
-    }
-};
 
 impl<'a> PeerRequest<'a> {
-    /// Whether `word`, in upper or lower case, is a command between nodes: a request, or the `RHELLO` of the handshake.
-    /// Before the handshake a connection may send only `RHELLO`.
-    #[must_use]
-    pub fn is_command(word: &[u8]) -> bool {
-        NAMES.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
-    }
-
     /// The request that carries a flush marker.
     #[must_use]
     pub fn flush(FlushMarker { database, version }: FlushMarker, is_committed: bool) -> Self {
@@ -285,6 +277,8 @@ impl<'a> PeerRequest<'a> {
             Self::PausePromises => out.extend_from_slice(b"*2\r\n$6\r\nRCLOCK\r\n$4\r\nHOLD\r\n"),
             Self::MaxPromise => out.extend_from_slice(b"*2\r\n$6\r\nRCLOCK\r\n$8\r\nPROMISES\r\n"),
             Self::Heartbeat => out.extend_from_slice(b"*1\r\n$5\r\nRBEAT\r\n"),
+            Self::Value(request) => request.encode(out),
+            Self::Server(request) => request.encode(out),
             Self::Update(request) => request.encode(out),
             Self::Transaction(request) => request.encode(out),
             Self::Publish(message) => publish::encode_message(message, out),
@@ -314,7 +308,7 @@ impl<'a> PeerRequest<'a> {
     pub fn parse_args(args: &[&'a [u8]]) -> Result<Self, ParseError> {
         let (&word, rest) = args.split_first().ok_or_else(|| ParseError::UnknownCommand(String::new()))?;
         let mut buffer = [0; NAME_BYTES_MAX];
-        let name = upper_case(word, &mut buffer).ok_or_else(|| ParseError::UnknownCommand(excerpt(word)))?;
+        let Some(name) = upper_case(word, &mut buffer) else { return Self::parse_rare(word, rest) };
         match (name, rest) {
             (b"RSET", [key, value, version]) => parse_write(Record::new(key, Some(value), None), version),
             (b"RSET", [key, value, version, word, at]) if word.eq_ignore_ascii_case(b"PXAT") => {
@@ -372,8 +366,19 @@ impl<'a> PeerRequest<'a> {
             (b"RSUMS", [slots, b"KEYED"]) => scan::parse_slot_digests(slots, DigestKind::Keyed),
             _ => match UPDATE_NAMES.into_iter().find(|known| known.as_bytes() == name) {
                 Some(known) => UpdateRequest::parse(known, rest).map(Self::Update),
-                None => Err(wrong_arguments(name)),
+                None => Self::parse_rare(name, rest),
             },
+        }
+    }
+
+    /// Reads the requests that are kept out of the way of reads, writes and updates, and reports what is no request.
+    #[cold]
+    #[inline(never)]
+    fn parse_rare(word: &[u8], args: &[&'a [u8]]) -> Result<Self, ParseError> {
+        match NAMES.iter().find(|name| word.eq_ignore_ascii_case(name.as_bytes())) {
+            Some(&"RVALUE") => ValueRequest::parse(args).map(Self::Value),
+            Some(name) => ServerRequest::parse(name, args).map(Self::Server),
+            None => Err(ParseError::UnknownCommand(excerpt(word))),
         }
     }
 }
@@ -465,7 +470,7 @@ fn encode_copy(record: WireRecord<'_>, version: Version, out: &mut Vec<u8>) {
     Payload::encode(record.value, record.expires_at, out);
 }
 
-/// `word` in upper case; `None` if it is longer than all [`NAMES`].
+/// `word` in upper case; `None` if it is longer than the buffer.
 fn upper_case<'b>(word: &[u8], buffer: &'b mut [u8; NAME_BYTES_MAX]) -> Option<&'b [u8]> {
     let name = buffer.get_mut(..word.len())?;
     name.copy_from_slice(word);

@@ -132,7 +132,6 @@ fn command_names_may_be_in_lower_case() {
         parse("rSet k v 0000000000000001-0001-000000000001 pxat 5"),
         parse("RSET k v 0000000000000001-0001-000000000001 PXAT 5")
     );
-    assert!(PeerRequest::is_command(b"rhello") && !PeerRequest::is_command(b"GET"));
 }
 
 #[test]

@@ -12,8 +12,8 @@ use crate::version::{Incarnation, Version};
 
 use super::update_result::UpdateResult;
 use super::wire::{
-    ParseError, WHOLE, bulk_number, bulk_version, parse_incarnation, parse_number, parse_version, wrong_argument,
-    wrong_arguments,
+    ParseError, WHOLE, bulk_number, bulk_version, parse_incarnation, parse_number, parse_protocol, parse_version,
+    protocol_word, wrong_argument, wrong_arguments,
 };
 use crate::peer::{ConditionalWrite, Payload, WireRecord};
 
@@ -187,7 +187,7 @@ impl<'a> UpdateRequest<'a> {
             ("RBASE", &[key, ballot, version, expiry]) => parse_base(key, None, ballot, version, expiry),
             ("RBASE", &[key, ballot, version, expiry, value]) => parse_base(key, Some(value), ballot, version, expiry),
             ("RCALL", [id, protocol, command @ ..]) if !command.is_empty() => {
-                let protocol = parse_protocol(protocol).ok_or_else(|| wrong_argument("version of RESP", protocol))?;
+                let protocol = parse_protocol(protocol)?;
                 Ok(Self::Forward { id: parse_id(id)?, protocol, command: command.into() })
             }
             ("RDONE", &[id, end, slots, ref pairs @ .., reply]) if pairs.len().is_multiple_of(2) => {
@@ -245,15 +245,4 @@ fn parse_base<'a>(
 
 fn parse_id(text: &[u8]) -> Result<u64, ParseError> {
     parse_number(text).ok_or_else(|| wrong_argument("number of a call", text))
-}
-
-fn protocol_word(protocol: Protocol) -> &'static [u8] {
-    match protocol {
-        Protocol::Resp2 => b"2",
-        Protocol::Resp3 => b"3",
-    }
-}
-
-fn parse_protocol(text: &[u8]) -> Option<Protocol> {
-    [Protocol::Resp2, Protocol::Resp3].into_iter().find(|protocol| protocol_word(*protocol) == text)
 }

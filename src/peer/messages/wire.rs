@@ -1,16 +1,58 @@
 //! The elements of requests and replies between nodes: versions, numbers and times as bulk strings, and the errors for
 //! malformed ones.
 
-use crate::codec::reply;
+use crate::codec::{Protocol, reply};
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::version::{Incarnation, VERSION_TEXT_BYTES, Version};
 
 /// The names of the commands.
-pub(super) const NAMES: [&str; 32] = [
-    "RSET", "RSETS", "RAGAIN", "RDEL", "RCOPY", "RREVERT", "RGET", "RMARK", "RKEYS", "RDIGEST", "RCOUNT", "RCLOCK",
-    "RBEAT", "RFLUSH", "RHELLO", "RSCAN", "RSUMS", "RPICK", "RPREPARE", "RACCEPT", "RBASE", "RCALL", "RDONE", "RGETS",
-    "RPUBLISH", "RSUBS", "RTXN", "RDISK", "RMEMBER", "RCAS", "RREMOVAL", "RSTOP",
+pub(super) const NAMES: [&str; 45] = [
+    "RSET",
+    "RSETS",
+    "RAGAIN",
+    "RDEL",
+    "RCOPY",
+    "RREVERT",
+    "RGET",
+    "RMARK",
+    "RKEYS",
+    "RDIGEST",
+    "RCOUNT",
+    "RCLOCK",
+    "RBEAT",
+    "RFLUSH",
+    "RHELLO",
+    "RSCAN",
+    "RSUMS",
+    "RPICK",
+    "RPREPARE",
+    "RACCEPT",
+    "RBASE",
+    "RCALL",
+    "RDONE",
+    "RGETS",
+    "RPUBLISH",
+    "RSUBS",
+    "RTXN",
+    "RDISK",
+    "RMEMBER",
+    "RCAS",
+    "RREMOVAL",
+    "RSTOP",
+    "RBRIEF",
+    "RVALUE",
+    "RBLOCK",
+    "RCLIENTS",
+    "RTRACK",
+    "RSCRIPT",
+    "RBARRIER",
+    "RFOLLOW",
+    "RUSERS",
+    "RFUNCTIONS",
+    "RNOTIFY",
+    "RSENTINEL",
+    "INFO",
 ];
 
 /// Asks for all of a large collection.
@@ -39,6 +81,25 @@ pub enum ParseError {
 pub(super) const NO_EXPIRY: &[u8] = b"-";
 /// How much of a wrong argument an error shows.
 const EXCERPT_BYTES_MAX: usize = 64;
+
+/// Appends a request of the words in `head`, which name it, and `args`.
+pub(super) fn encode_words(head: &[&[u8]], args: &[&[u8]], out: &mut Vec<u8>) {
+    begin_request(head, args.len(), out);
+    bulk_words(args, out);
+}
+
+/// Appends the first words of a request, which `more` arguments have to follow.
+pub(super) fn begin_request(head: &[&[u8]], more: usize, out: &mut Vec<u8>) {
+    reply::array(out, head.len() + more);
+    bulk_words(head, out);
+}
+
+/// Appends each word as a bulk string.
+pub(in crate::peer) fn bulk_words(words: &[&[u8]], out: &mut Vec<u8>) {
+    for word in words {
+        reply::bulk(out, word);
+    }
+}
 
 /// Appends `number` as a bulk string of decimal digits.
 pub(in crate::peer) fn bulk_number(number: u64, out: &mut Vec<u8>) {
@@ -91,6 +152,24 @@ pub(super) fn parse_position(text: &[u8]) -> Result<u32, ParseError> {
 pub(in crate::peer) fn parse_incarnation(text: &[u8]) -> Option<Incarnation> {
     let number = parse_number(text)?;
     Some(Incarnation::new(number)).filter(|incarnation| incarnation.get() == number)
+}
+
+pub(super) fn protocol_word(protocol: Protocol) -> &'static [u8] {
+    match protocol {
+        Protocol::Resp2 => b"2",
+        Protocol::Resp3 => b"3",
+    }
+}
+
+#[inline]
+pub(super) fn parse_protocol(text: &[u8]) -> Result<Protocol, ParseError> {
+    let protocol = [Protocol::Resp2, Protocol::Resp3].into_iter().find(|protocol| protocol_word(*protocol) == text);
+    protocol.ok_or_else(|| wrong_argument("version of RESP", text))
+}
+
+/// Reads a number. The error calls it a `kind`.
+pub(super) fn number_of<T: TryFrom<u64>>(kind: &'static str, text: &[u8]) -> Result<T, ParseError> {
+    parse_number(text).and_then(|number| number.try_into().ok()).ok_or_else(|| wrong_argument(kind, text))
 }
 
 /// Reads decimal digits; `None` if there are none, too many, or anything else.

@@ -38,7 +38,7 @@ impl Bench {
         bytes: usize,
     ) -> oneshot::Receiver<PeerResponse> {
         for _ in 0..count {
-            message.push_encoded(&vec![b'x'; bytes]);
+            message.push_filler(bytes);
         }
         let (sender, receiver) = oneshot::channel();
         self.pipeline.push(message, (sender, Vec::new()));

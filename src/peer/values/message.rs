@@ -3,7 +3,9 @@
 use smallvec::SmallVec;
 
 use crate::codec::{ReplyFrame, reply};
-use crate::peer::messages::wire::{ParseError, bulk_number, bulk_version, parse_number, parse_version, wrong_argument};
+use crate::peer::messages::wire::{
+    ParseError, bulk_number, bulk_version, bulk_words, parse_number, parse_version, wrong_argument,
+};
 use crate::peer::{Format, PeerReply, ReadRecord};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -35,7 +37,7 @@ pub enum ValueRequest<'a> {
         /// The numbers of the values, each with the index of its argument in the request.
         values: SmallVec<[(u64, usize); 1]>,
         /// The request, its name first. The arguments that the values replace are empty.
-        request: &'a [&'a [u8]],
+        request: Vec<&'a [u8]>,
     },
     /// Fetches the next chunk of an offered value.
     Get {
@@ -62,7 +64,7 @@ impl<'a> ValueRequest<'a> {
     /// # Errors
     ///
     /// If they are no request about a value.
-    pub fn parse(args: &'a [&'a [u8]]) -> Result<Self, ParseError> {
+    pub(in crate::peer) fn parse(args: &[&'a [u8]]) -> Result<Self, ParseError> {
         let number = |text: &[u8]| parse_number(text).ok_or_else(|| wrong_argument("number of a value", text));
         let size = |text: &[u8]| {
             let bytes = parse_number(text).and_then(|bytes| usize::try_from(bytes).ok());
@@ -71,7 +73,7 @@ impl<'a> ValueRequest<'a> {
         match args {
             [b"PUT", value, bytes, chunk] => Ok(Self::Put { number: number(value)?, bytes: size(bytes)?, chunk }),
             [b"USE", values, request @ ..] if !request.is_empty() => {
-                Ok(Self::Use { values: parse_places(values, request.len())?, request })
+                Ok(Self::Use { values: parse_places(values, request.len())?, request: request.to_vec() })
             }
             [b"GET", value, bytes] => Ok(Self::Get { number: number(value)?, bytes: size(bytes)? }),
             [b"DROP", value] => Ok(Self::Drop { number: number(value)? }),
@@ -80,8 +82,7 @@ impl<'a> ValueRequest<'a> {
         }
     }
 
-    /// Appends the request as an array of bulk strings. The last argument of a [`Put`](Self::Put) is left out: the
-    /// caller must append the chunk and a line end.
+    /// Appends the request as an array of bulk strings.
     pub(in crate::peer) fn encode(&self, out: &mut Vec<u8>) {
         let head = |arguments: usize, word: &[u8], out: &mut Vec<u8>| {
             reply::array(out, arguments);
@@ -93,11 +94,11 @@ impl<'a> ValueRequest<'a> {
                 head(5, b"PUT", out);
                 bulk_number(*number, out);
                 bulk_number(*bytes as u64, out);
-                reply::bulk_header(out, chunk.len());
+                reply::bulk(out, chunk);
             }
             Self::Use { values, request } => {
                 encode_use(values, request.len(), out);
-                request.iter().for_each(|argument| reply::bulk(out, argument));
+                bulk_words(request, out);
             }
             Self::Get { number, bytes } => {
                 head(4, b"GET", out);
@@ -198,17 +199,13 @@ mod tests {
     #[test]
     fn requests_survive_a_round_trip() {
         let request: [&[u8]; 4] = [b"RSET", b"k", b"", b"v"];
-        let uses = |values: &[(u64, usize)]| ValueRequest::Use { values: values.into(), request: &request };
+        let uses = |values: &[(u64, usize)]| ValueRequest::Use { values: values.into(), request: request.to_vec() };
         let put = ValueRequest::Put { number: 7, bytes: 300, chunk: b"\r\npart" };
         let get = ValueRequest::Get { number: 9, bytes: 5 };
         let (dropped, declined) = (ValueRequest::Drop { number: 7 }, ValueRequest::Decline { number: 9 });
         for sent in [put, uses(&[(7, 2)]), uses(&[(7, 2), (8, 3)]), get, dropped, declined] {
             let mut bytes = Vec::new();
             sent.encode(&mut bytes);
-            if let ValueRequest::Put { chunk, .. } = sent {
-                bytes.extend_from_slice(chunk);
-                reply::line_end(&mut bytes);
-            }
             let decoded = decode_requests(&bytes);
             let args: Vec<&[u8]> = decoded.first().args().collect();
             assert_eq!(args[0], NAME);

@@ -10,7 +10,7 @@ use super::incoming::IncomingValue;
 use super::message::ValueOffer;
 use super::{CHUNK_BYTES, RemoteValueGuard, RemoteValues, ValueRequest};
 use crate::peer::transport::pipeline::FinishedExchange;
-use crate::peer::{Format, PeerMessage, PeerReply, PeerResponse, ReadRecord, ReadValue};
+use crate::peer::{Format, PeerMessage, PeerReply, PeerRequest, PeerResponse, ReadRecord, ReadValue};
 use crate::value::Value;
 
 /// Something that is sent to a peer, or fetched from it, in chunks.
@@ -144,7 +144,7 @@ impl Release {
         }
         let mut batch = PeerMessage::new();
         for request in &self.requests {
-            batch.push_with(|out| request.encode(out));
+            batch.push(&PeerRequest::Value(request.clone()));
         }
         Some(batch).filter(|batch| !batch.is_empty())
     }
@@ -179,7 +179,7 @@ impl Get {
         }
         self.requested += count;
         let mut batch = PeerMessage::new();
-        batch.push_with(|out| ValueRequest::Get { number: *number, bytes: count }.encode(out));
+        batch.push(&PeerRequest::Value(ValueRequest::Get { number: *number, bytes: count }));
         Some(batch)
     }
 

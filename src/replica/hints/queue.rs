@@ -110,7 +110,7 @@ impl HintQueue {
             }
             let Some(hint) = self.waiting.pop_front() else { break };
             if self.is_sendable(&hint, validity) {
-                batch.push_encoded(&hint.request);
+                batch.push_hint(&hint.request);
                 self.in_flight.push_back(hint);
             }
         }

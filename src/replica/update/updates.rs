@@ -21,20 +21,19 @@ const SMALL_VALUE_BYTES: usize = 1 << 10;
 impl Replica {
     /// Serves one request of the peer `from` for an update.
     ///
-    /// Arguments that lie in `values` are stored without a copy; all others are copied.
-    pub fn serve_update(
+    /// Arguments that lie in `values` are stored without a copy; all others are copied. A large record that a prepare
+    /// finds is returned with its key, for the caller to send.
+    pub fn serve_update<'r>(
         &self,
         from: NodeNumber,
-        request: UpdateRequest<'_>,
+        request: UpdateRequest<'r>,
         values: &[ArrivedValue],
         now: UnixMs,
         out: &mut Vec<u8>,
-    ) {
+    ) -> Option<(&'r [u8], LargeRecord)> {
         match request {
             UpdateRequest::Prepare { key, ballot, force, omitted } => {
-                if let Some(large) = self.reply_to_prepare(key, (ballot, force), omitted, now, out) {
-                    large.encode(out);
-                }
+                return self.reply_to_prepare(key, (ballot, force), omitted, now, out).map(|large| (key, large));
             }
             UpdateRequest::Accept { record, ballot, base } => {
                 let reply =
@@ -82,6 +81,7 @@ impl Replica {
                 PeerReply::Integer(self.forwarded.note_stop(from, incarnation) as u64).encode(out);
             }
         }
+        None
     }
 
     /// The live record that a key most likely has: this node's copy, or else what its value cache has. No reply or write may
@@ -187,7 +187,7 @@ impl Replica {
 
     /// Appends the reply to an [`UpdateRequest::Prepare`]. A large record is returned instead, for the caller to send.
     #[must_use = "the answer lacks it"]
-    pub fn reply_to_prepare(
+    fn reply_to_prepare(
         &self,
         key: &[u8],
         ballot_and_force: (Version, bool),

@@ -18,11 +18,11 @@ use super::libraries::Libraries;
 use super::offer::Offer;
 use super::table::Edit;
 use crate::codec::reply;
-use crate::command::context::{Context, Flow};
+use crate::command::context::Flow;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::coordinator::QuorumError;
-use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply};
+use crate::peer::{Exchange, Health, LinkState, PeerReply, ServerRequest};
 use crate::ring::NodeNumber;
 use crate::version::{Incarnation, Version};
 
@@ -92,13 +92,7 @@ async fn synchronize(server: &Server, nodes: Vec<NodeNumber>) -> Vec<(NodeNumber
 }
 
 fn send(server: &Server, to: NodeNumber, offer: &Offer) -> Exchange {
-    let mut message = PeerMessage::new();
-    message.push_with(|out| {
-        reply::array(out, 2);
-        reply::bulk(out, b"RFUNCTIONS");
-        reply::bulk(out, &offer.encode());
-    });
-    server.coordinator.peers.exchange(to, message)
+    server.coordinator.peers.exchange(to, ServerRequest::Functions(&offer.encode()).into())
 }
 
 /// Merges the offer with which a peer replies, and returns it.
@@ -114,10 +108,9 @@ async fn receive(server: &Server, exchange: Exchange) -> Result<Offer, String> {
 }
 
 /// RFUNCTIONS: merges the offer of a peer, and replies with this node's.
-#[inline(never)]
-pub(in crate::command) fn serve_peer(context: &mut Context<'_>) -> Result<Flow, CommandError> {
-    let theirs = Offer::decode(context.request.arg(1)).ok_or(CommandError::Syntax)?;
-    let answer = answer(Arc::clone(&context.server.libraries), &theirs);
+pub(in crate::command) fn serve_peer(server: &Server, offer: &[u8]) -> Result<Flow, CommandError> {
+    let theirs = Offer::decode(offer).ok_or(CommandError::Syntax)?;
+    let answer = answer(Arc::clone(&server.libraries), &theirs);
     Ok(Flow::task(async move {
         let mut out = Vec::new();
         match answer.await {

@@ -25,9 +25,7 @@ use crate::coordinator::update::result::failed;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
 use crate::coordinator::{QuorumError, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{
-    ChangedSlots, ConditionalWrite, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, Reason, UpdateResult,
-};
+use crate::peer::{ChangedSlots, Exchange, PeerMessage, PeerReply, PeerRequest, PeerResponse, Reason, UpdateResult};
 use crate::record::Record;
 use crate::replica::{MissedWrites, Replica};
 use crate::ring::{NodeNumber, Slot};
@@ -469,6 +467,6 @@ impl RoundKey {
 
 fn conditional_writes(count: usize, entries: &[u8]) -> PeerMessage {
     let mut message = PeerMessage::with_capacity(entries.len() + ENTRY_BYTES);
-    message.push_with(|out| ConditionalWrite::encode_request(count, entries, out));
+    message.push_conditional_writes(count, entries);
     message
 }

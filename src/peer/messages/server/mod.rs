@@ -1,0 +1,98 @@
+//! The requests that are not about records: they concern the receiver's clients, its scripts, or the tables that all nodes
+//! share. They are served whatever epochs the two nodes are in.
+
+mod clients;
+mod scripts;
+#[cfg(test)]
+mod tests;
+mod wait_queues;
+
+use super::wire::{ParseError, begin_request, bulk_number, encode_words, number_of, wrong_argument};
+use crate::codec::reply;
+use crate::config::EventClasses;
+
+pub use clients::{ClientsRequest, TrackingRequest};
+pub use scripts::{BarrierRequest, FollowRequest, ScriptRequest};
+pub use wait_queues::{QueueEntry, WaitQueueRequest};
+
+/// A request to the part of a node that serves clients.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ServerRequest<'a> {
+    /// About a blocked client: `RBLOCK`.
+    WaitQueue(WaitQueueRequest<'a>),
+    /// The receiver's part of a subcommand of CLIENT: `RCLIENTS`.
+    Clients(ClientsRequest<'a>),
+    /// About tracked keys: `RTRACK`.
+    Tracking(TrackingRequest<'a>),
+    /// About the scripts that the receiver keeps or runs: `RSCRIPT`.
+    Script(ScriptRequest<'a>),
+    /// A step of a wait for the writes in flight: `RBARRIER`.
+    Barrier(BarrierRequest),
+    /// About the numbers of a node's subscribers: `RFOLLOW`.
+    Follow(FollowRequest),
+    /// Changes of users, as in `command/acl/change.rs`: `RUSERS lines`. The reply is `OK` once they are saved.
+    Users(&'a [u8]),
+    /// The sender's libraries, as in `command/scripting/functions/offer.rs`: `RFUNCTIONS offer`. The reply is the receiver's
+    /// offer, once the libraries are saved.
+    Functions(&'a [u8]),
+    /// A change of `notify-keyspace-events`: `RNOTIFY time classes`.
+    Events {
+        /// When it was made, in Unix milliseconds. The latest change counts.
+        changed_at: u64,
+        /// The new value.
+        classes: EventClasses,
+    },
+    /// The sender's report, as in `sentinel/report.rs`: `RSENTINEL json`. The reply is the receiver's report.
+    Sentinel(&'a [u8]),
+    /// The dashboard asks for these sections by the clients' own command: `INFO [section ..]`.
+    Info(Vec<&'a [u8]>),
+}
+
+impl<'a> ServerRequest<'a> {
+    /// Appends the request as an array of bulk strings to `out`.
+    #[inline(never)]
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::WaitQueue(request) => request.encode(out),
+            Self::Clients(request) => request.encode(out),
+            Self::Tracking(request) => request.encode(out),
+            Self::Script(request) => request.encode(out),
+            Self::Barrier(request) => request.encode(out),
+            Self::Follow(request) => request.encode(out),
+            Self::Users(lines) => encode_words(&[b"RUSERS"], &[lines], out),
+            Self::Functions(offer) => encode_words(&[b"RFUNCTIONS"], &[offer], out),
+            Self::Events { changed_at, classes } => {
+                begin_request(&[b"RNOTIFY"], 2, out);
+                bulk_number(*changed_at, out);
+                reply::bulk(out, classes.to_string().as_bytes());
+            }
+            Self::Sentinel(json) => encode_words(&[b"RSENTINEL"], &[json], out),
+            Self::Info(sections) => encode_words(&[b"INFO"], sections, out),
+        }
+    }
+
+    /// Reads the arguments of the command `name`, which is in upper case.
+    pub(super) fn parse(name: &'static str, args: &[&'a [u8]]) -> Result<Self, ParseError> {
+        match (name, args) {
+            ("RBLOCK", _) => WaitQueueRequest::parse(args).map(Self::WaitQueue),
+            ("RCLIENTS", _) => ClientsRequest::parse(args).map(Self::Clients),
+            ("RTRACK", _) => TrackingRequest::parse(args).map(Self::Tracking),
+            ("RSCRIPT", _) => ScriptRequest::parse(args).map(Self::Script),
+            ("RBARRIER", _) => BarrierRequest::parse(args).map(Self::Barrier),
+            ("RFOLLOW", _) => FollowRequest::parse(args).map(Self::Follow),
+            ("RUSERS", [lines]) => Ok(Self::Users(lines)),
+            ("RFUNCTIONS", [offer]) => Ok(Self::Functions(offer)),
+            ("RNOTIFY", [time, classes]) => {
+                Ok(Self::Events { changed_at: number_of("time", time)?, classes: parse_classes(classes)? })
+            }
+            ("RSENTINEL", [json]) => Ok(Self::Sentinel(json)),
+            ("INFO", sections) => Ok(Self::Info(sections.to_vec())),
+            _ => Err(ParseError::WrongArguments(name)),
+        }
+    }
+}
+
+fn parse_classes(word: &[u8]) -> Result<EventClasses, ParseError> {
+    let classes = str::from_utf8(word).ok().and_then(|letters| letters.parse().ok());
+    classes.ok_or_else(|| wrong_argument("list of event classes", word))
+}

@@ -1,0 +1,131 @@
+//! The golden bytes of every [`ServerRequest`], and the errors for malformed ones.
+
+use std::num::NonZeroU64;
+
+use super::*;
+use crate::codec::Protocol;
+use crate::peer::PeerRequest;
+use crate::peer::messages::golden::SERVER;
+use crate::peer::messages::golden_tests::assert_golden_requests;
+use crate::pubsub::{KeyState, SubscriptionKind};
+use crate::version::{Hlc, Version};
+
+const KEY: &[u8] = b"k\r\n\x00";
+
+fn assert_golden<T>(kind: &str, wrap: fn(T) -> ServerRequest<'static>, requests: Vec<(&'static str, T)>) {
+    let requests = requests.into_iter().map(|(name, request)| (name, PeerRequest::Server(wrap(request))));
+    assert_golden_requests(SERVER, kind, requests.collect());
+}
+
+fn parse(line: &str) -> Result<PeerRequest<'_>, ParseError> {
+    PeerRequest::parse_args(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+}
+
+#[test]
+fn requests_about_wait_queues_keep_their_golden_bytes() {
+    let entry = QueueEntry { began: 17, client: 5, key: KEY };
+    let requests = vec![
+        ("wait", WaitQueueRequest::Wait(entry, vec![b"BLPOP", KEY, b"0"])),
+        ("renew", WaitQueueRequest::Renew(vec![entry, QueueEntry { began: 18, client: 6, key: b"l" }])),
+        ("done", WaitQueueRequest::Done(entry)),
+        ("wake", WaitQueueRequest::Wake(entry)),
+        ("lost", WaitQueueRequest::Lost(entry)),
+    ];
+    assert_golden("block:", ServerRequest::WaitQueue, requests);
+}
+
+#[test]
+fn requests_about_clients_keep_their_golden_bytes() {
+    let requests = vec![
+        ("list", ClientsRequest::List(Vec::new())),
+        ("list-some", ClientsRequest::List(vec![b"TYPE", b"normal"])),
+        ("kill", ClientsRequest::Kill(vec![b"ID", b"5"])),
+        ("unblock", ClientsRequest::Unblock { client: 5, with_error: false }),
+        ("unblock-error", ClientsRequest::Unblock { client: 5, with_error: true }),
+    ];
+    assert_golden("clients:", ServerRequest::Clients, requests);
+
+    let state = KeyState { version: Version::of_writer(Hlc(1), 2), content: NonZeroU64::new(3) };
+    let requests = vec![
+        ("watch", TrackingRequest::Watch),
+        ("keys", TrackingRequest::Keys(vec![KEY, b"l"])),
+        ("all", TrackingRequest::All),
+        ("states", TrackingRequest::States(vec![(KEY, Some(state)), (b"l", None)])),
+        ("find", TrackingRequest::Find { client: 5 }),
+        ("tell", TrackingRequest::Tell { client: 5, run_id: b"ab", names: vec![KEY, b"l"] }),
+        ("tell-all", TrackingRequest::Tell { client: 5, run_id: b"ab", names: Vec::new() }),
+    ];
+    assert_golden("track:", ServerRequest::Tracking, requests);
+}
+
+#[test]
+fn requests_for_scripts_keep_their_golden_bytes() {
+    let requests = vec![
+        ("add", ScriptRequest::Add(b"return 1")),
+        ("clear", ScriptRequest::Clear),
+        ("get", ScriptRequest::Get(b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db")),
+        ("kill", ScriptRequest::Kill),
+        ("running-2", ScriptRequest::Running(Protocol::Resp2)),
+        ("running-3", ScriptRequest::Running(Protocol::Resp3)),
+    ];
+    assert_golden("script:", ServerRequest::Script, requests);
+
+    let requests = vec![("begin", BarrierRequest::Begin(7)), ("done", BarrierRequest::Done(7))];
+    assert_golden("barrier:", ServerRequest::Barrier, requests);
+
+    let counts = vec![
+        (SubscriptionKind::Channel, KEY.into(), 2),
+        (SubscriptionKind::Pattern, "a*".into(), 1),
+        (SubscriptionKind::ShardChannel, "l".into(), 0),
+    ];
+    let requests = vec![
+        ("start", FollowRequest::Start),
+        ("clear", FollowRequest::Clear),
+        ("set", FollowRequest::Set(counts)),
+        ("complete", FollowRequest::Complete),
+    ];
+    assert_golden("follow:", ServerRequest::Follow, requests);
+}
+
+#[test]
+fn tables_and_reports_keep_their_golden_bytes() {
+    let events = |letters: &str| ServerRequest::Events { changed_at: 17, classes: letters.parse().unwrap() };
+    let requests = vec![
+        ("users", ServerRequest::Users(b"0000000000000009-0002-000000000007\tgone\n")),
+        ("functions", ServerRequest::Functions(b"\x220000000000000009-0002-000000000007")),
+        ("events", events("KEA")),
+        ("events-off", events("")),
+        ("sentinel", ServerRequest::Sentinel(b"{}")),
+        ("info", ServerRequest::Info(vec![b"server", b"ring"])),
+    ];
+    assert_golden("request:", std::convert::identity, requests);
+}
+
+#[test]
+fn the_subcommands_that_the_third_release_passes_on_may_be_in_any_case() {
+    assert_eq!(parse("RCLIENTS list").unwrap(), parse("RCLIENTS LIST").unwrap());
+    assert_eq!(parse("RCLIENTS Kill ID 5").unwrap(), parse("RCLIENTS KILL ID 5").unwrap());
+}
+
+#[test]
+fn errors_name_what_is_malformed() {
+    for (line, error) in [
+        ("RBLOCK WAIT 1 2 k", "wrong arguments for 'RBLOCK'"),
+        ("RBLOCK RENEW 1 2 k 3", "wrong arguments for 'RBLOCK'"),
+        ("RBLOCK DONE now 2 k", "'now' is not a time"),
+        ("RCLIENTS PAUSE", "wrong arguments for 'RCLIENTS'"),
+        ("RCLIENTS UNBLOCK -1", "'-1' is not a client id"),
+        ("RTRACK STATES k", "wrong arguments for 'RTRACK'"),
+        ("RTRACK STATES k short", "'short' is not a state of a key"),
+        ("RTRACK TELL 5", "wrong arguments for 'RTRACK'"),
+        ("RSCRIPT KILL ONE", "wrong arguments for 'RSCRIPT'"),
+        ("RSCRIPT RUNNING 4", "'4' is not a version of RESP"),
+        ("RBARRIER BEGIN x", "'x' is not a number of a barrier"),
+        ("RFOLLOW SET C k", "wrong arguments for 'RFOLLOW'"),
+        ("RFOLLOW SET X k 1", "'X' is not a kind of channel"),
+        ("RNOTIFY 1 ?", "'?' is not a list of event classes"),
+        ("rfunctions", "wrong arguments for 'RFUNCTIONS'"),
+    ] {
+        assert_eq!(parse(line).unwrap_err().to_string(), error, "{line}");
+    }
+}
