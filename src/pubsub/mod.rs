@@ -63,7 +63,7 @@ use message::EncodedMessage;
 pub const IDLE_PROMISE: Duration = Duration::from_millis(20);
 
 /// What a client can subscribe to. The names of each kind are apart from those of the others.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum SubscriptionKind {
     /// A channel, by its name.
     Channel,

@@ -57,7 +57,7 @@ pub struct Tracking(Mutex<Table>);
 
 #[derive(Debug, Default)]
 struct Table {
-    trackers: HashMap<u64, Tracker>,
+    trackers: BTreeMap<u64, Tracker>,
     /// The trackers that have prefixes.
     broadcast: BTreeSet<u64>,
     /// The clients that have read each name, in ascending order. Some may have left.

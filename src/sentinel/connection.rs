@@ -82,8 +82,9 @@ async fn serve_requests(
             Ok(None) => {
                 input.reserve(READ_BYTES);
                 tokio::select! {
-                    read = stream.read_buf(&mut input) => if read? == 0 { return Ok(()) },
+                    biased;
                     Ok(()) = views.changed() => session.announce(),
+                    read = stream.read_buf(&mut input) => if read? == 0 { return Ok(()) },
                 }
             }
             Err(error) => {

@@ -81,10 +81,11 @@ impl Monitor {
                 self.close_clients();
             }
             tokio::select! {
+                biased;
                 () = cluster_changed => self.check_readiness(),
+                Some(Ok((node, response))) = sender.exchanges.join_next() => self.receive_reply(node, &response),
                 () = self.changed.notified() => {}
                 () = sleep_until(poll_at) => {}
-                Some(Ok((node, response))) = sender.exchanges.join_next() => self.receive_reply(node, &response),
             }
         }
     }

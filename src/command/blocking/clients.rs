@@ -1,6 +1,6 @@
 //! The blocked clients of a node, and the signals that wake them.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -17,7 +17,7 @@ use super::queues::{WaitQueues, WaiterId};
 #[derive(Debug, Default)]
 pub struct BlockedClients {
     /// By the id of the client.
-    pub(super) clients: Mutex<HashMap<u64, Arc<Wait>>>,
+    pub(super) clients: Mutex<BTreeMap<u64, Arc<Wait>>>,
     pub(super) queues: Mutex<WaitQueues>,
     /// When the last wait began, in microseconds; no two of a node begin at the same time.
     pub(super) last_began: AtomicU64,

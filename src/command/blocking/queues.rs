@@ -3,11 +3,10 @@
 //! The clients of a key that wait for the same thing form a *line*. A change of the key costs one test for each line,
 //! however many clients are in it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use foldhash::fast::RandomState;
 use tokio::time::Instant;
 
 use crate::command::catalog::spec::Awaited;
@@ -30,7 +29,7 @@ pub(super) struct WaiterId {
 /// The wait queues that one node keeps.
 #[derive(Debug, Default)]
 pub(super) struct WaitQueues {
-    by_key: HashMap<Bytes, Queue, RandomState>,
+    by_key: BTreeMap<Bytes, Queue>,
     /// The keys whose queues may be waiting for a woken client.
     with_turns: BTreeSet<Bytes>,
 }

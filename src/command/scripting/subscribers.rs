@@ -13,8 +13,8 @@ use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{FollowRequest, PeerReply, Release, ServerRequest};
 use crate::pubsub::{Follower, Message, Outdated, PeerCounts};
 use crate::ring::NodeNumber;
-use crate::task;
 use crate::vec_map::VecMap;
+use crate::{sort, task};
 
 use super::peers;
 
@@ -112,6 +112,8 @@ async fn report(coordinator: &ConsistentHashingKvStore, to: NodeNumber, outdated
         send(coordinator, to, FollowRequest::Clear).await?;
     }
     let mut counts = coordinator.node.subscriptions.counts(outdated);
+    // The order of a hash map must not reach a message, or a simulation could not be repeated.
+    sort::ascending(&mut counts);
     while !counts.is_empty() {
         let mut part = Vec::new();
         let mut bytes = 0;
