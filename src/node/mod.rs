@@ -14,6 +14,7 @@ mod persistence;
 mod removals;
 pub mod repair;
 mod serve;
+pub(crate) mod shared_table;
 
 use std::sync::Arc;
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::{Message, OwnedMessage};
 use crate::config::EventClasses;
@@ -42,6 +43,8 @@ pub struct EventSetting {
     /// The classes, or none if they choose no channel.
     active: AtomicU16,
     latest: Mutex<(u64, EventClasses)>,
+    /// Counts the changes. The configuration's value is none.
+    generation: watch::Sender<u64>,
 }
 
 impl EventSetting {
@@ -56,6 +59,11 @@ impl EventSetting {
         *self.latest.lock()
     }
 
+    /// The number of changes, now and after each one.
+    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
+        self.generation.subscribe()
+    }
+
     /// Takes a change unless a later one is known, and then calls `apply` with the active classes.
     pub fn merge(&self, changed_at: u64, classes: EventClasses, apply: impl FnOnce(EventClasses)) {
         let mut latest = self.latest.lock();
@@ -64,6 +72,9 @@ impl EventSetting {
             let active = if classes.contains('K') || classes.contains('E') { classes } else { EventClasses::default() };
             self.active.store(active.0, Ordering::Relaxed);
             apply(active);
+            if changed_at > 0 {
+                self.generation.send_modify(|generation| *generation += 1);
+            }
         }
     }
 }

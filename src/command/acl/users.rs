@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::change::UserChange;
 use super::log::DenialLog;
@@ -70,6 +70,8 @@ pub struct Users {
     /// Grows with every change, while `state` is locked.
     generation: AtomicU64,
     changed: Notify,
+    /// The generation of the latest change that other nodes share. The configuration and `requirepass` make none.
+    pub(super) shared_generation: watch::Sender<u64>,
     /// Whether the node has just started and is still asking its peers.
     is_loading: AtomicBool,
     directory: OnceLock<PathBuf>,
@@ -283,6 +285,7 @@ impl Users {
         state
             .changes
             .insert(change.name, StoredChange { version: change.version, line, generation: self.generation() });
+        self.shared_generation.send_replace(self.generation());
     }
 
     fn put(&self, state: &mut UserTable, name: &[u8], user: Option<User>) {

@@ -1,26 +1,39 @@
-//! Keeps `notify-keyspace-events` equal on all nodes, since any of them may carry out an update.
+//! `notify-keyspace-events` as a table that all nodes share (`node/shared_table`), since any of them may carry out an update.
 //!
-//! CONFIG SET sends its change to the linked nodes (`RNOTIFY time classes`). Every node that knows of a change also offers
-//! it to each process of a peer until that has confirmed it, which covers cut links and restarts.
+//! CONFIG SET waits for the linked nodes, and succeeds whatever they reply. The setting has no file, so a change lasts as long
+//! as some node runs that knows it.
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+
+use tokio::sync::watch;
 
 use crate::command::context::Context;
 use crate::command::server::Server;
 use crate::config::EventClasses;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::node::Node;
-use crate::peer::{PeerMessage, PeerReply, ServerRequest};
-use crate::ring::NodeNumber;
-use crate::version::Incarnation;
+use crate::node::shared_table::{SharedTable, Sharing};
+use crate::peer::{PeerMessage, ServerRequest};
+use crate::pubsub::EventSetting;
 
-/// How often a change is offered to peers that have not confirmed it.
-const OFFER_INTERVAL: Duration = Duration::from_millis(250);
+impl SharedTable for EventSetting {
+    fn name(&self) -> &'static str {
+        "setting of events"
+    }
 
-/// The process of each peer that has confirmed a change, and that change.
-type Confirmations = HashMap<NodeNumber, (Incarnation, u64, EventClasses)>;
+    fn generations(&self) -> watch::Receiver<u64> {
+        self.changes()
+    }
+
+    fn request(&self, _since: u64) -> PeerMessage {
+        let (changed_at, classes) = self.latest();
+        ServerRequest::Events { changed_at, classes }.into()
+    }
+}
+
+fn sharing(coordinator: &ConsistentHashingKvStore) -> Sharing<'_> {
+    Sharing { table: &coordinator.node.subscriptions.events, replica: &coordinator.replica, peers: &*coordinator.peers }
+}
 
 /// CONFIG SET: changes the classes. The future ends once the linked nodes have them.
 pub(in crate::command) fn set_classes(
@@ -31,7 +44,7 @@ pub(in crate::command) fn set_classes(
     let (changed_at, _) = coordinator.node.subscriptions.events.latest();
     merge(&coordinator.node, context.now.0.max(changed_at.saturating_add(1)), classes);
     async move {
-        offer(&coordinator, &mut Confirmations::new()).await;
+        sharing(&coordinator).publish(0).await;
     }
 }
 
@@ -40,37 +53,11 @@ pub(crate) fn start_notifications(server: &Server) -> impl Future<Output = ()> +
     let coordinator = Arc::clone(&server.coordinator);
     merge(&coordinator.node, 0, server.settings.notify_keyspace_events);
     async move {
-        tokio::join!(keep_offering(&coordinator), coordinator.run_removal_events());
+        tokio::join!(sharing(&coordinator).run(), coordinator.run_removal_events());
     }
 }
 
 /// Applies a change, unless a later one is known.
 pub(in crate::command) fn merge(node: &Node, changed_at: u64, classes: EventClasses) {
     node.subscriptions.events.merge(changed_at, classes, |active| node.replica.store.observers().keep_removed(active));
-}
-
-async fn keep_offering(coordinator: &ConsistentHashingKvStore) {
-    let mut confirmed = Confirmations::new();
-    loop {
-        tokio::time::sleep(OFFER_INTERVAL).await;
-        offer(coordinator, &mut confirmed).await;
-    }
-}
-
-/// Sends the latest change, if any, to the linked nodes that have not confirmed it.
-async fn offer(coordinator: &ConsistentHashingKvStore, confirmed: &mut Confirmations) {
-    let (changed_at @ 1.., classes) = coordinator.node.subscriptions.events.latest() else { return };
-    let message = PeerMessage::from(ServerRequest::Events { changed_at, classes });
-    let mut exchanges = Vec::new();
-    for node in coordinator.publishing_nodes() {
-        let confirmation = (coordinator.peers.incarnation(node), changed_at, classes);
-        if confirmed.get(&node) != Some(&confirmation) {
-            exchanges.push((node, confirmation, coordinator.peers.exchange(node, message.clone())));
-        }
-    }
-    for (node, confirmation, exchange) in exchanges {
-        if exchange.await.replies.first() == Some(&PeerReply::Ok) {
-            confirmed.insert(node, confirmation);
-        }
-    }
 }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
 
 use super::offer::Offer;
 use super::running::RunningCalls;
@@ -35,7 +36,7 @@ pub struct LibrariesError {
 pub struct Libraries {
     table: RwLock<LibraryTable>,
     /// Grows with every change, while `table` is locked. It is 0 as long as there has been none.
-    generation: AtomicU64,
+    pub(super) generation: watch::Sender<u64>,
     /// Whether the node has just started, and has not asked its peers yet for what it has missed.
     is_catching_up: AtomicBool,
     directory: OnceLock<PathBuf>,
@@ -103,14 +104,14 @@ impl Libraries {
     }
 
     pub(super) fn generation(&self) -> u64 {
-        self.generation.load(Ordering::Acquire)
+        *self.generation.borrow()
     }
 
     /// See [`LibraryTable::edit`].
     pub(super) fn edit(&self, edit: Edit, version: Version) -> Result<(), CommandError> {
         let mut table = self.table.write();
         table.edit(edit, version)?;
-        self.generation.fetch_add(1, Ordering::AcqRel);
+        self.generation.send_modify(|generation| *generation += 1);
         Ok(())
     }
 
@@ -118,7 +119,7 @@ impl Libraries {
     pub(super) fn merge(&self, offer: &Offer) {
         let mut table = self.table.write();
         if table.merge(offer) {
-            self.generation.fetch_add(1, Ordering::AcqRel);
+            self.generation.send_modify(|generation| *generation += 1);
         }
     }
 

@@ -1,18 +1,15 @@
-//! Keeps the libraries equal on all nodes, by one operation: two nodes *synchronize* their tables.
+//! The libraries as a table that all nodes share (`node/shared_table`). A change is acknowledged once W nodes have saved it.
 //!
-//! One sends its versions (`RFUNCTIONS offer`). The other replies with its own, and with the libraries that the first lacks. If
-//! it lacks some itself, a second message brings them. A node saves what it has learned before it replies.
+//! Libraries are large, so a node offers only its versions. The peer replies with its own, and with the libraries that the
+//! first node lacks. If it lacks some itself, a second request brings them. A node saves what it has learned before it replies.
 //!
-//! A node synchronizes with its peers when it starts, around each FUNCTION command, and when it is asked for a function that
-//! it lacks. It also does so with every peer that has not confirmed its latest change, which covers lost messages, cut links
-//! and new members. A cluster whose libraries do not change sends nothing.
+//! So an offer also tells a node what it has missed. It makes one for that purpose when it starts, before each FUNCTION
+//! command, and when it is asked for a function that it lacks.
 
-use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::sync::watch;
 
 use super::libraries::Libraries;
 use super::offer::Offer;
@@ -22,89 +19,70 @@ use crate::command::context::Flow;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::coordinator::QuorumError;
-use crate::peer::{Exchange, Health, LinkState, PeerReply, ServerRequest};
-use crate::ring::NodeNumber;
-use crate::version::{Incarnation, Version};
+use crate::node::shared_table::{Published, SharedTable, Sharing, Unconfirmed};
+use crate::peer::{PeerMessage, PeerReply, ServerRequest};
+use crate::task::{self, BoxedFuture};
+use crate::version::Version;
 
-/// How often changes are offered to peers that have not confirmed them.
-const PASS_ON_INTERVAL: Duration = Duration::from_millis(250);
-/// How long to wait after the file could not be written.
-const SAVE_RETRY: Duration = Duration::from_secs(10);
+impl SharedTable for Arc<Libraries> {
+    fn name(&self) -> &'static str {
+        "functions"
+    }
 
-/// Whether a peer has stored all that this node had when they began to synchronize, or why not.
-type Confirmation = Result<(), String>;
+    fn generations(&self) -> watch::Receiver<u64> {
+        self.generation.subscribe()
+    }
+
+    fn request(&self, _since: u64) -> PeerMessage {
+        ServerRequest::Functions(&self.offer(None).encode()).into()
+    }
+
+    fn take_reply(&self, reply: PeerReply) -> Result<Option<PeerMessage>, Unconfirmed> {
+        let PeerReply::Text(bytes) = reply else { return Err(Unconfirmed::Malformed) };
+        let theirs = Offer::decode(&bytes).ok_or(Unconfirmed::Malformed)?;
+        self.merge(&theirs);
+        let ours = self.offer(Some(&theirs));
+        Ok(ours.has_libraries().then(|| ServerRequest::Functions(&ours.encode()).into()))
+    }
+
+    fn persist(&self) -> BoxedFuture<'_, io::Result<()>> {
+        task::boxed(self.save())
+    }
+}
+
+fn sharing(server: &Server) -> Sharing<'_> {
+    Sharing { table: &server.libraries, replica: &server.replica, peers: &*server.coordinator.peers }
+}
 
 /// Learns the changes that this node has missed, from the peers that answer.
 pub(in crate::command) async fn catch_up(server: &Server) {
-    let alive = linked(server).filter(|&node| server.coordinator.peers.health(node) == Health::Alive);
-    synchronize(server, alive.collect()).await;
+    sharing(server).catch_up().await;
 }
 
 /// Carries out a change, and returns once all nodes that can be reached have stored it. These have to be W at least.
 pub(super) async fn change(server: &Server, edit: Edit) -> Result<(), CommandError> {
-    let (replica, failed) = (&server.replica, |error: QuorumError| CommandError::text(error.to_string()));
+    let replica = &server.replica;
+    let sharing = sharing(server);
     let count = |nodes: usize| u16::try_from(nodes).unwrap_or(u16::MAX);
     let needed = server.coordinator.quorum().write;
-    let reachable = count(1 + linked(server).count());
+    let reachable = count(1 + sharing.linked().count());
     if reachable < needed {
-        return Err(failed(QuorumError::TooFewForWrite { reachable, needed }));
+        return Err(CommandError::text(QuorumError::TooFewForWrite { reachable, needed }.to_string()));
     }
     let version = Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation());
+    let before = server.libraries.generation();
     server.libraries.edit(edit, version)?;
-    let (own, others) = tokio::join!(server.libraries.save(), synchronize(server, linked(server).collect()));
-    let own = (replica.number, own.map_err(|error| format!("cannot save the functions: {error}")));
-    let confirmations: Vec<_> = std::iter::once(own).chain(others).collect();
-    let acks = count(confirmations.iter().filter(|(_, confirmation)| confirmation.is_ok()).count());
-    let name = |(node, confirmation): (_, Confirmation)| {
-        Some(format!("{}: {}", replica.topology.name(node), confirmation.err()?))
+    let Published { saved, peers } = sharing.publish(before).await;
+    let acks = count(usize::from(saved.is_ok()) + peers.iter().filter(|(_, result)| result.is_ok()).count());
+    if acks >= needed {
+        return Ok(());
+    }
+    let name = |node| replica.topology.name(node);
+    let reason = match saved {
+        Err(error) => Some(format!("{}: cannot save the functions: {error}", name(replica.number))),
+        Ok(()) => peers.into_iter().find_map(|(node, result)| Some(format!("{}: {}", name(node), result.err()?))),
     };
-    if acks < needed {
-        return Err(failed(QuorumError::Indeterminate {
-            acks,
-            needed,
-            reason: confirmations.into_iter().find_map(name),
-        }));
-    }
-    Ok(())
-}
-
-/// The peers that can be reached.
-fn linked(server: &Server) -> impl Iterator<Item = NodeNumber> {
-    let (replica, peers) = (&server.replica, &server.coordinator.peers);
-    replica.topology.numbers().filter(move |&node| node != replica.number && peers.link_state(node) == LinkState::Up)
-}
-
-/// Makes this node's table and those of `nodes` equal.
-async fn synchronize(server: &Server, nodes: Vec<NodeNumber>) -> Vec<(NodeNumber, Confirmation)> {
-    let versions = server.libraries.offer(None);
-    let first: Vec<_> = nodes.into_iter().map(|node| (node, send(server, node, &versions))).collect();
-    let (mut confirmations, mut second) = (Vec::new(), Vec::new());
-    for (node, exchange) in first {
-        match receive(server, exchange).await.map(|theirs| server.libraries.offer(Some(&theirs))) {
-            Ok(offer) if offer.has_libraries() => second.push((node, send(server, node, &offer))),
-            result => confirmations.push((node, result.map(drop))),
-        }
-    }
-    for (node, exchange) in second {
-        confirmations.push((node, receive(server, exchange).await.map(drop)));
-    }
-    confirmations
-}
-
-fn send(server: &Server, to: NodeNumber, offer: &Offer) -> Exchange {
-    server.coordinator.peers.exchange(to, ServerRequest::Functions(&offer.encode()).into())
-}
-
-/// Merges the offer with which a peer replies, and returns it.
-async fn receive(server: &Server, exchange: Exchange) -> Result<Offer, String> {
-    let response = exchange.await;
-    let offer = match response.replies.first() {
-        Some(PeerReply::Text(bytes)) => Offer::decode(bytes),
-        Some(PeerReply::Refused(reason)) => return Err(reason.clone()),
-        Some(_) | None => None,
-    };
-    let reason = || response.fault.as_ref().map_or("its reply is malformed".to_owned(), ToString::to_string);
-    offer.ok_or_else(reason).inspect(|offer| server.libraries.merge(offer))
+    Err(CommandError::text(QuorumError::Indeterminate { acks, needed, reason }.to_string()))
 }
 
 /// RFUNCTIONS: merges the offer of a peer, and replies with this node's.
@@ -137,34 +115,6 @@ pub(crate) fn replicate_functions(server: Arc<Server>) -> impl Future<Output = (
         server.users().loaded().await;
         catch_up(&server).await;
         server.libraries.finish_catching_up();
-        tokio::join!(save_changes(&server), pass_on_changes(&server));
-    }
-}
-
-/// Saves what this node has learned from the replies of peers, and what could not be saved before.
-async fn save_changes(server: &Server) {
-    loop {
-        let saved = server.libraries.save().await;
-        if let Err(error) = &saved {
-            tracing::error!(%error, "cannot save the functions in the node's directory; trying again");
-        }
-        sleep(if saved.is_ok() { PASS_ON_INTERVAL } else { SAVE_RETRY }).await;
-    }
-}
-
-/// Synchronizes with each linked peer whose process has not confirmed the latest change.
-async fn pass_on_changes(server: &Server) {
-    let mut confirmed: HashMap<NodeNumber, (Incarnation, u64)> = HashMap::new();
-    loop {
-        sleep(PASS_ON_INTERVAL).await;
-        let generation = server.libraries.generation();
-        let due: HashMap<_, _> = linked(server)
-            .map(|node| (node, (server.coordinator.peers.incarnation(node), generation)))
-            .filter(|(node, state)| generation > 0 && confirmed.get(node) != Some(state))
-            .collect();
-        if !due.is_empty() {
-            let confirmations = synchronize(server, due.keys().copied().collect()).await.into_iter();
-            confirmed.extend(confirmations.filter(|(_, result)| result.is_ok()).map(|(node, _)| (node, due[&node])));
-        }
+        sharing(&server).run().await;
     }
 }
