@@ -5,11 +5,7 @@
 //! until real time catches up. That is harmless: a version orders writes and does not tell the time. So the clock follows
 //! versions up to where they would run out. That limit moves on with the time, so a version at it blocks writes for no longer
 //! than clocks are apart.
-//!
-//! Nodes of the first release refuse versions that lie further ahead of their wall clock than `max_clock_drift_ms`. While this
-//! node knows such a peer it applies the same limit ([`HybridClock::set_max_drift`]), so that the peer accepts its stamps.
 
-use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::mutation::{Mutation, is_on};
@@ -31,50 +27,27 @@ pub(crate) fn latest_possible(now: UnixMs) -> UnixMs {
 
 /// A version was refused because it lies too far ahead. Nothing has changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "the write's clock {theirs} is {} ms ahead of this node's clock {ours}, which no clock can have shown",
+    theirs.0.saturating_sub(ours.0)
+)]
 pub struct ClockDrift {
     /// The wall-clock part of the refused version.
     pub theirs: UnixMs,
     /// This node's wall clock.
     pub ours: UnixMs,
-    /// The limit, in milliseconds; `None` if no clock can have shown such a time.
-    pub limit_ms: Option<u64>,
-}
-
-impl fmt::Display for ClockDrift {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { theirs, ours, limit_ms } = self;
-        let ahead = theirs.0.saturating_sub(ours.0);
-        write!(f, "the write's clock {theirs} is {ahead} ms ahead of this node's clock {ours}, ")?;
-        match limit_ms {
-            Some(limit_ms) => write!(f, "more than max_clock_drift_ms {limit_ms}; set the clocks right"),
-            None => write!(f, "which no clock can have shown"),
-        }
-    }
 }
 
 /// A node's hybrid logical clock; shared by all its sessions.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct HybridClock {
     /// The largest reading ever issued or observed. Only grows; a reading at or below it is never issued again.
     last: AtomicU64,
-    /// How far ahead of the wall clock an observed version may lie, in milliseconds.
-    max_drift_ms: AtomicU64,
     /// The last reply of TIME, in microseconds.
     last_micros: AtomicU64,
 }
 
-impl Default for HybridClock {
-    fn default() -> Self {
-        Self { last: AtomicU64::new(0), last_micros: AtomicU64::new(0), max_drift_ms: AtomicU64::new(AHEAD_MS_MAX) }
-    }
-}
-
 impl HybridClock {
-    /// Sets how many milliseconds ahead of the wall clock an observed version may lie; `None` sets the largest limit.
-    pub fn set_max_drift(&self, limit_ms: Option<u64>) {
-        self.max_drift_ms.store(limit_ms.unwrap_or(AHEAD_MS_MAX), Ordering::Relaxed);
-    }
-
     /// A reading larger than every one issued or observed before and not behind the wall clock `now`.
     pub fn tick(&self, now: UnixMs) -> Hlc {
         self.tick_above(Hlc::default(), now)
@@ -122,18 +95,10 @@ impl HybridClock {
     /// # Errors
     /// [`ClockDrift`] if it is not.
     pub fn check(&self, seen: Hlc, now: UnixMs) -> Result<(), ClockDrift> {
-        if seen.wall() > self.latest_accepted(now) {
-            let limit_ms =
-                Some(self.max_drift_ms.load(Ordering::Relaxed)).filter(|_| seen.wall() <= latest_possible(now));
-            return Err(ClockDrift { theirs: seen.wall(), ours: now, limit_ms });
+        if seen.wall() > latest_possible(now) {
+            return Err(ClockDrift { theirs: seen.wall(), ours: now });
         }
         Ok(())
-    }
-
-    /// The latest time that an observed version may have at `now`.
-    #[must_use]
-    pub fn latest_accepted(&self, now: UnixMs) -> UnixMs {
-        UnixMs(now.0.saturating_add(self.max_drift_ms.load(Ordering::Relaxed)))
     }
 
     /// The largest reading issued or observed so far.
@@ -208,20 +173,6 @@ mod tests {
         let next = one.tick(now);
         assert!(other.observe(next, now).is_err(), "not yet");
         other.observe(next, UnixMs(6)).unwrap();
-    }
-
-    #[test]
-    fn versions_beyond_the_max_drift_are_refused_with_both_clocks_named() {
-        let clock = HybridClock::default();
-        clock.set_max_drift(Some(1000));
-        let followed = clock.observe(Hlc::first_of(UnixMs(61_000)), UnixMs(60_000));
-        assert_eq!(followed, Ok(()), "at the limit it is still taken");
-        let error = clock.observe(Hlc::first_of(UnixMs(62_001)), UnixMs(61_000)).unwrap_err();
-        assert!(error.to_string().contains("62001") && error.to_string().contains("61000"), "{error}");
-        assert_eq!(clock.last(), Hlc::first_of(UnixMs(61_000)));
-
-        clock.set_max_drift(None);
-        assert_eq!(clock.observe(Hlc::first_of(UnixMs(62_001)), UnixMs(61_000)), Ok(()));
     }
 
     #[test]

@@ -73,6 +73,22 @@ use support::cluster::{ClientReply, Setup, TestCluster, encoded, index, slot, up
 
 const HOUR_MS: i64 = 3_600_000;
 
+/// How far a version may be ahead of a node's wall clock.
+const AHEAD_MAX: Duration = Duration::from_millis(1 << 47);
+
+/// Makes `node` stamp its writes so far ahead that nodes with a slower wall clock refuse them.
+fn stamp_at_the_limit(cluster: &TestCluster, node: usize) {
+    let node = cluster.node(node);
+    node.replica().clock.tick(node.replica().wall.now().after(AHEAD_MAX));
+}
+
+/// Starts three nodes, of which node 2 refuses the writes of node 0 for 20 seconds.
+async fn with_node_2_refusing(setup: Setup) -> Arc<TestCluster> {
+    let cluster = setup.skews_ms(&[0, 0, -20_000]).start().await;
+    stamp_at_the_limit(&cluster, 0);
+    cluster
+}
+
 /// N=3, W=2, R=1 on three nodes, as cluster.toml has it.
 fn three() -> Setup {
     Setup::new(3, (3, 2, 1))

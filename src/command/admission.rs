@@ -11,7 +11,6 @@ use super::errors::CommandError;
 use super::key::databases;
 use super::key::qualify::parse_database;
 use super::transaction::is_in_update;
-use super::updates::require_release_within;
 use super::{acl, pubsub};
 
 /// The treatment of a restricted connection's command that is not refused.
@@ -53,7 +52,6 @@ impl Context<'_> {
         if spec.flags.contains(Flags::NO_MULTI) || spec.id == Id::ClientReply {
             return Err(CommandError::NotInTransaction);
         }
-        require_release_within(&self.server.replica, spec, self.request.args())?;
         let selected = |word| parse_database(word).and_then(|database| databases::admit(self.server, database)).ok();
         transaction.push(spec, self.request, selected)?;
         // The others are counted and shown when EXEC serves them.

@@ -75,9 +75,6 @@ pub enum CommandError {
     /// MONITOR between MULTI and EXEC.
     #[error("ERR MONITOR isn't allowed for DENY BLOCKING client")]
     MonitorInTransaction,
-    /// EXEC while this node of the cluster has a release without transactions.
-    #[error("ERR not done: transactions need a later release on {0}")]
-    EarlierNode(String),
     /// EXEC before authentication.
     #[error("EXECABORT Transaction discarded because of: NOAUTH Authentication required.")]
     ExecWithoutAuthentication,

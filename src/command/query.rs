@@ -8,7 +8,6 @@ use smallvec::SmallVec;
 
 use crate::coordinator::UpdateRef;
 use crate::handler::{CurrentValue, UpdateContext};
-use crate::peer::Release;
 use crate::ring::Slot;
 use crate::store::{KeyEditor, StoredRecord, ascending_slots};
 
@@ -63,7 +62,7 @@ impl Context<'_> {
     /// Whether a query of a long string in this slot is forwarded to a node that has the string.
     pub(super) fn may_forward_query(&self, slot: Slot) -> bool {
         let replica = &self.server.replica;
-        !replica.topology.replicas(slot).contains(replica.number) && replica.all_have(Release::Second)
+        !replica.topology.replicas(slot).contains(replica.number)
     }
 
     /// This node's own copies of the keys; `None` if it may not read one of them alone.

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 use super::Node;
 use crate::clock::latest_possible;
 use crate::peer::{
-    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerRequest, PeerResponse, Release,
-    ReplyHold, Watermark, check_compatible,
+    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerRequest, PeerResponse, ReplyHold,
+    Watermark, check_compatible,
 };
 use crate::replica::MissedWrites;
 use crate::ring::{NodeId, NodeNumber};
@@ -21,7 +21,7 @@ impl LocalNode for Node {
         Hello {
             cluster: replica.config.name.clone(),
             cluster_id: self.history.cluster_id(),
-            history: (replica.capabilities().release >= Release::Second).then(|| self.history.own()),
+            history: Some(self.history.own()),
             node: replica.topology.name(replica.number).into(),
             protocol_version: BASE_PROTOCOL,
             capabilities: replica.capabilities(),
@@ -54,7 +54,7 @@ impl LocalNode for Node {
         let (peer, state) = membership.identify(theirs)?;
         history.check_both(&membership.state(), peer, theirs, &state)?;
         membership.learn(peer, theirs.incarnation.get(), &state);
-        replica.check_release(peer, theirs.capabilities.release, membership.needed_feature())?;
+        replica.check_release(peer, theirs.capabilities.release)?;
         history.adopt_cluster_id(theirs.cluster_id)?;
         history.share(theirs, &state);
         let remembered = replica.note_hello(peer, theirs);
@@ -72,7 +72,7 @@ impl LocalNode for Node {
         if hello_reply.node.as_str() != expected {
             return Err(HandshakeError::WrongNode { expected: expected.into(), found: hello_reply.node.clone() });
         }
-        replica.check_release(peer, hello_reply.capabilities.release, membership.needed_feature())?;
+        replica.check_release(peer, hello_reply.capabilities.release)?;
         // An earlier release lets a separate node in.
         let state = membership.state();
         history.check_own(&state, hello_reply.cluster_id, &state)?;

@@ -25,7 +25,7 @@
 //! # Large values
 //!
 //! Large values are sent in chunks before the requests that use them, so that no other request waits for them: see
-//! `values`. Only with a peer of the first release do they travel inside the messages. Such a slow transfer is no hung
+//! `values`. A message with many smaller values can be large, too. Its slow transfer is no hung
 //! peer: while the bytes of a request or of its replies flow at 64 KiB per tick or more, the exchange and those behind
 //! it may take up to ten times `request_timeout`.
 //!

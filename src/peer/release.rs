@@ -126,6 +126,9 @@ impl Release {
     /// The release of this program.
     pub const CURRENT: Self = Self::Fourth;
 
+    /// The only earlier release that this one talks to.
+    pub const PREVIOUS: Self = Self::Third;
+
     /// The value of the field `features` that a node of this release sends.
     pub(super) fn features(self) -> String {
         self.feature_names().collect::<Vec<_>>().join(",")

@@ -164,29 +164,6 @@ fn only_a_node_above_protocol_5_gets_the_longer_hello_reply() {
 }
 
 #[test]
-fn a_transaction_is_refused_while_a_node_has_a_release_that_does_not_know_it() {
-    let mut cluster = Cluster::start(&Layout::of(3));
-    cluster.kill(2);
-    let caught = hello_of_node_3(&cluster);
-    // Later than the node that was killed.
-    let incarnation = Incarnation::new(caught.incarnation.get() + 60_000);
-    let hello = Hello { capabilities: Capabilities::PROTOCOL_5, incarnation, ..caught };
-    let mut client = cluster.node(0).client();
-    let mut set = |value: &str| {
-        assert_eq!(client.ask(&["MULTI"]), Reply::ok());
-        client.ask(&["SET", "key", value]);
-        client.ask(&["EXEC"])
-    };
-    assert_eq!(set("first"), Reply::Array(vec![Reply::ok()]));
-
-    assert!(matches!(handshake(&mut cluster.node(0).client(), &hello), Reply::Array(_)));
-
-    let refusal = set("second");
-    assert!(refusal.is_error("ERR not done: transactions need a later release on node-3"), "{refusal:?}");
-    assert_eq!(cluster.node(0).client().ask(&["GET", "key"]), Reply::bulk("first"));
-}
-
-#[test]
 fn nodes_that_were_configured_differently_name_the_difference_in_both_logs_and_share_nothing() {
     let base = Layout {
         nodes: 2,

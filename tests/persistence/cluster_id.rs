@@ -55,15 +55,3 @@ async fn a_node_that_was_away_brings_back_the_id_that_all_others_have_lost() {
     cluster.until_in_sync().await;
     assert!(cluster.indices().all(|node| cluster.node(node).local().history.cluster_id() == id));
 }
-
-#[tokio::test(start_paused = true)]
-async fn no_id_is_drawn_while_an_earlier_release_may_have_one_in_its_files() {
-    let cluster =
-        Setup { disks: Some(AppendFsync::Always), ..Setup::new(3, (3, 2, 1)) }.old_release(&[2]).start().await;
-    cluster.sleep_ms(5000).await;
-    assert_eq!(cluster.node(0).local().history.cluster_id(), None);
-    cluster.set_old_release(2, false);
-    cluster.start(2);
-    cluster.sleep_ms(5000).await;
-    assert!(cluster.indices().all(|node| cluster.node(node).local().history.cluster_id().is_some()));
-}

@@ -211,31 +211,6 @@ async fn an_abandoned_flush_stays_abandoned_when_the_clocks_are_set_back() {
     }
 }
 
-/// Such a node refuses versions in the future, so the others write none, and say so. Once it is upgraded, writes succeed at once.
-#[tokio::test(start_paused = true)]
-async fn beside_a_node_of_the_first_release_stamps_stay_near_the_time() {
-    let cluster = three().start().await;
-    set_clocks(&cluster, HOUR_MS);
-    cluster.sleep_ms(2_000).await;
-    assert!(cluster.set(0, "k", "ahead").await.is_done());
-    set_clocks(&cluster, 0);
-    cluster.set_old_release(2, true);
-    cluster.start(2);
-    cluster.until_linked().await;
-    cluster.sleep_ms(2_000).await;
-    assert_eq!(clock_state(&cluster, 0), ClockState::Ahead);
-    let refused = cluster.set(0, "k", "v").await;
-    let (ClientReply::Reverted(words) | ClientReply::Indeterminate(words)) = &refused else { panic!("{refused:?}") };
-    assert!(words.contains("max_clock_drift_ms"), "{words}");
-
-    cluster.set_old_release(2, false);
-    cluster.start(2);
-    cluster.until_in_sync().await;
-    assert_eq!(clock_state(&cluster, 0), ClockState::Right);
-    assert_all_show(&cluster, "k", &ClientReply::value("ahead")).await;
-    assert!(cluster.set(0, "k", "v").await.is_done());
-}
-
 /// A node's clock was set back while it was down. The new process must not use an earlier incarnation.
 #[tokio::test(start_paused = true)]
 async fn a_process_that_starts_with_an_older_clock_gets_an_incarnation_above_the_former_one() {
@@ -311,16 +286,9 @@ async fn a_coordinator_follows_the_version_for_which_its_write_was_refused() {
 /// refusals, as a replica and as a coordinator, name both clocks.
 #[tokio::test(start_paused = true)]
 async fn a_coordinator_refuses_to_follow_a_clock_too_far_ahead_and_names_both() {
-    // Node 1 is half an hour slow. The limit of all nodes is an hour.
-    let limit_ms = 3_600_000;
-    let cluster = three()
-        .old_release(&[1])
-        .skews_ms(&[0, -1_800_000, 0])
-        .with(|config| config.max_clock_drift_ms = limit_ms)
-        .start()
-        .await;
+    let cluster = three().skews_ms(&[0, -20_000, 0]).start().await;
     let right = cluster.node(0).replica().wall.now();
-    let ahead = cluster.node(0).replica().clock.tick(right.after(Duration::from_mins(45)));
+    let ahead = cluster.node(0).replica().clock.tick(right.after(AHEAD_MAX));
     let version = Version::new(ahead, index(0), cluster.node(0).replica().incarnation());
     for node in [0, 2] {
         let write = PeerRequest::Write { record: Record::new(b"k", Some(b"ahead"), None), version };
@@ -338,5 +306,5 @@ async fn a_coordinator_refuses_to_follow_a_clock_too_far_ahead_and_names_both() 
     let reply = cluster.set(1, "k", "behind").await;
     let (ClientReply::Reverted(words) | ClientReply::Indeterminate(words)) = reply else { panic!("{reply:?}") };
     assert!(words.contains(&ahead.wall().to_string()) && words.contains(&slow.to_string()), "{words}");
-    assert!(cluster.node(1).replica().clock.last().wall() < right, "it did not follow");
+    assert!(cluster.node(1).replica().clock.last().wall() <= right, "it did not follow");
 }

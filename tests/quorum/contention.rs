@@ -113,7 +113,7 @@ async fn a_node_that_lacks_an_update_of_its_client_does_not_read_its_own_copy() 
 async fn a_script_runs_once_whatever_its_own_error_says() {
     let own_errors =
         ["NOQUORUM too few votes", "NOQUORUM 0 of 2 acks; reverted (its keys were in use by the node with number 1)"];
-    for setup in [three(), three().second_release()] {
+    for setup in [three(), three().old_release(&[0, 1, 2])] {
         let (cluster, mut runs) = (setup.start().await, 0);
         for (node, error) in cluster.indices().flat_map(|node| own_errors.iter().map(move |error| (node, error))) {
             let source =

@@ -199,11 +199,12 @@ async fn a_huge_slot_is_copied_in_pages() {
 #[tokio::test(start_paused = true)]
 async fn a_record_that_cannot_be_taken_keeps_no_other_from_being_copied() {
     for is_restarted in [false, true] {
-        let cluster = unhinted().old_release(&[2]).skews_ms(&[0, 40_000, -30_000]).start().await;
+        let cluster = unhinted().skews_ms(&[0, 0, -10_000]).start().await;
         cluster.isolate(2);
         cluster.until_unlinked(2).await;
         let keys: Vec<String> = (0..2_000).map(|number| format!("{{tag}}{number:04}")).collect();
         set_all(&cluster, 0, &keys[1..], "v").await;
+        stamp_at_the_limit(&cluster, 1);
         assert!(cluster.set(1, &keys[0], "from too far ahead").await.is_done());
 
         if is_restarted {

@@ -87,7 +87,7 @@ async fn a_replica_that_misses_every_third_change_has_all_after_the_next() {
 
 #[tokio::test(start_paused = true)]
 async fn replicas_agree_on_a_string_in_pages_also_after_one_has_missed_a_change() {
-    for setup in [three(), three().old_release(&[2]), three().second_release()] {
+    for setup in [three(), three().old_release(&[2])] {
         let cluster = setup.start().await;
         let key = cluster.key_on(&[0, 1, 2]);
         cluster.update(0, &format!("SETRANGE {key} 100000 end")).await;
@@ -111,22 +111,6 @@ async fn replicas_agree_on_a_string_in_pages_also_after_one_has_missed_a_change(
             assert_eq!(string.replace('\0', ""), "AAAAAABBBBBBend");
         }
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn collections_wait_for_the_last_upgrade_and_then_keep_an_earlier_release_out() {
-    let cluster = three().old_release(&[2]).start().await;
-    let push = format!("RPUSH {} e", cluster.key_on(&[0, 1, 2]));
-    let refusal = format!("{:?}", cluster.update(0, &push).await);
-    assert!(refusal.contains(&format!("upgrade {}", cluster.config.nodes[2].id)), "{refusal}");
-    cluster.set_old_release(2, false);
-    cluster.start(2);
-    cluster.until_in_sync().await;
-    assert_eq!(cluster.update(0, &push).await, ClientReply::value(":1"));
-    cluster.set_old_release(2, true);
-    cluster.start(2);
-    cluster.sleep_ms(5000).await;
-    assert!(!cluster.is_linked(0, 2) && !cluster.is_linked(2, 1));
 }
 
 #[tokio::test(start_paused = true)]

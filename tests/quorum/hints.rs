@@ -212,7 +212,7 @@ async fn a_flush_drops_hints() {
 /// and needs no hint.
 #[tokio::test(start_paused = true)]
 async fn a_reverted_write_leaves_no_hint() {
-    let cluster = three().old_release(&[2]).skews_ms(&[0, 0, -HOUR_MS]).start().await;
+    let cluster = with_node_2_refusing(three()).await;
     cluster.crash(1);
     cluster.until_unlinked(1).await;
     let reply = cluster.set(0, "k", "v").await;

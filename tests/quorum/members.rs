@@ -128,13 +128,6 @@ async fn a_pause_ends_although_its_driver_has_died() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_names_the_nodes_of_an_earlier_release() {
-    let cluster = three().old_release(&[1]).start().await;
-    assert!(cluster.request(0, &join(3, None)).await.unwrap_err().ends_with("upgrade node-2"));
-    assert!(cluster.indices().all(|node| !cluster.node(node).local().membership.is_active()));
-}
-
-#[tokio::test(start_paused = true)]
 async fn equal_digests_hide_no_tombstone_from_a_new_replica() {
     let cluster = filled(3, (3, 2, 1)).await;
     let key = (0..1000).map(|number| format!("k{number}")).find(|key| slot(key).number() < 500).unwrap();

@@ -49,7 +49,7 @@ async fn an_update_takes_one_round_trip_at_any_replica_and_two_elsewhere() {
 
 #[tokio::test(start_paused = true)]
 async fn larger_quorums_keep_two_rounds() {
-    for setup in [Setup::new(3, (3, 3, 1)), Setup::new(5, (5, 3, 3)), three().old_release(&[2])] {
+    for setup in [Setup::new(3, (3, 3, 1)), Setup::new(5, (5, 3, 3))] {
         let cluster = setup.start().await;
         assert_eq!(cluster.update(0, "INCR k").await, ClientReply::value(":1"));
         assert_eq!(counts(&cluster), (0, 0));

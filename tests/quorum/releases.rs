@@ -1,50 +1,50 @@
 //! Nodes of two releases in one cluster: an older node gets only requests that it knows, in whatever order nodes are replaced.
 
 use ringkv::coordinator::ScanRange;
-use ringkv::peer::NEWEST_PROTOCOL;
+use ringkv::peer::Release;
 
 use super::convergence::{delete_all, keys, set_all, unhinted, until_equal};
 use super::*;
 
-/// The newest protocol of `peer` as `node` knows it.
-fn known_protocol(cluster: &TestCluster, node: usize, peer: usize) -> Option<u32> {
-    cluster.node(node).replica().peer_newest_protocol(index(peer))
+/// The latest release that `node` knows to have in common with `peer`.
+fn common_release(cluster: &TestCluster, node: usize, peer: usize) -> Option<Release> {
+    [Release::CURRENT, Release::PREVIOUS]
+        .into_iter()
+        .find(|&release| cluster.node(node).replica().peer_has(index(peer), release))
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_knows_the_protocol_of_each_peer_after_the_handshake() {
+async fn a_node_knows_the_release_of_each_peer_after_the_handshake() {
     let cluster = three().old_release(&[2]).build();
     cluster.start(0);
-    assert_eq!(known_protocol(&cluster, 0, 1), None);
+    assert_eq!(common_release(&cluster, 0, 1), None);
     cluster.start(1);
     cluster.start(2);
     cluster.until_in_sync().await;
 
-    for (node, peer, expected) in [(0, 1, NEWEST_PROTOCOL), (0, 2, 5), (1, 0, NEWEST_PROTOCOL), (1, 2, 5)] {
-        assert_eq!(known_protocol(&cluster, node, peer), Some(expected), "{peer} at {node}");
-    }
-    // The old node announces no newest protocol, and is told none.
-    for peer in [0, 1] {
-        assert_eq!(known_protocol(&cluster, 2, peer), Some(5));
+    for (node, peer, expected) in
+        [(0, 1, Release::CURRENT), (0, 2, Release::PREVIOUS), (1, 0, Release::CURRENT), (1, 2, Release::PREVIOUS)]
+    {
+        assert_eq!(common_release(&cluster, node, peer), Some(expected), "{peer} at {node}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_comes_back_as_another_release_is_known_as_that_one() {
     let cluster = three().start().await;
-    for (is_old, expected) in [(true, 5), (false, NEWEST_PROTOCOL), (true, 5)] {
+    for (is_old, expected) in [(true, Release::PREVIOUS), (false, Release::CURRENT), (true, Release::PREVIOUS)] {
         cluster.crash(2);
         cluster.until_unlinked(2).await;
         cluster.set_old_release(2, is_old);
         cluster.start(2);
         cluster.until_in_sync().await;
         for node in [0, 1] {
-            assert_eq!(known_protocol(&cluster, node, 2), Some(expected), "{node}");
+            assert_eq!(common_release(&cluster, node, 2), Some(expected), "{node}");
         }
     }
 }
 
-/// A cluster of three in which each node in turn is the only one of the first release.
+/// A cluster of three in which each node in turn is the only one of the previous release.
 async fn mixed(setup: impl Fn() -> Setup) -> Vec<(usize, Arc<TestCluster>)> {
     let mut clusters = Vec::new();
     for old_node in 0..3 {

@@ -149,9 +149,9 @@ async fn a_node_that_cannot_take_what_the_others_hold_does_not_count() {
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     cluster.isolate(1);
     cluster.until_unlinked(1).await;
+    stamp_at_the_limit(&cluster, 0);
     assert!(cluster.set(0, "k", "v").await.is_done());
-    cluster.set_skew_ms(2, -120_000);
-    cluster.set_old_release(2, true);
+    cluster.set_skew_ms(2, -20_000);
     cluster.start(2);
     cluster.network.heal_all();
     cluster.until_linked().await;

@@ -39,8 +39,8 @@ async fn tombstones_go_at_once_while_all_nodes_are_well_even_in_a_slot_that_is_w
 }
 
 #[tokio::test(start_paused = true)]
-async fn beside_an_earlier_release_tombstones_go_only_after_hints_have_expired_and_all_replicas_agree() {
-    let cluster = short_lived().second_release().start().await;
+async fn without_the_early_drop_tombstones_go_only_after_hints_have_expired_and_all_replicas_agree() {
+    let cluster = short_lived().without_early_drop().start().await;
     cluster.sleep_ms(5_000).await;
     let keys = keys(50);
     set_all(&cluster, 0, &keys, "v").await;

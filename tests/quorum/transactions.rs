@@ -110,14 +110,10 @@ async fn msetnx_may_change_more_than_a_large_transaction_only_in_one_slot() {
 #[tokio::test(start_paused = true)]
 async fn a_transaction_that_cannot_travel_in_parts_is_refused_with_the_remedy_and_locks_no_key() {
     let keys: Vec<String> = (0..1001).map(|key| key.to_string()).collect();
-    for (setup, remedy) in
-        [(three().second_release(), "upgrade node-"), (Setup::new(3, (3, 1, 3)), "make write_quorum")]
-    {
-        let cluster = setup.with(|config| config.request_timeout_ms = 40).start().await;
-        let refusal = format!("{:?}", cluster.update(0, &format!("{TOTAL} {}", keys.join(" "))).await);
-        assert!(refusal.contains("more than 1000 keys") && refusal.contains(remedy), "{refusal}");
-        assert_eq!(total(&cluster, 0).await, ClientReply::value(":0"));
-    }
+    let cluster = Setup::new(3, (3, 1, 3)).with(|config| config.request_timeout_ms = 40).start().await;
+    let refusal = format!("{:?}", cluster.update(0, &format!("{TOTAL} {}", keys.join(" "))).await);
+    assert!(refusal.contains("more than 1000 keys") && refusal.contains("make write_quorum"), "{refusal}");
+    assert_eq!(total(&cluster, 0).await, ClientReply::value(":0"));
 }
 
 #[tokio::test(start_paused = true)]

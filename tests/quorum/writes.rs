@@ -35,11 +35,11 @@ async fn with_all_replicas_required_one_dead_node_stops_writes_but_not_reads() {
     }
 }
 
-/// Node 2 refuses the write (it is of the first release, and its clock is an hour behind) after nodes 0 and 1 have taken it. All
+/// Node 2 refuses the write after nodes 0 and 1 have taken it. All
 /// three confirm that they do not keep it, so the client may be told so.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_loses_its_quorum_is_reverted_when_every_replica_confirms() {
-    let cluster = Setup::new(3, (3, 3, 1)).old_release(&[2]).skews_ms(&[0, 0, -HOUR_MS]).start().await;
+    let cluster = with_node_2_refusing(Setup::new(3, (3, 3, 1))).await;
 
     let ClientReply::Reverted(words) = cluster.set(0, "k", "v").await else { panic!("it is taken back") };
 
@@ -53,7 +53,7 @@ async fn a_write_that_loses_its_quorum_is_reverted_when_every_replica_confirms()
 /// A client has read the value before its write fails, because node 2 refuses it. So it cannot be reverted any more.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_was_read_before_it_failed_is_indeterminate_and_stays() {
-    let cluster = Setup::new(3, (3, 3, 1)).old_release(&[2]).skews_ms(&[0, 0, -HOUR_MS]).start().await;
+    let cluster = with_node_2_refusing(Setup::new(3, (3, 3, 1))).await;
     let node = cluster.node(0);
     let batch = node.coordinator.start(vec![write("k", Some("v"))], node.replica().wall.now());
     assert_eq!(cluster.get(0, "k").await, ClientReply::value("v"), "it shows at once");
@@ -82,7 +82,7 @@ async fn a_write_that_a_hung_replica_may_hold_is_indeterminate() {
 /// the value to it.
 #[tokio::test(start_paused = true)]
 async fn a_reverted_value_does_not_return_with_the_missing_peer() {
-    let cluster = three().old_release(&[2]).skews_ms(&[0, 0, -HOUR_MS]).start().await;
+    let cluster = with_node_2_refusing(three()).await;
     cluster.crash(1);
     cluster.until_unlinked(1).await;
     let reply = cluster.set(0, "k", "v").await;
@@ -110,11 +110,10 @@ async fn a_write_that_arrives_after_its_revert_is_refused() {
     assert_eq!(cluster.get(1, "k").await, ClientReply::nil());
 }
 
-/// Node 0's hybrid clock is an hour ahead, so the other nodes, which are of the first release, refuse its writes.
+/// Node 0's hybrid clock is so far ahead that the other nodes refuse its writes.
 async fn with_node_0_ahead() -> Arc<TestCluster> {
-    let cluster = three().old_release(&[1, 2]).start().await;
-    let node = cluster.node(0);
-    node.replica().clock.tick(node.replica().wall.now().after(Duration::from_hours(1)));
+    let cluster = three().skews_ms(&[20_000, 0, 0]).start().await;
+    stamp_at_the_limit(&cluster, 0);
     cluster
 }
 

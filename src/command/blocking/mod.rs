@@ -21,7 +21,6 @@ mod waking;
 use super::catalog::spec::{Blocking, CommandSpec};
 use super::context::{Context, Flow};
 use super::errors::CommandError;
-use super::updates::require_release;
 
 pub use clients::BlockedClients;
 pub(super) use clients::Unblock;
@@ -44,10 +43,7 @@ impl Context<'_> {
             None => self.update(spec).expect("a blocking command has a handler"),
             // The replies before it must not wait with it.
             Some(_) if !self.batch.is_empty() => Ok(Flow::Barrier),
-            Some(command) => {
-                require_release(&self.server.replica, spec, self.request.args())?;
-                Ok(Flow::Block(Box::new(command)))
-            }
+            Some(command) => Ok(Flow::Block(Box::new(command))),
         }
     }
 }

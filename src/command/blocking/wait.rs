@@ -15,7 +15,7 @@ use crate::command::server::Server;
 use crate::command::{acl, parse_update, updates};
 use crate::coordinator::Outcome;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Release, UpdateResult};
+use crate::peer::UpdateResult;
 use crate::topology::Quorum;
 use crate::value::Kind;
 
@@ -172,8 +172,7 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
 /// In place of a pop from the key at `position`: pops from all keys in one update, so that nothing is taken while an earlier key
 /// has an element. `None` if no key is earlier, or if the cluster cannot do that now. Then each key is tried alone.
 async fn pop_from_all(server: &Server, command: &BlockingCommand, position: usize) -> Option<UpdateResult> {
-    // An older release would send the whole values, and carry out one such update at a time.
-    if position == command.keys.start || command.reads_streams() || !server.replica.all_have(Release::Third) {
+    if position == command.keys.start || command.reads_streams() {
         return None;
     }
     let update = parse_update(command.words.clone(), command.protocol).ok()?;

@@ -22,7 +22,6 @@ pub use group::Group;
 pub use id::CommandId;
 pub use keys::{KeySearch, KeySpec};
 
-pub(crate) use crate::peer::Release;
 pub(crate) use crate::pubsub::KeyEvent;
 pub(crate) use blocking::{Awaited, Blocking, FromArguments, PutBack};
 pub(crate) use events::{EventList, Events};
@@ -80,18 +79,6 @@ pub struct CommandSpec {
     pub(crate) key_access: Option<FromArguments<Access>>,
     /// The flags of its keys in a request, if [`KeySpec::access`] has `variable_flags`.
     pub(crate) key_flags: Option<FromArguments<&'static [&'static str]>>,
-    /// The release that every node of the cluster needs for it, since any of them may have to carry it out.
-    pub(crate) needs: Release,
-    /// Its options that need a later release than the command itself.
-    pub(crate) later_options: Option<LaterOptions>,
-}
-
-/// The options of a command that every node of the cluster needs a certain release for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LaterOptions {
-    pub(crate) needs: Release,
-    /// The name of such an option in a request, if it has one.
-    pub(crate) find: FromArguments<Option<&'static str>>,
 }
 
 impl PartialEq for CommandSpec {
@@ -237,8 +224,6 @@ impl CommandSpec {
             counts_lookup: false,
             key_access: None,
             key_flags: None,
-            needs: Release::First,
-            later_options: None,
         }
     }
 
@@ -303,14 +288,6 @@ impl CommandSpec {
 
     pub(crate) const fn key_flags(self, key_flags: FromArguments<&'static [&'static str]>) -> Self {
         Self { key_flags: Some(key_flags), ..self }
-    }
-
-    pub(crate) const fn needs(self, needs: Release) -> Self {
-        Self { needs, ..self }
-    }
-
-    pub(crate) const fn option_needs(self, needs: Release, find: FromArguments<Option<&'static str>>) -> Self {
-        Self { later_options: Some(LaterOptions { needs, find }), ..self }
     }
 
     pub(crate) const fn subcommands(self, subcommands: &'static [Self]) -> Self {

@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use crate::command::context::{Context, Flow};
 use crate::coordinator::{Action, Traits, Update};
-use crate::peer::Release;
 use crate::ring::Slot;
 
 /// Whether the plain write of the key at this argument has to be an update.
@@ -16,14 +15,12 @@ pub(super) fn is_degraded_write(context: &Context<'_>, key: usize) -> bool {
     context.batch.is_degraded && may_write_as_update(context, key)
 }
 
-/// A write that needs one ack cannot be kept from it, and an update knows only the cluster's quorums. A proposer
-/// before the third release stops without finishing the updates of others.
+/// A write that needs one ack cannot be kept from it, and an update knows only the cluster's quorums.
 #[cold]
 fn may_write_as_update(context: &Context<'_>, key: usize) -> bool {
     let acks = context.state.quorum.write;
     acks > 1
         && acks == context.server.coordinator.quorum().write
-        && context.server.replica.all_have(Release::Third)
         && context.server.replica.reaches_quorums(std::iter::once(context.request.arg(key)))
 }
 

@@ -38,7 +38,6 @@ impl Context<'_> {
     /// As [`Self::read`], for any command that reads one key as `parse` says. The key of OBJECT and MEMORY follows the
     /// subcommand.
     pub(crate) fn read_one(&mut self, spec: &CommandSpec, parse: ParseRead) -> Result<Flow, CommandError> {
-        updates::require_release(&self.server.replica, spec, self.request.args())?;
         if spec.handler.is_some() && self.may_forward_query(self.slot) {
             return self.update(spec).expect("it has a handler");
         }

@@ -26,7 +26,7 @@ use crate::ring::Slot;
 use crate::topology::Quorum;
 use crate::value::Kind;
 
-use super::cursor::{COUNT_DEFAULT, CursorFormat, parse_cursor};
+use super::cursor::{COUNT_DEFAULT, cursor_at, parse_cursor, position_of};
 
 /// Keys that KEYS requests at once.
 const PAGE_KEYS: usize = 4096;
@@ -79,8 +79,7 @@ pub(crate) enum Pattern {
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].
 pub(crate) fn scan(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let args: Vec<&[u8]> = context.request.args().collect();
-    let cursors = CursorFormat::negotiated(&context.server.coordinator);
-    let request = parse(&args[1..], cursors)?;
+    let request = parse(&args[1..])?;
     Ok(Flow::defer(move |DeferredContext { server, state, quorum, batch, .. }| {
         Box::pin(async move { serve_scan(server, state, quorum, request, &mut batch.out).await })
     }))
@@ -115,7 +114,7 @@ pub(crate) fn count_keys() -> Flow {
 }
 
 /// Parses the arguments after the command's name.
-pub(crate) fn parse(args: &[&[u8]], cursors: CursorFormat) -> Result<ScanRequest, CommandError> {
+pub(crate) fn parse(args: &[&[u8]]) -> Result<ScanRequest, CommandError> {
     let cursor = parse_cursor(args[0]).ok_or(CommandError::InvalidCursor)?;
     let (mut count, mut pattern, mut kind) = (COUNT_DEFAULT, &b"*"[..], None);
     for index in (1..args.len()).step_by(2) {
@@ -131,7 +130,7 @@ pub(crate) fn parse(args: &[&[u8]], cursors: CursorFormat) -> Result<ScanRequest
         }
     }
     let (pattern, kind) = (Pattern::new(pattern)?, kind.map(Bytes::copy_from_slice));
-    let range = cursors.decode(cursor).map(|place| pattern.range().from(place));
+    let range = position_of(cursor).map(|place| pattern.range().from(place));
     Ok(ScanRequest { range, count, pattern, kind })
 }
 
@@ -206,9 +205,8 @@ async fn serve_scan(
     };
     let mut are_wanted = request.check_types(found.len(), coordinator.read_kinds(quorum, &found)).await?.into_iter();
     found.retain(|_| are_wanted.next() == Some(true));
-    let cursors = CursorFormat::negotiated(coordinator);
     reply::array(out, 2);
-    reply::bulk(out, scanned.next.map_or(0, |place| cursors.encode(place)).to_string().as_bytes());
+    reply::bulk(out, scanned.next.map_or(0, cursor_at).to_string().as_bytes());
     reply::array(out, found.len());
     for key in found {
         reply::bulk(out, name_of(&key));
@@ -278,7 +276,7 @@ mod tests {
 
     fn parse_line(line: &str) -> Result<ScanRequest, String> {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        parse(&args, CursorFormat::Short).map_err(|error| error.to_string())
+        parse(&args).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -311,14 +309,12 @@ mod tests {
 
     #[test]
     fn cursors_are_read_as_redis_reads_them() {
-        let place = |line: &str| {
-            parse_line(line).map(|request| request.range.map(|range| CursorFormat::Short.encode(range.from)))
-        };
+        let place = |line: &str| parse_line(line).map(|request| request.range.map(|range| cursor_at(range.from)));
         for (line, cursor) in [("0", Some(0)), ("", Some(0)), ("+5", Some(5)), ("007", Some(7)), ("-1", None)] {
             assert_eq!(place(line), Ok(cursor), "{line}");
         }
         assert_eq!(place("70368744177663"), Ok(Some((1 << 46) - 1)));
-        assert_eq!(place("9223372036854775807"), Ok(Some((1 << 46) - 1)), "one of the first release");
+        assert_eq!(place("9223372036854775807"), Ok(None));
         assert_eq!(place("18446744073709551615"), Ok(None));
     }
 
@@ -351,7 +347,7 @@ mod tests {
     #[test]
     fn a_cursor_behind_the_slot_of_a_pattern_is_at_the_end() {
         let slot = Slot::of_key(b"{a}");
-        let cursor = |place| CursorFormat::Short.encode(place);
+        let cursor = cursor_at;
         let behind = cursor(ScanPosition::new(Slot::new(slot.number() + 1).unwrap(), 0));
         assert!(parse_line(&format!("{behind} MATCH {{a}}*")).unwrap().range.unwrap().is_over());
         let within = cursor(ScanPosition::new(slot, 5 * ScanRange::HASHES_PER_PLACE));

@@ -6,7 +6,7 @@ use crate::command::catalog::common::{
     LOADING_STALE, NONDETERMINISTIC, PER_KEY, READ_FAST, VALUE, WRITE_DENYOOM, WRITE_FAST,
 };
 use crate::command::catalog::spec::{
-    Access, Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
+    Access, Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
 };
 use crate::command::string::specs::{IFDEQ, IFDNE, IFEQ, IFNE, NEW_EXPIRY, NX, XX};
 use crate::command::string::updates::set;
@@ -53,8 +53,7 @@ pub(crate) const READS_AND_WRITES: &[CommandSpec] = &[
     .handler(set::set)
     .events(Events::Custom(set::set_events))
     .key_access(set::key_access)
-    .key_flags(set::key_flags)
-    .option_needs(Release::Third, set::later_option),
+    .key_flags(set::key_flags),
     CommandSpec::new(CommandId::MGet, "mget", -2, "Returns the values of several keys, nil for each that is missing.")
         .documented(Group::String, "1.0.0", PER_KEY)
         .flags(READ_FAST)
@@ -306,8 +305,7 @@ pub(crate) const MOVE: &[CommandSpec] =
         .arguments(&[Argument::key(), Argument::integer("db")])
         .handler(moves::move_key)
         .events(Events::Custom(moves::move_events))
-        .uses_unnamed_keys()
-        .needs(Release::Second)];
+        .uses_unnamed_keys()];
 
 const FLUSH_MODE: &[Argument] =
     &[Argument::one_of("mode", &[Argument::word("async", "ASYNC"), Argument::word("sync", "SYNC")]).optional()];

@@ -4,7 +4,7 @@ use crate::command::catalog::common::{
     KEY, NUMKEYS, OFFSET, PER_KEY, READ_FAST, START, VALUE, WRITE_DENYOOM, WRITE_FAST,
 };
 use crate::command::catalog::spec::{
-    Access, Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
+    Access, Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
 };
 use crate::command::key::read_query::{self, ReadQuery};
 
@@ -131,15 +131,13 @@ pub(crate) const STRINGS: &[CommandSpec] = &[
         .keys(KeySpec { step: 2, ..KeySpec::counted(1, &["OW", "update"]) })
         .arguments(&[NUMKEYS, PAIRS, Argument::one_of("condition", &[NX, XX]).optional(), NEW_EXPIRY.optional()])
         .handler(set::mset_ex)
-        .events(Events::Custom(set::mset_ex_events))
-        .needs(Release::Third),
+        .events(Events::Custom(set::mset_ex_events)),
     string(CommandId::Digest, "digest", 2, "Returns the XXH3 hash of a key's value, in hexadecimal.")
         .documented(Group::String, "8.4.0", PER_BYTE)
         .flags(READ_FAST)
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(&[KEY])
-        .handler(compare::digest)
-        .needs(Release::Third),
+        .handler(compare::digest),
     string(CommandId::DelEx, "delex", -2, "Deletes a key, perhaps on a condition on its value or its digest.")
         .documented(Group::String, "8.4.0", PER_BYTE)
         .flags(WRITE_FAST)
@@ -148,16 +146,14 @@ pub(crate) const STRINGS: &[CommandSpec] = &[
         .handler(compare::del_ex)
         .events(Events::Remove('g', "del"))
         .key_access(|_| Access { read: false, write: true })
-        .key_flags(compare::key_flags)
-        .needs(Release::Third),
+        .key_flags(compare::key_flags),
     string(CommandId::DelIfEq, "delifeq", 3, "Deletes a key if it has this value.")
         .documented(Group::String, "9.0.0", PER_BYTE)
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RM", "delete"]))
         .arguments(&[KEY, VALUE])
         .handler(compare::del_if_eq)
-        .events(Events::Remove('g', "del"))
-        .needs(Release::Third),
+        .events(Events::Remove('g', "del")),
     string(CommandId::Append, "append", 3, "Adds to the end of a key's value and returns its new length.")
         .documented(Group::String, "2.0.0", PER_BYTE)
         .flags(WRITE_DENYOOM_FAST)
@@ -261,7 +257,6 @@ pub(crate) const BITMAPS: &[CommandSpec] = &[
             Argument::key_of(1, "key").multiple(),
         ])
         .handler(bits::bit_op)
-        .option_needs(Release::Third, bits::later_operation)
         .events(Events::Replace('$', "set")),
     bitmap(CommandId::BitField, "bitfield", -2, "Reads, writes and increments integers at any bits of a value.")
         .documented(Group::Bitmap, "3.2.0", PER_FIELD)

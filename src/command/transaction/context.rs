@@ -181,11 +181,6 @@ impl<'a> TransactionContext<'a> {
         } else if !is_executable(spec) {
             return reply_error(out, &CommandError::NotInUpdate(spec.name));
         }
-        if let Some(scope) = &self.scope
-            && let Err(refusal) = updates::require_release_within(scope.replica, spec, args.iter().copied())
-        {
-            return reply_error(out, &refusal);
-        }
         let keys = self.find_keys(key_names(spec, args))?;
         if spec.flags.contains(Flags::READONLY) {
             for &key in &keys {

@@ -19,7 +19,6 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use crate::codec::reply;
-use crate::peer::Release;
 use crate::ring::Slot;
 
 use super::admin::persistence::limits::OUT_OF_MEMORY;
@@ -113,9 +112,7 @@ impl Context<'_> {
         }
         // Without keys there are no writes whose order the messages have to keep.
         if transaction.has_keys || transaction.queue.has_scripts {
-            let replica = &self.server.replica;
-            let are_known = || replica.nodes_before(Release::Third).next().is_none();
-            transaction.queue.move_messages_into_update(are_known);
+            transaction.queue.move_messages_into_update();
         }
         let (queue, server) = (transaction.queue, self.server);
         let unknown = queue.has_scripts.then(|| scripting::unknown_digests(server, queue.digests()));

@@ -178,12 +178,9 @@ impl QueuedCommands {
         }
     }
 
-    /// Makes PUBLISH and SPUBLISH part of the update, if they `are_known` to all nodes in that place.
-    pub(super) fn move_messages_into_update(&mut self, are_known: impl Fn() -> bool) {
+    /// Makes PUBLISH and SPUBLISH part of the update.
+    pub(super) fn move_messages_into_update(&mut self) {
         for command in self.commands.iter_mut().filter(|command| is_message(command.id)) {
-            if !self.has_messages && !are_known() {
-                return;
-            }
             (command.placement, self.has_messages) = (Placement::InUpdate, true);
         }
     }

@@ -18,7 +18,7 @@ use crate::command::errors::CommandError;
 use crate::command::key::wait;
 use crate::command::scripting;
 use crate::command::server::Server;
-use crate::command::updates::{self, reply_of, require_transactions};
+use crate::command::updates::{self, reply_of};
 use crate::coordinator::{Action, Outcomes, Transaction, Update, WatchedKey};
 use crate::ring::Slot;
 
@@ -135,9 +135,6 @@ async fn wait_for_earlier_updates(server: &Server, batch: &mut RequestBatch) {
 
 /// Carries out an update and returns its reply.
 async fn run_update(server: &Server, update: Update, batch: &mut RequestBatch) -> Bytes {
-    if let Err(error) = require_transactions(&server.replica) {
-        return reply::encoded_error(&error);
-    }
     let slots = (!update.keys.is_empty()).then(|| update.slots());
     let result = updates::run_tracked(server, update, batch.own_writes.as_deref_mut()).await;
     batch.record_results(&server.coordinator, slots.unwrap_or_default(), std::slice::from_ref(&result));

@@ -6,12 +6,10 @@ use bytes::{Buf, Bytes};
 
 use crate::codec::reply;
 use crate::command::client::own_writes::OwnWrites;
-use crate::command::errors::CommandError;
 use crate::command::metrics::ScriptTrace;
 use crate::command::server::Server;
 use crate::coordinator::{LocalResult, Traits, Update, UpdateEngine};
-use crate::peer::{Reason, Release, UpdateResult};
-use crate::replica::Replica;
+use crate::peer::UpdateResult;
 use crate::time::UnixMs;
 
 use super::chains::{Chains, Step, are_independent};
@@ -91,9 +89,6 @@ async fn run_in_cluster(engine: &Arc<UpdateEngine>, update: Update) -> UpdateRes
     }
     match engine.update_without_keys(&update).await {
         Ok(reply) => UpdateResult::unchanged(reply),
-        Err(_) if let Err(error) = require_transactions(&engine.coordinator.replica) => {
-            UpdateResult::NotDone { reason: Reason::Refused, message: error.to_string().into() }
-        }
         Err(found) => {
             let traits = update.traits | Traits::FOUND_KEYS;
             engine.update_one(Update::new(update.action, found.into(), traits, update.protocol)).await
@@ -108,7 +103,7 @@ pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> V
         return engine.update(updates).await;
     }
     let replica = &engine.coordinator.replica;
-    let mut chains = Chains::new(updates, replica.all_have(Release::Third) && !replica.topology.is_unreplicated());
+    let mut chains = Chains::new(updates, !replica.topology.is_unreplicated());
     loop {
         let Step { awaited, pieces } = chains.next_step();
         if !awaited.is_empty() && !replica.topology.is_unreplicated() {
@@ -120,13 +115,5 @@ pub async fn run_in_order(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> V
             Err(pieces) => engine.update(pieces).await,
         };
         chains.complete(results);
-    }
-}
-
-/// Fails if a node of the cluster does not know transactions, because it has an earlier release.
-pub(crate) fn require_transactions(replica: &Replica) -> Result<(), CommandError> {
-    match replica.nodes_before(Release::Second).next() {
-        Some(peer) => Err(CommandError::EarlierNode(replica.topology.name(peer).to_owned())),
-        None => Ok(()),
     }
 }

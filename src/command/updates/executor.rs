@@ -5,7 +5,7 @@ use std::sync::Weak;
 use bytes::Bytes;
 
 use crate::codec::{Protocol, reply};
-use crate::command::catalog::spec::{CommandId, CommandSpec, Release};
+use crate::command::catalog::spec::{CommandId, CommandSpec};
 use crate::command::catalog::table;
 use crate::command::errors::CommandError;
 use crate::command::key::read_query;
@@ -83,7 +83,7 @@ pub(super) fn traits_of(spec: &CommandSpec, keys: &[Bytes]) -> Traits {
     traits.set(Traits::OPEN, spec.uses_unnamed_keys);
     traits.set(Traits::IN_PLACE, spec.in_place);
     traits.set(Traits::PUSH, spec.pushes());
-    // The first release has carried these out with any number of keys.
+    // Within one slot, these commands take more keys than a transaction can have.
     if matches!(spec.id, CommandId::MSetNx | CommandId::BitOp) {
         traits.set(Traits::DIVISIBLE, keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(&keys[0])));
     }
@@ -110,19 +110,13 @@ pub(crate) fn deletion(slot: Slot, key: Bytes, protocol: Protocol) -> Update {
 #[inline]
 fn check_changes(update: &UpdateContext<'_>, replica: Option<&Replica>) -> Result<(), CommandError> {
     for (position, change) in &update.changes {
-        if let Change::Put { value, .. } = change
+        if let Change::Put { value: value @ Value::Tree(_), .. } = change
             && value.as_ref().as_string().is_none()
+            && value.as_ref().byte_len() > COLLECTION_BYTES_MAX
         {
-            if matches!(value, Value::Tree(_)) && value.as_ref().byte_len() > COLLECTION_BYTES_MAX {
-                return Err(CommandError::text(
-                    "ERR a collection can hold 500 MB at most: spread its elements over several keys",
-                ));
-            }
-            let (release, what) = match value.as_ref().has_field_expiries() {
-                true => (Release::Third, "the expiry of hash fields"),
-                false => (Release::Second, "collections"),
-            };
-            replica.map_or(Ok(()), |replica| replica.require(release, what)).map_err(CommandError::text)?;
+            return Err(CommandError::text(
+                "ERR a collection can hold 500 MB at most: spread its elements over several keys",
+            ));
         }
         if let Some(replica) = replica {
             replica.use_database(Database::of(update.key(*position))).map_err(CommandError::text)?;

@@ -9,14 +9,12 @@ use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::coordinator::{Action, Keys, LocalResult, Traits, Update, UpdateRef};
 use crate::handler::UpdateContext;
-use crate::peer::Release;
 use crate::ring::Slot;
 use crate::store::ascending_slots;
 use crate::time::UnixMs;
 use crate::value::limits::in_place_bytes_max;
 
-use super::call::require_release;
-use super::execute::{reply_of, require_transactions, run_now};
+use super::execute::{reply_of, run_now};
 use super::executor::traits_of;
 use super::handler::Handler;
 use super::route::{Kind, Place, Route, route};
@@ -53,7 +51,6 @@ impl Context<'_> {
 
     fn serve_command(&mut self, spec: &CommandSpec, handler: Handler) -> Result<Flow, CommandError> {
         let (server, request, protocol) = (self.server, self.request, self.state.protocol);
-        require_release(&server.replica, spec, request.args())?;
         if spec.writes_one_key() && !server.coordinator.is_only_replica(self.slot) {
             return Ok(self.join_batch_with_single_key(spec));
         }
@@ -129,7 +126,6 @@ impl Context<'_> {
             && request.frame_len() <= FOLLOWER_BYTES_MAX
             && self.state.quorum == coordinator.quorum()
             && self.state.tracking().is_none()
-            && replica.all_have(Release::Third)
             && !replica.topology.is_unreplicated()
             && replica.reaches_quorums(std::iter::once(request.arg(1)));
         match route(Kind::Follower, Place::Cluster, self.batch.earlier(|| Some([slot]))) {
@@ -166,9 +162,6 @@ impl Context<'_> {
         };
         if self.has_ended(local) {
             return Ok(Flow::Next);
-        }
-        if !update.keys.is_empty() {
-            require_transactions(&self.server.replica)?;
         }
         let may_be_large = update.is_open();
         let flow = self.join_batch(update, route);

@@ -13,7 +13,7 @@ use crate::coordinator::reads::counted_read::{CountedRead, ReplyEffect};
 use crate::coordinator::reads::read::{ReadProgress, ReadReply};
 use crate::coordinator::reads::replica_choice::{asking_order, piggyback_mask};
 use crate::coordinator::{ConsistentHashingKvStore, Outcome};
-use crate::peer::{Health, LinkFault, PeerReply, ReadRecord, Release};
+use crate::peer::{Health, LinkFault, PeerReply, ReadRecord};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::topology::Quorum;
@@ -54,7 +54,7 @@ impl Batch<'_> {
             };
             if Some(position) != here && may_ask {
                 let is_sent_by_another = quorum.read > 1 && (read.found.is_some() || read.awaited != 0);
-                let is_brief = (read.is_brief || is_sent_by_another) && coordinator.reads_briefly(node);
+                let is_brief = read.is_brief || is_sent_by_another;
                 read.awaited |= 1 << position;
                 builder.push_read(node, key, is_brief, ReplyTarget { operation, kind: RequestKind::Read { round: 0 } });
             }
@@ -146,11 +146,6 @@ impl ConsistentHashingKvStore {
     /// Whether `node` is eligible and to be asked before suspects.
     pub(super) fn is_healthy(&self, node: NodeNumber, slot: Slot) -> bool {
         self.is_eligible(node, slot) && self.peers.health(node) == Health::Alive
-    }
-
-    /// Whether `node` serves brief reads.
-    pub(super) fn reads_briefly(&self, node: NodeNumber) -> bool {
-        self.replica.peer_has(node, Release::Second)
     }
 
     /// Samples, for read repair, a read that needed no state machine.

@@ -210,8 +210,8 @@ impl OperationState {
     }
 
     /// The same write, with an inquiry if it can be neither finished nor reverted.
-    pub(in crate::coordinator) fn with_inquiry(mut self, coordinator: &ConsistentHashingKvStore) -> Self {
-        if let Some(progress) = self.progress.as_write().filter(|_| coordinator.may_inquire()) {
+    pub(in crate::coordinator) fn with_inquiry(mut self) -> Self {
+        if let Some(progress) = self.progress.as_write() {
             progress.allow_inquiry();
         }
         self

@@ -72,7 +72,7 @@ impl Batch<'_> {
                             continue;
                         }
                         let target = ReplyTarget { operation, kind: RequestKind::Read { round } };
-                        let is_brief = progress.asks_briefly() && coordinator.reads_briefly(order[replica]);
+                        let is_brief = progress.asks_briefly();
                         builder.push_read(order[replica], key, is_brief, target);
                     }
                 }

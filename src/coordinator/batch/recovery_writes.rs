@@ -126,10 +126,7 @@ impl Batch<'_> {
             self.pending -= 1;
             return;
         }
-        // A node of the first release may refuse this write, and still revert the newer record that it names if that is
-        // further ahead of this stamp than clocks may be apart.
-        let refused = progress.stamps().last().map_or(now, |stamp| stamp.hlc().wall());
-        if let Err(drift) = coordinator.replica.clock.observe(above.hlc(), now.min(refused)) {
+        if let Err(drift) = coordinator.replica.clock.observe(above.hlc(), now) {
             progress.give_up(drift.to_string());
             return self.revert(operation, now);
         }

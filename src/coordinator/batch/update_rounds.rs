@@ -14,7 +14,7 @@ use crate::coordinator::batch::replica_plan::ReplicaPlan;
 use crate::coordinator::update::prepare::{PrepareOptions, PrepareReply};
 use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::{ConsistentHashingKvStore, Outcome, QuorumError};
-use crate::peer::{OmittedValues, PeerRequest, Release, UpdateRequest};
+use crate::peer::{OmittedValues, PeerRequest, UpdateRequest};
 use crate::ring::Slot;
 use crate::time::UnixMs;
 use crate::version::{Hlc, Version};
@@ -57,7 +57,6 @@ impl Batch<'_> {
             }
             progress.sent(position);
             let omitted = match known {
-                _ if !replica.peer_has(node, Release::Second) => OmittedValues::Trees,
                 _ if needs_tree => OmittedValues::Nothing,
                 Some(known) => OmittedValues::Known(known),
                 None if needs_value && !is_cached => OmittedValues::Trees,

@@ -4,7 +4,7 @@ use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::database::Database;
 use crate::flush::FlushMarker;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{Exchange, LinkState, PeerMessage, PeerReply, PeerRequest, Release};
+use crate::peer::{Exchange, LinkState, PeerMessage, PeerReply, PeerRequest};
 use crate::ring::{NodeNumber, Slot};
 use crate::vec_map::VecMap;
 use crate::version::{Hlc, Version};
@@ -47,10 +47,7 @@ impl ConsistentHashingKvStore {
             if let Some(reason) = self.uncovered_reason(&alive) {
                 return Err(QuorumError::TooFewForRead { answers: 0, needed: 1, reason: Some(reason) });
             }
-            let request = match self.replica.all_have(Release::Second) {
-                true => PeerRequest::CountIn { alive: alive.clone(), database },
-                false => PeerRequest::Count { alive: alive.clone() },
-            };
+            let request = PeerRequest::CountIn { alive: alive.clone(), database };
             let replies = self.request_all(&request, &alive).await;
             let mut keys = match alive.contains(&self.replica.number) {
                 true => self.replica.count_keys_in(&alive, database),
@@ -82,21 +79,17 @@ impl ConsistentHashingKvStore {
         self.flush(None).await
     }
 
-    /// As [`Self::flush_all`], for the keys of one database. Beside a node of the first release, that has to be
-    /// database 0.
+    /// As [`Self::flush_all`], for the keys of one database.
     ///
     /// # Errors
     /// Those of [`Self::flush_all`].
     pub async fn flush_database(&self, database: Database) -> Result<(), QuorumError> {
-        let is_only_one = database == Database::DEFAULT && !self.replica.all_have(Release::Second);
-        self.flush(Some(database).filter(|_| !is_only_one)).await
+        self.flush(Some(database)).await
     }
 
     /// Whether a flush `marker` might drop keys of other databases than 0.
     async fn uses_databases(&self, marker: Version, others: &[NodeNumber]) -> bool {
-        let asked: Vec<_> =
-            others.iter().copied().filter(|&node| self.replica.peer_has(node, Release::Second)).collect();
-        let replies = self.request_all(&PeerRequest::UsesDatabases(marker), &asked).await;
+        let replies = self.request_all(&PeerRequest::UsesDatabases(marker), others).await;
         replies.values().any(|reply| *reply != Some(PeerReply::Integer(0)))
             || self.replica.uses_databases(marker, self.replica.wall.now())
     }

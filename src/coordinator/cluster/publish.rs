@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
-use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, PeerRequest, Release};
+use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, PeerRequest};
 use crate::pubsub::{Message, OwnedMessage, SubscriberCount, SubscriptionQuery};
 use crate::ring::{NodeNumber, Slot};
 
@@ -152,13 +152,12 @@ impl ConsistentHashingKvStore {
         Ok(found)
     }
 
-    /// The other nodes that can be reached and know of subscribers.
+    /// The other nodes that can be reached.
     pub fn publishing_nodes(&self) -> impl Iterator<Item = NodeNumber> {
-        self.replica.topology.numbers().filter(|&node| {
-            node != self.replica.number
-                && self.peers.link_state(node) == LinkState::Up
-                && self.replica.peer_has(node, Release::Second)
-        })
+        self.replica
+            .topology
+            .numbers()
+            .filter(|&node| node != self.replica.number && self.peers.link_state(node) == LinkState::Up)
     }
 }
 

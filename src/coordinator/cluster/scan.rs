@@ -10,9 +10,7 @@ use super::scan_pages::{
 };
 use crate::coordinator::{ConsistentHashingKvStore, QuorumError};
 use crate::flush::MarkerSet;
-use crate::peer::{
-    Exchange, LinkState, PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, Release, ScanStop,
-};
+use crate::peer::{Exchange, PeerMessage, PeerReply, PeerRequest, PeerScanReply, PeerScanRequest, ScanStop};
 use crate::ring::{NodeNumber, ScanPosition, Slot};
 use crate::version::Incarnation;
 
@@ -64,12 +62,6 @@ impl ConsistentHashingKvStore {
         }
         scanned.truncate_to_cursor();
         Ok(scanned)
-    }
-
-    /// Whether a reachable node knows only the first release's protocol: clients may continue a scan there.
-    #[must_use]
-    pub fn has_early_peers(&self) -> bool {
-        self.replica.nodes_before(Release::Second).any(|node| self.peers.link_state(node) == LinkState::Up)
     }
 
     /// Passes every key of a range to `visit`, in order, until that returns false. Others are served between the pages.

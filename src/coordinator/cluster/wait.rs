@@ -160,16 +160,20 @@ impl ConsistentHashingKvStore {
         deadline: Option<Instant>,
         is_enough: impl Fn(&[Vec<ReplicaDigest>]) -> bool,
     ) -> Vec<Vec<ReplicaDigest>> {
-        let (mut exchanges, kind) = (Vec::with_capacity(nodes.len()), self.replica.digest_kind(nodes));
+        let mut exchanges = Vec::with_capacity(nodes.len());
         let mut digests = vec![Vec::with_capacity(nodes.len()); slots.len()];
         for &node in nodes {
             let keeps = |&index: &usize| self.replica.topology.replicas(slots[index]).contains(node);
             let kept: Vec<usize> = (0..slots.len()).filter(keeps).collect();
             let slots: Vec<Slot> = kept.iter().map(|&index| slots[index]).collect();
             if node == self.replica.number {
-                add_digests(&mut digests, &kept, self.replica.slot_digests(&slots, kind, self.replica.wall.now()));
+                add_digests(
+                    &mut digests,
+                    &kept,
+                    self.replica.slot_digests(&slots, DigestKind::Keyed, self.replica.wall.now()),
+                );
             } else if !kept.is_empty() {
-                exchanges.push((kept, self.peers.exchange(node, digest_request(&slots, kind))));
+                exchanges.push((kept, self.peers.exchange(node, digest_request(&slots))));
             }
         }
         while !exchanges.is_empty() && !is_enough(&digests) {
@@ -188,10 +192,10 @@ impl ConsistentHashingKvStore {
 }
 
 /// Requests a node's digests of these slots.
-fn digest_request(slots: &[Slot], kind: DigestKind) -> PeerMessage {
+fn digest_request(slots: &[Slot]) -> PeerMessage {
     let mut message = PeerMessage::default();
     for part in slots.chunks(SLOTS_PER_REQUEST) {
-        message.push(&PeerRequest::SlotDigests { slots: part.to_vec(), kind });
+        message.push(&PeerRequest::SlotDigests { slots: part.to_vec(), kind: DigestKind::Keyed });
     }
     message
 }

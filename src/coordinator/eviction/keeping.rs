@@ -21,8 +21,8 @@ const WAITING_TIMEOUTS: u32 = 30;
 const GROWTH_DIVISOR: usize = 4;
 
 impl Evictor {
-    /// Has all nodes write the keys again that were read there, up to `needed` at least. Nodes that are down or of an
-    /// earlier release are left out. False if the wait has ended early, because memory ran short or a new horizon has come.
+    /// Has all nodes write the keys again that were read there, up to `needed` at least. Nodes that are down
+    /// are left out. False if the wait has ended early, because memory ran short or a new horizon has come.
     pub(super) async fn keep_everywhere(&self, needed: Version, up_to: Version) -> bool {
         let (replica, excess) = (&self.coordinator.replica, self.bytes_above(100));
         let node = &self.coordinator.node;

@@ -26,7 +26,7 @@ use super::{Action, ConsistentHashingKvStore, Traits, Update, UpdateEngine};
 use crate::codec::{Protocol, count_of};
 use crate::config::MaxmemoryPolicy;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{PeerMessage, PeerReply, PeerRequest, Release};
+use crate::peer::{PeerMessage, PeerReply, PeerRequest};
 use crate::record::Record;
 use crate::ring::{SLOT_COUNT, Slot};
 use crate::store::{Candidate, EvictionCursor, KeyEditor, Selection, StoredRecord};
@@ -292,10 +292,7 @@ impl Evictor {
         let Some(horizon) = self.new_horizon() else { return };
         for peer in replica.topology.numbers().filter(|&node| node != replica.number) {
             let mut message = PeerMessage::new();
-            message.push(&match replica.peer_has(peer, Release::Second) {
-                true => PeerRequest::Evict { horizon },
-                false => PeerRequest::Flush { version: horizon, is_committed: true },
-            });
+            message.push(&PeerRequest::Evict { horizon });
             drop(self.coordinator.peers.exchange(peer, message));
         }
         for slot in Slot::all() {

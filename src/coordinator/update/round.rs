@@ -176,11 +176,7 @@ impl Round<'_> {
                             let requesters = proposal.requesters();
                             keys.push((place, Some(key)));
                             let accept = OperationState::accept(&self.engine.coordinator, write, &requesters);
-                            states.push(if proposal.is_of_one_key() {
-                                accept.with_inquiry(&self.engine.coordinator)
-                            } else {
-                                accept
-                            });
+                            states.push(if proposal.is_of_one_key() { accept.with_inquiry() } else { accept });
                         }
                     }
                     NextWrites::Distributed(writes) => {

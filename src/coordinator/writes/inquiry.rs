@@ -17,7 +17,7 @@ use super::deferral::wait_before_asking;
 use super::write::Finding;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{PeerReply, Question, Release};
+use crate::peer::{PeerReply, Question};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::Version;
@@ -71,11 +71,6 @@ impl Adopted {
 }
 
 impl ConsistentHashingKvStore {
-    /// Whether all nodes know the questions of an inquiry.
-    pub(in crate::coordinator) fn may_inquire(&self) -> bool {
-        self.replica.all_have(Release::Third)
-    }
-
     /// Carries out an inquiry. It gives up when the write is two `request_timeout`s old.
     pub(in crate::coordinator) async fn inquire(&self, inquiry: Inquiry) -> Finding {
         let (replica, mut asked) = (&self.replica, 0);

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::Node;
-use crate::peer::{Announcement, LinkOptions, LinkState, LocalNode, NodeCommunicator, Release, ask_at};
+use crate::peer::{Announcement, LinkOptions, LinkState, LocalNode, NodeCommunicator, ask_at};
 use crate::ring::NodeNumber;
 use crate::topology::{AddressBook, AddressFile};
 use crate::vec_map::VecMap;
@@ -49,8 +49,7 @@ struct Call {
     address: String,
     /// The process that it was meant for, if there is a link to it.
     to: Option<(NodeNumber, Incarnation)>,
-    /// `None` is that of an earlier release.
-    reply: Result<Option<Announcement>, String>,
+    reply: Result<Announcement, String>,
 }
 
 /// This node's announcement under one secret, which the reply has to have, too.
@@ -61,12 +60,7 @@ struct Request {
 }
 
 impl Request {
-    async fn send(
-        &self,
-        address: &str,
-        options: &LinkOptions,
-        limit: Duration,
-    ) -> Result<Option<Announcement>, String> {
+    async fn send(&self, address: &str, options: &LinkOptions, limit: Duration) -> Result<Announcement, String> {
         let frame = ask_at(address, options, limit, &self.bytes).await?;
         Announcement::from_reply(&frame, &self.secret).map_err(|error| error.to_string())
     }
@@ -147,12 +141,9 @@ impl Announcer {
     /// The addresses that have to be told, each with the process there if that is known.
     fn due(&self) -> VecMap<String, Option<(NodeNumber, Incarnation)>> {
         let (replica, book, uses_tls) = (&self.local.replica, self.local.addresses.book(), self.options.tls.is_some());
-        let (earlier, mut due): (Vec<_>, _) = (replica.nodes_before(Release::Third).collect(), VecMap::new());
+        let mut due = VecMap::new();
         for member in replica.topology.members().iter().filter(|member| member.number != replica.number) {
             let (peer, address) = (member.number, member.address(uses_tls).to_owned());
-            if earlier.contains(&peer) {
-                continue;
-            }
             if self.peers.link_state(peer) == LinkState::Up {
                 let process = self.peers.incarnation(peer);
                 due.extend((self.told.get(&peer) != Some(&process)).then_some((address, Some((peer, process)))));
@@ -178,12 +169,10 @@ impl Announcer {
         self.next_calls.insert(address.clone(), Some(Instant::now() + PAUSE_MAX));
         let is_seed = self.seeds.contains(&address);
         match reply.and_then(|reply| self.read(reply)) {
-            Ok(Some(heard)) => {
+            Ok(heard) => {
                 self.local.addresses.learn(&heard).into_iter().for_each(|peer| self.peers.dial_now(peer));
                 self.told.extend(to);
             }
-            // An earlier release is of no use as a seed.
-            Ok(None) => self.seeds.retain(|seed| *seed != address),
             Err(reason) if is_seed && self.has_moved() => {
                 self.warn(format!("no addresses from the seed {address}: {reason}"));
             }
@@ -191,14 +180,14 @@ impl Announcer {
         }
     }
 
-    /// The addresses in a reply; `None` for that of an earlier release.
-    fn read(&self, reply: Option<Announcement>) -> Result<Option<AddressBook>, String> {
+    /// The addresses in a reply.
+    fn read(&self, theirs: Announcement) -> Result<AddressBook, String> {
         let addresses = &self.local.addresses;
         let ours = addresses.announcement(self.local.history.cluster_id(), AddressBook::default());
-        match reply {
-            Some(theirs) if !ours.is_of_same_cluster(&theirs) => Err("it is a node of another cluster".to_owned()),
-            theirs => Ok(theirs.map(|theirs| theirs.members)),
+        if !ours.is_of_same_cluster(&theirs) {
+            return Err("it is a node of another cluster".to_owned());
         }
+        Ok(theirs.members)
     }
 
     fn has_moved(&self) -> bool {
@@ -211,12 +200,6 @@ impl Announcer {
             return;
         }
         let replica = Arc::clone(&self.local.replica);
-        for peer in replica.nodes_before(Release::Third) {
-            let name = replica.topology.name(peer);
-            self.warn(format!(
-                "{name} runs an earlier release, which cannot learn that this node has moved; upgrade it"
-            ));
-        }
         let mut others = replica.topology.numbers().filter(|&node| node != replica.number).peekable();
         if self.told.is_empty() && others.peek().is_some() && others.all(|peer| !replica.is_linked(peer)) {
             self.warn(

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::node::{LogReports, Node};
-use crate::peer::{DiskRequest, LinkState, NodeCommunicator, Release};
+use crate::peer::{DiskRequest, LinkState, NodeCommunicator};
 use crate::ring::NodeNumber;
 use crate::topology::ClusterId;
 use crate::version::Hlc;
@@ -35,11 +35,9 @@ pub async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicator>) {
         if !is_first {
             asked = asked.into_iter().min().into_iter().collect();
         }
-        // An earlier release does not show the id that its files may have.
-        let can_tell =
-            |&node: &NodeNumber| peers.link_state(node) == LinkState::Up && replica.peer_has(node, Release::Second);
+        let is_up = |&node: &NodeNumber| peers.link_state(node) == LinkState::Up;
         // A single node draws none: it may be the founder of a larger cluster, and have lost its disk.
-        if asked.is_empty() || !asked.iter().all(can_tell) {
+        if asked.is_empty() || !asked.iter().all(is_up) {
             continue;
         }
         let reports = LogReports { node: &local, peers: &*peers }.gather(&asked, DiskRequest::Report).await;

@@ -12,7 +12,7 @@ use super::messages::{Request, Status, Step, take_step};
 use super::progress::Statuses;
 use crate::config::REQUEST_TIMEOUT_MS;
 use crate::node::Node;
-use crate::peer::{Exchange, LinkState, NodeCommunicator, PeerReply, PeerResponse, Release};
+use crate::peer::{Exchange, LinkState, NodeCommunicator, PeerReply, PeerResponse};
 use crate::ring::NodeNumber;
 use crate::topology::{Attempt, ClusterState, MemberState, Role, Votes};
 
@@ -139,7 +139,7 @@ impl Proposer<'_> {
         statuses
     }
 
-    /// Sends a step to those of `nodes` that know this request, which this node itself does not need.
+    /// Sends a step to those of `nodes` that this node has met.
     pub(super) fn send(
         self,
         state: &ClusterState,
@@ -148,7 +148,7 @@ impl Proposer<'_> {
     ) -> Vec<(NodeNumber, Exchange)> {
         let incarnation = self.node.replica.incarnation().get();
         let message = LazyCell::new(|| Request::Step { incarnation, state: Box::new(state.clone()), step }.message());
-        let nodes = nodes.filter(|&node| self.node.replica.peer_has(node, Release::Second));
+        let nodes = nodes.filter(|&node| self.node.replica.has_met(node));
         nodes.map(|node| (node, self.peers.exchange(node, message.clone()))).collect()
     }
 

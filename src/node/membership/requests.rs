@@ -10,7 +10,6 @@ use super::messages::Step;
 use super::progress::{self, Statuses};
 use super::proposer::Proposer;
 use super::state::to_json;
-use crate::peer::Release;
 use crate::ring::Overrides;
 use crate::topology::{ChangeOptions, ChangeRequest, ClusterState, Quorum};
 use crate::vec_map::VecMap;
@@ -38,7 +37,6 @@ impl Proposer<'_> {
         reached_at: Option<(String, Option<String>)>,
     ) -> Result<Arc<ClusterState>, String> {
         let replica = &self.node.replica;
-        replica.require(Release::Second, "membership")?;
         let deadline = Instant::now() + self.timeout() * REQUEST_TIMEOUTS;
         loop {
             let state = self.node.membership.state();

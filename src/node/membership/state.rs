@@ -72,12 +72,6 @@ impl Membership {
         self.is_active.load(Ordering::Acquire)
     }
 
-    /// The name of what the first release lacks for the epochs so far, if there are any.
-    pub(in crate::node) fn needed_feature(&self) -> Option<&'static str> {
-        let feature = || if self.view.lock().newest().is_extended() { "member-settings" } else { "membership" };
-        self.is_active().then(feature)
-    }
-
     /// Whether some slots may have no quorum until the switch, because members are declared dead.
     pub(in crate::node) fn is_recovering(&self) -> bool {
         let state = self.state();

@@ -8,7 +8,7 @@ use crate::disk::Health;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::peer::{
-    DiskReport, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, Release,
+    DiskReport, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest,
 };
 use crate::replica::listed;
 use crate::ring::{NodeNumber, Slot};
@@ -136,16 +136,14 @@ impl LogReports<'_> {
         reports
     }
 
-    /// The reports of those of `nodes` that reply. A node of an earlier release has no log and remembers nothing.
+    /// The reports of those of `nodes` that reply.
     async fn ask(self, nodes: &[NodeNumber], request: DiskRequest) -> Vec<(NodeNumber, DiskReport)> {
         let (mut reports, mut exchanges) = (Vec::new(), Vec::new());
         for &node in nodes {
-            if self.node.replica.peer_has(node, Release::Second) {
+            if node != self.node.replica.number {
                 let mut message = PeerMessage::new();
                 message.push(&PeerRequest::Disk(request));
                 exchanges.push((node, self.peers.exchange(node, message)));
-            } else if node != self.node.replica.number {
-                reports.push((node, DiskReport::default()));
             } else if let PeerReply::Disk(report) = serve(self.node, node, request, self.node.replica.wall.now()) {
                 reports.push((node, *report));
             }

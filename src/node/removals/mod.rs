@@ -11,7 +11,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
 use crate::node::Node;
-use crate::peer::{Health, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, Release, RemovalRequest, RemovedKey};
+use crate::peer::{Health, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, RemovalRequest, RemovedKey};
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::vec_map::VecMap;
@@ -51,10 +51,9 @@ pub(crate) struct Removals<'a> {
 }
 
 impl Removals<'_> {
-    /// Whether `node` is this one, or a peer that responds and knows these requests.
+    /// Whether `node` is this one, or a peer that responds.
     pub(crate) fn can_ask(self, node: NodeNumber) -> bool {
-        node == self.node.replica.number
-            || self.peers.health(node) != Health::Down && self.node.replica.peer_has(node, Release::Third)
+        node == self.node.replica.number || self.peers.health(node) != Health::Down
     }
 
     /// Sends a request before it returns, or serves it if `node` is this one. The future returns the reply, if one comes.

@@ -24,13 +24,13 @@ use crate::config::ClusterConfig;
 use crate::mutation::{Mutation, is_on};
 use crate::node::{LogReports, Node};
 use crate::peer::{
-    Digest, DigestScope, DiskReport, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply,
-    PeerRequest, PeerResponse, Release,
+    Digest, DigestScope, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest,
+    PeerResponse,
 };
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
-use crate::version::{Incarnation, LogPosition};
+use crate::version::Incarnation;
 
 /// How often to check whether this node is in sync, unless it is notified.
 const SYNC_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -240,21 +240,9 @@ impl AntiEntropy {
         for &scope in scopes {
             batch.push(&PeerRequest::Digest(scope));
         }
-        let has_report = self.replica.peer_has(node, Release::Second);
-        if has_report {
-            batch.push(&PeerRequest::Disk(DiskRequest::Report));
-        }
+        batch.push(&PeerRequest::Disk(DiskRequest::Report));
         let mut response: PeerResponse = self.peers.exchange(node, batch).await;
-        let report = match response.replies.pop_if(|_| has_report) {
-            Some(PeerReply::Disk(report)) => *report,
-            None if !has_report && self.replica.is_peer_syncing(node) => DiskReport::default(),
-            // A run of an earlier release outdates the peer's directory like any run without it.
-            None if !has_report => DiskReport {
-                durable: LogPosition { incarnation: response.incarnation, sequence: 0 },
-                ..DiskReport::default()
-            },
-            _ => return None,
-        };
+        let Some(PeerReply::Disk(report)) = response.replies.pop() else { return None };
         self.local.persistence.note_log_position(node, report.durable);
         self.local.memory.set_peer_full(node, report.is_full && self.peers.link_state(node) == LinkState::Up);
         self.comparisons[other].has_log = report.log != LogState::Off;

@@ -21,9 +21,7 @@ use tokio::time::{Instant, sleep};
 use crate::mutation::{Mutation, is_on};
 use crate::node::removals::REQUEST_BYTES_MAX;
 use crate::node::{LogReports, Node, Removals};
-use crate::peer::{
-    DiskRequest, Holding, LinkState, LogState, NodeCommunicator, PeerReply, Release, RemovalRequest, RemovedKey,
-};
+use crate::peer::{DiskRequest, Holding, LogState, NodeCommunicator, PeerReply, RemovalRequest, RemovedKey};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::store::StoredRecord;
@@ -112,14 +110,9 @@ impl EarlyDrop {
         self.replica.config.request_timeout() * DRAIN_TIMEOUTS
     }
 
-    /// Tells the node whether its tombstones count toward `maxmemory`. Beside an earlier release they never do: there
-    /// they stay for minutes, and an upgrade must not make a node full.
+    /// Tells the node whether its tombstones count toward `maxmemory`.
     fn report(&mut self, has_succeeded: bool) {
-        let replica = &self.replica;
-        let is_earlier = |node| self.peers.link_state(node) == LinkState::Up && !replica.peer_has(node, Release::Third);
-        let is_failing =
-            !has_succeeded && !replica.topology.numbers().any(|node| node != replica.number && is_earlier(node));
-        self.failing_since = is_failing.then(|| self.failing_since.unwrap_or_else(Instant::now));
+        self.failing_since = (!has_succeeded).then(|| self.failing_since.unwrap_or_else(Instant::now));
         let is_stalled = self.failing_since.is_some_and(|since| since.elapsed() >= self.drain_time());
         self.local.memory.set_counts_tombstones(is_stalled);
     }

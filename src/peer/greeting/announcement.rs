@@ -60,17 +60,14 @@ impl Announcement {
         encode(&[&json, mac.as_ref()])
     }
 
-    /// Reads a reply; `None` if it is that of a release that knows no announcements.
+    /// Reads a reply.
     ///
     /// # Errors
     /// If the request was refused, or the reply is not that of a node with the secret.
-    pub fn from_reply(frame: &ReplyFrame, secret: &[u8]) -> Result<Option<Self>, HandshakeError> {
+    pub fn from_reply(frame: &ReplyFrame, secret: &[u8]) -> Result<Self, HandshakeError> {
         match frame {
-            ReplyFrame::Array(parts) if parts.len() == 2 => Self::open(REPLY, secret, &parts[0], &parts[1]).map(Some),
-            ReplyFrame::Error(words) => match refused(words) {
-                HandshakeError::Refused(reason) if reason.starts_with("malformed introduction") => Ok(None),
-                error => Err(error),
-            },
+            ReplyFrame::Array(parts) if parts.len() == 2 => Self::open(REPLY, secret, &parts[0], &parts[1]),
+            ReplyFrame::Error(words) => Err(refused(words)),
             _ => Err(malformed("not a list of addresses")),
         }
     }
@@ -143,10 +140,8 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_survives_a_round_trip_and_an_earlier_release_has_none() {
+    fn a_reply_survives_a_round_trip() {
         let sent: Announcement = serde_json::from_str(JSON).unwrap();
-        assert_eq!(Announcement::from_reply(&decode_replies(&sent.to_reply(b"s"))[0], b"s"), Ok(Some(sent)));
-        let earlier = &decode_replies(b"-NOPERM malformed introduction: no protocol\r\n")[0];
-        assert_eq!(Announcement::from_reply(earlier, b"s"), Ok(None));
+        assert_eq!(Announcement::from_reply(&decode_replies(&sent.to_reply(b"s"))[0], b"s"), Ok(sent));
     }
 }

@@ -18,7 +18,7 @@ use crate::version::{Incarnation, Version};
 fn stalled_link(queue_bytes_max: usize) -> TcpLink {
     let options = LinkOptions { queue_bytes_max, ..options(LONG_TIMEOUT) };
     let link = TcpLink::new(B, String::new(), options, TestNode::new("a", 1));
-    *link.pipeline.lock() = Some(Pipeline::new(Incarnation::FIRST, true));
+    *link.pipeline.lock() = Some(Pipeline::new(Incarnation::FIRST));
     link
 }
 

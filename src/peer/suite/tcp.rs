@@ -141,7 +141,7 @@ fn handle_request(
     out: &mut Vec<u8>,
 ) {
     if args[0] == HELLO_COMMAND.as_bytes() {
-        *from = responder.reply(node, None, args, out).ok().flatten().map(|peer| peer.number);
+        *from = responder.reply(node, None, args, out).ok().flatten();
         return;
     }
     let from = from.expect("the handshake comes first");

@@ -32,7 +32,7 @@ use crate::peer::messages::reply_reader::{ReadError, ReplyReader};
 use crate::peer::values::{TransferQueue, ValueTransfer};
 use crate::peer::{
     Exchange, Health, HelloReply, LinkFault, LinkState, LinkStatus, LocalNode, PeerMessage, PeerReply, PeerRequest,
-    Release, UserDirectory, Watermark,
+    UserDirectory, Watermark,
 };
 use crate::ring::NodeNumber;
 use crate::time::WallClock;
@@ -123,8 +123,7 @@ impl TcpLink {
     }
 
     fn open(&self, hello_reply: &HelloReply, clock: ClockSample) {
-        let accepts_chunks = hello_reply.capabilities.release >= Release::Second;
-        *self.pipeline.lock() = Some(Pipeline::new(hello_reply.incarnation, accepts_chunks));
+        *self.pipeline.lock() = Some(Pipeline::new(hello_reply.incarnation));
         self.status_cell.connected(hello_reply, clock);
     }
 
@@ -329,17 +328,15 @@ impl TcpLink {
         }
     }
 
-    /// Queues a message with large values. Only to a peer that does not accept chunks are they sent inside it. Any
-    /// other peer must already have them. If not, they are transferred first if the message allows reordering;
-    /// otherwise it is refused.
+    /// Queues a message with large values, which the peer must already have. If it does not, they are transferred first
+    /// if the message allows reordering; otherwise it is refused.
     #[cold]
     fn exchange_large(&self, mut message: PeerMessage) -> Exchange {
         let may_go = match &mut *self.pipeline.lock() {
-            Some(pipeline) if pipeline.accepts_chunks() => {
+            Some(pipeline) => {
                 let remote_values = pipeline.remote_values();
                 message.refer_to_values(|value| remote_values.number_of(value)).is_some()
             }
-            Some(pipeline) => pipeline.has_room_for_large(self.options.queue_bytes_max),
             None => true,
         };
         match may_go {

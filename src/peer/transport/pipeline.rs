@@ -7,7 +7,7 @@
 //! Messages are in `queued` until the writer takes their bytes, then in `sent`. Only the latter may have reached the
 //! peer, which a coordinator must know to report what became of a write.
 //!
-//! The slow transfer of a large value inside a message is no hung peer: while bytes of the first exchange flow, its
+//! The slow transfer of a large message is no hung peer: while bytes of the first exchange flow, its
 //! timeout and those of all exchanges behind it are suspended, up to [`TRANSFER_TICKS_MAX`].
 
 use std::collections::VecDeque;
@@ -133,11 +133,11 @@ impl FinishedExchange {
 }
 
 impl Pipeline {
-    /// The queues of a new connection. Unless it `accepts_chunks`, the peer takes large values inside their requests.
-    pub(in crate::peer) fn new(incarnation: Incarnation, accepts_chunks: bool) -> Self {
+    /// The queues of a new connection.
+    pub(in crate::peer) fn new(incarnation: Incarnation) -> Self {
         Self {
             incarnation,
-            remote_values: RemoteValues::new(accepts_chunks),
+            remote_values: RemoteValues::default(),
             bytes_after_large: None,
             head_flow_at: 0,
             outgoing: WriteBuffer::default(),
@@ -172,16 +172,6 @@ impl Pipeline {
         let has_room =
             self.unwritten < queue_bytes_max || self.bytes_after_large.is_some_and(|bytes| bytes < queue_bytes_max);
         has_room && self.requests < REQUESTS_MAX
-    }
-
-    /// As [`Self::has_room`], for a message with a large value inside.
-    pub(super) fn has_room_for_large(&self, queue_bytes_max: usize) -> bool {
-        self.unwritten < queue_bytes_max && self.requests < REQUESTS_MAX
-    }
-
-    /// Whether the peer takes large values in chunks.
-    pub(in crate::peer) fn accepts_chunks(&self) -> bool {
-        self.remote_values.accepts_chunks()
     }
 
     pub(in crate::peer) fn remote_values(&mut self) -> &mut RemoteValues {

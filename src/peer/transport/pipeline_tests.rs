@@ -16,7 +16,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        Self { pipeline: Pipeline::new(Incarnation::new(5), false), writing: WriteBuffer::default() }
+        Self { pipeline: Pipeline::new(Incarnation::new(5)), writing: WriteBuffer::default() }
     }
 
     /// Queues a message of `count` requests of `bytes` bytes each.
@@ -273,14 +273,14 @@ fn a_busy_link_repeats_its_watermark() {
 }
 
 #[test]
-fn small_messages_may_wait_behind_a_large_one_and_large_ones_may_not() {
+fn small_messages_may_wait_behind_a_large_one() {
     let mut bench = Bench::new();
     let _large = bench.push(1, LARGE_BULK_BYTES);
-    assert!(bench.pipeline.has_room(100) && !bench.pipeline.has_room_for_large(100));
+    assert!(bench.pipeline.has_room(100));
     let _small = bench.push(1, 100);
     assert!(!bench.pipeline.has_room(100), "no more than that");
     bench.write_out();
-    assert!(bench.pipeline.has_room(100) && bench.pipeline.has_room_for_large(100));
+    assert!(bench.pipeline.has_room(100));
     let _other = bench.push(1, 100);
     assert!(!bench.pipeline.has_room(100), "nothing large waits any more");
 }

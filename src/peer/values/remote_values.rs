@@ -17,7 +17,6 @@ static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
 /// The values of one connection.
 #[derive(Debug, Default)]
 pub(in crate::peer) struct RemoteValues {
-    accepts_chunks: bool,
     values: Vec<RemoteValue>,
     /// Requests that the peer may not have received yet.
     unsent: Vec<ValueRequest<'static>>,
@@ -33,16 +32,6 @@ struct RemoteValue {
 }
 
 impl RemoteValues {
-    /// No values, for a new connection.
-    pub(in crate::peer) fn new(accepts_chunks: bool) -> Self {
-        Self { accepts_chunks, ..Self::default() }
-    }
-
-    /// Whether the peer takes large values in chunks, and not inside their requests.
-    pub(in crate::peer) fn accepts_chunks(&self) -> bool {
-        self.accepts_chunks
-    }
-
     /// Adds a value that is about to be sent. Returns its number and the guard that keeps it.
     pub(super) fn begin(&mut self, value: Bytes) -> (u64, RemoteValueGuard) {
         let (number, guard) = (NEXT_NUMBER.fetch_add(1, Ordering::Relaxed), Arc::new(()));

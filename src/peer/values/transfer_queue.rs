@@ -91,15 +91,12 @@ impl TcpLink {
     pub(in crate::peer) fn begin_transfer(&self, value: &Bytes) -> ValueTransfer {
         // Added under the lock, because `close` first takes the pipeline and then ends all transfers in the queue.
         let pipeline = self.pipeline.lock();
-        match pipeline.as_ref().map(Pipeline::accepts_chunks) {
-            None => ValueTransfer::unsent(),
-            Some(false) => ValueTransfer::within_request(),
-            Some(true) => {
-                let (done, arrived) = oneshot::channel();
-                self.transfers.add([Transfer::put(value.clone(), done)]);
-                ValueTransfer::sent(arrived)
-            }
+        if pipeline.is_none() {
+            return ValueTransfer::unsent();
         }
+        let (done, arrived) = oneshot::channel();
+        self.transfers.add([Transfer::put(value.clone(), done)]);
+        ValueTransfer::sent(arrived)
     }
 
     /// Sends a message once its large values have arrived. It fails as unsent if one of them does not, or if values of

@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 
 use super::clock_drift_warning;
 use super::clocks::{ClockState, ClockStatus};
-use crate::peer::Release;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::{LastClockStep, UnixMs};
@@ -30,8 +29,6 @@ impl Replica {
             ClockState::Off
         } else if self.clocks.are_disputed(&measurements) {
             ClockState::Disputed
-        } else if hybrid_ahead_ms > self.config.max_clock_drift_ms && !self.all_have(Release::Second) {
-            ClockState::Ahead
         } else {
             ClockState::Right
         };
@@ -42,18 +39,8 @@ impl Replica {
         self.clocks.are_disputed(&self.clocks.measurements.lock())
     }
 
-    /// Makes this node's hybrid clock follow others only as far as all nodes do: the first release refuses versions
-    /// far ahead of its clock. Call after every handshake.
-    pub(in crate::replica) fn update_max_drift(&self) {
-        let limit_ms = (!self.all_have(Release::Second)).then_some(self.config.max_clock_drift_ms);
-        self.clock.set_max_drift(limit_ms);
-    }
-
     pub(crate) fn record_clock_offset(&self, peer: NodeNumber, offset_ms: i64) {
-        // A node of the first release uses its own clock.
-        if self.capabilities.release >= Release::Second {
-            self.clocks.record_offset(peer, offset_ms);
-        }
+        self.clocks.record_offset(peer, offset_ms);
         self.check_peer_drift(peer, offset_ms);
         self.log_clock_state();
     }
@@ -88,7 +75,7 @@ impl Replica {
 
     /// Logs when the state of the clocks changes.
     fn log_clock_state(&self) {
-        let ClockStatus { state, off_by_ms, hybrid_ahead_ms } = self.clock_status();
+        let ClockStatus { state, off_by_ms, .. } = self.clock_status();
         let (last_logged, has_peer_clock) = {
             let mut measurements = self.clocks.measurements.lock();
             (std::mem::replace(&mut measurements.last_logged, state), measurements.has_peer_clock())
@@ -113,11 +100,6 @@ impl Replica {
                 %node, machine_clock, limit_ms,
                 "the nodes' clocks are further apart than max_clock_drift_ms and no majority agrees, so each node goes by its own \
                  and keys with an expiry end at different times; set the clocks right"
-            ),
-            ClockState::Ahead => tracing::warn!(
-                %node, hybrid_ahead_ms, limit_ms,
-                "a clock was ahead, and nodes of the first release refuse writes until the time has come; upgrade them and \
-                 writes go on"
             ),
         }
     }

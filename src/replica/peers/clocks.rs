@@ -41,8 +41,6 @@ pub enum ClockState {
     Off,
     /// The clocks are further apart than `max_clock_drift_ms`, and no majority agrees: each node uses its own.
     Disputed,
-    /// A clock was ahead, so all hybrid clocks still are. Nodes of the first release refuse all writes because of that.
-    Ahead,
 }
 
 impl ClockState {
@@ -53,7 +51,6 @@ impl ClockState {
             Self::Right => "ok",
             Self::Off => "off",
             Self::Disputed => "disputed",
-            Self::Ahead => "ahead",
         }
     }
 }

@@ -46,7 +46,6 @@ impl Replica {
         let remembered =
             self.peers[peer.as_usize()].latest_incarnation.fetch_max(theirs.incarnation.get(), Ordering::AcqRel);
         self.record_capabilities(peer, HandshakeMessage::Hello, theirs.incarnation, theirs.capabilities);
-        self.update_max_drift();
         Incarnation::new(remembered)
     }
 
@@ -100,7 +99,6 @@ impl Replica {
         peer_info.our_incarnation.store(ours.get(), Ordering::Release);
         peer_info.latest_incarnation.fetch_max(hello_reply.incarnation.get(), Ordering::AcqRel);
         self.record_capabilities(peer, HandshakeMessage::HelloReply, hello_reply.incarnation, hello_reply.capabilities);
-        self.update_max_drift();
         if let Err(drift) = self.clock.observe(hello_reply.clock, now) {
             tracing::warn!(peer = %hello_reply.node, %drift, "the peer's clock is too far ahead; its writes are refused");
         }

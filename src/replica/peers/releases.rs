@@ -49,6 +49,11 @@ impl Replica {
         self.fast_paths.early_tombstone_drop
     }
 
+    /// Whether there has been a handshake with `peer`.
+    pub(crate) fn has_met(&self, peer: NodeNumber) -> bool {
+        self.peer_has(peer, Release::PREVIOUS)
+    }
+
     /// Whether both this node and `peer` have `release` or a later one; false before the first handshake.
     pub fn peer_has(&self, peer: NodeNumber, release: Release) -> bool {
         self.peers[peer.as_usize()].capabilities.has(release)
@@ -78,9 +83,9 @@ impl Replica {
         Err(format!("ERR {what} can be used when all nodes run this release; upgrade {}", names.join(", ")))
     }
 
-    /// Whether all nodes vote on updates in one round.
+    /// Whether updates are tried in one round.
     pub(crate) fn has_one_round_updates(&self) -> bool {
-        self.fast_paths.one_round_updates && self.all_have(Release::Second)
+        self.fast_paths.one_round_updates
     }
 
     /// The newest protocol that `peer` supports, by the last handshake; `None` before the first one.
@@ -89,17 +94,12 @@ impl Replica {
     }
 
     /// Refuses a node of an earlier release that could not store what this one holds: it would serve its slots without
-    /// those keys. `of_members` is what the first release lacks for the epochs so far.
-    pub(crate) fn check_release(
-        &self,
-        peer: NodeNumber,
-        theirs: Release,
-        of_members: Option<&'static str>,
-    ) -> Result<(), HandshakeError> {
+    /// those keys.
+    pub(crate) fn check_release(&self, peer: NodeNumber, theirs: Release) -> Result<(), HandshakeError> {
         if theirs >= self.capabilities.release {
             return Ok(());
         }
-        match self.unknown_to(theirs).or(of_members.filter(|_| theirs < Release::Second)) {
+        match self.unknown_to(theirs) {
             Some(feature) => Err(HandshakeError::LacksFeature { node: self.topology.name(peer).into(), feature }),
             None => Ok(()),
         }

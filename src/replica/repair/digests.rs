@@ -1,6 +1,6 @@
 //! The digests of slots, by which two nodes compare what they share.
 
-use crate::peer::{Digest, DigestScope, DigestState, PeerReply, Release};
+use crate::peer::{Digest, DigestScope, DigestState, PeerReply};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
 use crate::store::SlotDigest;
@@ -17,19 +17,9 @@ impl Replica {
         self.shared.group(peer, group)
     }
 
-    /// The best kind of digest that this node and all of `nodes` have.
-    pub(crate) fn digest_kind(&self, nodes: &[NodeNumber]) -> DigestKind {
-        match nodes.iter().all(|&node| node == self.number || self.peer_has(node, Release::Second)) {
-            true => DigestKind::Keyed,
-            false => DigestKind::Versions,
-        }
-    }
-
     /// The digests of the slots that this node shares with `peer`.
     pub(crate) fn digests(&self, peer: NodeNumber, scope: DigestScope, now: UnixMs) -> Vec<Digest> {
-        // If the peer does not know yet what this node supports, the sums differ, and the slots are compared one by one.
-        let kind = self.digest_kind(&[peer]);
-        let term = |&slot: &Slot| self.digest(slot, kind, now);
+        let term = |&slot: &Slot| self.digest(slot, DigestKind::Keyed, now);
         let sum_of = |slots: &[Slot]| slots.iter().map(term).fold(Digest::default(), Digest::plus);
         match scope {
             DigestScope::All => vec![sum_of(self.shared_with(peer))],

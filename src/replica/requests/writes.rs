@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::payloads::ReceivedValue;
+use crate::clock::latest_possible;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::{BatchedWrite, Format, ListedRecord, PeerReply, Release, WireRecord};
+use crate::peer::{BatchedWrite, Format, ListedRecord, PeerReply, WireRecord};
 use crate::record::Record;
 use crate::replica::Replica;
 use crate::ring::Slot;
@@ -73,7 +74,7 @@ impl Replica {
     /// `clock` are refused. If the replica with this `clock` made the same promise, its clock is not below the ballot.
     /// The limit goes no further than this node's clock may follow.
     pub(crate) fn restore_promises(&self, clock: Hlc, now: UnixMs) {
-        let min_ballot = clock.min(Hlc::first_of(self.clock.latest_accepted(now)));
+        let min_ballot = clock.min(Hlc::first_of(latest_possible(now)));
         self.store.raise_min_ballot(min_ballot);
         // Versions that this node stamps must be above it, too.
         let _ = self.clock.observe(min_ballot, now);
@@ -110,9 +111,7 @@ impl Replica {
     /// the write is not called stale, which would have it stamped again at once: it has to be reverted or abandoned first.
     #[cold]
     fn may_be_adopted(&self, slot: Slot, version: Version) -> bool {
-        self.store.may_have_promised_above(slot, version)
-            && self.all_have(Release::Third)
-            && !is_on(Mutation::AdoptedWriteIsStale)
+        self.store.may_have_promised_above(slot, version) && !is_on(Mutation::AdoptedWriteIsStale)
     }
 
     /// Serves a [`PeerRequest::Write`](crate::peer::PeerRequest::Write) of a large value. It is stored without a copy, so the whole buffer around it
@@ -177,7 +176,7 @@ impl Replica {
 
     pub(crate) fn keys(&self, slot: Slot, from: u32, now: UnixMs) -> PeerReply {
         match self.syncing.contains(slot) {
-            // A node of an earlier release would take `SYNCING` for the word that there is nothing to fetch.
+            // `SYNCING` would say that there is nothing to fetch.
             true if self.syncing.is_loaded() => {
                 PeerReply::Refused("LOADING this node has not caught up yet".to_owned())
             }

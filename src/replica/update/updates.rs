@@ -322,13 +322,13 @@ mod tests {
     #[test]
     fn a_clock_far_ahead_does_not_keep_a_restarted_node_from_accepting_writes() {
         let replica = replica_of_three();
-        let (now, limit_ms) = (replica.wall.now(), replica.config.max_clock_drift_ms);
+        let now = replica.wall.now();
+        let limit_ms = crate::clock::latest_possible(now).0 - now.0;
         let version =
             |after_ms| Version::new(Hlc::first_of(UnixMs(now.0 + after_ms)), NodeNumber(1), Incarnation::FIRST);
         let write = |version, now| replica.write(Slot::of_key(b"k"), Record::new(b"k", Some(b"v"), None), version, now);
 
-        replica.clock.set_max_drift(Some(limit_ms));
-        replica.restore_promises(Hlc::first_of(UnixMs(now.0 + 3_600_000)), now);
+        replica.restore_promises(Hlc::first_of(UnixMs(now.0 + limit_ms + 3_600_000)), now);
 
         assert!(
             matches!(write(version(limit_ms - 1), now), PeerReply::Promised(_)),

@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, KeySearch, Release};
+use crate::command::catalog::spec::{CommandId, CommandSpec, Flags, KeySearch};
 use crate::command::catalog::table;
 
-/// The reply of the second release to COMMAND LIST. It never changes.
-const SECOND_RELEASE: &str = include_str!("second_release.txt");
+/// The reply of 0.2.0 to COMMAND LIST.
+const PREVIOUS_RELEASE: &str = include_str!("previous_release.txt");
 
 /// The files and folders of `src/command` that hold handlers and what they share.
 const HANDLERS: &[&str] = &[
@@ -53,10 +53,10 @@ fn every_write_names_its_events() {
 }
 
 #[test]
-fn a_command_that_earlier_releases_lack_says_so() {
-    assert_none("older nodes cannot carry it out, so add `.needs(...)` with this release", |spec| {
-        let is_known = SECOND_RELEASE.split_whitespace().any(|name| name == spec.name);
-        has_function(spec) && !spec.is_internal() && is_known != (spec.needs <= Release::Second)
+fn the_previous_release_can_carry_out_every_update() {
+    assert_none("a node of 0.2.0 cannot carry it out; refuse it with `Replica::require`, and exempt it here", |spec| {
+        let is_known = PREVIOUS_RELEASE.split_whitespace().any(|name| name == spec.name);
+        has_function(spec) && !spec.is_internal() && !is_known
     });
 }
 

@@ -2,7 +2,7 @@
 
 use crate::command::catalog::common::{COUNT, KEY, MEMBER, WRITE_DENYOOM};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySearch, KeySpec, Release,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySearch, KeySpec,
 };
 
 use super::members;
@@ -52,8 +52,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, CONDITION, CH, Argument::block("data", &[LONGITUDE, LATITUDE, MEMBER]).multiple()])
         .handler(members::geoadd)
         .events(Events::Edit('z', "zadd"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::GeoDist, "geodist", -4, "Tells how far two members are apart.")
         .documented(Group::Geo, "3.2.0", PER_MEMBER)
         .arguments(&[KEY, MEMBER, MEMBER, UNIT.optional()])
@@ -76,16 +75,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::first(OVERWRITTEN).then(&KeySpec::second(READ)))
         .arguments(&[DESTINATION, SOURCE, FROM, BY, ORDER, LIMIT, Argument::word("storedist", "STOREDIST").optional()])
         .handler(|context| search(context, Form::SearchStore))
-        .events(Events::Replace('z', "geosearchstore"))
-        .needs(Release::Second),
+        .events(Events::Replace('z', "geosearchstore")),
     command(CommandId::GeoRadius, "georadius", -6, "Returns or stores the members near a point.")
         .documented(Group::Geo, "3.2.0", SEARCH)
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(READ).then(&destination("STORE", 6).then(&destination("STOREDIST", 6))))
         .arguments(&[KEY, POINT, CIRCLE, WITHCOORD, WITHDIST, WITHHASH, LIMIT, ORDER, STORE, STOREDIST])
         .handler(|context| search(context, Form::Radius { may_store: true }))
-        .events(Events::Replace('z', "georadiusstore"))
-        .needs(Release::Second),
+        .events(Events::Replace('z', "georadiusstore")),
     command(CommandId::GeoRadiusRo, "georadius_ro", -6, "Returns the members near a point.")
         .documented(Group::Geo, "3.2.10", SEARCH)
         .arguments(&[KEY, POINT, CIRCLE, WITHCOORD, WITHDIST, WITHHASH, LIMIT, ORDER])
@@ -96,8 +93,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::first(READ).then(&destination("STORE", 5).then(&destination("STOREDIST", 5))))
         .arguments(&[KEY, MEMBER, CIRCLE, WITHCOORD, WITHDIST, WITHHASH, LIMIT, ORDER, STORE, STOREDIST])
         .handler(|context| search(context, Form::RadiusByMember { may_store: true }))
-        .events(Events::Replace('z', "georadiusstore"))
-        .needs(Release::Second),
+        .events(Events::Replace('z', "georadiusstore")),
     command(CommandId::GeoRadiusByMemberRo, "georadiusbymember_ro", -5, "Returns the members near a member.")
         .documented(Group::Geo, "3.2.10", SEARCH)
         .arguments(&[KEY, MEMBER, CIRCLE, WITHCOORD, WITHDIST, WITHHASH, LIMIT, ORDER])

@@ -4,9 +4,7 @@ use super::expiry;
 use super::expiry_arguments::TimeForm::{Absolute, Relative};
 use super::specs::{FIELD, FIELDS, command};
 use crate::command::catalog::common::{INTERNAL, KEY, NONDETERMINISTIC, READ_FAST, VALUE, WRITE_DENYOOM, WRITE_FAST};
-use crate::command::catalog::spec::{
-    Argument, ArgumentKind, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
-};
+use crate::command::catalog::spec::{Argument, ArgumentKind, CommandId, CommandSpec, Events, Flags, Group, KeySpec};
 use crate::command::key::read_query::TimeUnit::{Milliseconds, Seconds};
 
 const COMPLEXITY: &str = "O(log N) for each field";
@@ -59,8 +57,7 @@ pub(in crate::command) const EXPIRY_COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, FIELDS])
         .handler(expiry::hpersist)
         .events(Events::Edit('h', "hpersist"))
-        .in_place()
-        .needs(Release::Third),
+        .in_place(),
     command(CommandId::HGetEx, "hgetex", -5, "Reads fields of a hash, and may change their expiries.")
         .documented(Group::Hash, "8.0.0", COMPLEXITY)
         .flags(WRITE_FAST)
@@ -71,8 +68,7 @@ pub(in crate::command) const EXPIRY_COMMANDS: &[CommandSpec] = &[
             FIELDS,
         ])
         .handler(expiry::hgetex)
-        .events(Events::Custom(expiry::hgetex_events))
-        .needs(Release::Third),
+        .events(Events::Custom(expiry::hgetex_events)),
     command(CommandId::HSetEx, "hsetex", -6, "Writes fields of a hash together with their expiries.")
         .documented(Group::Hash, "8.0.0", COMPLEXITY)
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -86,8 +82,7 @@ pub(in crate::command) const EXPIRY_COMMANDS: &[CommandSpec] = &[
         ])
         .handler(expiry::hsetex)
         .events(Events::Custom(expiry::hsetex_events))
-        .in_place()
-        .needs(Release::Third),
+        .in_place(),
     CommandSpec::new(CommandId::RHExpire, "rhexpire", 3, "Removes expired fields from a hash.")
         .documented(Group::Internal, "0.2.0", COMPLEXITY)
         .flags(INTERNAL.union(Flags::WRITE))
@@ -104,7 +99,6 @@ const fn expire(id: CommandId, name: &'static str, summary: &'static str) -> Com
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "update"]))
         .in_place()
-        .needs(Release::Third)
 }
 
 /// What HTTL and its variants share.
@@ -114,5 +108,4 @@ const fn ttl(id: CommandId, name: &'static str, summary: &'static str) -> Comman
         .flags(READ_FAST)
         .keys(KeySpec::first(&["RO", "access"]))
         .arguments(&[KEY, FIELDS])
-        .needs(Release::Third)
 }

@@ -2,7 +2,7 @@
 
 use crate::command::catalog::common::{COUNT, KEY, NONDETERMINISTIC, READ_FAST, VALUE, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
 };
 
 use super::{read, write};
@@ -21,8 +21,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, PAIRS])
         .handler(write::hset)
         .events(Events::Edit('h', "hset"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::HMSet, "hmset", -4, "Writes fields of a hash, as HSET does, and answers OK.")
         .documented(Group::Hash, "2.0.0", "O(log N) for each field")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -30,8 +29,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, PAIRS])
         .handler(write::hmset)
         .events(Events::Edit('h', "hset"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::HSetNx, "hsetnx", 4, "Writes a field unless the hash already has it.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -39,8 +37,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, FIELD, VALUE])
         .handler(write::hsetnx)
         .events(Events::Edit('h', "hset"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::HDel, "hdel", -3, "Removes fields from a hash and returns how many it had.")
         .documented(Group::Hash, "2.0.0", "O(log N) for each field")
         .flags(WRITE_FAST)
@@ -48,16 +45,14 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, FIELD.multiple()])
         .handler(write::hdel)
         .events(Events::Edit('h', "hdel"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::HGetDel, "hgetdel", -5, "Removes fields from a hash and returns their values.")
         .documented(Group::Hash, "9.1.0", "O(log N) for each field")
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "access", "delete"]))
         .arguments(&[KEY, FIELDS])
         .handler(write::hgetdel)
-        .events(Events::Edit('h', "hdel"))
-        .needs(Release::Third),
+        .events(Events::Edit('h', "hdel")),
     command(CommandId::HIncrBy, "hincrby", 4, "Adds to a field's integer and returns the sum.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -65,8 +60,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, FIELD, Argument::integer("increment")])
         .handler(write::hincrby)
         .events(Events::Edit('h', "hincrby"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::HIncrByFloat, "hincrbyfloat", 4, "Adds to a field's floating-point number and returns the sum.")
         .documented(Group::Hash, "2.6.0", "O(log N)")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -74,8 +68,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, FIELD, Argument::new("increment", ArgumentKind::Double)])
         .handler(write::hincrbyfloat)
         .events(Events::Edit('h', "hincrbyfloat"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::HGet, "hget", 3, "Reads one field of a hash.")
         .documented(Group::Hash, "2.0.0", "O(log N)")
         .flags(READ_FAST)

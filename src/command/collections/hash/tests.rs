@@ -5,13 +5,10 @@ use crate::command::catalog::table;
 use crate::command::testing::{NOW, TestBench};
 use crate::command::updates::call;
 use crate::handler::{Change, CurrentValue, UpdateContext};
-use crate::peer::{Capabilities, Hello, LocalNode, Release};
-use crate::record::Record;
-use crate::ring::{NodeNumber, Slot};
-use crate::store::{KeyEditor, StoredRecord};
+use crate::ring::Slot;
+use crate::store::StoredRecord;
 use crate::time::UnixMs;
 use crate::value::Hash;
-use crate::version::{Hlc, Incarnation, Version};
 
 /// A node that has carried out these requests 100 ms ago.
 fn after(requests: &[&str]) -> TestBench {
@@ -191,32 +188,5 @@ fn the_write_that_removes_expired_fields_tells_of_them_first() {
             context.messages.iter().map(|it| it.as_message().payload.escape_ascii().to_string()).collect();
         assert_eq!(events, expected, "{request}");
         assert_eq!(matches!(context.changes[..], [(0, Change::Delete)]), expected.contains(&"del"), "{request}");
-    }
-}
-
-#[test]
-fn the_commands_are_refused_by_the_name_of_an_older_node() {
-    let mut bench = TestBench::three_nodes();
-    let hello = Hello { capabilities: Capabilities::of(Release::Second), ..bench.server.node.hello() };
-    bench.server.replica.note_hello(NodeNumber(2), &hello);
-    for request in ["HEXPIRE h 1 FIELDS 1 a", "HTTL h FIELDS 1 a", "HGETEX h FIELDS 1 a", "HSETEX h FIELDS 1 a 1"] {
-        let name = request.split(' ').next().unwrap();
-        let refusal = format!("-ERR {name} can be used when all nodes run this release; upgrade node-3\r\n");
-        assert_eq!(bench.ask(request), refusal);
-    }
-}
-
-#[test]
-fn an_older_node_is_refused_as_long_as_a_field_has_an_expiry() {
-    let (bench, hash) = (TestBench::three_nodes(), record(&half_expired()).to_value().unwrap());
-    let replica = &bench.server.replica;
-    for (number, value) in [(1, Some(&hash)), (2, None)] {
-        let version = Version::new(Hlc(number), NodeNumber(0), Incarnation::FIRST);
-        let record = Record::new(b"h", value.map(Into::into), None);
-        replica.store.edit(Slot::of_key(b"h"), NOW, |editor| editor.stamp_and_write(record, |_| version));
-        let refusal = replica.check_release(NodeNumber(2), Release::Second, None).err().map(|error| error.to_string());
-        let expected = "node 'node-3' runs a release without field-expiry, which this cluster holds: upgrade it";
-        assert_eq!(refusal.as_deref(), value.map(|_| expected));
-        assert!(replica.check_release(NodeNumber(2), Release::Third, None).is_ok());
     }
 }

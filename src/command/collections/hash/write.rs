@@ -109,8 +109,7 @@ mod tests {
     use crate::command::testing::{NOW, TestBench, assert_replies};
     use crate::command::updates::call;
     use crate::handler::{CurrentValue, UpdateContext};
-    use crate::peer::{Capabilities, Hello, LocalNode, Release};
-    use crate::ring::{NodeNumber, Slot};
+    use crate::ring::Slot;
 
     // The expected replies are those of Valkey 9.1.0.
 
@@ -173,19 +172,6 @@ mod tests {
             let events: Vec<_> =
                 context.messages.iter().map(|event| event.as_message().payload.escape_ascii().to_string()).collect();
             assert_eq!(events, expected, "{request}");
-        }
-    }
-
-    #[test]
-    fn hgetdel_is_refused_by_the_name_of_an_older_node() {
-        for release in [Release::First, Release::Second] {
-            let mut bench = TestBench::three_nodes();
-            let hello = Hello { capabilities: Capabilities::of(release), ..bench.server.node.hello() };
-            bench.server.replica.note_hello(NodeNumber(2), &hello);
-            let refusal = "-ERR HGETDEL can be used when all nodes run this release; upgrade node-3";
-            assert_eq!(bench.ask("HGETDEL h FIELDS 1 a"), format!("{refusal}\r\n"));
-            let replies = bench.ask_pipelined(&["MULTI", "HGETDEL h FIELDS 1 a", "EXEC"]);
-            assert!(replies.starts_with(&format!("+OK\r\n{refusal}\r\n-EXECABORT ")), "{replies}");
         }
     }
 }

@@ -15,7 +15,7 @@ mod sparse;
 mod tests;
 
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
 };
 use crate::command::errors::CommandError;
 use crate::command::integer::saturating_i64;
@@ -37,8 +37,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[Argument::key(), Argument::new("element", ArgumentKind::String).optional().multiple()])
         .handler(add)
-        .events(Events::Edit('$', "pfadd"))
-        .needs(Release::Second),
+        .events(Events::Edit('$', "pfadd")),
     CommandSpec::new(CommandId::PfCount, "pfcount", -2, "Estimates how many distinct elements were added to the keys.")
         .documented(Group::HyperLogLog, "2.8.9", PER_KEY)
         .flags(Flags::READONLY)
@@ -53,8 +52,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "access", "insert"]).then(&SOURCES))
         .arguments(&[Argument::key_of(0, "destkey"), Argument::key_of(1, "sourcekey").multiple()])
         .handler(merge)
-        .events(Events::Edit('$', "pfadd"))
-        .needs(Release::Second),
+        .events(Events::Edit('$', "pfadd")),
 ];
 
 /// `PFADD key [element ...]`.

@@ -3,7 +3,6 @@
 use crate::command::catalog::common::{COUNT, KEY, NUMKEYS, READ_FAST, START, STOP, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Awaited, Blocking, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
-    Release,
 };
 use crate::command::collections::timeout::{leading_timeout, trailing_timeout};
 
@@ -33,8 +32,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, ELEMENT.multiple()])
         .handler(|context| ends::push(context, End::Left))
         .events(Events::Edit('l', "lpush"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::RPush, "rpush", -3, "Puts elements at the tail of a list and returns its length.")
         .documented(Group::List, "1.0.0", "O(log N) for each element")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -42,8 +40,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, ELEMENT.multiple()])
         .handler(|context| ends::push(context, End::Right))
         .events(Events::Edit('l', "rpush"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::LPushX, "lpushx", -3, "Does what LPUSH does, but creates no list.")
         .documented(Group::List, "2.2.0", "O(log N) for each element")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -51,8 +48,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, ELEMENT.multiple()])
         .handler(|context| ends::push_if_exists(context, End::Left))
         .events(Events::Edit('l', "lpush"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::RPushX, "rpushx", -3, "Does what RPUSH does, but creates no list.")
         .documented(Group::List, "2.2.0", "O(log N) for each element")
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -60,8 +56,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, ELEMENT.multiple()])
         .handler(|context| ends::push_if_exists(context, End::Right))
         .events(Events::Edit('l', "rpush"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::LPop, "lpop", -2, "Takes elements from the head of a list.")
         .documented(Group::List, "1.0.0", "O(log N + count)")
         .flags(WRITE_FAST)
@@ -69,8 +64,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, COUNT.optional()])
         .handler(|context| ends::pop(context, End::Left))
         .events(Events::Edit('l', "lpop"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::RPop, "rpop", -2, "Takes elements from the tail of a list.")
         .documented(Group::List, "1.0.0", "O(log N + count)")
         .flags(WRITE_FAST)
@@ -78,32 +72,28 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, COUNT.optional()])
         .handler(|context| ends::pop(context, End::Right))
         .events(Events::Edit('l', "rpop"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::LMPop, "lmpop", -4, "Takes elements from the first of several lists that has any.")
         .documented(Group::List, "7.0.0", "O(keys + log N + count)")
         .flags(Flags::WRITE)
         .keys(KeySpec::counted(1, &["RW", "access", "delete"]))
         .arguments(&[NUMKEYS, KEY.multiple(), WHERE, COUNT.token("COUNT").optional()])
         .handler(ends::lmpop)
-        .events(Events::Custom(|events| ends::multi_pop_events(events, 1)))
-        .needs(Release::Second),
+        .events(Events::Custom(|events| ends::multi_pop_events(events, 1))),
     command(CommandId::LMove, "lmove", 5, "Moves an element from an end of one list to an end of another.")
         .documented(Group::List, "6.2.0", "O(log N)")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, FROM, TO])
         .handler(ends::lmove)
-        .events(Events::Custom(ends::lmove_events))
-        .needs(Release::Second),
+        .events(Events::Custom(ends::lmove_events)),
     command(CommandId::RPopLPush, "rpoplpush", 3, "Moves the tail of one list to the head of another.")
         .documented(Group::List, "1.2.0", "O(log N)")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION])
         .handler(ends::rpoplpush)
-        .events(Events::Custom(|events| ends::move_events(events, End::Right, End::Left)))
-        .needs(Release::Second),
+        .events(Events::Custom(|events| ends::move_events(events, End::Right, End::Left))),
     command(CommandId::BLPop, "blpop", -3, "Waits until one of several lists has an element, and takes its head.")
         .documented(Group::List, "2.0.0", "O(keys + log N)")
         .flags(Flags::WRITE)
@@ -111,8 +101,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY.multiple(), TIMEOUT])
         .handler(|context| ends::blocking_pop(context, End::Left))
         .events(Events::Edit('l', "lpop"))
-        .blocking(&Blocking { put_back: Some(|_| End::Left.put_back()), ..WAITS })
-        .needs(Release::Second),
+        .blocking(&Blocking { put_back: Some(|_| End::Left.put_back()), ..WAITS }),
     command(CommandId::BRPop, "brpop", -3, "Waits until one of several lists has an element, and takes its tail.")
         .documented(Group::List, "2.0.0", "O(keys + log N)")
         .flags(Flags::WRITE)
@@ -120,8 +109,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY.multiple(), TIMEOUT])
         .handler(|context| ends::blocking_pop(context, End::Right))
         .events(Events::Edit('l', "rpop"))
-        .blocking(&Blocking { put_back: Some(|_| End::Right.put_back()), ..WAITS })
-        .needs(Release::Second),
+        .blocking(&Blocking { put_back: Some(|_| End::Right.put_back()), ..WAITS }),
     command(CommandId::BLMPop, "blmpop", -5, "Does what LMPOP does, but waits for an element.")
         .documented(Group::List, "7.0.0", "O(keys + log N + count)")
         .flags(Flags::WRITE)
@@ -129,8 +117,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[TIMEOUT, NUMKEYS, KEY.multiple(), WHERE, COUNT.token("COUNT").optional()])
         .handler(ends::blmpop)
         .events(Events::Custom(|events| ends::multi_pop_events(events, 2)))
-        .blocking(&Blocking { timeout: leading_timeout, put_back: Some(ends::blmpop_put_back), ..WAITS })
-        .needs(Release::Second),
+        .blocking(&Blocking { timeout: leading_timeout, put_back: Some(ends::blmpop_put_back), ..WAITS }),
     command(CommandId::BLMove, "blmove", 6, "Does what LMOVE does, but waits for an element.")
         .documented(Group::List, "6.2.0", "O(log N)")
         .flags(WRITE_DENYOOM)
@@ -138,8 +125,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[SOURCE, DESTINATION, FROM, TO, TIMEOUT])
         .handler(ends::lmove)
         .events(Events::Custom(ends::lmove_events))
-        .blocking(&WAITS)
-        .needs(Release::Second),
+        .blocking(&WAITS),
     command(CommandId::BRPopLPush, "brpoplpush", 4, "Does what RPOPLPUSH does, but waits for an element.")
         .documented(Group::List, "2.2.0", "O(log N)")
         .flags(WRITE_DENYOOM)
@@ -147,8 +133,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[SOURCE, DESTINATION, TIMEOUT])
         .handler(ends::rpoplpush)
         .events(Events::Custom(|events| ends::move_events(events, End::Right, End::Left)))
-        .blocking(&WAITS)
-        .needs(Release::Second),
+        .blocking(&WAITS),
     command(CommandId::LLen, "llen", 2, "Counts the elements of a list.")
         .documented(Group::List, "1.0.0", "O(1)")
         .flags(READ_FAST)
@@ -168,8 +153,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, INDEX, ELEMENT])
         .handler(by_index::lset)
         .events(Events::Edit('l', "lset"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::LRange, "lrange", 4, "Reads a list from one index to another.")
         .documented(Group::List, "1.0.0", "O(log N + M) for M elements in the range")
         .flags(Flags::READONLY)
@@ -183,8 +167,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, START, STOP])
         .handler(by_index::ltrim)
         .events(Events::Edit('l', "ltrim"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::LPos, "lpos", -3, "Finds the indices at which a list has an element.")
         .documented(Group::List, "6.0.6", "O(N)")
         .flags(Flags::READONLY)
@@ -203,16 +186,14 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, COUNT, ELEMENT])
         .handler(by_value::lrem)
-        .events(Events::Edit('l', "lrem"))
-        .needs(Release::Second),
+        .events(Events::Edit('l', "lrem")),
     command(CommandId::LInsert, "linsert", 5, "Puts an element next to the first occurrence of another.")
         .documented(Group::List, "2.2.0", "O(N)")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["RW", "insert"]))
         .arguments(&[KEY, SIDE, Argument::string("pivot"), ELEMENT])
         .handler(by_value::linsert)
-        .events(Events::Edit('l', "linsert"))
-        .needs(Release::Second),
+        .events(Events::Edit('l', "linsert")),
 ];
 
 const fn command(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {

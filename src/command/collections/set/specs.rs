@@ -4,7 +4,7 @@ use crate::command::catalog::common::{
     COUNT, KEY, MEMBER, NONDETERMINISTIC, NUMKEYS, READ_FAST, WRITE_DENYOOM, WRITE_FAST,
 };
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
 };
 
 use super::{algebra, members};
@@ -25,8 +25,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, MEMBER.multiple()])
         .handler(members::sadd)
         .events(Events::Edit('s', "sadd"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::SRem, "srem", -3, "Takes members out of a set and returns how many it had.")
         .documented(Group::Set, "1.0.0", "O(log N) for each member")
         .flags(WRITE_FAST)
@@ -34,16 +33,14 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, MEMBER.multiple()])
         .handler(members::srem)
         .events(Events::Edit('s', "srem"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::SMove, "smove", 4, "Takes a member out of one set and puts it into another.")
         .documented(Group::Set, "1.0.0", "O(log N)")
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "access", "delete"]).then(&DESTINATION_KEY))
         .arguments(&[SOURCE, DESTINATION, MEMBER])
         .handler(members::smove)
-        .events(Events::Custom(members::smove_events))
-        .needs(Release::Second),
+        .events(Events::Custom(members::smove_events)),
     command(CommandId::SPop, "spop", -2, "Takes members out of a set at random.")
         .documented(Group::Set, "1.0.0", "O(log N) for each member")
         .flags(WRITE_FAST)
@@ -51,8 +48,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "access", "delete"]))
         .arguments(&[KEY, COUNT.optional()])
         .handler(members::spop)
-        .events(Events::Edit('s', "spop"))
-        .needs(Release::Second),
+        .events(Events::Edit('s', "spop")),
     command(CommandId::SCard, "scard", 2, "Counts the members of a set.")
         .documented(Group::Set, "1.0.0", "O(1)")
         .flags(READ_FAST)
@@ -130,24 +126,21 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
         .handler(|context| algebra::store(context, algebra::Operation::Intersection))
-        .events(Events::Replace('s', "sinterstore"))
-        .needs(Release::Second),
+        .events(Events::Replace('s', "sinterstore")),
     command(CommandId::SUnionStore, "sunionstore", -3, "Writes the result of SUNION to a key.")
         .documented(Group::Set, "1.0.0", "O(N log N) for N members in all")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["OW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
         .handler(|context| algebra::store(context, algebra::Operation::Union))
-        .events(Events::Replace('s', "sunionstore"))
-        .needs(Release::Second),
+        .events(Events::Replace('s', "sunionstore")),
     command(CommandId::SDiffStore, "sdiffstore", -3, "Writes the result of SDIFF to a key.")
         .documented(Group::Set, "1.0.0", "O(N log N) for N members in all")
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::first(&["OW", "update"]).then(&OPERAND_KEYS))
         .arguments(&[RESULT, OPERANDS])
         .handler(|context| algebra::store(context, algebra::Operation::Difference))
-        .events(Events::Replace('s', "sdiffstore"))
-        .needs(Release::Second),
+        .events(Events::Replace('s', "sdiffstore")),
 ];
 
 const fn command(id: CommandId, name: &'static str, arity: i8, summary: &'static str) -> CommandSpec {

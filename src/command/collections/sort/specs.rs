@@ -2,7 +2,7 @@
 
 use crate::command::catalog::common::{COUNT, OFFSET, WRITE_DENYOOM};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySearch, KeySpec, Release,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySearch, KeySpec,
 };
 
 use super::sort;
@@ -32,8 +32,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[Argument::key(), BY, LIMIT, GET, ORDER, ALPHA, STORE])
         .handler(|context| sort(context, true))
         .events(Events::Replace('l', "sortstore"))
-        .uses_unnamed_keys()
-        .needs(Release::Second),
+        .uses_unnamed_keys(),
     CommandSpec::new(CommandId::SortRo, "sort_ro", -2, "Returns the elements of a collection in order.")
         .documented(Group::Generic, "7.0.0", COMPLEXITY)
         .flags(Flags::READONLY)

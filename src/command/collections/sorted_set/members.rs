@@ -126,11 +126,6 @@ pub(super) fn zscan(context: &mut UpdateContext<'_>) -> Result<(), CommandError>
     Ok(())
 }
 
-/// NOSCORES, if a ZSCAN has that option.
-pub(super) fn later_scan_option(args: &[&[u8]]) -> Option<&'static str> {
-    matches!(scan_options(args), Ok((_, false))).then_some("NOSCORES")
-}
-
 /// The options of a ZSCAN, and whether it asks for scores.
 fn scan_options(args: &[&[u8]]) -> Result<(ScanOptions, bool), CommandError> {
     let mut has_scores = true;

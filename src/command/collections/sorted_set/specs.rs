@@ -5,7 +5,7 @@ use crate::command::catalog::common::{
 };
 use crate::command::catalog::spec::{
     Argument, ArgumentKind, Awaited, Blocking, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
-    PutBack, Release,
+    PutBack,
 };
 use crate::command::collections::timeout::{leading_timeout, trailing_timeout};
 
@@ -72,8 +72,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, CONDITION, COMPARISON, CH, INCR, Argument::block("data", &[SCORE, MEMBER]).multiple()])
         .handler(add::zadd)
         .events(Events::Custom(add::zadd_events))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::ZIncrBy, "zincrby", 4, "Adds a number to a member's score.")
         .documented(Group::SortedSet, "1.2.0", LOOKUP)
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -81,8 +80,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, INCREMENT, MEMBER])
         .handler(add::zincrby)
         .events(Events::Edit('z', "zincr"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::ZRem, "zrem", -3, "Removes the named members.")
         .documented(Group::SortedSet, "1.2.0", PER_MEMBER)
         .flags(WRITE_FAST)
@@ -90,8 +88,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, MEMBER.multiple()])
         .handler(members::zrem)
         .events(Events::Edit('z', "zrem"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::ZCard, "zcard", 2, "Counts the members of a sorted set.")
         .documented(Group::SortedSet, "1.2.0", "O(1)")
         .flags(READ_FAST)
@@ -127,8 +124,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .documented(Group::SortedSet, "2.8.0", RANGE)
         .tips(NONDETERMINISTIC)
         .arguments(&[KEY, CURSOR, PATTERN, COUNT_OPTION, Argument::word("noscores", "NOSCORES").optional()])
-        .handler(members::zscan)
-        .option_needs(Release::Third, members::later_scan_option),
+        .handler(members::zscan),
     command(CommandId::ZCount, "zcount", 4, "Counts the members between two scores.")
         .documented(Group::SortedSet, "2.0.0", LOOKUP)
         .flags(READ_FAST)
@@ -169,8 +165,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .keys(OVERWRITTEN.then(&KeySpec::second(READ)))
         .arguments(&[DESTINATION, SOURCE, MIN, MAX, BY, REV, LIMIT])
         .handler(range::store)
-        .events(Events::Replace('z', "zrangestore"))
-        .needs(Release::Second),
+        .events(Events::Replace('z', "zrangestore")),
     command(CommandId::ZRemRangeByRank, "zremrangebyrank", 4, "Removes the members between two ranks.")
         .documented(Group::SortedSet, "2.0.0", PER_MEMBER)
         .flags(Flags::WRITE)
@@ -178,8 +173,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, START, STOP])
         .handler(|context| range::remove(context, By::Rank))
         .events(Events::Edit('z', "zremrangebyrank"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::ZRemRangeByScore, "zremrangebyscore", 4, "Removes the members between two scores.")
         .documented(Group::SortedSet, "1.2.0", PER_MEMBER)
         .flags(Flags::WRITE)
@@ -187,8 +181,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, MIN, MAX])
         .handler(|context| range::remove(context, By::Score))
         .events(Events::Edit('z', "zremrangebyscore"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::ZRemRangeByLex, "zremrangebylex", 4, "Removes the members between two strings.")
         .documented(Group::SortedSet, "2.8.9", PER_MEMBER)
         .flags(Flags::WRITE)
@@ -196,8 +189,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, MIN, MAX])
         .handler(|context| range::remove(context, By::Lex))
         .events(Events::Edit('z', "zremrangebylex"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::ZPopMin, "zpopmin", -2, "Pops the members with the lowest scores.")
         .documented(Group::SortedSet, "5.0.0", PER_MEMBER)
         .flags(WRITE_FAST)
@@ -205,8 +197,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, COUNT.optional()])
         .handler(|context| pop::zpop(context, Ascending))
         .events(Events::Edit('z', "zpopmin"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::ZPopMax, "zpopmax", -2, "Pops the members with the highest scores.")
         .documented(Group::SortedSet, "5.0.0", PER_MEMBER)
         .flags(WRITE_FAST)
@@ -214,16 +205,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY, COUNT.optional()])
         .handler(|context| pop::zpop(context, Descending))
         .events(Events::Edit('z', "zpopmax"))
-        .in_place()
-        .needs(Release::Second),
+        .in_place(),
     command(CommandId::ZMPop, "zmpop", -4, "Pops members from the first sorted set that has any.")
         .documented(Group::SortedSet, "7.0.0", PER_MEMBER)
         .flags(Flags::WRITE)
         .keys(KeySpec::counted(1, POPPED))
         .arguments(&[NUMKEYS, KEY.multiple(), END, COUNT_OPTION])
         .handler(pop::zmpop)
-        .events(Events::Custom(|events| pop::multi_pop_events(events, 1)))
-        .needs(Release::Second),
+        .events(Events::Custom(|events| pop::multi_pop_events(events, 1))),
     command(CommandId::BZPopMin, "bzpopmin", -3, "Pops the member with the lowest score, or waits for one.")
         .documented(Group::SortedSet, "5.0.0", LOOKUP)
         .flags(WRITE_FAST)
@@ -231,8 +220,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY.multiple(), TIMEOUT])
         .handler(|context| pop::bzpop(context, Ascending))
         .events(Events::Edit('z', "zpopmin"))
-        .blocking(&WAITS)
-        .needs(Release::Second),
+        .blocking(&WAITS),
     command(CommandId::BZPopMax, "bzpopmax", -3, "Pops the member with the highest score, or waits for one.")
         .documented(Group::SortedSet, "5.0.0", LOOKUP)
         .flags(WRITE_FAST)
@@ -240,8 +228,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[KEY.multiple(), TIMEOUT])
         .handler(|context| pop::bzpop(context, Descending))
         .events(Events::Edit('z', "zpopmax"))
-        .blocking(&WAITS)
-        .needs(Release::Second),
+        .blocking(&WAITS),
     command(CommandId::BZMPop, "bzmpop", -5, "Pops members from the first sorted set that has any, or waits.")
         .documented(Group::SortedSet, "7.0.0", PER_MEMBER)
         .flags(Flags::WRITE)
@@ -249,8 +236,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .arguments(&[TIMEOUT, NUMKEYS, KEY.multiple(), END, COUNT_OPTION])
         .handler(pop::bzmpop)
         .events(Events::Custom(|events| pop::multi_pop_events(events, 2)))
-        .blocking(&Blocking { timeout: leading_timeout, ..WAITS })
-        .needs(Release::Second),
+        .blocking(&Blocking { timeout: leading_timeout, ..WAITS }),
     command(CommandId::ZUnion, "zunion", -3, "Returns the members that are in any input.")
         .documented(Group::SortedSet, "6.2.0", ALL_INPUTS)
         .keys(KeySpec::counted(1, READ))
@@ -262,8 +248,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .keys(OVERWRITTEN.then(&KeySpec::counted(2, READ)))
         .arguments(&[DESTINATION, NUMKEYS, SOURCE.multiple(), WEIGHT, AGGREGATE])
         .handler(|context| combine(context, Operation::Union, Output::Store))
-        .events(Events::Replace('z', "zunionstore"))
-        .needs(Release::Second),
+        .events(Events::Replace('z', "zunionstore")),
     command(CommandId::ZDiff, "zdiff", -3, "Returns the members that are only in the first input.")
         .documented(Group::SortedSet, "6.2.0", FIRST_INPUT)
         .keys(KeySpec::counted(1, READ))
@@ -275,8 +260,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .keys(OVERWRITTEN.then(&KeySpec::counted(2, READ)))
         .arguments(&[DESTINATION, NUMKEYS, SOURCE.multiple()])
         .handler(|context| combine(context, Operation::Difference, Output::Store))
-        .events(Events::Replace('z', "zdiffstore"))
-        .needs(Release::Second),
+        .events(Events::Replace('z', "zdiffstore")),
     command(CommandId::ZInter, "zinter", -3, "Returns the members that are in every input.")
         .documented(Group::SortedSet, "6.2.0", SMALLEST_INPUT)
         .keys(KeySpec::counted(1, READ))
@@ -288,8 +272,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .keys(OVERWRITTEN.then(&KeySpec::counted(2, READ)))
         .arguments(&[DESTINATION, NUMKEYS, SOURCE.multiple(), WEIGHT, AGGREGATE])
         .handler(|context| combine(context, Operation::Intersection, Output::Store))
-        .events(Events::Replace('z', "zinterstore"))
-        .needs(Release::Second),
+        .events(Events::Replace('z', "zinterstore")),
     command(CommandId::ZInterCard, "zintercard", -3, "Counts the members that are in every input.")
         .documented(Group::SortedSet, "7.0.0", SMALLEST_INPUT)
         .keys(KeySpec::counted(1, READ))

@@ -44,11 +44,6 @@ fn awaited(args: &[&[u8]]) -> Result<Awaited, CommandError> {
     }
 }
 
-/// The ID `+`, if an XREAD has it.
-pub(super) fn later_id(args: &[&[u8]]) -> Option<&'static str> {
-    args[Options::parse(args).ok()?.first_id..].iter().any(|id| id == b"+").then_some("the ID +")
-}
-
 struct Options<'a> {
     block_ms: Option<u64>,
     /// The index of the first ID among the arguments. There is one for each key.

@@ -2,7 +2,7 @@
 
 use crate::command::catalog::common::{KEY, LOADING_STALE, NONDETERMINISTIC, READ_FAST, WRITE_DENYOOM, WRITE_FAST};
 use crate::command::catalog::spec::{
-    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec, Release,
+    Argument, ArgumentKind, Categories, CommandId, CommandSpec, Events, Flags, Group, KeySpec,
 };
 
 use super::{claim, events, groups, info, pending, range, read, references, write};
@@ -59,9 +59,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             Argument::block("field_value", &[Argument::string("field"), Argument::string("value")]).multiple(),
         ])
         .handler(write::add)
-        .events(Events::Custom(events::of_add))
-        .needs(Release::Second)
-        .option_needs(Release::Third, write::policy_of_add),
+        .events(Events::Custom(events::of_add)),
     stream(CommandId::XLen, "xlen", 2, "Counts the entries of a stream.")
         .documented(Group::Stream, "5.0.0", "O(1)")
         .flags(READ_FAST)
@@ -86,8 +84,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, ID.multiple()])
         .handler(write::delete)
-        .events(Events::Edit('t', "xdel"))
-        .needs(Release::Second),
+        .events(Events::Edit('t', "xdel")),
     stream(
         CommandId::XDelEx,
         "xdelex",
@@ -99,16 +96,14 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     .keys(KeySpec::first(&["RW", "delete"]))
     .arguments(&[KEY, POLICY, IDS])
     .handler(references::delete)
-    .events(Events::Custom(events::of_deletion))
-    .needs(Release::Third),
+    .events(Events::Custom(events::of_deletion)),
     stream(CommandId::XAckDel, "xackdel", -6, "Acknowledges entries in a group, and deletes them as XDELEX does.")
         .documented(Group::Stream, "8.2.0", PER_ENTRY)
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "update", "delete"]))
         .arguments(&[KEY, GROUP, POLICY, IDS])
         .handler(references::acknowledge_and_delete)
-        .events(Events::Custom(events::of_deletion))
-        .needs(Release::Third),
+        .events(Events::Custom(events::of_deletion)),
     stream(CommandId::XTrim, "xtrim", -4, "Removes the oldest entries, down to a length or up to an ID.")
         .documented(Group::Stream, "5.0.0", RANGE)
         .flags(Flags::WRITE)
@@ -116,9 +111,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, TRIM, POLICY])
         .handler(write::trim)
-        .events(Events::Edit('t', "xtrim"))
-        .needs(Release::Second)
-        .option_needs(Release::Third, write::policy_of_trim),
+        .events(Events::Edit('t', "xtrim")),
     stream(CommandId::XSetId, "xsetid", -3, "Sets the ID above which a stream takes new entries.")
         .documented(Group::Stream, "5.0.0", LOGARITHMIC)
         .flags(WRITE_DENYOOM.union(Flags::FAST))
@@ -130,16 +123,14 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             Argument::string("max_deleted_entry_id").token("MAXDELETEDID").optional(),
         ])
         .handler(write::set_id)
-        .events(Events::Edit('t', "xsetid"))
-        .needs(Release::Second),
+        .events(Events::Edit('t', "xsetid")),
     stream(CommandId::XRead, "xread", -4, "Returns the entries of streams above given IDs, or waits for some.")
         .documented(Group::Stream, "5.0.0", RANGE)
         .flags(Flags::READONLY)
         .keys(KeySpec::streams(1, &["RO", "access"]))
         .arguments(&[COUNT, BLOCK, STREAMS])
         .handler(read::read)
-        .blocking(&read::BLOCKING)
-        .option_needs(Release::Third, read::later_id),
+        .blocking(&read::BLOCKING),
     stream(
         CommandId::XReadGroup,
         "xreadgroup",
@@ -158,16 +149,14 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
     ])
     .handler(read::read)
     .events(Events::Custom(events::of_delivery))
-    .blocking(&read::BLOCKING)
-    .needs(Release::Second),
+    .blocking(&read::BLOCKING),
     stream(CommandId::XAck, "xack", -4, "Acknowledges entries, so that they are no longer pending in a group.")
         .documented(Group::Stream, "5.0.0", PER_ENTRY)
         .flags(WRITE_FAST)
         .keys(KeySpec::first(&["RW", "update"]))
         .arguments(&[KEY, GROUP, ID.multiple()])
         .handler(pending::acknowledge)
-        .events(Events::None)
-        .needs(Release::Second),
+        .events(Events::None),
     stream(CommandId::XPending, "xpending", -3, "Counts or lists the pending entries of a group.")
         .documented(Group::Stream, "5.0.0", PER_ENTRY)
         .flags(Flags::READONLY)
@@ -194,8 +183,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
             ID.token("LASTID").optional(),
         ])
         .handler(claim::claim)
-        .events(Events::Custom(events::of_delivery))
-        .needs(Release::Second),
+        .events(Events::Custom(events::of_delivery)),
     stream(CommandId::XAutoClaim, "xautoclaim", -6, "Looks for idle pending entries and gives them to a consumer.")
         .documented(Group::Stream, "6.2.0", PER_ENTRY)
         .flags(WRITE_FAST)
@@ -203,8 +191,7 @@ pub(in crate::command) const COMMANDS: &[CommandSpec] = &[
         .keys(KeySpec::first(&["RW", "delete"]))
         .arguments(&[KEY, GROUP, CONSUMER, MIN_IDLE, START, COUNT, JUST_ID])
         .handler(claim::auto_claim)
-        .events(Events::Custom(events::of_delivery))
-        .needs(Release::Second),
+        .events(Events::Custom(events::of_delivery)),
     CommandSpec::new(CommandId::XGroup, "xgroup", -2, "Groups the commands that manage consumer groups.")
         .documented(Group::Stream, "5.0.0", "That of the subcommand")
         .subcommands(XGROUP),
@@ -220,32 +207,28 @@ const XGROUP: &[CommandSpec] = &[
         .keys(KeySpec::second(&["RW", "insert"]))
         .arguments(&[KEY, GROUP, ID_OR_LAST, Argument::word("mkstream", "MKSTREAM").optional(), ENTRIES_READ])
         .handler(groups::create)
-        .events(Events::Edit('t', "xgroup-create"))
-        .needs(Release::Second),
+        .events(Events::Edit('t', "xgroup-create")),
     stream(CommandId::XGroupCreateConsumer, "xgroup|createconsumer", 5, "Adds a consumer to a group.")
         .documented(Group::Stream, "6.2.0", LOGARITHMIC)
         .flags(WRITE_DENYOOM)
         .keys(KeySpec::second(&["RW", "insert"]))
         .arguments(&[KEY, GROUP, CONSUMER])
         .handler(groups::create_consumer)
-        .events(Events::Edit('t', "xgroup-createconsumer"))
-        .needs(Release::Second),
+        .events(Events::Edit('t', "xgroup-createconsumer")),
     stream(CommandId::XGroupDelConsumer, "xgroup|delconsumer", 5, "Removes a consumer with its pending entries.")
         .documented(Group::Stream, "5.0.0", PER_ITEM)
         .flags(Flags::WRITE)
         .keys(KeySpec::second(&["RW", "delete"]))
         .arguments(&[KEY, GROUP, CONSUMER])
         .handler(groups::delete_consumer)
-        .events(Events::Edit('t', "xgroup-delconsumer"))
-        .needs(Release::Second),
+        .events(Events::Edit('t', "xgroup-delconsumer")),
     stream(CommandId::XGroupDestroy, "xgroup|destroy", 4, "Removes a group with its consumers and pending entries.")
         .documented(Group::Stream, "5.0.0", PER_ITEM)
         .flags(Flags::WRITE)
         .keys(KeySpec::second(&["RW", "delete"]))
         .arguments(&[KEY, GROUP])
         .handler(groups::destroy)
-        .events(Events::Edit('t', "xgroup-destroy"))
-        .needs(Release::Second),
+        .events(Events::Edit('t', "xgroup-destroy")),
     stream(CommandId::XGroupHelp, "xgroup|help", 2, "Lists the subcommands of XGROUP.")
         .documented(Group::Stream, "5.0.0", "O(1)")
         .flags(LOADING_STALE),
@@ -255,8 +238,7 @@ const XGROUP: &[CommandSpec] = &[
         .keys(KeySpec::second(&["RW", "update"]))
         .arguments(&[KEY, GROUP, ID_OR_LAST, ENTRIES_READ])
         .handler(groups::set_id)
-        .events(Events::Edit('t', "xgroup-setid"))
-        .needs(Release::Second),
+        .events(Events::Edit('t', "xgroup-setid")),
 ];
 
 const XINFO: &[CommandSpec] = &[

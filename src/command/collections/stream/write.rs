@@ -66,17 +66,6 @@ pub(super) fn trim(context: &mut UpdateContext<'_>) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// The name of the policy for references that an XADD has among its options.
-pub(super) fn policy_of_add(args: &[&[u8]]) -> Option<&'static str> {
-    AddOptions::parse(args).ok()?.trimming.policy.map(Policy::name)
-}
-
-/// The name of the policy for references that an XTRIM has among its options.
-pub(super) fn policy_of_trim(args: &[&[u8]]) -> Option<&'static str> {
-    let mut options = TrimOptions::default();
-    options.parse(&args[2..]).ok().and(options.policy).map(Policy::name)
-}
-
 /// `XDEL key id [id ...]`.
 pub(super) fn delete(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let mut removed = 0;

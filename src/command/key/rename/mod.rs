@@ -3,7 +3,7 @@
 //! What is atomic and what is not:
 //!
 //! * Where a transaction can have both keys, they are one update. All of it happens or nothing.
-//! * Beyond the limits of distributed transactions, and while nodes of the first release are left in the cluster,
+//! * Beyond the limits of distributed transactions,
 //!   the coordinator runs several, each of one key: it reads the source, writes the destination, deletes the source if
 //!   that still holds what was read, and gives the destination its true expiry. If the source has changed it starts
 //!   over, a few times at most.

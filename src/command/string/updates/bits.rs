@@ -54,12 +54,6 @@ pub(crate) fn bit_op(context: &mut UpdateContext<'_>) -> Result<(), CommandError
     Ok(())
 }
 
-/// The name of the operation of a BITOP, unless all releases have it.
-pub(crate) fn later_operation(args: &[&[u8]]) -> Option<&'static str> {
-    let is_later = |operation: &BitOp| operation.combines_first_with_others() || *operation == BitOp::One;
-    BitOp::parse(args[1]).filter(is_later).map(BitOp::name)
-}
-
 /// An operation of BITOP.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BitOp {

@@ -72,19 +72,17 @@ pub(crate) fn key_access(args: &[&[u8]]) -> Access {
 
 /// The flags of the key of a SET. As in Valkey, IFEQ leaves them as they are.
 pub(crate) fn key_flags(args: &[&[u8]]) -> &'static [&'static str] {
-    match (key_access(args).read, later_option(args)) {
+    match (key_access(args).read, has_other_comparison(args)) {
         (true, _) => &["RW", "access", "update"],
-        (false, Some(_)) => &["RW", "update"],
-        (false, None) => &["OW", "update"],
+        (false, true) => &["RW", "update"],
+        (false, false) => &["OW", "update"],
     }
 }
 
-/// The name of the comparison in a SET, unless it is IFEQ, which all releases have.
-pub(crate) fn later_option(args: &[&[u8]]) -> Option<&'static str> {
-    match parse_set_options(args[3..].iter().copied(), UnixMs(0)).ok()?.condition? {
-        SetCondition::Compared(comparison, _) if comparison != Comparison::Equal => Some(comparison.name()),
-        _ => None,
-    }
+/// Whether a SET has a comparison other than IFEQ.
+fn has_other_comparison(args: &[&[u8]]) -> bool {
+    let condition = parse_set_options(args[3..].iter().copied(), UnixMs(0)).map(|options| options.condition);
+    matches!(condition, Ok(Some(SetCondition::Compared(comparison, _))) if comparison != Comparison::Equal)
 }
 
 fn has_option(options: &[&[u8]], option: &[u8]) -> bool {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::codec::{Protocol, reply};
 use crate::command::catalog::spec::CommandId;
 use crate::command::errors::CommandError;
-use crate::command::key::cursor::CursorFormat;
+use crate::command::key::cursor::cursor_at;
 use crate::command::key::scan::{self, Pattern, ScanRequest};
 use crate::command::work::Work;
 use crate::coordinator::{ClusterReader, KeyListing, QuorumError, RunScope, ScanRange};
@@ -39,7 +39,7 @@ impl TransactionContext<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
         let request = match command {
-            CommandId::Scan => scan::parse(&args[1..], CursorFormat::Short)?,
+            CommandId::Scan => scan::parse(&args[1..])?,
             CommandId::Keys => ScanRequest::all(Pattern::new(args[1])?),
             _ => ScanRequest::all(Pattern::Any),
         };
@@ -56,7 +56,7 @@ impl TransactionContext<'_> {
         }
         if command == CommandId::Scan {
             let next = Slot::new(listing.end).filter(|_| listing.end < range.until);
-            let cursor = next.map_or(0, |slot| CursorFormat::Short.encode(ScanPosition::new(slot, 0)));
+            let cursor = next.map_or(0, |slot| cursor_at(ScanPosition::new(slot, 0)));
             reply::array(out, 2);
             reply::bulk(out, cursor.to_string().as_bytes());
         }

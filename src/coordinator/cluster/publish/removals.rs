@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::node::Removals;
-use crate::peer::{LinkState, Release, RemovalRequest, RemovedKey, Witness};
+use crate::peer::{RemovalRequest, RemovedKey, Witness};
 use crate::pubsub::KeyEvent;
-use crate::ring::{NodeNumber, Slot};
+use crate::ring::Slot;
 use crate::version::Version;
 
 /// How long to wait before replicas are asked again about values that they could not confirm.
@@ -128,24 +128,13 @@ impl ConsistentHashingKvStore {
         }
         let mut undecided = Vec::new();
         for (removal, votes) in removals.into_iter().zip(votes) {
-            let needed = self.quorum().stale_limit().saturating_sub(self.replicas_of_earlier_release(&removal.key));
-            match votes.verdict(needed) {
+            match votes.verdict(self.quorum().stale_limit()) {
                 Verdict::Publish => self.publish_removal(&removal.key, removal.version, removal.event),
                 Verdict::Discard => {}
                 Verdict::AskAgain => undecided.push(removal),
             }
         }
         undecided
-    }
-
-    /// How many linked replicas of a key cannot be asked. They count as agreeing, or events would cease during an upgrade.
-    fn replicas_of_earlier_release(&self, key: &[u8]) -> u16 {
-        let is_earlier = |&node: &NodeNumber| {
-            node != self.replica.number
-                && self.peers.link_state(node) == LinkState::Up
-                && !self.replica.peer_has(node, Release::Third)
-        };
-        self.replica.topology.replicas(Slot::of_key(key)).iter().map(|node| u16::from(is_earlier(node))).sum()
     }
 
     /// Whether this node is the one that publishes the removals of a key.

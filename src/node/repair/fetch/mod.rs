@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use super::rate_limiter::RateLimiter;
 use crate::node::Node;
 use crate::peer::{
-    DiskRequest, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse, Release,
+    DiskRequest, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse,
     TransactionRequest,
 };
 use crate::replica::Replica;
@@ -121,14 +121,8 @@ impl Fetcher {
         self.since = Hlc::default();
     }
 
-    fn list_request(
-        &self,
-        node: NodeNumber,
-        (slot, from): (Slot, u32),
-        since: Hlc,
-        merged: Incarnation,
-    ) -> PeerRequest<'static> {
-        match self.purpose == Purpose::CatchUp && self.replica.peer_has(node, Release::Second) {
+    fn list_request(&self, (slot, from): (Slot, u32), since: Hlc, merged: Incarnation) -> PeerRequest<'static> {
+        match self.purpose == Purpose::CatchUp {
             true => PeerRequest::Disk(DiskRequest::Keys { slot, from, since, merged }),
             false => PeerRequest::Keys { slot, from },
         }
@@ -141,7 +135,7 @@ impl Fetcher {
             batch.push(&PeerRequest::MaxPromise);
         }
         for &(slot, merged) in slots {
-            batch.push(&self.list_request(node, (slot, 0), self.since, merged));
+            batch.push(&self.list_request((slot, 0), self.since, merged));
         }
         let PeerResponse { incarnation, mut replies, .. } = self.peers.exchange(node, batch).await;
         if self.purpose == Purpose::CatchUp {
@@ -199,9 +193,6 @@ impl Fetcher {
     /// Notes the transactions that may not be decided at `node`, whose records may be among those that were merged.
     /// Returns whether it has replied.
     pub(in crate::node) async fn fetch_intents(&self, node: NodeNumber) -> bool {
-        if !self.replica.peer_has(node, Release::Second) {
-            return true;
-        }
         let mut message = PeerMessage::new();
         message.push(&PeerRequest::Transaction(TransactionRequest::List));
         let mut replies = self.peers.exchange(node, message).await.replies;
@@ -255,7 +246,7 @@ impl Fetcher {
                 None => return FetchResult::Merged(merged),
             };
             let mut batch = PeerMessage::new();
-            batch.push(&self.list_request(node, (slot, from), since, Incarnation::default()));
+            batch.push(&self.list_request((slot, from), since, Incarnation::default()));
             let mut response = self.peers.exchange(node, batch).await;
             self.throttle(&response.replies).await;
             // A position is valid only within one process.

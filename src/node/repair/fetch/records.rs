@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::sizes::{fitting, value_bytes};
 use super::{Fetcher, MergedPage, Purpose, Source};
 use crate::node::Node;
-use crate::peer::{ListedRecord, PeerMessage, PeerReply, PeerRequest, PeerResponse, ReadRecord, ReadValue, Release};
+use crate::peer::{ListedRecord, PeerMessage, PeerReply, PeerRequest, PeerResponse, ReadRecord, ReadValue};
 use crate::record::Record;
 use crate::ring::{NodeNumber, Slot};
 use crate::sort;
@@ -51,12 +51,10 @@ impl Fetcher {
         let local = Arc::clone(&self.local);
         let in_flight = local.repairs.begin_fetch();
         let mut batch = PeerMessage::new();
-        let has_collections = self.replica.peer_has(source.node, Release::Second);
         for ListedRecord { key, .. } in wanted {
             batch.push(&match source.is_syncing {
                 true => PeerRequest::ReadHeld { key },
-                false if has_collections => PeerRequest::ReadWhole { key },
-                false => PeerRequest::Read { key },
+                false => PeerRequest::ReadWhole { key },
             });
         }
         let PeerResponse { incarnation, replies, .. } = self.peers.exchange(source.node, batch).await;
