@@ -5,6 +5,8 @@
 mod handshake;
 #[path = "peers/misbehaving.rs"]
 mod misbehaving;
+#[path = "peers/unsupported.rs"]
+mod unsupported;
 
 use std::time::{Duration, Instant};
 

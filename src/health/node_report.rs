@@ -67,6 +67,10 @@ pub(crate) struct NodeReport {
     pub(crate) maxmemory_policy: Option<String>,
     /// The members that are kept out because they have taken writes as a cluster of their own. It may be among them.
     pub(crate) separate_nodes: Vec<String>,
+    /// The members that it refuses for their release.
+    pub(crate) unsupported_nodes: Vec<String>,
+    /// Whether nodes of this release would refuse it for its own.
+    pub(crate) is_unsupported: bool,
     /// The other nodes by their ids.
     pub(crate) peers: VecMap<String, PeerView>,
 }
@@ -151,6 +155,13 @@ impl NodeReport {
             is_full: number(&fields, "maxmemory_reached") == Some(1),
             maxmemory_policy: fields.get("maxmemory_policy").map(|name| sanitize(name)),
             separate_nodes: fields.get("separate_nodes").unwrap_or(&"").split_whitespace().map(sanitize).collect(),
+            unsupported_nodes: fields
+                .get("unsupported_nodes")
+                .unwrap_or(&"")
+                .split_whitespace()
+                .map(sanitize)
+                .collect(),
+            is_unsupported: fields.get("ringkv_version").is_some_and(|version| version.starts_with("0.1.")),
             peers: peers(&fields),
         })
     }

@@ -20,6 +20,10 @@ use crate::vec_map::VecMap;
 pub(crate) const SEPARATE: &str = "has taken writes as a cluster of its own and is kept out (stop its clients, save those \
                                    writes with `ringkv backup` if they are needed, and start it with an empty directory)";
 
+/// What is wrong with a node that is refused for its release, and what to do.
+pub(crate) const UNSUPPORTED_RELEASE: &str =
+    "runs a release before 0.2.0 (upgrade all nodes to 0.2.0 first, and then to this release)";
+
 /// The cluster at a glance.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Assessment {
@@ -115,7 +119,15 @@ pub(crate) fn assess(survey: &Survey) -> Option<Assessment> {
     let verdict = verdict(first, &reports, &rows, &availability);
     let quorum = (first.replication_factor, first.write_quorum, first.read_quorum);
     let clock_warnings = reports.iter().filter_map(|report| clock_warning(report));
-    let warnings = clock_warnings.chain(policy_warning(&reports)).chain(damage_warning(&reports)).collect();
+    let release_warnings = reports
+        .iter()
+        .filter(|report| report.is_unsupported)
+        .map(|report| format!("{} {UNSUPPORTED_RELEASE}", report.id));
+    let warnings = clock_warnings
+        .chain(release_warnings)
+        .chain(policy_warning(&reports))
+        .chain(damage_warning(&reports))
+        .collect();
     Some(Assessment { cluster: first.cluster.clone(), quorum, rows, warnings, verdict })
 }
 
@@ -349,6 +361,8 @@ fn troubles(reports: &[&NodeReport], rows: &[Row]) -> Vec<String> {
     }
     let separate: BTreeSet<&String> = reports.iter().flat_map(|report| &report.separate_nodes).collect();
     troubles.extend(separate.into_iter().map(|id| format!("{id} {SEPARATE}")));
+    let unsupported: BTreeSet<&String> = reports.iter().flat_map(|report| &report.unsupported_nodes).collect();
+    troubles.extend(unsupported.into_iter().map(|id| format!("{id} {UNSUPPORTED_RELEASE}")));
     for NodeReport { id, disk_trouble, is_full, .. } in reports {
         troubles.extend(is_full.then(|| format!("{id} is at its maxmemory, so nothing can be added to its keys")));
         troubles.extend(

@@ -52,9 +52,9 @@ impl LocalNode for Node {
         let Self { replica, history, membership, .. } = self;
         history.check_cluster_id(theirs.cluster_id)?;
         let (peer, state) = membership.identify(theirs)?;
+        replica.check_release(peer, theirs.capabilities.release)?;
         history.check_both(&membership.state(), peer, theirs, &state)?;
         membership.learn(peer, theirs.incarnation.get(), &state);
-        replica.check_release(peer, theirs.capabilities.release)?;
         history.adopt_cluster_id(theirs.cluster_id)?;
         history.share(theirs, &state);
         let remembered = replica.note_hello(peer, theirs);
@@ -73,7 +73,7 @@ impl LocalNode for Node {
             return Err(HandshakeError::WrongNode { expected: expected.into(), found: hello_reply.node.clone() });
         }
         replica.check_release(peer, hello_reply.capabilities.release)?;
-        // An earlier release lets a separate node in.
+        // This node may have taken writes since it sent its `Hello`.
         let state = membership.state();
         history.check_own(&state, hello_reply.cluster_id, &state)?;
         history.adopt_cluster_id(hello_reply.cluster_id)?;
@@ -85,8 +85,10 @@ impl LocalNode for Node {
     }
 
     fn handshake_failed(&self, peer: NodeNumber, error: &HandshakeError) {
-        if matches!(error, HandshakeError::RefusedAsSeparate(_)) {
-            self.history.note_separate(peer);
+        match error {
+            HandshakeError::RefusedAsSeparate(_) => self.history.note_separate(peer),
+            HandshakeError::UnsupportedRelease(_) => self.replica.note_unsupported(peer),
+            _ => {}
         }
     }
 

@@ -58,7 +58,8 @@ pub use greeting::handshake::{HandshakeError, check_compatible, reply_to_hello};
 pub use greeting::hello::{HELLO_COMMAND, Hello};
 pub use greeting::hello_reply::HelloReply;
 pub use greeting::history::History;
-pub use greeting::secret_proof::{AcceptedPeer, HandshakeResponder};
+pub(crate) use greeting::probe::check_members;
+pub use greeting::secret_proof::HandshakeResponder;
 pub use in_memory::{FaultRates, InMemoryCommunicator, InMemoryNetwork};
 pub use local_node::{LocalNode, ReplyHold, UserDirectory};
 pub use messages::batched_writes::BatchedWrite;
@@ -131,11 +132,6 @@ pub trait NodeCommunicator: Send + Sync + 'static {
     /// From now on keeps links to these members, of which this node is `local`, and to no others. One task calls this.
     fn set_members(&self, local: NodeNumber, members: &[Member]) {
         let _ = (local, members);
-    }
-
-    /// Notes that a peer has connected to this node, which decides whether it may be sent the secret itself.
-    fn peer_accepted(&self, peer: AcceptedPeer) {
-        let _ = peer;
     }
 
     /// Asks at the address of `to`, without a time limit, whether a connection is its own; `None` if it has no address.

@@ -65,6 +65,9 @@ pub enum ServeError {
         /// What to do about it.
         advice: &'static str,
     },
+    /// A member runs a release that this one does not talk to.
+    #[error("not started, and the directory is unchanged: {0}")]
+    Member(#[from] crate::peer::HandshakeError),
     /// The certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -164,6 +167,10 @@ impl RunningNode {
             None => (cluster.nodes[index.as_usize()].clone(), membership::saved_topology(&cluster, index, &settings)?),
         };
         let tls = settings.tls().map(Tls::new).transpose()?.map(Arc::new);
+        if let Some(disk) = settings.disk() {
+            let tls = if settings.tls_replication { tls.clone() } else { None };
+            crate::peer::check_members(&disk.dir, &cluster, saved.as_ref(), index, tls).await?;
+        }
         let runtime_config = RuntimeConfig::new(&settings);
         let listeners = Listeners::of_node(&own, &settings).await?;
         let address = listeners.local_addr()?;

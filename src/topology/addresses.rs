@@ -119,6 +119,11 @@ pub struct AddressFile {
 }
 
 impl AddressFile {
+    /// Whether `directory` has such a file. Every member of a cluster writes one, since 0.2.0.
+    pub(crate) fn is_in(directory: &Path) -> bool {
+        directory.join(FILE).exists()
+    }
+
     /// Reads the file of `node` in `directory`, if there is one.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::sync_channel;
 
-use ringkv::peer::{Capabilities, LocalNode};
+use ringkv::peer::LocalNode;
 use ringkv::replica::Replica;
 
 use super::*;
@@ -145,20 +145,6 @@ fn without_the_secret_a_refusal_reveals_nothing_else() {
         ] {
             let reply = handshake(&mut cluster.node(0).client(), &hello);
             assert_eq!(reply, Reply::Error("NOPERM the cluster secret differs".to_owned()));
-        }
-    }
-}
-
-#[test]
-fn only_a_node_above_protocol_5_gets_the_longer_hello_reply() {
-    let mut cluster = Cluster::start(&Layout::of(3));
-    cluster.kill(2);
-    let later = hello_of_node_3(&cluster);
-    let first = Hello { capabilities: Capabilities::PROTOCOL_5, ..later.clone() };
-    for (hello, parts) in [(later, 11), (first, 9)] {
-        match handshake(&mut cluster.node(0).client(), &hello) {
-            Reply::Array(reply) => assert_eq!(reply.len(), parts, "{reply:?}"),
-            other => panic!("{other:?}"),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::thread;
 
 use ringkv::flush::FlushMarkers;
-use ringkv::peer::{Capabilities, HelloReply, SyncState};
+use ringkv::peer::{HelloReply, SyncState};
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn hello_reply(name: &str, caller: &Hello) -> HelloReply {
         wall_clock: UnixMs(caller.incarnation.get()),
         sync_state: SyncState::InSync,
         flush_markers: FlushMarkers::default(),
-        capabilities: Capabilities::PROTOCOL_5,
+        capabilities: caller.capabilities,
     }
 }
 
@@ -33,7 +33,7 @@ fn accept_with(stream: TcpStream, make_reply: impl FnOnce(&Hello) -> HelloReply)
 
 fn send_hello_reply(mut connection: RawClient, reply: &HelloReply) -> Option<RawClient> {
     let mut bytes = Vec::new();
-    reply.encode(Capabilities::PROTOCOL_5, &mut bytes);
+    reply.encode(&mut bytes);
     connection.try_send(&bytes).ok()?;
     Some(connection)
 }

@@ -62,7 +62,7 @@ fn the_password_of_a_restricted_user_makes_nobody_a_node() {
 }
 
 #[test]
-fn a_member_of_an_earlier_release_is_let_in_with_a_warning() {
+fn a_member_of_an_earlier_release_confirms_no_connection() {
     let mut cluster = Cluster::configure(Layout::of(2));
     let _earlier = FakePeer::listen(cluster.ports[1], |stream, _| {
         let mut node = RawClient::from_stream(stream).unwrap();
@@ -70,6 +70,5 @@ fn a_member_of_an_earlier_release_is_let_in_with_a_warning() {
     });
     cluster.spawn(0);
     assert_eq!(connect(&cluster).ask(&["CONFIG", "SET", "requirepass", "sesame"]), Reply::ok());
-    assert!(matches!(handshake(&cluster, None).1, Reply::Array(_)));
-    wait_until("the warning", || cluster.node(0).log().contains("any client can pose as this peer"));
+    assert!(handshake(&cluster, None).1.is_error("NOPERM the dialback has failed"));
 }

@@ -2,12 +2,6 @@
 
 use std::sync::{Arc, Mutex};
 
-use ringkv::config::ClusterConfig;
-use ringkv::peer::{Capabilities, Hello, LocalNode};
-use ringkv::replica::Replica;
-use ringkv::ring::NodeNumber;
-use ringkv::time::WallClock;
-
 use super::{SECRET, layout};
 use crate::harness::{Cluster, FakePeer, RawClient, Reply, command, wait_until};
 
@@ -76,24 +70,11 @@ fn a_proof_is_refused_by_a_node_that_it_was_not_meant_for() {
 }
 
 #[test]
-fn an_earlier_release_gets_the_secret_only_between_presenting_it_and_its_upgrade() {
+fn an_earlier_release_is_named_and_never_gets_the_secret() {
     let mut cluster = Cluster::configure(layout(2));
     let listener = Listener::new(&cluster, |_| EARLIER_REPLY.to_vec());
     cluster.spawn(0);
     listener.assert_learns_nothing();
 
-    let config = ClusterConfig::load(&cluster.config).unwrap().cluster;
-    let (hello, mut bytes) =
-        (ringkv::node::Node::new(Replica::new(config, NodeNumber(1), WallClock::System)).hello(), Vec::new());
-    Hello { capabilities: Capabilities::PROTOCOL_5, ..hello }.encode(&mut bytes);
-    let mut earlier = cluster.node(0).client();
-    earlier.send(bytes);
-    assert_eq!(words(earlier.reply())[0], b"WELCOME");
-    wait_until("the secret", || listener.count(SECRET) > 0 && cluster.node(0).log().contains("sending the secret"));
-
-    drop(listener);
-    cluster.spawn(1);
-    wait_until("the link", || cluster.node(0).info("peers_up").as_deref() == Some("1"));
-    cluster.kill(1);
-    Listener::new(&cluster, |_| EARLIER_REPLY.to_vec()).assert_learns_nothing();
+    assert!(cluster.node(0).client().ask(&["READY"]).is_error("ERR node-2 runs a release before 0.2.0"));
 }

@@ -19,7 +19,7 @@ use crate::cli::USAGE_ERROR;
 use crate::cli::connection::Access;
 use crate::health::Survey;
 use crate::health::node_report::{NodeReport, NodeState};
-use crate::health::verdict::SEPARATE;
+use crate::health::verdict::{SEPARATE, UNSUPPORTED_RELEASE};
 use crate::vec_map::VecMap;
 
 /// Default limit of the wait, in which some gigabytes can be copied.
@@ -183,6 +183,9 @@ fn not_ready_reason(survey: &Survey, reports: &[&NodeReport], id: &str) -> Optio
     let views = || reports.iter().filter_map(|report| report.peers.get(id));
     if reports.iter().flat_map(|report| &report.separate_nodes).any(|name| name == id) {
         return Some(NotReadyReason::new(SEPARATE, String::new()));
+    }
+    if reports.iter().flat_map(|report| &report.unsupported_nodes).any(|name| name == id) {
+        return Some(NotReadyReason::new(UNSUPPORTED_RELEASE, String::new()));
     }
     let Some(own) = reports.iter().find(|report| report.id == id) else {
         return Some(no_reply(views().find_map(|view| survey.errors.get(&view.address))));

@@ -71,9 +71,5 @@ async fn ask_member(server: &Server, PeerClaim { node, question, .. }: &PeerClai
     match timeout(replica.config.request_timeout(), answer).await.map_err(|_| "no answer in time")?? {
         DialbackAnswer::Confirmed => Ok(()),
         DialbackAnswer::Denied => Err(format!("{node} has not made this connection")),
-        DialbackAnswer::Unsupported => {
-            tracing::warn!(peer = %node, "any client can pose as this peer and bypass the users' rules; upgrade it, or set `secret`");
-            Ok(())
-        }
     }
 }

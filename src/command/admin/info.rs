@@ -251,6 +251,10 @@ impl<'a> Report<'a> {
         if !separate.is_empty() {
             self.field("separate_nodes", separate.join(" "));
         }
+        let unsupported: Vec<&str> = replica.unsupported_nodes().collect();
+        if !unsupported.is_empty() {
+            self.field("unsupported_nodes", unsupported.join(" "));
+        }
         self.field("replication_factor", replica.topology.quorum.replicas);
         self.field("write_quorum", replica.topology.quorum.write);
         self.field("read_quorum", replica.topology.quorum.read);

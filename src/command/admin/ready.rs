@@ -12,6 +12,7 @@
 use crate::codec::reply;
 use crate::command::context::{Context, Flow};
 use crate::command::server::Server;
+use crate::health::verdict::UNSUPPORTED_RELEASE;
 use crate::node::SyncProgress;
 use crate::peer::LinkState;
 use crate::ring::{NodeNumber, SLOT_COUNT};
@@ -31,6 +32,9 @@ pub(crate) fn not_ready_reason(server: &Server) -> Option<String> {
     let (node, replica) = (&server.node, &server.replica);
     let topology = &*replica.topology;
     let (Quorum { write: write_quorum, read: read_quorum, .. }, id) = (topology.quorum, topology.name(replica.number));
+    if let Some(member) = replica.awaited_upgrade() {
+        return Some(format!("ERR {member} {UNSUPPORTED_RELEASE}"));
+    }
     match node.membership.state().member(replica.number).map(|member| member.role) {
         Some(Role::Active | Role::Leaving) => {}
         Some(Role::Joining) => return Some(format!("LOADING {id} has not copied its slots yet")),

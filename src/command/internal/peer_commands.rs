@@ -110,16 +110,15 @@ fn handshake(context: &mut Context<'_>) -> Flow {
     match &result {
         Ok(None) => {}
         Ok(Some(peer)) => {
-            context.server.coordinator.peers.peer_accepted(*peer);
             rejected_peers.remove(address);
-            tracing::debug!(peer = %replica.topology.name(peer.number), %address, "accepted a peer's handshake");
+            tracing::debug!(peer = %replica.topology.name(*peer), %address, "accepted a peer's handshake");
         }
         Err(error) if rejected_peers.insert(address, error) => {
             tracing::warn!(%address, %error, "refused a peer's handshake");
         }
         Err(error) => tracing::debug!(%address, %error, "refused a peer's handshake again"),
     }
-    let peer = result.ok().flatten().map(|peer| peer.number);
+    let peer = result.ok().flatten();
     context.state.peer = peer;
     context.client.update_info(|client_info| client_info.peer = peer);
     Flow::Next

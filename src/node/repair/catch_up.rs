@@ -1,7 +1,7 @@
 //! Catch-up after a start: fetches what the other replicas hold until every slot is in sync.
 //!
 //! A plain rule (`is_in_sync`) decides which slots are in sync; this task gathers what the rule needs. It compares
-//! lists of versions slot by slot, a few slots at a time, and fetches only what is missing or older here (`fetch.rs`).
+//! lists of versions slot by slot, a few slots at a time, and fetches only what is missing or older here (`fetch/mod.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,9 +33,10 @@ pub(in crate::node) async fn run(local: Arc<Node>, peers: Arc<dyn NodeCommunicat
     state.wait_for_writes_in_flight(began).await;
     let timeout = replica.config.sync_timeout();
     while replica.syncing.count() > 0 {
-        let changed = state.round().await;
+        let awaits_upgrade = replica.awaited_upgrade().is_some();
+        let changed = !awaits_upgrade && state.round().await;
         // A node that waits to be registered is refused by replicas that are there.
-        if replica.topology.is_paused() {
+        if awaits_upgrade || replica.topology.is_paused() {
             state.progress_at = Instant::now();
         } else if replica.syncing.count() > 0 && timeout.is_some_and(|timeout| state.progress_at.elapsed() >= timeout) {
             state.give_up_waiting();

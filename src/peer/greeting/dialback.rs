@@ -35,20 +35,13 @@ pub enum DialbackAnswer {
     Confirmed,
     /// It has not.
     Denied,
-    /// Its release does not know the question.
-    Unsupported,
 }
 
 impl DialbackAnswer {
     pub(in crate::peer) fn from_frame(frame: &ReplyFrame) -> Result<Self, HandshakeError> {
         match frame {
             ReplyFrame::Integer(1) => Ok(Self::Confirmed),
-            ReplyFrame::Error(words) => match refused(words) {
-                HandshakeError::Refused(reason) if reason.starts_with("malformed introduction") => {
-                    Ok(Self::Unsupported)
-                }
-                error => Err(error),
-            },
+            ReplyFrame::Error(words) => Err(refused(words)),
             _ => Ok(Self::Denied),
         }
     }
@@ -64,7 +57,7 @@ pub struct DialbackQuestion {
 }
 
 impl DialbackQuestion {
-    /// The question of `asker` about a `Hello` with these arguments, the name first. That of an earlier release has no key.
+    /// The question of `asker` about a `Hello` with these arguments, the name first. No member confirms one without a key.
     #[must_use]
     pub fn about(args: &[&[u8]], asker: NodeId) -> Self {
         let field = args[1..].as_chunks().0.iter().find(|[name, _]| *name == KEY_FIELD);

@@ -8,6 +8,7 @@
 use subtle::ConstantTimeEq;
 
 use crate::codec::reply;
+use crate::health::verdict::UNSUPPORTED_RELEASE;
 use crate::peer::messages::wire::excerpt;
 use crate::peer::{Hello, LocalNode};
 use crate::ring::{NodeId, NodeNumber};
@@ -62,6 +63,9 @@ pub enum HandshakeError {
     /// The other node has taken writes that know nothing of this cluster's data.
     #[error("node '{0}' {SEPARATE}")]
     SeparateThere(NodeId),
+    /// The other node runs a release that this one does not talk to.
+    #[error("node '{0}' {UNSUPPORTED_RELEASE}")]
+    UnsupportedRelease(NodeId),
     /// The other node runs a release that cannot store what this one holds.
     #[error("node '{node}' runs a release without {feature}, which this cluster holds: upgrade it")]
     LacksFeature {
@@ -139,10 +143,10 @@ pub enum HandshakeError {
 ///
 /// The reason for the refusal, for the log. The handshake has failed then, and the connection may be closed.
 pub fn reply_to_hello(node: &dyn LocalNode, args: &[&[u8]], out: &mut Vec<u8>) -> Result<NodeNumber, HandshakeError> {
-    let result = Hello::parse_args(args).and_then(|theirs| Ok((node.handshake(&theirs)?, theirs.capabilities)));
+    let result = Hello::parse_args(args).and_then(|theirs| node.handshake(&theirs));
     match result {
-        Ok(((from, hello_reply), capabilities)) => {
-            hello_reply.encode(capabilities, out);
+        Ok((from, hello_reply)) => {
+            hello_reply.encode(out);
             Ok(from)
         }
         Err(error) => {

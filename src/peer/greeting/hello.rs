@@ -25,7 +25,7 @@ const SETTING_PREFIX: &str = "setting.";
 const FIELDS_MAX: usize = 256;
 
 /// The first message of a connecting node: `RHELLO protocol n cluster name node id start n fingerprint hex state
-/// blank|syncing|caught-up flushed version decided version [speaks n features name,..] [secret s] [topology json] [cluster_id n]
+/// blank|syncing|caught-up flushed version decided version speaks n features name,.. [secret s] [topology json] [cluster_id n]
 /// [history n,n,n] [setting.name value ..]`. Unknown fields are ignored.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Hello {
@@ -33,7 +33,7 @@ pub struct Hello {
     pub cluster: String,
     /// The cluster's id, if the sender knows it.
     pub cluster_id: Option<ClusterId>,
-    /// Where the sender's data come from, unless it is an earlier release.
+    /// Where the sender's data come from, unless its release is not supported.
     pub history: Option<History>,
     /// The sender.
     pub node: NodeId,
@@ -66,9 +66,7 @@ impl Hello {
 
     /// As [`Self::encode`], with further fields that are about the connection.
     pub(in crate::peer) fn encode_with(&self, further: &[[&[u8]; 2]], out: &mut Vec<u8>) {
-        let capability_fields = if self.capabilities.exceed_protocol_5() { 2 } else { 0 };
-        let fields = 8
-            + capability_fields
+        let fields = 10
             + usize::from(self.secret.is_some())
             + usize::from(self.topology.is_some())
             + usize::from(self.cluster_id.is_some())
@@ -93,12 +91,12 @@ impl Hello {
         reply::bulk(out, &self.flush_markers.started.to_text());
         reply::bulk(out, b"decided");
         reply::bulk(out, &self.flush_markers.committed.to_text());
-        if self.capabilities.exceed_protocol_5() {
-            reply::bulk(out, b"speaks");
-            bulk_number(u64::from(self.capabilities.newest_protocol), out);
-            reply::bulk(out, b"features");
-            reply::bulk(out, self.capabilities.release.features().as_bytes());
-        }
+
+        reply::bulk(out, b"speaks");
+        bulk_number(u64::from(self.capabilities.newest_protocol), out);
+        reply::bulk(out, b"features");
+        reply::bulk(out, self.capabilities.release.features().as_bytes());
+
         if let Some(secret) = &self.secret {
             reply::bulk(out, b"secret");
             reply::bulk(out, secret);
@@ -144,10 +142,10 @@ impl Hello {
         Ok(Self {
             protocol_version: protocol("protocol", needed("protocol")?)?,
             capabilities: match field("speaks") {
-                None => Capabilities::PROTOCOL_5,
+                None => Capabilities::UNSTATED,
                 Some([_, speaks]) => Capabilities {
                     newest_protocol: protocol("speaks", speaks)?,
-                    release: field("features").map_or(Release::First, |[_, names]| Release::from_features(names)),
+                    release: field("features").map_or(Release::Unsupported, |[_, names]| Release::from_features(names)),
                 },
             },
             cluster: text(needed("cluster")?)?,
@@ -251,10 +249,7 @@ mod tests {
             let (node, incarnation) = (NodeId::from(node.as_str()), Incarnation::new(incarnation));
             let marker = |hlc| Version::new(crate::version::Hlc(hlc), NodeNumber(1), incarnation);
             let flush_markers = FlushMarkers { started: marker(3).into(), committed: marker(2).into() };
-            let capabilities = match newest_protocol {
-                BASE_PROTOCOL => Capabilities::PROTOCOL_5,
-                newest_protocol => Capabilities { newest_protocol, release: Release::CURRENT },
-            };
+            let capabilities = Capabilities { newest_protocol, release: Release::CURRENT };
             let sync_state = SyncState::Syncing;
             let sent = Hello {
                 topology: Some(b"{}".to_vec()),

@@ -25,8 +25,8 @@ const USERS_PART: usize = PROTOCOL_5_PARTS + 2;
 const CLUSTER_ID_PART: usize = USERS_PART + 1;
 
 /// The reply to an accepted [`Hello`](crate::peer::Hello): an array of bulk strings, `WELCOME` and the fields in order. The
-/// last field takes two elements, like `speaks` and `features`. Only nodes that have sent theirs get it: others accept
-/// exactly nine elements. The changes of users may follow, and then the cluster's id. Further elements are ignored.
+/// capabilities take two elements, like `speaks` and `features`.
+/// The changes of users may follow, and then the cluster's id. Further elements are ignored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HelloReply {
     /// The node that replies. The connecting node checks that it is the expected one.
@@ -51,17 +51,16 @@ pub struct HelloReply {
 }
 
 impl HelloReply {
-    /// Appends the reply to `out`, in the form for a connecting node with the capabilities `caller`.
-    pub fn encode(&self, caller: Capabilities, out: &mut Vec<u8>) {
-        self.encode_with_users(caller, &[], out);
+    /// Appends the reply to `out`.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with_users(&[], out);
     }
 
-    /// The same with the changes of users as a further element, if there are any and the caller knows users.
-    pub(super) fn encode_with_users(&self, caller: Capabilities, users: &[u8], out: &mut Vec<u8>) {
-        let users = if caller.release >= Release::Second { users } else { &[] };
+    /// The same with the changes of users as a further element, if there are any.
+    pub(super) fn encode_with_users(&self, users: &[u8], out: &mut Vec<u8>) {
         let has_users = !users.is_empty() || self.cluster_id.is_some();
         let further = usize::from(has_users) + usize::from(self.cluster_id.is_some());
-        reply::array(out, if caller.exceed_protocol_5() { USERS_PART + further } else { PROTOCOL_5_PARTS });
+        reply::array(out, USERS_PART + further);
         reply::bulk(out, WELCOME);
         reply::bulk(out, self.node.as_str().as_bytes());
         bulk_number(self.incarnation.get(), out);
@@ -71,15 +70,13 @@ impl HelloReply {
         reply::bulk(out, self.sync_state.word().as_bytes());
         reply::bulk(out, &self.flush_markers.started.to_text());
         reply::bulk(out, &self.flush_markers.committed.to_text());
-        if caller.exceed_protocol_5() {
-            bulk_number(u64::from(self.capabilities.newest_protocol), out);
-            reply::bulk(out, self.capabilities.release.features().as_bytes());
-            if has_users {
-                reply::bulk(out, users);
-            }
-            if let Some(id) = self.cluster_id {
-                bulk_number(id.get(), out);
-            }
+        bulk_number(u64::from(self.capabilities.newest_protocol), out);
+        reply::bulk(out, self.capabilities.release.features().as_bytes());
+        if has_users {
+            reply::bulk(out, users);
+        }
+        if let Some(id) = self.cluster_id {
+            bulk_number(id.get(), out);
         }
     }
 
@@ -122,14 +119,20 @@ impl HelloReply {
             flush_markers: FlushMarkers::parse(started, committed)?,
             cluster_id: parts.get(CLUSTER_ID_PART).and_then(|id| ClusterId::parse(id)),
             capabilities: match further {
-                [] => Capabilities::PROTOCOL_5,
+                [] => Capabilities::UNSTATED,
                 [speaks, further @ ..] => Capabilities {
                     newest_protocol: u32::try_from(parse_number(speaks)?).ok()?,
-                    release: further.first().map_or(Release::First, |names| Release::from_features(names)),
+                    release: further.first().map_or(Release::Unsupported, |names| Release::from_features(names)),
                 },
             },
         })
     }
+}
+
+/// Whether the peer has taken a step of the greeting for a malformed `Hello`. Only unsupported releases do that, and
+/// they tell nothing else about themselves to a node that does not send the secret.
+pub(in crate::peer) fn is_unknown_step(reply: &ReplyFrame) -> bool {
+    matches!(reply, ReplyFrame::Error(words) if words.starts_with(b"NOPERM malformed introduction: no protocol"))
 }
 
 /// The peer's error text without the error code that every refusal has.
@@ -170,14 +173,10 @@ mod tests {
                 capabilities: Capabilities { newest_protocol, release: Release::CURRENT },
                 cluster_id: ClusterId::new(numbers[0] % 3),
             };
-            let round_trip = |caller| {
-                let mut bytes = Vec::new();
-                sent.encode(caller, &mut bytes);
-                decode_replies(&bytes).into_iter().map(HelloReply::from_frame).collect::<Vec<_>>()
-            };
-            prop_assert_eq!(round_trip(Capabilities::of(Release::CURRENT)), vec![Ok(sent.clone())]);
-            let without = HelloReply { capabilities: Capabilities::PROTOCOL_5, cluster_id: None, ..sent.clone() };
-            prop_assert_eq!(round_trip(Capabilities::PROTOCOL_5), vec![Ok(without)]);
+            let mut bytes = Vec::new();
+            sent.encode(&mut bytes);
+            let received: Vec<_> = decode_replies(&bytes).into_iter().map(HelloReply::from_frame).collect();
+            prop_assert_eq!(received, vec![Ok(sent)]);
         }
     }
 
@@ -189,7 +188,7 @@ mod tests {
                 .map(|part| Bytes::copy_from_slice(part.as_bytes()))
                 .to_vec();
         let hello_reply = HelloReply::from_frame(ReplyFrame::Array(parts.clone())).unwrap();
-        assert_eq!(hello_reply.capabilities, Capabilities { newest_protocol: 9, release: Release::First });
+        assert_eq!(hello_reply.capabilities, Capabilities { newest_protocol: 9, release: Release::Unsupported });
         parts.truncate(PROTOCOL_5_PARTS - 1);
         assert_eq!(HelloReply::from_frame(ReplyFrame::Array(parts)), Err(malformed("not a welcome")));
     }

@@ -6,4 +6,5 @@ pub(super) mod handshake;
 pub(super) mod hello;
 pub(super) mod hello_reply;
 pub(super) mod history;
+pub(super) mod probe;
 pub(super) mod secret_proof;

@@ -17,9 +17,9 @@ use subtle::ConstantTimeEq;
 
 use super::handshake::refuse;
 use super::hello::malformed;
-use super::hello_reply::refused;
+use super::hello_reply::{is_unknown_step, refused};
 use crate::codec::{ReplyFrame, reply};
-use crate::peer::{HELLO_COMMAND, HandshakeError, Hello, LocalNode, Release, UserDirectory};
+use crate::peer::{HELLO_COMMAND, HandshakeError, Hello, LocalNode, UserDirectory};
 use crate::ring::{NodeId, NodeNumber};
 use crate::tls::ChannelBinding;
 
@@ -97,20 +97,20 @@ impl Challenge {
         encode(&[HELLO_COMMAND.as_bytes(), b"challenge", &self.nonce])
     }
 
-    /// The next step after `reply`; `None` if that is the reply of a release that knows no proof.
+    /// The next step after `reply`.
     pub(in crate::peer) fn prove(
         &self,
         reply: &ReplyFrame,
         secret: &[u8],
         cluster: &str,
         target: &NodeId,
-    ) -> Result<Option<Proof>, HandshakeError> {
-        let responder = match value_of(reply, b"CHALLENGE") {
-            Err(HandshakeError::Refused(reason)) if reason.starts_with("malformed introduction") => return Ok(None),
-            nonce => nonce?.try_into().map_err(|_| malformed("challenge"))?,
-        };
+    ) -> Result<Proof, HandshakeError> {
+        if is_unknown_step(reply) {
+            return Err(HandshakeError::UnsupportedRelease(target.clone()));
+        }
+        let responder = value_of(reply, b"CHALLENGE")?.try_into().map_err(|_| malformed("challenge"))?;
         let transcript = Transcript { initiator: self.nonce, responder, binding: self.binding };
-        Ok(Some(Proof(transcript.macs(secret, cluster, target))))
+        Ok(Proof(transcript.macs(secret, cluster, target)))
     }
 }
 
@@ -126,15 +126,6 @@ impl Proof {
     pub(in crate::peer) fn verify(&self, reply: &ReplyFrame) -> Result<(), HandshakeError> {
         verify(self.0.responder, value_of(reply, b"PROOF")?, HandshakeError::Secret)
     }
-}
-
-/// A node whose handshake was accepted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AcceptedPeer {
-    /// Which node it is.
-    pub number: NodeNumber,
-    /// Whether it has sent the secret itself because it knows no proof, and so expects the same.
-    pub needs_secret: bool,
 }
 
 /// The side of a handshake that was dialled. One for each connection.
@@ -168,7 +159,8 @@ impl HandshakeResponder {
         self.binding.is_some()
     }
 
-    /// Appends the reply of `node` to an `RHELLO`, whose name is the first of `args`. `None`: a further step follows.
+    /// Appends the reply of `node` to an `RHELLO`, whose name is the first of `args`. Returns the peer that is
+    /// accepted; `None` if a further step follows.
     ///
     /// # Errors
     /// The reason for a refusal, for the log. All earlier steps are void then.
@@ -178,7 +170,7 @@ impl HandshakeResponder {
         users: Option<&dyn UserDirectory>,
         args: &[&[u8]],
         out: &mut Vec<u8>,
-    ) -> Result<Option<AcceptedPeer>, HandshakeError> {
+    ) -> Result<Option<NodeNumber>, HandshakeError> {
         self.step(node, users, args, out).inspect_err(|error| refuse(error, out))
     }
 
@@ -188,7 +180,7 @@ impl HandshakeResponder {
         users: Option<&dyn UserDirectory>,
         args: &[&[u8]],
         out: &mut Vec<u8>,
-    ) -> Result<Option<AcceptedPeer>, HandshakeError> {
+    ) -> Result<Option<NodeNumber>, HandshakeError> {
         match (std::mem::take(&mut self.stage), args) {
             (_, [_, b"challenge", nonce]) => {
                 let initiator = Nonce::try_from(*nonce).map_err(|_| malformed("challenge"))?;
@@ -210,14 +202,13 @@ impl HandshakeResponder {
             }
             (stage, _) => {
                 let mut theirs = Hello::parse_args(args)?;
-                let needs_secret = theirs.secret.is_some() && theirs.capabilities.release == Release::First;
                 if let Stage::Proven { is_pending } = stage {
                     theirs.secret = node.pending_secret().filter(|_| is_pending).or_else(|| node.hello().secret);
                 }
                 let (number, hello_reply) = node.handshake(&theirs)?;
                 let changes = users.map(UserDirectory::changes).unwrap_or_default();
-                hello_reply.encode_with_users(theirs.capabilities, &changes, out);
-                Ok(Some(AcceptedPeer { number, needs_secret }))
+                hello_reply.encode_with_users(&changes, out);
+                Ok(Some(number))
             }
         }
     }

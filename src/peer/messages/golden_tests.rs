@@ -233,7 +233,7 @@ fn hellos() -> Vec<(&'static str, Hello)> {
         cluster: "test".into(),
         node: NodeId::from("node-1"),
         protocol_version: 5,
-        capabilities: Capabilities::PROTOCOL_5,
+        capabilities: CAPABILITIES_6,
         fingerprint: 0xf1,
         settings: vec![("replication_factor".into(), "3".into()), ("virtual_nodes".into(), "256".into())],
         incarnation: Incarnation::new(7),
@@ -254,13 +254,13 @@ fn hello_replies() -> Vec<(&'static str, HelloReply)> {
         wall_clock: UnixMs(1_700_000_000_000),
         sync_state: SyncState::InSync,
         flush_markers: flush_markers(),
-        capabilities: Capabilities::PROTOCOL_5,
+        capabilities: CAPABILITIES_6,
     };
     vec![("welcome", hello_reply)]
 }
 
 /// The capabilities of a node with protocol 6. They name no features, because the names are not part of the format.
-const CAPABILITIES_6: Capabilities = Capabilities { newest_protocol: 6, release: Release::First };
+const CAPABILITIES_6: Capabilities = Capabilities { newest_protocol: 6, release: Release::Unsupported };
 
 fn value_requests() -> Vec<(&'static str, ValueRequest<'static>)> {
     let request: &[&[u8]] = &[b"RSET", b"k", b"", b"0000000000001234-0002-000000000007"];
@@ -436,10 +436,12 @@ fn replies_keep_their_bytes() {
 }
 
 #[test]
-fn hellos_and_their_replies_keep_their_bytes() {
-    assert_golden(PROTOCOL_5, "hello:", &hellos(), Hello::encode, hello_in);
-    let write = |hello_reply: &HelloReply, out: &mut Vec<u8>| hello_reply.encode(Capabilities::PROTOCOL_5, out);
-    assert_golden(PROTOCOL_5, "welcome:", &hello_replies(), write, hello_reply_in);
+fn the_greetings_of_the_first_release_are_recognised() {
+    let golden = lines(PROTOCOL_5);
+    for name in ["hello:plain", "hello:secret"] {
+        assert_eq!(hello_in(&bytes_of(golden[name])).capabilities.release, Release::Unsupported);
+    }
+    assert_eq!(hello_reply_in(&bytes_of(golden["welcome:welcome"])).capabilities.release, Release::Unsupported);
 }
 
 #[test]
@@ -448,8 +450,7 @@ fn messages_with_the_id_of_the_cluster_keep_their_bytes() {
     let hello = Hello { cluster_id, capabilities, ..hellos().remove(1).1 };
     assert_golden(CLUSTER_ID, "hello:", &[("id", hello)], Hello::encode, hello_in);
     let hello_reply = HelloReply { capabilities, cluster_id, ..hello_replies().remove(0).1 };
-    let write = |hello_reply: &HelloReply, out: &mut Vec<u8>| hello_reply.encode(capabilities, out);
-    assert_golden(CLUSTER_ID, "welcome:", &[("id", hello_reply)], write, hello_reply_in);
+    assert_golden(CLUSTER_ID, "welcome:", &[("id", hello_reply)], HelloReply::encode, hello_reply_in);
     let report = PeerReply::Disk(Box::new(DiskReport { cluster_id, ..DiskReport::default() }));
     let read = |bytes: &[u8]| PeerReply::from_frame(decode_replies(bytes).remove(0)).expect("a reply");
     assert_golden(CLUSTER_ID, "reply:", &[("report", report)], PeerReply::encode, read);
@@ -457,18 +458,8 @@ fn messages_with_the_id_of_the_cluster_keep_their_bytes() {
 
 #[test]
 fn what_this_release_adds_keeps_its_bytes() {
-    let with_capabilities = |(name, hello)| (name, Hello { capabilities: CAPABILITIES_6, ..hello });
-    let hellos: Vec<_> = hellos().into_iter().map(with_capabilities).collect();
-    assert_golden(PROTOCOL_6, "hello:", &hellos, Hello::encode, hello_in);
-    let with_capabilities = |(name, hello_reply)| (name, HelloReply { capabilities: CAPABILITIES_6, ..hello_reply });
-    let write = |hello_reply: &HelloReply, out: &mut Vec<u8>| hello_reply.encode(CAPABILITIES_6, out);
-    assert_golden(
-        PROTOCOL_6,
-        "welcome:",
-        &hello_replies().into_iter().map(with_capabilities).collect::<Vec<_>>(),
-        write,
-        hello_reply_in,
-    );
+    assert_golden(PROTOCOL_6, "hello:", &hellos(), Hello::encode, hello_in);
+    assert_golden(PROTOCOL_6, "welcome:", &hello_replies(), HelloReply::encode, hello_reply_in);
 
     let values = value_requests().into_iter().map(|(name, request)| (name, PeerRequest::Value(request)));
     assert_golden_requests(PROTOCOL_6, "value:", values.collect());

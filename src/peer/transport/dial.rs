@@ -33,10 +33,6 @@ pub(super) enum ConnectError {
     Closed,
     #[error("instead of an answer to the handshake, {0}")]
     InvalidReply(#[from] ReadError),
-    #[error(
-        "an earlier release answers; it is sent the secret once it has connected to this node with the same secret"
-    )]
-    SecretWithheld,
 }
 
 /// A connection to a peer, and what has arrived on it.
@@ -53,12 +49,12 @@ pub(super) async fn dial(
 ) -> Result<(Connection, HelloReply, ClockSample), ConnectError> {
     let timeout = options.timeout(link);
     let pending = link.node().pending_secret();
-    let (mut connection, secret) = match open_and_prove(link, options, pending.as_deref()).await {
+    let mut connection = match open_and_prove(link, options, pending.as_deref()).await {
         Err(ConnectError::Handshake(_)) if pending.is_some() => open_and_prove(link, options, None).await?,
         proven => proven?,
     };
     let mut hello = Vec::new();
-    Hello { secret, ..link.node().hello() }.encode_with(&[[KEY_FIELD, &link.renew_dialback_key()]], &mut hello);
+    Hello { secret: None, ..link.node().hello() }.encode_with(&[[KEY_FIELD, &link.renew_dialback_key()]], &mut hello);
     let request = ClockRequest::start();
     let frame = within(timeout, connection.ask(&hello)).await?;
     let changes = HelloReply::users_in(&frame);
@@ -72,16 +68,16 @@ pub(super) async fn dial(
     Ok((connection, hello_reply, clock))
 }
 
-/// A new connection to the peer of `link`, and the result of [`Connection::prove_secret`] on it.
+/// A new connection to the peer of `link`, on which both have proven that they know the secret.
 async fn open_and_prove(
     link: &LinkStatusCell,
     options: &LinkOptions,
     pending: Option<&[u8]>,
-) -> Result<(Connection, Option<Vec<u8>>), ConnectError> {
+) -> Result<Connection, ConnectError> {
     let timeout = options.timeout(link);
     let mut connection = within(timeout, Connection::open(&link.address(), options)).await?;
-    let secret = within(timeout, connection.prove_secret(link, pending)).await?;
-    Ok((connection, secret))
+    within(timeout, connection.prove_secret(link, pending)).await?;
+    Ok(connection)
 }
 
 /// Puts a question to the peer of `link`, on a connection of its own.
@@ -125,28 +121,15 @@ impl Connection {
         Ok(Self { stream: Either::Right(Box::new(stream)), reader, binding })
     }
 
-    /// Exchanges the proofs of `pending`, or else of the secret in force if there is one. Returns the secret in force if the
-    /// peer has to get it instead.
-    async fn prove_secret(
-        &mut self,
-        link: &LinkStatusCell,
-        pending: Option<&[u8]>,
-    ) -> Result<Option<Vec<u8>>, ConnectError> {
-        let Hello { secret: Some(secret), cluster, .. } = link.node().hello() else { return Ok(None) };
+    /// Exchanges the proofs of `pending`, or else of the secret in force if there is one.
+    async fn prove_secret(&mut self, link: &LinkStatusCell, pending: Option<&[u8]>) -> Result<(), ConnectError> {
+        let Hello { secret: Some(secret), cluster, .. } = link.node().hello() else { return Ok(()) };
         let (challenge, peer) = (Challenge::new(self.binding), link.node().name_of(link.peer()));
         let reply = self.ask(&challenge.request()).await?;
-        match challenge.prove(&reply, pending.unwrap_or(&secret), &cluster, &peer)? {
-            Some(proof) => {
-                proof.verify(&self.ask(&proof.request()).await?)?;
-                link.set_needs_secret(false);
-                Ok(None)
-            }
-            None if link.needs_secret() => {
-                tracing::warn!(%peer, "sending the secret itself, because this peer's release knows no proof of it");
-                Ok(Some(secret))
-            }
-            None => Err(ConnectError::SecretWithheld),
-        }
+        let proof = challenge
+            .prove(&reply, pending.unwrap_or(&secret), &cluster, &peer)
+            .inspect_err(|error| link.node().handshake_failed(link.peer(), error))?;
+        Ok(proof.verify(&self.ask(&proof.request()).await?)?)
     }
 
     async fn ask(&mut self, request: &[u8]) -> Result<ReplyFrame, ConnectError> {

@@ -42,8 +42,6 @@ pub struct LinkStatusCell {
     redial: Notify,
     /// Whether the connection is to be replaced at the next tick.
     is_outdated: AtomicBool,
-    /// Whether the latest handshake has shown the peer to be a release that has the secret but knows no proof of it.
-    needs_secret: AtomicBool,
     /// The key of the latest connection, until that ends.
     dialback_key: Mutex<Option<DialbackKey>>,
 }
@@ -74,7 +72,6 @@ impl LinkStatusCell {
             history: Mutex::new(history),
             redial: Notify::new(),
             is_outdated: AtomicBool::new(false),
-            needs_secret: AtomicBool::new(false),
             dialback_key: Mutex::default(),
         }
     }
@@ -118,14 +115,6 @@ impl LinkStatusCell {
 
     pub(super) fn has_dialback_key(&self, key: &DialbackKey) -> bool {
         self.dialback_key.lock().is_some_and(|own| own.ct_eq(key).into())
-    }
-
-    pub(in crate::peer) fn needs_secret(&self) -> bool {
-        self.needs_secret.load(Ordering::Acquire)
-    }
-
-    pub(super) fn set_needs_secret(&self, needs_secret: bool) {
-        self.needs_secret.store(needs_secret, Ordering::Release);
     }
 
     /// The peer is known to run: if the link is down, it is dialled at once.

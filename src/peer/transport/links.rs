@@ -11,8 +11,7 @@ use super::link_status::LinkStatusCell;
 use crate::peer::greeting::dialback::{Dialback, DialbackKey, DialbackQuestion};
 use crate::peer::values::ValueTransfer;
 use crate::peer::{
-    AcceptedPeer, Exchange, Health, LinkFault, LinkState, LinkStatus, NodeCommunicator, PeerMessage, PeerRequest,
-    PeerResponse,
+    Exchange, Health, LinkFault, LinkState, LinkStatus, NodeCommunicator, PeerMessage, PeerRequest, PeerResponse,
 };
 use crate::ring::NodeNumber;
 use crate::task;
@@ -180,15 +179,6 @@ impl<L: PeerLink> NodeCommunicator for PeerLinks<L> {
 
     fn has_dialled(&self, to: NodeNumber, key: &DialbackKey) -> bool {
         self.find(to).is_some_and(|link| link.status_cell().has_dialback_key(key))
-    }
-
-    fn peer_accepted(&self, peer: AcceptedPeer) {
-        if let Some(link) = self.find(peer.number) {
-            link.status_cell().set_needs_secret(peer.needs_secret);
-            if peer.needs_secret {
-                link.status_cell().dial_now();
-            }
-        }
     }
 
     fn health(&self, to: NodeNumber) -> Health {

@@ -2,6 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
 use super::peer_capabilities::{HandshakeMessage, PeerCapabilities};
 use crate::clock::latest_possible;
 use crate::peer::{HandshakeError, Hello, HelloReply, SyncState, Watermark};
@@ -29,6 +32,8 @@ pub(in crate::replica) struct PeerInfo {
     pub(super) clock_warned: AtomicBool,
     /// What the peer supports.
     pub(super) capabilities: PeerCapabilities,
+    /// When it was last refused for its release, unless it has been accepted since.
+    pub(super) unsupported_at: Mutex<Option<Instant>>,
     /// Whether the link to it is up.
     is_linked: AtomicBool,
 }

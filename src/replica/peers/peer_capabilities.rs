@@ -36,7 +36,7 @@ pub(in crate::replica) enum HandshakeMessage {
 }
 
 impl PeerCapabilities {
-    /// Records what an incarnation of the peer reported. Returns its newest protocol before, if there was a handshake,
+    /// Records what an incarnation of the peer reported. Returns its release before, if there was a handshake,
     /// and now.
     pub(in crate::replica) fn record(
         &self,
@@ -44,7 +44,7 @@ impl PeerCapabilities {
         incarnation: Incarnation,
         theirs: Capabilities,
         ours: Capabilities,
-    ) -> (Option<u32>, u32) {
+    ) -> (Option<Release>, Release) {
         let mut reported = self.reported.lock();
         let before = *reported;
         let now = match before {
@@ -61,7 +61,7 @@ impl PeerCapabilities {
         *reported = Some(now);
         // Under the lock, so that both fields come from the same report.
         self.common.store(now.capabilities.release.min(ours.release) as u8, Ordering::Release);
-        (before.map(|before| before.capabilities.newest_protocol), now.capabilities.newest_protocol)
+        (before.map(|before| before.capabilities.release), now.capabilities.release)
     }
 
     /// Whether both nodes have `release` or a later one.
@@ -71,7 +71,7 @@ impl PeerCapabilities {
 
     /// Whether there was a handshake, and one of the two nodes has an earlier release than `release`.
     pub(super) fn is_before(&self, release: Release) -> bool {
-        (Release::First as u8..release as u8).contains(&self.common.load(Ordering::Acquire))
+        (Release::Unsupported as u8..release as u8).contains(&self.common.load(Ordering::Acquire))
     }
 
     pub(super) fn newest_protocol(&self) -> Option<u32> {
@@ -84,13 +84,14 @@ mod tests {
     use super::HandshakeMessage::{Hello, HelloReply};
     use super::*;
 
-    const NEW: u32 = 6;
+    const OLD: Release = Release::PREVIOUS;
+    const NEW: Release = Release::CURRENT;
 
-    /// The newest protocol known of a peer after each of these reports: message, incarnation, protocol.
-    fn known_after(reports: &[(HandshakeMessage, u64, u32)]) -> Vec<u32> {
+    /// The release known of a peer after each of these reports: message, incarnation, release.
+    fn known_after(reports: &[(HandshakeMessage, u64, Release)]) -> Vec<Release> {
         let (peer, ours) = (PeerCapabilities::default(), Capabilities::of(Release::CURRENT));
-        let record = |&(source, incarnation, newest_protocol): &(HandshakeMessage, u64, u32)| {
-            let theirs = Capabilities { newest_protocol, release: Release::First };
+        let record = |&(source, incarnation, release): &(HandshakeMessage, u64, Release)| {
+            let theirs = Capabilities::of(release);
             peer.record(source, Incarnation::new(incarnation), theirs, ours).1
         };
         reports.iter().map(record).collect()
@@ -99,10 +100,10 @@ mod tests {
     #[test]
     fn the_latest_incarnation_counts_whichever_side_dialled() {
         for source in [Hello, HelloReply] {
-            assert_eq!(known_after(&[(Hello, 1, NEW), (source, 2, 5), (source, 3, NEW)]), [NEW, 5, NEW]);
+            assert_eq!(known_after(&[(Hello, 1, NEW), (source, 2, OLD), (source, 3, NEW)]), [NEW, OLD, NEW]);
             assert_eq!(
-                known_after(&[(HelloReply, 1, NEW), (source, 1, 5)]),
-                [NEW, 5],
+                known_after(&[(HelloReply, 1, NEW), (source, 1, OLD)]),
+                [NEW, OLD],
                 "started at one reading of the clock"
             );
         }
@@ -110,15 +111,15 @@ mod tests {
 
     #[test]
     fn a_late_report_of_an_earlier_incarnation_adds_no_capability() {
-        assert_eq!(known_after(&[(Hello, 2, 5), (Hello, 1, NEW)]), [5, 5]);
-        assert_eq!(known_after(&[(Hello, 2, 5), (HelloReply, 1, NEW)]), [5, 5]);
-        assert_eq!(known_after(&[(Hello, 2, NEW), (Hello, 1, 5)]), [NEW, NEW], "nor does it take anything");
+        assert_eq!(known_after(&[(Hello, 2, OLD), (Hello, 1, NEW)]), [OLD, OLD]);
+        assert_eq!(known_after(&[(Hello, 2, OLD), (HelloReply, 1, NEW)]), [OLD, OLD]);
+        assert_eq!(known_after(&[(Hello, 2, NEW), (Hello, 1, OLD)]), [NEW, NEW], "nor does it take anything");
     }
 
     #[test]
     fn an_earlier_release_with_a_clock_that_was_set_back_is_not_sent_more_than_it_knows() {
         // The peer answers, learns its earlier incarnation when it dials, and comes back with a higher one.
-        assert_eq!(known_after(&[(Hello, 9, NEW), (HelloReply, 1, 5), (Hello, 1, 5)]), [NEW, 5, 5]);
-        assert_eq!(known_after(&[(Hello, 9, NEW), (HelloReply, 1, 5), (Hello, 10, NEW)]), [NEW, 5, NEW]);
+        assert_eq!(known_after(&[(Hello, 9, NEW), (HelloReply, 1, OLD), (Hello, 1, OLD)]), [NEW, OLD, OLD]);
+        assert_eq!(known_after(&[(Hello, 9, NEW), (HelloReply, 1, OLD), (Hello, 10, NEW)]), [NEW, OLD, NEW]);
     }
 }

@@ -1,16 +1,24 @@
-//! Which release each peer has, by its last handshake. `peer/release.rs` says what the older ones lack.
+//! Which release each peer has, by its last handshake. `peer/release.rs` says what the older one lacks.
 //!
 //! Every connection begins with a handshake, in which the peer reports its capabilities before any data passes,
 //! whichever side dialled. So a peer that comes back as an earlier release is never sent what only the later one
 //! understood.
+//!
+//! A member of an unsupported release is refused, and counts as down. A node that starts beside one waits, because the
+//! upgrade has skipped a step: the data are with nodes that it cannot talk to.
 
-use std::cmp::Ordering::{Equal, Greater, Less};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::peer_capabilities::HandshakeMessage;
 use crate::peer::{Capabilities, HandshakeError, Release};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::version::Incarnation;
+
+/// For how long a member is known to run an unsupported release. While it runs, it is dialled about once a second.
+const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
 
 /// Ways that save time where all nodes know them. Tests switch them off to reach the general ways that remain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,9 +101,36 @@ impl Replica {
         self.peers[peer.as_usize()].capabilities.newest_protocol()
     }
 
-    /// Refuses a node of an earlier release that could not store what this one holds: it would serve its slots without
-    /// those keys.
+    /// Notes that `peer` has just turned out to run an unsupported release.
+    pub(crate) fn note_unsupported(&self, peer: NodeNumber) {
+        *self.peers[peer.as_usize()].unsupported_at.lock() = Some(Instant::now());
+    }
+
+    /// The names of the members that are refused at present, because they run an unsupported release.
+    pub(crate) fn unsupported_nodes(&self) -> impl Iterator<Item = &str> {
+        let is_unsupported = |node: &NodeNumber| {
+            self.peers[node.as_usize()].unsupported_at.lock().is_some_and(|at| at.elapsed() < UNSUPPORTED_FOR)
+        };
+        self.topology.numbers().filter(is_unsupported).map(|node| self.topology.name(node))
+    }
+
+    /// A member of an unsupported release that keeps this node from catching up and becoming ready. There is none if this
+    /// release serves the cluster already, here or at a peer.
+    pub(crate) fn awaited_upgrade(&self) -> Option<&str> {
+        let member = self.unsupported_nodes().next()?;
+        let has_caught_up = !self.topology.is_unreplicated() && self.syncing.count() == 0;
+        let serves =
+            |peer| self.is_linked(peer) && self.peer_has(peer, Release::CURRENT) && !self.is_peer_syncing(peer);
+        if has_caught_up || self.topology.numbers().any(serves) { None } else { Some(member) }
+    }
+
+    /// Refuses a node of an unsupported release, and one that could not store what this one holds: it would serve its
+    /// slots without those keys.
     pub(crate) fn check_release(&self, peer: NodeNumber, theirs: Release) -> Result<(), HandshakeError> {
+        if theirs < Release::PREVIOUS {
+            self.note_unsupported(peer);
+            return Err(HandshakeError::UnsupportedRelease(self.topology.name(peer).into()));
+        }
         if theirs >= self.capabilities.release {
             return Ok(());
         }
@@ -107,17 +142,11 @@ impl Replica {
 
     /// The name of something in this node that `release` could not store.
     fn unknown_to(&self, release: Release) -> Option<&'static str> {
-        let counts = self.store.counts();
-        let in_use = [
-            (counts.collections > 0, Release::Second, "collections"),
-            (self.holds_other_databases(), Release::Second, "databases"),
-            (self.store.has_database_markers(), Release::Second, "database-flushes"),
-            (counts.expiring_hashes > 0, Release::Third, "field-expiry"),
-        ];
+        let in_use: [(bool, Release, &str); 0] = [];
         in_use.into_iter().find_map(|(is_used, since, name)| (is_used && release < since).then_some(name))
     }
 
-    /// Records what `peer` has just reported. Logs when it changes between this release and another one.
+    /// Records what `peer` has just reported. Logs when it changes between this release and the one before.
     pub(in crate::replica) fn record_capabilities(
         &self,
         peer: NodeNumber,
@@ -127,15 +156,13 @@ impl Replica {
     ) {
         let ours = self.capabilities;
         let (before, now) = self.peers[peer.as_usize()].capabilities.record(source, incarnation, theirs, ours);
-        if before.unwrap_or(ours.newest_protocol).cmp(&ours.newest_protocol) == now.cmp(&ours.newest_protocol) {
-            return;
-        }
+        *self.peers[peer.as_usize()].unsupported_at.lock() = None;
+        let was_earlier = before.is_some_and(|before| before < ours.release);
         let node = self.topology.name(peer);
-        let is_now = match now.cmp(&ours.newest_protocol) {
-            Less => "an earlier release: the two do together what both know",
-            Greater => "a later release: the two do together what both know",
-            Equal => "the same release as this node now",
-        };
-        tracing::info!(protocol = now, "{node} runs {is_now}");
+        match (was_earlier, now < ours.release) {
+            (false, true) => tracing::info!("{node} runs an earlier release: the two do together what both know"),
+            (true, false) => tracing::info!("{node} runs the same release as this node now"),
+            (false, false) | (true, true) => {}
+        }
     }
 }

@@ -84,7 +84,6 @@ pub(crate) struct TestCluster {
     clocks: Vec<SimulatedClock>,
     /// Nodes that know only protocol 5 from their next start on.
     old_release: Mutex<BTreeSet<usize>>,
-    release: Release,
     fast_paths: FastPaths,
     anti_entropy: Option<Duration>,
     part_keys: &'static [usize],
@@ -113,7 +112,7 @@ impl TestCluster {
         }
         let wall = WallClock::Simulated(self.clocks[node].clone());
         let replica = Replica::new(self.config.clone(), index(node), wall);
-        let release = if self.is_old_release(node) { Release::First } else { self.release };
+        let release = if self.is_old_release(node) { Release::Third } else { Release::CURRENT };
         let replica =
             replica.with_hint_bytes_max(self.hint_bytes_max).with_release(release).with_fast_paths(self.fast_paths);
         replica.limits.part_keys.store(self.part_keys[node % self.part_keys.len()], Ordering::Relaxed);

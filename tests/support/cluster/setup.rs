@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringkv::config::{AppendFsync, ClusterConfig, NodeConfig};
-use ringkv::peer::{InMemoryNetwork, Release};
+use ringkv::peer::InMemoryNetwork;
 use ringkv::replica::FastPaths;
 use ringkv::ring::NodeId;
 use ringkv::time::SimulatedClock;
@@ -25,8 +25,6 @@ pub(crate) struct Setup {
     pub(crate) skews_ms: Vec<i64>,
     /// Nodes that know only protocol 5.
     pub(crate) old_release: BTreeSet<usize>,
-    /// The release of the other nodes.
-    pub(crate) release: Release,
     pub(crate) fast_paths: FastPaths,
     /// How often replicas are compared, if at all.
     pub(crate) anti_entropy: Option<Duration>,
@@ -60,7 +58,6 @@ impl Setup {
             hint_bytes_max: 1 << 20,
             skews_ms,
             old_release: BTreeSet::new(),
-            release: Release::CURRENT,
             fast_paths: FastPaths::ALL,
             anti_entropy,
             disks: None,
@@ -96,12 +93,6 @@ impl Setup {
         self
     }
 
-    /// The nodes act as those of the second release.
-    pub(crate) fn second_release(mut self) -> Self {
-        self.release = Release::Second;
-        self
-    }
-
     pub(crate) fn skews_ms(mut self, skews_ms: &[i64]) -> Self {
         self.skews_ms = skews_ms.to_vec();
         self
@@ -133,7 +124,6 @@ impl Setup {
             origin,
             clocks: self.skews_ms.iter().map(|&skew_ms| SimulatedClock::new(epoch(skew_ms), origin)).collect(),
             old_release: Mutex::new(self.old_release),
-            release: self.release,
             fast_paths: self.fast_paths,
             anti_entropy: self.anti_entropy,
             part_keys: self.part_keys,
