@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::command::context::{Context, Flow};
+use crate::command::updates::{Motive, WriteWay};
 use crate::coordinator::{Action, Traits, Update};
 use crate::ring::Slot;
 
@@ -15,13 +16,9 @@ pub(super) fn is_degraded_write(context: &Context<'_>, key: usize) -> bool {
     context.batch.is_degraded && may_write_as_update(context, key)
 }
 
-/// A write that needs one ack cannot be kept from it, and an update knows only the cluster's quorums.
 #[cold]
 fn may_write_as_update(context: &Context<'_>, key: usize) -> bool {
-    let acks = context.state.quorum.write;
-    acks > 1
-        && acks == context.server.coordinator.quorum().write
-        && context.server.replica.reaches_quorums(std::iter::once(context.request.arg(key)))
+    context.write_way(Motive::Degraded, std::iter::once(key)) == WriteWay::Update
 }
 
 /// Serves SET, SETEX or PSETEX as an update.

@@ -9,12 +9,11 @@ use crate::command::batch::{PartialReply, ReplyKind};
 use crate::command::catalog::spec::CommandSpec;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::command::updates::{self, Kind, Place, Route, route};
+use crate::command::updates::{self, Kind, Motive, Place, Route, WriteWay, route};
 use crate::record::Record;
 use crate::ring::Slot;
 use crate::store::{Lookup, StoredRecord};
 use crate::time::UnixMs;
-use crate::topology::Quorum;
 
 use super::degraded_writes::{is_degraded_write, write_as_update, write_pair_as_update};
 use super::expiry::{ExpiryUnit, parse_set_options};
@@ -142,8 +141,7 @@ impl Context<'_> {
         let (request, from) = (self.request, self.resume_at.max(1));
         let (end, coverage) = self.batch_end(request, from, 1);
         let (coordinator, protocol) = (&self.server.coordinator, self.state.protocol);
-        let Quorum { replicas, write, .. } = coordinator.quorum();
-        let use_updates = 2 * write > replicas;
+        let use_updates = self.write_way(Motive::Deletion, from..end) == WriteWay::Update;
         let batch = &mut *self.batch;
         for slot in (from..end).map(|argument| Slot::of_key(request.arg(argument))) {
             let place = if coordinator.is_only_replica(slot) { Place::Here } else { Place::Cluster };

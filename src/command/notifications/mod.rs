@@ -10,6 +10,7 @@ pub(super) mod specs;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::codec::{count_of, is_error, reply};
 use crate::coordinator::{QuorumError, Traits, Update, UpdateEngine, check_reachable, ensure_copies};
@@ -21,7 +22,7 @@ use super::deferred::DeferredContext;
 use super::errors::CommandError;
 use super::key::degraded_writes::update_of_pair;
 use super::key::expiry::parse_set_options;
-use super::updates;
+use super::updates::{self, Motive, WriteWay, write_way};
 
 pub(crate) use setting::start_notifications;
 pub(super) use setting::{merge, set_classes};
@@ -42,29 +43,30 @@ impl Context<'_> {
         };
         self.resume_at == 0
             && letters.chars().any(|letter| classes.contains(letter))
-            && !self.has_only_plain_quorum(spec)
+            && self.way_with_events(spec) != WriteWay::Plain
     }
 
-    /// Whether a write may reach its quorum although an update of its keys cannot. Then it stays plain, and has no events.
-    fn has_only_plain_quorum(&self, spec: &CommandSpec) -> bool {
-        let reaches_update_quorums = || {
-            let args: Vec<&[u8]> = self.request.args().collect();
-            self.server.replica.reaches_quorums(spec.key_positions(&args).into_iter().map(|position| args[position]))
-        };
-        self.state.quorum.write < self.server.coordinator.quorum().update_quorum() && !reaches_update_quorums()
+    /// The way of a plain write whose events are wanted.
+    fn way_with_events(&self, spec: &CommandSpec) -> WriteWay {
+        let args: SmallVec<[&[u8]; 8]> = self.request.args().collect();
+        self.write_way(Motive::Events, spec.key_positions(&args).into_iter())
     }
 
     /// How many copies the write needs, if that is more than an update makes. A command that is an update even without
     /// events has the cluster's quorum.
     fn larger_quorum(&self, spec: &CommandSpec) -> Option<u16> {
-        let configured = self.server.coordinator.quorum();
-        let is_plain = || match spec.id {
+        // The write is known to become an update, whichever replicas can be reached by now.
+        let way = write_way(Motive::Events, self.state.quorum, self.server.coordinator.quorum(), || true);
+        let WriteWay::UpdateWithCopies(copies) = way else { return None };
+        let is_plain = match spec.id {
             CommandId::Set => parse_set_options(self.request.args().skip(3), self.now)
                 .is_ok_and(|options| !options.needs_current_value()),
-            CommandId::Del | CommandId::Unlink => 2 * configured.write <= configured.replicas,
+            CommandId::Del | CommandId::Unlink => {
+                self.write_way(Motive::Deletion, 1..self.request.len()) == WriteWay::Plain
+            }
             _ => true,
         };
-        Some(self.state.quorum.write).filter(|&copies| copies > configured.write && is_plain())
+        is_plain.then_some(copies)
     }
 
     /// Serves such a write by an update of each key, in words that nodes of every release know.

@@ -9,6 +9,7 @@ mod chains;
 mod execute;
 mod executor;
 mod handler;
+mod plain_writes;
 mod route;
 mod serve;
 
@@ -19,4 +20,5 @@ pub(super) use execute::{run, run_tracked};
 pub(super) use executor::deletion;
 pub use executor::{Commands, parse_update};
 pub(super) use handler::{CurrentString, Handler, UpdateContextExt, check_length};
+pub(super) use plain_writes::{Motive, WriteWay, write_way};
 pub(super) use route::{Earlier, Kind, Place, Route, route};

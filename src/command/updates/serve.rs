@@ -6,7 +6,6 @@ use crate::codec::Protocol;
 use crate::command::catalog::spec::{CommandSpec, Flags};
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::command::server::Server;
 use crate::coordinator::{Action, Keys, LocalResult, Traits, Update, UpdateRef};
 use crate::handler::UpdateContext;
 use crate::ring::Slot;
@@ -17,6 +16,7 @@ use crate::value::limits::in_place_bytes_max;
 use super::execute::{reply_of, run_now};
 use super::executor::traits_of;
 use super::handler::Handler;
+use super::plain_writes::{Motive, WriteWay, write_way};
 use super::route::{Kind, Place, Route, route};
 
 /// A larger plain write waits for the next batch, since it has a cheaper way than an update.
@@ -115,19 +115,25 @@ impl Context<'_> {
         self.server.updates.update_key_local(&update, in_place_bytes, self.now, &mut self.batch.out)
     }
 
+    /// The way of a plain write whose keys are the arguments at `positions`.
+    #[inline]
+    pub(in crate::command) fn write_way(&self, motive: Motive, positions: impl Iterator<Item = usize>) -> WriteWay {
+        let can_update = || self.server.replica.reaches_quorums(positions.map(|position| self.request.arg(position)));
+        write_way(motive, self.state.quorum, self.server.coordinator.quorum(), can_update)
+    }
+
     /// Serves a read or a plain write of the key in argument 1 that has to wait for earlier commands of its batch. As an update
     /// it can travel with them, which saves a round trip for each such command of a pipeline.
     #[cold]
     pub(in crate::command) fn follow(&mut self) -> Flow {
-        let (Server { replica, coordinator, .. }, request, slot) = (self.server, self.request, self.slot);
+        let slot = self.slot;
         let spec = self.batch.timer.current();
-        // An update knows neither a client's own quorum nor its tracking, and a read must not fail for lack of a write quorum.
+        // An update does not know of a client's tracking.
         let may_follow = self.batch.order.goes_on
-            && request.frame_len() <= FOLLOWER_BYTES_MAX
-            && self.state.quorum == coordinator.quorum()
+            && self.request.frame_len() <= FOLLOWER_BYTES_MAX
             && self.state.tracking().is_none()
-            && !replica.topology.is_unreplicated()
-            && replica.reaches_quorums(std::iter::once(request.arg(1)));
+            && !self.server.replica.topology.is_unreplicated()
+            && self.write_way(Motive::Pipeline, 1..2) == WriteWay::Update;
         match route(Kind::Follower, Place::Cluster, self.batch.earlier(|| Some([slot]))) {
             route @ (Route::WithBatch | Route::AfterOperations) if may_follow => {
                 let flow = self.join_batch(self.to_update(spec, slot, &[1]), route);
