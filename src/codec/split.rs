@@ -1,6 +1,74 @@
 //! Takes apart a reply that this node or a peer has made, such as that of a transaction.
 
+use bytes::Bytes;
 use memchr::memchr;
+
+/// The outermost value of a reply, the same for both protocols.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReplyValue<'a> {
+    /// A null of any kind.
+    Nil,
+    /// An integer.
+    Integer(i64),
+    /// A bulk string.
+    Bulk(&'a [u8]),
+    /// An array or a map, with its elements as RESP.
+    Aggregate(&'a [u8]),
+    /// An error.
+    Error(ErrorCode),
+}
+
+/// The first word of an error, as far as a node acts on it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ErrorCode {
+    /// The key has a value of another type.
+    WrongType,
+    /// The stream or its consumer group does not exist.
+    NoGroup,
+    /// Any other.
+    Other,
+}
+
+impl<'a> ReplyValue<'a> {
+    /// Decodes a reply; `None` if it has another type or is malformed.
+    #[must_use]
+    pub fn decode(reply: &'a [u8]) -> Option<Self> {
+        let (kind, count, rest) = read_line(reply)?;
+        let line = &reply[1..reply.len() - rest.len() - LINE_END_BYTES];
+        match (kind, line) {
+            (b'_', b"") | (b'$' | b'*', b"-1") => Some(Self::Nil),
+            (b':', _) => str::from_utf8(line).ok()?.parse().ok().map(Self::Integer),
+            (b'$', _) => rest.get(..count?).map(Self::Bulk),
+            (b'*' | b'%', _) => count.map(|_| Self::Aggregate(rest)),
+            (b'-', _) => Some(Self::Error(match line.split(|&byte| byte == b' ').next()? {
+                b"WRONGTYPE" => ErrorCode::WrongType,
+                b"NOGROUP" => ErrorCode::NoGroup,
+                _ => ErrorCode::Other,
+            })),
+            _ => None,
+        }
+    }
+}
+
+/// The strings and doubles of a reply, at any depth, in order.
+#[must_use]
+pub fn strings_of(reply: &Bytes) -> Vec<Bytes> {
+    let mut strings = Vec::new();
+    let mut rest = &reply[..];
+    while let Some((kind, count, behind)) = read_line(rest) {
+        let line = &rest[1..rest.len() - behind.len() - LINE_END_BYTES];
+        rest = behind;
+        match (kind, count) {
+            (b'$', Some(length)) => {
+                strings.extend(behind.get(..length).map(|string| reply.slice_ref(string)));
+                rest = behind.get(length.saturating_add(LINE_END_BYTES)..).unwrap_or_default();
+            }
+            (b',', _) => strings.push(reply.slice_ref(line)),
+            _ => {}
+        }
+    }
+    strings
+}
 
 /// The elements of a reply that is an array; `None` if it is anything else, such as an error or nil.
 #[must_use]
@@ -55,6 +123,25 @@ fn read_line(bytes: &[u8]) -> Option<(u8, Option<usize>, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_outermost_value_is_decoded() {
+        for (reply, expected) in [
+            ("_\r\n", Some(ReplyValue::Nil)),
+            ("*-1\r\n", Some(ReplyValue::Nil)),
+            ("$-1\r\n", Some(ReplyValue::Nil)),
+            (":-1\r\n", Some(ReplyValue::Integer(-1))),
+            ("$3\r\n-\r\n\r\n", Some(ReplyValue::Bulk(b"-\r\n"))),
+            ("%1\r\n+a\r\n:1\r\n", Some(ReplyValue::Aggregate(b"+a\r\n:1\r\n"))),
+            ("-NOGROUP no\r\n", Some(ReplyValue::Error(ErrorCode::NoGroup))),
+            ("-WRONGTYPE\r\n", Some(ReplyValue::Error(ErrorCode::WrongType))),
+            ("-ERR NOGROUP\r\n", Some(ReplyValue::Error(ErrorCode::Other))),
+            ("$5\r\nab", None),
+            ("", None),
+        ] {
+            assert_eq!(ReplyValue::decode(reply.as_bytes()), expected, "{reply:?}");
+        }
+    }
 
     #[test]
     fn replies_of_every_type_are_told_apart() {

@@ -4,10 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use memchr::memchr;
 use smallvec::SmallVec;
 
-use crate::codec::{Protocol, Request};
+use crate::codec::{Protocol, Request, strings_of};
 use crate::command::catalog::spec::{Awaited, Blocking, CommandSpec, Flags, KeySearch, PutBack};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::database::name_of;
@@ -124,28 +123,6 @@ impl BlockingCommand {
         let options = options.iter().copied().map(Bytes::from);
         Some([name.into(), key.clone()].into_iter().chain(options).chain(taken).collect())
     }
-}
-
-/// Whether a reply says that there was nothing.
-pub(super) fn is_nil(reply: &[u8]) -> bool {
-    matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
-}
-
-/// The strings and doubles of a reply, at any depth, in order.
-pub(super) fn strings_of(reply: &Bytes) -> Vec<Bytes> {
-    let (mut strings, mut rest) = (Vec::new(), &reply[..]);
-    while let Some(end) = memchr(b'\r', rest) {
-        let line = &rest[..end];
-        rest = rest.get(end + 2..).unwrap_or_default();
-        let length = line.strip_prefix(b"$").and_then(|length| std::str::from_utf8(length).ok()?.parse().ok());
-        if let Some((string, behind)) = length.and_then(|length| rest.split_at_checked(length)) {
-            strings.push(reply.slice_ref(string));
-            rest = behind.get(2..).unwrap_or_default();
-        } else if let Some(double) = line.strip_prefix(b",") {
-            strings.push(reply.slice_ref(double));
-        }
-    }
-    strings
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Protocol, is_error, reply};
+use crate::codec::{Protocol, ReplyValue, reply};
 use crate::command::collections::replies::check_reply_bytes;
 use crate::command::server::Server;
 use crate::command::{parse_update, updates};
@@ -13,13 +13,14 @@ use crate::coordinator::Outcome;
 use crate::peer::{Reason, UpdateResult};
 use crate::topology::Quorum;
 
+use super::attempt::Attempt;
 use super::command::BlockingCommand;
 
 /// A consumer that asks for its pending entries above this ID gets none. The very highest ID would stand for `>`.
 const LAST_ID: &str = "18446744073709551615-18446744073709551614";
 
 /// Carries out such a command without waiting. It ends at the first stream that fails.
-pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Bytes {
+pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Attempt {
     if let Some(error) = missing_group(server, quorum, command).await {
         return error;
     }
@@ -30,7 +31,7 @@ pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingComm
     };
     let mut outcomes = match records {
         Ok(records) => records.into_iter().map(Outcome::Read),
-        Err(error) => return reply::encoded_error(&error),
+        Err(error) => return Attempt::NotDone(reply::encoded_error(&error)),
     };
     let mut joined = JoinedReply::default();
     for key in command.keys.clone() {
@@ -43,17 +44,17 @@ pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingComm
             (Ok(update), None) => updates::run(server, update).await,
             (Err(error), _) => UpdateResult::NotDone { reason: Reason::Refused, message: error.into() },
         };
-        let reply = match result {
-            UpdateResult::Done { reply, .. } if !is_error(&reply) => reply,
+        match result.into() {
+            Attempt::Nothing => {}
+            Attempt::Found(reply) => joined.add(&reply, command.words[key + keys.len()] == ">"),
             failure => return joined.fail(failure, command.protocol),
-        };
-        joined.add(&reply, command.words[key + keys.len()] == ">");
+        }
     }
     joined.finish(command.protocol)
 }
 
 /// The error of XREADGROUP for the first of its streams that lacks the group. Any other failure is left to the reads.
-async fn missing_group(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Option<Bytes> {
+async fn missing_group(server: &Server, quorum: Quorum, command: &BlockingCommand) -> Option<Attempt> {
     let (group, keys) = (command.group()?, &command.words[command.keys.clone()]);
     let records = server.coordinator.read_all(quorum, keys).await.ok()?;
     let outcomes: Vec<_> = records.into_iter().map(Outcome::Read).collect();
@@ -63,23 +64,19 @@ async fn missing_group(server: &Server, quorum: Quorum, command: &BlockingComman
     };
     let queries = keys.iter().zip(&outcomes).map(query).collect::<Option<_>>()?;
     let results = server.updates.answer_queries(quorum, queries).await;
-    for (key, _) in command.keys.clone().zip(results).filter(|(_, result)| error_of(result).is_some()) {
+    for (key, result) in command.keys.clone().zip(results) {
+        if !matches!(result.into(), Attempt::Rejected(..)) {
+            continue;
+        }
         // The query may have read a replica that is behind. An update does not.
         let mut words = command.for_key(key);
         *words.last_mut()? = LAST_ID.into();
-        if let Some(error) = error_of(&updates::run(server, parse_update(words, command.protocol).ok()?).await) {
+        let update = parse_update(words, command.protocol).ok()?;
+        if let error @ Attempt::Rejected(..) = updates::run(server, update).await.into() {
             return Some(error);
         }
     }
     None
-}
-
-/// The reply of a command that was carried out, if that is an error.
-fn error_of(result: &UpdateResult) -> Option<Bytes> {
-    match result {
-        UpdateResult::Done { reply, .. } if is_error(reply) => Some(reply.clone()),
-        _ => None,
-    }
 }
 
 /// The replies for the streams so far.
@@ -94,7 +91,7 @@ struct JoinedReply {
 
 impl JoinedReply {
     fn add(&mut self, reply: &[u8], asks_for_new: bool) {
-        if let Some(part) = reply.strip_prefix(b"*1\r\n").or_else(|| reply.strip_prefix(b"%1\r\n")) {
+        if let Some(ReplyValue::Aggregate(part)) = ReplyValue::decode(reply) {
             self.parts.extend_from_slice(part);
             self.count += 1;
             self.has_delivered |= asks_for_new;
@@ -103,23 +100,19 @@ impl JoinedReply {
 
     /// The error, unless it would hide entries that were delivered: the next call meets it again. An unknown outcome is
     /// always told, since the client then has to look at its pending entries anyway.
-    fn fail(self, failure: UpdateResult, protocol: Protocol) -> Bytes {
-        if self.has_delivered && !matches!(failure, UpdateResult::Unknown { .. }) {
-            self.finish(protocol)
-        } else {
-            updates::reply_of(failure)
-        }
+    fn fail(self, failure: Attempt, protocol: Protocol) -> Attempt {
+        if self.has_delivered && !matches!(failure, Attempt::Unknown(_)) { self.finish(protocol) } else { failure }
     }
 
-    fn finish(mut self, protocol: Protocol) -> Bytes {
+    fn finish(mut self, protocol: Protocol) -> Attempt {
         let mut header = Vec::new();
         match protocol {
-            _ if self.count == 0 => reply::null_array(&mut header, protocol),
+            _ if self.count == 0 => return Attempt::Nothing,
             Protocol::Resp2 => reply::array(&mut header, self.count),
             Protocol::Resp3 => reply::map(&mut header, protocol, self.count),
         }
         self.parts.splice(..0, header);
-        self.parts.into()
+        Attempt::Found(self.parts.into())
     }
 }
 
@@ -138,22 +131,28 @@ mod tests {
     #[test]
     fn streams_without_entries_are_left_out() {
         let replies = ["%1\r\n+a\r\n*0\r\n", "_\r\n", "%1\r\n+b\r\n*0\r\n"];
-        assert_eq!(joined(&replies, false).finish(Protocol::Resp3), "%2\r\n+a\r\n*0\r\n+b\r\n*0\r\n");
-        assert_eq!(joined(&["*-1\r\n"], false).finish(Protocol::Resp2), "*-1\r\n");
+        assert_eq!(
+            joined(&replies, false).finish(Protocol::Resp3),
+            Attempt::Found("%2\r\n+a\r\n*0\r\n+b\r\n*0\r\n".into())
+        );
+        assert_eq!(joined(&["*-1\r\n"], false).finish(Protocol::Resp2), Attempt::Nothing);
     }
 
     #[test]
     fn only_delivered_entries_take_the_place_of_a_definite_error() {
         let (part, nil) = ("*1\r\n+a\r\n", "*-1\r\n");
         let (error, unknown) =
-            (UpdateResult::unchanged("-NOGROUP x"), UpdateResult::Unknown { message: "INDETERMINATE x".into() });
+            (UpdateResult::unchanged("-NOGROUP x\r\n"), UpdateResult::Unknown { message: "INDETERMINATE x".into() });
         for (reply, asks_for_new, error, expected) in [
             (part, true, &error, part),
             (part, true, &unknown, "-INDETERMINATE x\r\n"),
-            (part, false, &error, "-NOGROUP x"),
-            (nil, true, &error, "-NOGROUP x"),
+            (part, false, &error, "-NOGROUP x\r\n"),
+            (nil, true, &error, "-NOGROUP x\r\n"),
         ] {
-            assert_eq!(joined(&[reply], asks_for_new).fail(error.clone(), Protocol::Resp2), expected);
+            assert_eq!(
+                joined(&[reply], asks_for_new).fail(error.clone().into(), Protocol::Resp2).into_reply().unwrap(),
+                expected
+            );
         }
     }
 }

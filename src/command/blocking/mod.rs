@@ -8,6 +8,7 @@
 //! So an element is only ever taken by an ordinary update that a connected client has asked for. A wait queue decides
 //! nothing and may be lost: the client's node renews its entries, at another replica if need be (`entries.rs`).
 
+mod attempt;
 mod clients;
 mod command;
 mod divided;

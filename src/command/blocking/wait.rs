@@ -8,19 +8,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::codec::{is_error, reply};
+use crate::codec::{ErrorCode, Protocol, reply, strings_of};
 use crate::command::client::pause::PauseScope;
 use crate::command::client::registry::Client;
 use crate::command::server::Server;
 use crate::command::{acl, parse_update, updates};
 use crate::coordinator::Outcome;
 use crate::mutation::{Mutation, is_on};
-use crate::peer::UpdateResult;
 use crate::topology::Quorum;
 use crate::value::Kind;
 
+use super::attempt::Attempt;
 use super::clients::{Unblock, Wait};
-use super::command::{BlockingCommand, is_nil, strings_of};
+use super::command::BlockingCommand;
 use super::queues::WaiterId;
 use super::{divided, entries};
 
@@ -76,7 +76,9 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
     // A deadline beyond the range of the clock is none.
     let deadline = command.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     if !command.waits() {
-        return Some(divided::read(server, quorum, &command).await);
+        return Some(
+            divided::read(server, quorum, &command).await.into_reply().unwrap_or_else(|| nil(command.protocol)),
+        );
     }
     if let Some(reply) = try_first(server, quorum, &mut command).await {
         return Some(reply);
@@ -101,27 +103,29 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
             if let Err(error) = acl::check_again(server, client, command.spec, &command.words) {
                 return Some(reply::encoded_error(&error));
             }
-            let (position, reply) = match pop_from_all(server, command, position).await {
+            let (position, outcome) = match pop_from_all(server, command, position).await {
+                Some(Attempt::Found(reply)) => (command.key_of(&reply).unwrap_or(position), Attempt::Found(reply)),
+                Some(Attempt::Nothing) => continue,
+                Some(Attempt::Unknown(reply)) => return Some(reply),
                 // A key of another type is no reason to stop waiting for the others.
-                Some(UpdateResult::Done { reply, .. }) if !is_error(&reply) => {
-                    (command.key_of(&reply).unwrap_or(position), reply)
-                }
-                Some(unknown @ UpdateResult::Unknown { .. }) => return Some(updates::reply_of(unknown)),
                 _ => (position, attempt(server, quorum, command, command.for_key(position)).await),
             };
             let key = &command.words[position];
-            if is_nil(&reply) {
-                continue;
-            }
-            if let Some(error) = lost_group(server, quorum, command, key, &reply).await {
-                return Some(reply::encoded_error(error));
-            }
+            let reply = match outcome {
+                Attempt::Nothing => continue,
+                Attempt::Found(reply) => reply,
+                Attempt::Rejected(ErrorCode::NoGroup | ErrorCode::WrongType, _) if command.group().is_some() => {
+                    return Some(reply::encoded_error(lost_group(server, quorum, key).await));
+                }
+                failure => return failure.into_reply(),
+            };
             if !is_ready(left()).await {
                 return Some(reply);
             }
             if let Some(words) = command.put_back(key, &reply)
                 && !is_on(Mutation::CancelledPopIsKept)
-                && let [b'-', error @ ..] = &attempt(server, quorum, command, words).await[..]
+                && let Attempt::Rejected(_, error) | Attempt::NotDone(error) | Attempt::Unknown(error) =
+                    attempt(server, quorum, command, words).await
             {
                 tracing::warn!(error = %error.escape_ascii(), "could not put back what a client that has left had popped");
             }
@@ -129,12 +133,17 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
         }
         sleep(PAUSE).await;
     };
+    Some(match how {
+        Unblock::Timeout => nil(command.protocol),
+        Unblock::Error => reply::encoded_error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+    })
+}
+
+/// The reply of a command that has found nothing.
+fn nil(protocol: Protocol) -> Bytes {
     let mut out = Vec::new();
-    match how {
-        Unblock::Timeout => reply::null_array(&mut out, command.protocol),
-        Unblock::Error => reply::error(&mut out, "UNBLOCKED client unblocked via CLIENT UNBLOCK"),
-    }
-    Some(out.into())
+    reply::null_array(&mut out, protocol);
+    out.into()
 }
 
 /// The reply of a command that need not wait. A pop tries its first key alone, which takes one round.
@@ -142,78 +151,69 @@ async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingComman
     for key in command.keys.clone() {
         let id = key + command.keys.len();
         if key == command.keys.start + 1
-            && let Some(result) = pop_from_all(server, command, key).await
+            && let Some(outcome) = pop_from_all(server, command, key).await
         {
-            return Some(updates::reply_of(result)).filter(|reply| !is_nil(reply));
+            return outcome.into_reply();
         } else if !command.reads_streams() {
-            let reply = attempt(server, quorum, command, command.for_key(key)).await;
-            if !is_nil(&reply) {
+            if let Some(reply) = attempt(server, quorum, command, command.for_key(key)).await.into_reply() {
                 return Some(reply);
             }
         } else if !command.writes() && command.words[id] == "$" {
             // What is new is judged from now on, and not again with each attempt.
             let mut last = ["XREVRANGE", "", "+", "-", "COUNT", "1"].map(Bytes::from);
             last[1] = command.words[key].clone();
-            let reply = attempt(server, quorum, command, last.into()).await;
-            if reply.starts_with(b"-") {
-                return Some(reply);
-            }
+            let reply = match attempt(server, quorum, command, last.into()).await {
+                Attempt::Found(reply) => reply,
+                failure => return failure.into_reply(),
+            };
             command.words[id] = strings_of(&reply).first().map_or("0-0".into(), |id| Bytes::copy_from_slice(id));
         }
     }
-    let reply = match command.reads_streams() {
+    let outcome = match command.reads_streams() {
         true if command.is_divided(&server.coordinator) => divided::read(server, quorum, command).await,
         true => attempt(server, quorum, command, command.words.clone()).await,
         false => return None,
     };
-    Some(reply).filter(|reply| !is_nil(reply))
+    outcome.into_reply()
 }
 
 /// In place of a pop from the key at `position`: pops from all keys in one update, so that nothing is taken while an earlier key
 /// has an element. `None` if no key is earlier, or if the cluster cannot do that now. Then each key is tried alone.
-async fn pop_from_all(server: &Server, command: &BlockingCommand, position: usize) -> Option<UpdateResult> {
+async fn pop_from_all(server: &Server, command: &BlockingCommand, position: usize) -> Option<Attempt> {
     if position == command.keys.start || command.reads_streams() {
         return None;
     }
     let update = parse_update(command.words.clone(), command.protocol).ok()?;
-    Some(updates::run(server, update).await).filter(|result| !matches!(result, UpdateResult::NotDone { .. }))
+    match updates::run(server, update).await.into() {
+        Attempt::NotDone(_) => None,
+        outcome => Some(outcome),
+    }
 }
 
-/// Redis' error for a consumer whose stream or group has gone while it waited, if that is what `reply` says.
-async fn lost_group(
-    server: &Server,
-    quorum: Quorum,
-    command: &BlockingCommand,
-    key: &Bytes,
-    reply: &[u8],
-) -> Option<&'static str> {
-    if !(command.reads_streams() && command.writes())
-        || !(reply.starts_with(b"-NOGROUP") || reply.starts_with(b"-WRONGTYPE"))
-    {
-        return None;
-    }
+/// Redis' error for a consumer whose stream or group has gone while it waited.
+async fn lost_group(server: &Server, quorum: Quorum, key: &Bytes) -> &'static str {
     let kinds = server.coordinator.read_kinds(quorum, std::slice::from_ref(key)).await;
-    Some(match kinds.is_ok_and(|kinds| kinds != [Some(Kind::Stream)]) {
+    match kinds.is_ok_and(|kinds| kinds != [Some(Kind::Stream)]) {
         true => "UNBLOCKED the stream key no longer exists",
         false => "NOGROUP the consumer group this client was blocked on no longer exists",
-    })
+    }
 }
 
 /// Carries out `words` for a blocking command, without waiting.
-async fn attempt(server: &Server, quorum: Quorum, command: &BlockingCommand, words: Vec<Bytes>) -> Bytes {
+async fn attempt(server: &Server, quorum: Quorum, command: &BlockingCommand, words: Vec<Bytes>) -> Attempt {
     let update = match parse_update(words, command.protocol) {
         Ok(update) => update,
-        Err(error) => return reply::encoded_error(&error),
+        Err(error) => return Attempt::NotDone(reply::encoded_error(&error)),
     };
     if command.writes() {
-        return updates::reply_of(updates::run(server, update).await);
+        return updates::run(server, update).await.into();
     }
     match server.coordinator.read_all(quorum, &update.keys).await {
         Ok(records) => {
             let outcomes: Vec<Outcome> = records.into_iter().map(Outcome::Read).collect();
-            updates::reply_of(server.updates.answer_queries(quorum, vec![(update, &outcomes)]).await.remove(0))
+            server.updates.answer_queries(quorum, vec![(update, &outcomes)]).await.remove(0).into()
         }
-        Err(error) => reply::encoded_error(&error),
+        Err(error) => Attempt::NotDone(reply::encoded_error(&error)),
     }
 }
 

@@ -3,10 +3,9 @@
 //! What is atomic and what is not:
 //!
 //! * Where a transaction can have both keys, they are one update. All of it happens or nothing.
-//! * Beyond the limits of distributed transactions,
-//!   the coordinator runs several, each of one key: it reads the source, writes the destination, deletes the source if
-//!   that still holds what was read, and gives the destination its true expiry. If the source has changed it starts
-//!   over, a few times at most.
+//! * Beyond the limits of distributed transactions, the coordinator runs several, each of one key: it reads the source,
+//!   writes the destination, deletes the source if that still holds what was read, and gives the destination its true
+//!   expiry. If the source has changed it starts over, a few times at most.
 //! * In between, other clients may see the value under both names, never under neither, and the new name with an expiry
 //!   that is too late. Their commands may run between the steps: RENAMENX, and COPY without REPLACE, never overwrite
 //!   what another client has written, and of several RENAMEs of one key one succeeds, the others find no such key. If

@@ -4,7 +4,7 @@
 use bytes::{Buf, Bytes};
 use smallvec::smallvec;
 
-use crate::codec::Protocol;
+use crate::codec::{Protocol, ReplyValue};
 use crate::command::key::updates::moves::{COLLECTION_BIT, EXPIRY_BYTES, MovedValue, format_expiry};
 use crate::coordinator::{Action, Traits, Update};
 use crate::time::UnixMs;
@@ -86,19 +86,15 @@ fn build_update(name: &'static [u8], key: Bytes, words: impl IntoIterator<Item =
 ///
 /// # Errors
 /// The step failed; this is the reply that says why.
-pub(in crate::command) fn parse_source(mut reply: Bytes) -> Result<Option<MovedValue>, Bytes> {
-    if reply.starts_with(b"$-") {
-        return Ok(None);
-    }
-    let header = reply.iter().position(|&byte| byte == b'\n').filter(|_| reply.starts_with(b"$"));
-    let Some(header) = header.filter(|header| reply.len() >= header + 1 + EXPIRY_BYTES + 2) else {
-        return Err(reply);
+pub(in crate::command) fn parse_source(reply: Bytes) -> Result<Option<MovedValue>, Bytes> {
+    let mut value = match ReplyValue::decode(&reply) {
+        Some(ReplyValue::Nil) => return Ok(None),
+        Some(ReplyValue::Bulk(held)) if held.len() >= EXPIRY_BYTES => reply.slice_ref(held),
+        _ => return Err(reply),
     };
-    reply.advance(header + 1);
-    reply.truncate(reply.len() - 2);
-    let word = reply.get_u64();
+    let word = value.get_u64();
     let (is_collection, expiry) = (word & COLLECTION_BIT != 0, word & !COLLECTION_BIT);
-    Ok(Some(MovedValue { value: reply, is_collection, expires_at: (expiry != 0).then_some(UnixMs(expiry)) }))
+    Ok(Some(MovedValue { value, is_collection, expires_at: (expiry != 0).then_some(UnixMs(expiry)) }))
 }
 
 /// Parses the reply to [`write_destination`].
@@ -106,10 +102,10 @@ pub(in crate::command) fn parse_source(mut reply: Bytes) -> Result<Option<MovedV
 /// # Errors
 /// The step failed; this is the reply that says why.
 pub(in crate::command) fn parse_write_result(reply: Bytes) -> Result<WriteResult, Bytes> {
-    match &*reply {
-        b":0\r\n" => Ok(WriteResult::Occupied),
-        b":1\r\n" => Ok(WriteResult::Written),
-        b":2\r\n" => Ok(WriteResult::SameValue),
+    match ReplyValue::decode(&reply) {
+        Some(ReplyValue::Integer(0)) => Ok(WriteResult::Occupied),
+        Some(ReplyValue::Integer(1)) => Ok(WriteResult::Written),
+        Some(ReplyValue::Integer(2)) => Ok(WriteResult::SameValue),
         _ => Err(reply),
     }
 }
@@ -119,9 +115,9 @@ pub(in crate::command) fn parse_write_result(reply: Bytes) -> Result<WriteResult
 /// # Errors
 /// The step failed; this is the reply that says why.
 pub(in crate::command) fn parse_finished(reply: Bytes) -> Result<bool, Bytes> {
-    match &*reply {
-        b":1\r\n" => Ok(true),
-        b":0\r\n" => Ok(false),
+    match ReplyValue::decode(&reply) {
+        Some(ReplyValue::Integer(1)) => Ok(true),
+        Some(ReplyValue::Integer(0)) => Ok(false),
         _ => Err(reply),
     }
 }
@@ -131,10 +127,10 @@ pub(in crate::command) fn parse_finished(reply: Bytes) -> Result<bool, Bytes> {
 /// # Errors
 /// The step failed; this is the reply that says why.
 pub(in crate::command) fn parse_delete_result(reply: Bytes) -> Result<DeleteResult, Bytes> {
-    match &*reply {
-        b":1\r\n" => Ok(DeleteResult::Deleted),
-        b":0\r\n" => Ok(DeleteResult::Missing),
-        b":-1\r\n" => Ok(DeleteResult::Changed),
+    match ReplyValue::decode(&reply) {
+        Some(ReplyValue::Integer(1)) => Ok(DeleteResult::Deleted),
+        Some(ReplyValue::Integer(0)) => Ok(DeleteResult::Missing),
+        Some(ReplyValue::Integer(-1)) => Ok(DeleteResult::Changed),
         _ => Err(reply),
     }
 }
