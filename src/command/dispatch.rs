@@ -274,7 +274,7 @@ impl Context<'_> {
             Id::PSetEx => self.write_expiring(spec, ExpiryUnit::Px),
             Id::GetEx if self.request.len() == 2 => Ok(self.read(ReadQuery::Value)),
             Id::BitField | Id::BitFieldRo => self.bitfield(spec),
-            Id::Lcs => self.lcs(),
+            Id::Lcs => self.lcs(spec),
             Id::MSetNx => self.write_many_if_absent(spec),
             Id::MGet => Ok(self.read_many()),
             Id::MSet => self.write_many(),

@@ -3,7 +3,7 @@
 //! The keys may be in different slots; each is read separately. The work grows with the product of the lengths, and
 //! Redis refuses values for which it would need more memory than its largest value has. This implementation has the
 //! same limit, although it needs only one bit per pair of bytes. Even that much work takes a good part of a second, so
-//! other clients are served in between.
+//! a long comparison runs on a thread of its own.
 
 mod table;
 
@@ -16,11 +16,8 @@ use crate::value::StringRef;
 
 use table::{LcsTable, Match};
 
-/// Pairs of bytes that are compared before other clients are served.
-const PAIRS_PER_YIELD: usize = 1 << 17;
-
 /// What LCS replies in place of WRONGTYPE.
-pub(crate) const NO_STRINGS: &str = "ERR The specified keys must contain string values";
+const NO_STRINGS: &str = "ERR The specified keys must contain string values";
 
 /// The options of LCS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -35,7 +32,7 @@ pub(crate) struct LcsOptions {
     match_length_min: usize,
 }
 
-/// LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN], in a transaction or a script, which cannot wait.
+/// LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN].
 pub(crate) fn lcs(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     let string = |key: usize| context.current[key].map_or(Some(StringRef::EMPTY), |current| current.value.as_string());
     let (one, other) = string(0).zip(string(1)).ok_or(CommandError::text(NO_STRINGS))?;
@@ -43,7 +40,7 @@ pub(crate) fn lcs(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
     Work::Steps((one.len() + 1).saturating_mul(other.len() + 1)).announce(context)?;
     let (one, other) = (one.to_bytes(), other.to_bytes());
     let mut table = LcsTable::new(&one, &other, !options.length)?;
-    while !table.advance(PAIRS_PER_YIELD) {}
+    table.fill();
     write_reply(&table, options, context.protocol, context.out);
     Ok(())
 }
@@ -68,18 +65,6 @@ pub(crate) fn parse_options<'a>(args: impl IntoIterator<Item = &'a [u8]>) -> Res
         }
     }
     if options.length && options.indexes { Err(CommandError::LcsOptions) } else { Ok(options) }
-}
-
-/// Compares two values and appends the reply.
-pub(crate) async fn compare(one: &[u8], other: &[u8], options: LcsOptions, protocol: Protocol, out: &mut Vec<u8>) {
-    let mut table = match LcsTable::new(one, other, !options.length) {
-        Ok(table) => table,
-        Err(error) => return reply::error(out, &error.to_string()),
-    };
-    while !table.advance(PAIRS_PER_YIELD) {
-        tokio::task::yield_now().await;
-    }
-    write_reply(&table, options, protocol, out);
 }
 
 fn write_reply(table: &LcsTable<'_>, options: LcsOptions, protocol: Protocol, out: &mut Vec<u8>) {
@@ -116,19 +101,9 @@ fn write_position(out: &mut Vec<u8>, position: usize) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::command::Flow;
     use crate::command::testing::TestBench;
 
     // The replies were recorded from redis-server 7.0.15.
-
-    /// The reply of LCS, after it has read its keys.
-    async fn ask(bench: &mut TestBench, request: &str) -> String {
-        match bench.ask_with_flow(request) {
-            (_, Flow::Defer(lcs)) => String::from_utf8(bench.run_deferred(*lcs).await).unwrap(),
-            (answer, _) => answer,
-        }
-    }
 
     const ALL: &str = "$7\r\nmatches\r\n*2\r\n*2\r\n*2\r\n:4\r\n:7\r\n*2\r\n:5\r\n:8\r\n\
                        *2\r\n*2\r\n:2\r\n:3\r\n*2\r\n:0\r\n:1\r\n$3\r\nlen\r\n:6\r\n";
@@ -146,10 +121,10 @@ mod tests {
             ("LCS a b IDX MINMATCHLEN 4 WITHMATCHLEN", long),
             ("LCS a b MINMATCHLEN 3 WITHMATCHLEN", "$6\r\nmytext\r\n"),
         ] {
-            assert_eq!(ask(&mut bench, request).await, answer, "{request}");
+            assert_eq!(bench.ask_and_wait(request).await, answer, "{request}");
         }
         bench.ask("HELLO 3");
-        assert_eq!(ask(&mut bench, "LCS a b IDX").await, format!("%2\r\n{ALL}"));
+        assert_eq!(bench.ask_and_wait("LCS a b IDX").await, format!("%2\r\n{ALL}"));
     }
 
     #[tokio::test]
@@ -163,7 +138,7 @@ mod tests {
             ("LCS none none LEN", ":0\r\n"),
             ("LCS a a IDX", itself),
         ] {
-            assert_eq!(ask(&mut bench, request).await, answer, "{request}");
+            assert_eq!(bench.ask_and_wait(request).await, answer, "{request}");
         }
     }
 
@@ -179,16 +154,15 @@ mod tests {
             ("LCS a b MINMATCHLEN x", not_an_integer),
             ("LCS a b idx idx len x", "-ERR syntax error\r\n"),
         ] {
-            assert_eq!(ask(&mut bench, request).await, answer, "{request}");
+            assert_eq!(bench.ask_and_wait(request).await, answer, "{request}");
         }
     }
 
     #[tokio::test]
     async fn values_whose_comparison_would_take_too_much_are_refused() {
-        let mut out = Vec::new();
-        let value = vec![b'a'; 11_585];
-        compare(&value, &value, LcsOptions::default(), Protocol::Resp2, &mut out).await;
-        let answer = String::from_utf8(out).unwrap();
+        let mut bench = TestBench::single_node();
+        bench.ask("SETRANGE a 11584 a");
+        let answer = bench.ask_and_wait("LCS a a").await;
         assert_eq!(answer, "-ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len\r\n");
     }
 }

@@ -4,7 +4,7 @@ pub(super) mod bitfield;
 pub(super) mod bits;
 pub(super) mod lcs;
 pub(super) mod long_double;
-mod read;
+mod serve;
 pub(super) mod specs;
 pub(super) mod updates;
 pub(super) mod value_query;

@@ -9,7 +9,6 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::value::StringRef;
 
-use super::bitfield::{self, Field};
 use super::bits::{self, Span, SpanUnit};
 
 /// The part of a value that a command reads.
@@ -30,8 +29,6 @@ pub(crate) enum ValueQuery {
         /// Whether the client gave no end of the range.
         open_ended: bool,
     },
-    /// BITFIELD and `BITFIELD_RO` with a single GET.
-    Field(Field),
 }
 
 /// An error in an argument.
@@ -148,7 +145,6 @@ impl ValueQuery {
             (Self::Count(Err(error)) | Self::Position { span: Err(error), .. }, Some(_)) => {
                 reply::error(out, &CommandError::from(error).to_string());
             }
-            (Self::Field(field), value) => bitfield::write_reply(&[field], value.unwrap_or(StringRef::EMPTY), out),
         }
     }
 }

@@ -14,8 +14,6 @@ const BYTES_MAX: usize = 512 << 20;
 pub(super) struct LcsTable<'a> {
     one: &'a [u8],
     other: &'a [u8],
-    /// Finished rows. There is one for each byte of the longer value.
-    rows: usize,
     /// The last finished row: what each prefix of the shorter value has in common with so much of the longer one.
     lengths: Vec<u32>,
     /// For each pair, whether backtracking steps back in `one`, not in `other`; empty if only the length is needed.
@@ -41,27 +39,23 @@ impl<'a> LcsTable<'a> {
         }
         let (longer, shorter) = (one.len().max(other.len()), one.len().min(other.len()));
         let words = if with_matches { longer * words_per_row(shorter) } else { 0 };
-        Ok(Self { one, other, rows: 0, lengths: vec![0; shorter + 1], backtrack: vec![0; words] })
+        Ok(Self { one, other, lengths: vec![0; shorter + 1], backtrack: vec![0; words] })
     }
 
-    /// Compares about so many pairs more. Returns whether the table is finished.
-    pub(super) fn advance(&mut self, pairs: usize) -> bool {
+    /// Compares all pairs, in one row for each byte of the longer value.
+    pub(super) fn fill(&mut self) {
         let (longer, shorter) = self.by_length();
-        let rows = (pairs / shorter.len().max(1)).max(1);
-        let end = longer.len().min(self.rows + rows);
-        while self.rows < end {
-            self.add_row(longer[self.rows], shorter);
-            self.rows += 1;
+        for (number, &byte) in longer.iter().enumerate() {
+            self.add_row(number, byte, shorter);
         }
-        end == longer.len()
     }
 
-    fn add_row(&mut self, byte: u8, shorter: &[u8]) {
+    fn add_row(&mut self, number: usize, byte: u8, shorter: &[u8]) {
         let is_one_longer = self.is_one_longer();
         let words = words_per_row(shorter.len());
         let row = match self.backtrack.is_empty() {
             true => &mut [],
-            false => &mut self.backtrack[self.rows * words..][..words],
+            false => &mut self.backtrack[number * words..][..words],
         };
         let (mut left, mut diagonal) = (0, 0);
         for (column, other) in shorter.iter().enumerate() {
@@ -164,10 +158,9 @@ mod tests {
         fn one_bit_per_pair_backtracks_as_all_lengths_do(
             one in prop::collection::vec(b'a'..b'd', 0..90),
             other in prop::collection::vec(b'a'..b'd', 0..90),
-            pairs in 1_usize..500,
         ) {
             let mut table = LcsTable::new(&one, &other, true).unwrap();
-            while !table.advance(pairs) {}
+            table.fill();
             let matches = table.matches();
             let found: Vec<_> = matches
                 .iter()
