@@ -10,8 +10,8 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::request;
+use super::value_request::{ValueRequest, encode_use};
 use crate::codec::{LARGE_BULK_BYTES, reply};
-use crate::peer::values::{ValueRequest, encode_use};
 use crate::peer::{BatchedWrite, ConditionalWrite, PeerRequest, ReadResults, ServerRequest};
 use crate::record::Record;
 use crate::version::Version;

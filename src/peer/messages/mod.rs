@@ -22,4 +22,5 @@ pub(super) mod server;
 pub(super) mod transaction_request;
 pub(super) mod update_request;
 pub(super) mod update_result;
+pub(super) mod value_request;
 pub(super) mod wire;

@@ -15,6 +15,7 @@ use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::{DigestKind, Hlc, Version};
 
+use super::value_request::ValueRequest;
 use super::wire::{
     NAMES, ParseError, WHOLE, bulk_expiry, bulk_number, bulk_version, excerpt, parse_expiry, parse_expiry_or_none,
     parse_incarnation, parse_number, parse_position, parse_slot, parse_version, wrong_argument, wrong_arguments,
@@ -22,7 +23,7 @@ use super::wire::{
 use super::{batched_writes, publish, scan};
 use crate::peer::{
     BatchedWrite, DigestScope, DiskRequest, Payload, PeerScanRequest, ReadResults, RemovalRequest, ServerRequest,
-    SyncState, TransactionRequest, UpdateRequest, ValueRequest, Watermark, WireRecord,
+    SyncState, TransactionRequest, UpdateRequest, Watermark, WireRecord,
 };
 
 /// One request of a node to a peer. Each is answered by exactly one [`PeerReply`](crate::peer::PeerReply).

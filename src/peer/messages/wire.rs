@@ -95,7 +95,7 @@ pub(super) fn begin_request(head: &[&[u8]], more: usize, out: &mut Vec<u8>) {
 }
 
 /// Appends each word as a bulk string.
-pub(in crate::peer) fn bulk_words(words: &[&[u8]], out: &mut Vec<u8>) {
+pub(super) fn bulk_words(words: &[&[u8]], out: &mut Vec<u8>) {
     for word in words {
         reply::bulk(out, word);
     }

@@ -42,9 +42,10 @@ mod transfer;
 mod transfer_queue;
 mod value_transfer;
 
+pub use super::messages::value_request::ValueRequest;
 pub use incoming::{ArrivedValue, ChunkError};
-pub(super) use message::{ValueOffer, encode_use};
-pub use message::{ValueRequest, encode_offer};
+pub(super) use message::ValueOffer;
+pub use message::encode_offer;
 pub use received::{ConnectionValues, OfferedRecord};
 pub(super) use remote_values::RemoteValues;
 use transfer::Transfer;
