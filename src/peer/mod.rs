@@ -171,6 +171,17 @@ pub trait NodeCommunicator: Send + Sync + 'static {
     fn status(&self, to: NodeNumber) -> Option<LinkStatus>;
 }
 
+impl dyn NodeCommunicator {
+    /// Those of `nodes`, other than the `local` one, whose links are up.
+    pub(crate) fn linked(
+        &self,
+        nodes: impl Iterator<Item = NodeNumber>,
+        local: NodeNumber,
+    ) -> impl Iterator<Item = NodeNumber> {
+        nodes.filter(move |&node| node != local && self.link_state(node) == LinkState::Up)
+    }
+}
+
 /// What is known of a link.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LinkStatus {

@@ -152,7 +152,7 @@ impl Monitor {
 
     fn knowledge(&self, State { own, peers }: &mut State) -> Knowledge {
         let replica = &self.server.replica;
-        let linked: BTreeSet<_> = self.server.coordinator.publishing_nodes().collect();
+        let linked: BTreeSet<_> = self.server.coordinator.linked_nodes().collect();
         peers.retain(&linked, |node| replica.topology.member(node).is_some());
         Knowledge {
             me: replica.number,
@@ -234,7 +234,7 @@ struct ReportSender {
 impl ReportSender {
     fn send(&mut self, server: &Server, report: &Report) {
         let peers = &server.coordinator.peers;
-        let linked: BTreeSet<_> = server.coordinator.publishing_nodes().collect();
+        let linked: BTreeSet<_> = server.coordinator.linked_nodes().collect();
         self.sent.retain(|node, _| linked.contains(node));
         for node in linked {
             let sent = (peers.incarnation(node), report.version);

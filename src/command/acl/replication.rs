@@ -107,7 +107,7 @@ pub(crate) async fn replicate_users(server: Arc<Server>) {
 /// Whether a peer that has been running has answered, or each peer has been dialled once.
 fn has_asked_peers(coordinator: &ConsistentHashingKvStore) -> bool {
     let mut links = coordinator.replica.topology.numbers().filter_map(|node| coordinator.peers.status(node));
-    coordinator.publishing_nodes().any(|node| !coordinator.replica.is_peer_syncing(node))
+    coordinator.linked_nodes().any(|node| !coordinator.replica.is_peer_syncing(node))
         || links.all(|link| link.state == LinkState::Up || !link.last_error.is_empty())
 }
 

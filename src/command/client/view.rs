@@ -32,7 +32,7 @@ pub(crate) fn view(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 pub(super) fn remote_node(context: &Context<'_>, id: u64) -> Option<NodeNumber> {
     let Server { replica, coordinator, .. } = context.server;
     let owner = node_of(id).filter(|_| context.state.view == ClientView::Single)?;
-    coordinator.publishing_nodes().find(|&node| node == owner && replica.peer_has(node, Release::Fourth))
+    coordinator.linked_nodes().find(|&node| node == owner && replica.peer_has(node, Release::Fourth))
 }
 
 /// A subcommand of CLIENT that was sent to other nodes.
@@ -40,7 +40,7 @@ pub(super) struct Forwarded(Vec<Exchange>);
 
 impl Forwarded {
     pub(super) fn send(server: &Server, request: ClientsRequest<'_>) -> Self {
-        Self::send_to(server, server.coordinator.publishing_nodes(), request)
+        Self::send_to(server, server.coordinator.linked_nodes(), request)
     }
 
     pub(super) fn send_to(

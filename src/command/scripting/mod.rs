@@ -124,7 +124,7 @@ impl Context<'_> {
     pub(super) fn script_exists(&mut self) -> Flow {
         let Self { server, request, .. } = *self;
         let digests: Vec<Bytes> = (2..request.len()).map(|argument| request.bytes(argument)).collect();
-        if server.coordinator.publishing_nodes().next().is_some()
+        if server.coordinator.linked_nodes().next().is_some()
             && !unknown_digests(server, request.args().skip(2)).is_empty()
         {
             return Flow::defer(move |DeferredContext { server, batch, .. }| {
@@ -163,7 +163,7 @@ impl Context<'_> {
     pub(super) fn script_kill(&mut self) -> Result<Flow, CommandError> {
         let server = self.server;
         let exchanges: Vec<_> =
-            server.coordinator.publishing_nodes().map(|node| send(server, node, ScriptRequest::Kill)).collect();
+            server.coordinator.linked_nodes().map(|node| send(server, node, ScriptRequest::Kill)).collect();
         let mut has_killed = server.replica.limits.kill_runs() > 0;
         if exchanges.is_empty() {
             return has_killed.then(|| self.ok()).ok_or(CommandError::NoScriptRuns);
@@ -328,11 +328,8 @@ async fn running_function(server: &Server, protocol: Protocol) -> Option<Bytes> 
     if let Some(own) = server.libraries.running.describe(protocol) {
         return Some(own);
     }
-    let exchanges: Vec<_> = server
-        .coordinator
-        .publishing_nodes()
-        .map(|node| send(server, node, ScriptRequest::Running(protocol)))
-        .collect();
+    let exchanges: Vec<_> =
+        server.coordinator.linked_nodes().map(|node| send(server, node, ScriptRequest::Running(protocol))).collect();
     for exchange in exchanges {
         if let Some(PeerReply::Text(description)) = exchange.await.replies.pop() {
             return Some(description);
@@ -348,8 +345,7 @@ pub(super) async fn change_caches(server: &Server, change: CacheChange, out: &mu
         CacheChange::Add(source) => ScriptRequest::Add(source),
         CacheChange::Clear => ScriptRequest::Clear,
     };
-    let exchanges: Vec<_> =
-        server.coordinator.publishing_nodes().map(|node| (node, send(server, node, request))).collect();
+    let exchanges: Vec<_> = server.coordinator.linked_nodes().map(|node| (node, send(server, node, request))).collect();
     for (node, exchange) in exchanges {
         let replies = exchange.await.replies;
         if replies.first() != Some(&PeerReply::Ok) {

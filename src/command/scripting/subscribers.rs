@@ -36,7 +36,7 @@ pub(crate) struct RemoteReceivers {
 /// Counts them at the nodes to which the message would be sent.
 pub(crate) fn count(coordinator: &ConsistentHashingKvStore, message: Message<'_>) -> RemoteReceivers {
     let (all, mut receivers) = (coordinator.node.subscriptions.peer_counts.borrow(), RemoteReceivers::default());
-    for node in coordinator.publishing_nodes().filter(|&node| coordinator.replica.peer_has(node, Release::Fourth)) {
+    for node in coordinator.linked_nodes().filter(|&node| coordinator.replica.peer_has(node, Release::Fourth)) {
         match counts_of(coordinator, &all, node).filter(|counts| counts.is_complete) {
             Some(counts) => receivers.known += counts.receivers(message),
             None => receivers.unknown_nodes += 1,

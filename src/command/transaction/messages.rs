@@ -59,7 +59,7 @@ pub(super) async fn count_subscribers(
     coordinator: &ConsistentHashingKvStore,
     messages: &[QueuedMessage],
 ) -> Vec<(usize, Bytes)> {
-    if messages.is_empty() || coordinator.publishing_nodes().next().is_none() {
+    if messages.is_empty() || coordinator.linked_nodes().next().is_none() {
         return Vec::new();
     }
     let named = async |kind| {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
-use crate::peer::{Exchange, Health, LinkState, PeerMessage, PeerReply, PeerRequest};
+use crate::peer::{Exchange, Health, PeerMessage, PeerReply, PeerRequest};
 use crate::pubsub::{Message, OwnedMessage, SubscriberCount, SubscriptionQuery};
 use crate::ring::{NodeNumber, Slot};
 
@@ -64,7 +64,7 @@ impl ConsistentHashingKvStore {
         let patience = (!is_large).then(|| self.replica.config.request_timeout() / ANSWER_DIVISOR);
         let mut pending = PendingPublish { here: 0, sent_at, exchanges: SmallVec::new(), patience };
         let mut encoded = None;
-        for node in self.publishing_nodes() {
+        for node in self.linked_nodes() {
             if self.idle_nodes.contains(node, sent_at) {
                 continue;
             }
@@ -133,7 +133,7 @@ impl ConsistentHashingKvStore {
         let mut message = PeerMessage::new();
         message.push(&PeerRequest::Subscriptions(query.clone()));
         let send = |node| (node, self.peers.exchange(node, message.clone()));
-        let exchanges: Vec<(NodeNumber, Exchange)> = self.publishing_nodes().map(send).collect();
+        let exchanges: Vec<(NodeNumber, Exchange)> = self.linked_nodes().map(send).collect();
         let mut found = BTreeMap::new();
         let mut add = |names: Vec<SubscriberCount>| {
             for (name, count) in names {
@@ -153,11 +153,8 @@ impl ConsistentHashingKvStore {
     }
 
     /// The other nodes that can be reached.
-    pub fn publishing_nodes(&self) -> impl Iterator<Item = NodeNumber> {
-        self.replica
-            .topology
-            .numbers()
-            .filter(|&node| node != self.replica.number && self.peers.link_state(node) == LinkState::Up)
+    pub fn linked_nodes(&self) -> impl Iterator<Item = NodeNumber> {
+        self.peers.linked(self.replica.topology.numbers(), self.replica.number)
     }
 }
 

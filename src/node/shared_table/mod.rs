@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::peer::{Exchange, Health, LinkFault, LinkState, NodeCommunicator, PeerMessage, PeerReply};
+use crate::peer::{Exchange, Health, LinkFault, NodeCommunicator, PeerMessage, PeerReply};
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::task::{self, BoxedFuture};
@@ -82,8 +82,7 @@ pub(crate) struct Sharing<'a> {
 impl Sharing<'_> {
     /// The peers that can be sent changes now.
     pub(crate) fn linked(&self) -> impl Iterator<Item = NodeNumber> {
-        let others = self.replica.topology.numbers().filter(|&node| node != self.replica.number);
-        others.filter(|&node| self.peers.link_state(node) == LinkState::Up)
+        self.peers.linked(self.replica.topology.numbers(), self.replica.number)
     }
 
     /// Saves the table, and waits for the linked peers to store its changes after the generation `since`.
