@@ -18,6 +18,7 @@
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use super::cluster_view::ClusterView;
 use super::proposal::Proposal;
 use crate::coordinator::batch::Batch;
 use crate::coordinator::batch::operation_state::{Completion, OperationState};
@@ -65,7 +66,8 @@ impl DistributedWrites {
         // What is settled may have no commit record, and relies on replicas that accept all its writes or none.
         let (together, mut single): (Vec<_>, Vec<_>) =
             writes.into_iter().partition(|write| proposal.settles_together(&write.key));
-        let groups = coordinator.group_by_replicas(together, |write| write.slot).into_iter().map(accept_all).collect();
+        let cluster = ClusterView::of(&coordinator.replica);
+        let groups = cluster.group_by_replicas(together, |write| write.slot).into_iter().map(accept_all).collect();
         if let Some(participants) = proposal.large_participants() {
             for write in &mut single {
                 write.restrict_to(participants);
@@ -91,9 +93,10 @@ impl DistributedWrites {
     /// Takes the second step, and returns whether all keys are written.
     async fn write_keys(&mut self, coordinator: &ConsistentHashingKvStore) -> bool {
         let (mut part, mut single) = (std::mem::take(&mut self.groups), std::mem::take(&mut self.single).into_iter());
+        let cluster = ClusterView::of(&coordinator.replica);
         loop {
             let len = match self.is_large {
-                true => coordinator.part_len(single.as_slice().iter().map(KeyWrite::sent_bytes)),
+                true => cluster.part_len(single.as_slice().iter().map(KeyWrite::sent_bytes)),
                 false => single.len(),
             };
             let accept = |write| OperationState::accept(coordinator, write, &self.requesters);

@@ -10,9 +10,9 @@ use std::slice;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::cluster_view::ClusterView;
 use super::prepare::{LONG_BYTES, PreparedKey};
 use crate::codec::LARGE_BULK_BYTES;
-use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{Format, Payload, PayloadRef, PeerRequest, ReadValue, Summary, UpdateRequest};
 use crate::record::Record;
 use crate::replica::{MissedWrites, Replica};
@@ -62,28 +62,27 @@ struct Delivery {
 impl KeyWrite {
     /// The write of `content` after this prepare. All that takes time in proportion to a value happens here, outside
     /// of any lock. `None` if a large collection would have to be encoded, unless the thread `may_block`.
-    pub(in crate::coordinator) fn new(
-        coordinator: &ConsistentHashingKvStore,
+    pub(super) fn new(
+        cluster: &ClusterView<'_>,
         (slot, key): (Slot, Bytes),
         (value, expires_at): KeyContent,
         prepared: &PreparedKey,
         may_block: bool,
     ) -> Option<Self> {
-        let replica = &coordinator.replica;
-        let is_agreed = prepared.holder_count() >= usize::from(coordinator.quorum().update_quorum());
+        let is_agreed = prepared.holder_count() >= usize::from(cluster.topology.quorum.update_quorum());
         let newest = prepared.newest.as_ref();
         let before = newest.and_then(|newest| newest.value.as_ref()).and_then(ReadValue::whole);
         let delta = before.zip(value.as_ref()).and_then(|(before, after)| delta_of(before, after));
         let delivery = |(position, &node): (usize, &NodeNumber)| {
             let is_lacking = prepared.lacking[position];
             // A delta is refused without its base, so only a replica that is known to lack that needs it.
-            let may_lack = is_lacking || delta.is_none() || node == replica.number;
+            let may_lack = is_lacking || delta.is_none() || node == cluster.own;
             let gets_base = !is_agreed && newest.is_some() && !prepared.holders[position] && may_lack;
             Delivery { node, gets_base, gets_delta: delta.is_some() && (gets_base || !is_lacking), is_left_out: false }
         };
         let replicas: SmallVec<[Delivery; 5]> =
-            replica.topology.replicas(slot).iter().enumerate().map(delivery).collect();
-        let others = || replicas.iter().filter(|delivery| delivery.node != replica.number);
+            cluster.topology.replicas(slot).iter().enumerate().map(delivery).collect();
+        let others = || replicas.iter().filter(|delivery| delivery.node != cluster.own);
         let whole = value.as_ref().filter(|_| others().any(|other| !other.gets_delta));
         let sent_base = before.filter(|_| others().any(|other| other.gets_base));
         let is_slow = |value: &Value| matches!(value, Value::Tree(_)) && value.as_ref().byte_len() >= LARGE_BULK_BYTES;

@@ -28,14 +28,17 @@
 //! A replica that must refuse a copy because of that has the key *refreshed*: the coordinator of the same node runs an
 //! update that changes nothing, under a ballot above all that was promised.
 
+mod cluster_view;
 mod commit_record;
 mod distributed;
+mod driver;
 mod executor;
 mod forward;
 mod forwarding;
 pub(super) mod key_write;
 mod local;
 mod one_round;
+mod parts;
 pub(super) mod prepare;
 mod proposal;
 mod proposer;

@@ -9,6 +9,7 @@ use smallvec::{SmallVec, smallvec};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::cluster_view::ClusterView;
 use super::forward::REPLY_TIMEOUTS;
 use super::proposal::Proposal;
 use super::queue::UpdateGroup;
@@ -17,7 +18,7 @@ use super::replies::{PeerReplies, UpdateReply};
 use super::result::{failed, refused, refused_with, too_much_at_once};
 use super::round::Retries;
 use super::words::take_rewrite_mark;
-use super::{Action, LocalResult, Traits, Update, UpdateEngine, repair, slow};
+use super::{Action, LocalResult, Traits, Update, UpdateEngine, driver, repair, slow};
 use crate::codec::Protocol;
 use crate::coordinator::{QuorumError, TransactionError};
 use crate::peer::{Reason, UpdateResult};
@@ -53,11 +54,11 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             for mut proposal in proposals.extract_if(.., |proposal| proposal.has_values_to_fetch()) {
                 let (engine, retries) = (Arc::clone(&engine), retries.clone());
                 tasks.spawn(task::boxed(async move {
-                    proposal.fetch_values(&engine).await;
+                    driver::fetch_values(&engine, &mut proposal).await;
                     retries.push(&engine, proposal);
                 }));
             }
-            for proposal in proposals.extract_if(.., |proposal| proposal.is_slow) {
+            for proposal in proposals.extract_if(.., |proposal| proposal.is_slow()) {
                 tasks.spawn(task::boxed(slow::propose(Arc::clone(&engine), proposal, retries.clone())));
             }
             if !proposals.is_empty() {
@@ -77,9 +78,12 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
             }));
         }
         tokio::select! {
+            biased;
             () = engine.replica.forwarded.arrived.notified() => {}
             Some(_) = tasks.join_next() => {}
         }
+        // Tasks that have ended must not pile up while updates keep arriving.
+        while tasks.try_join_next().is_some() {}
     }
 }
 
@@ -133,7 +137,7 @@ impl UpdateEngine {
         }
         if is_alone {
             self.apply_local(&mut group.updates, false);
-        } else if let Err(error) = self.coordinator.check_key_count(group.keys.len())
+        } else if let Err(error) = ClusterView::of(&self.replica).check_key_count(group.keys.len())
             && !group.updates.iter().all(|update| update.command.traits.contains(Traits::DIVISIBLE))
         {
             group.updates.drain(..).for_each(|update| self.refuse(update, &error));
@@ -142,8 +146,11 @@ impl UpdateEngine {
             self.release_keys(&group.keys, false);
             return None;
         }
-        let mut proposal = Proposal::new(group, request_timeout);
-        proposal.is_slow |= is_alone;
+        let now = Instant::now();
+        let mut proposal = Proposal::new(group, request_timeout, now);
+        if is_alone {
+            proposal.become_slow(now);
+        }
         Some(proposal)
     }
 
@@ -162,7 +169,7 @@ impl UpdateEngine {
             return self.settling.end(&keys);
         }
         let group = UpdateGroup { keys: keys.iter().cloned().collect(), updates: smallvec![refresh(keys)] };
-        retries.push(self, Proposal::new(group, self.replica.config.request_timeout()));
+        retries.push(self, Proposal::new(group, self.replica.config.request_timeout(), Instant::now()));
     }
 
     /// Carries out updates of keys whose only replica is this node. Unless the thread `may_block`, a slow one and those
@@ -267,7 +274,7 @@ impl UpdateEngine {
 
     /// How many keys the updates of a group may name. The rest of what a transaction may have is for further keys.
     fn group_keys_max(&self) -> usize {
-        (self.coordinator.small_transaction_keys_max() / 4).clamp(1, GROUP_KEYS_MAX)
+        (ClusterView::of(&self.replica).small_transaction_keys_max() / 4).clamp(1, GROUP_KEYS_MAX)
     }
 
     /// Releases keys, so that the next updates of them can start.
@@ -290,6 +297,7 @@ async fn resend_replies(engine: Arc<UpdateEngine>) {
         changed.as_mut().enable();
         engine.replies.resend(&*engine.coordinator.peers, request_timeout * REPLY_TIMEOUTS);
         tokio::select! {
+            biased;
             () = changed => {}
             () = sleep(request_timeout) => {}
         }

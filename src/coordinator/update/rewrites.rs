@@ -1,5 +1,6 @@
 //! Has the updates of a client supersede earlier writes of unknown outcome (`writes/indeterminate_keys.rs`).
 
+use super::cluster_view::ClusterView;
 use super::{Traits, Update};
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::coordinator::writes::indeterminate_keys::{IndeterminateKeys, IndeterminateWrite};
@@ -19,8 +20,10 @@ impl<'a> Rewrites<'a> {
     pub(super) fn plan(coordinator: &'a ConsistentHashingKvStore, updates: &mut [Update]) -> Self {
         let (keys, mut writes) = (&coordinator.indeterminate_keys, Vec::new());
         if !keys.is_empty() {
-            for (position, update) in
-                updates.iter_mut().enumerate().filter(|(_, update)| !coordinator.is_large(update.keys.len()))
+            for (position, update) in updates
+                .iter_mut()
+                .enumerate()
+                .filter(|(_, update)| !ClusterView::of(&coordinator.replica).is_large(update.keys.len()))
             {
                 for write in update.keys.iter().filter_map(|key| keys.get(key)) {
                     update.traits |= Traits::REWRITE;

@@ -14,7 +14,9 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, sleep};
 
 use super::distributed::DistributedWrites;
-use super::proposal::{AttemptResult, LargeAttempt, NextWrites, Proposal};
+use super::driver;
+use super::parts::LargeAttempt;
+use super::proposal::{KeyVersions, Next, Proposal};
 use super::queued_update::{QueuedUpdate, ReplyTo};
 use super::replies::PeerReplies;
 use crate::coordinator::UpdateEngine;
@@ -22,6 +24,7 @@ use crate::coordinator::batch::Batch;
 use crate::coordinator::batch::operation_state::{Completion, OperationState};
 use crate::coordinator::writes::hint_collector::HintCollector;
 use crate::coordinator::writes::watermark_guard::WatermarkGuard;
+use crate::peer::UpdateResult;
 
 /// The proposals that wait for a round although they have their keys, mostly because they have to start again.
 #[derive(Clone, Default)]
@@ -112,7 +115,7 @@ impl Round<'_> {
     async fn prepare_large(&mut self) {
         for (place, proposal) in self.proposals.iter_mut().enumerate() {
             if let Some(proposal) = proposal.as_mut().filter(|proposal| proposal.is_large()) {
-                self.large.push((place, LargeAttempt::prepare(proposal, self.engine).await));
+                self.large.push((place, LargeAttempt::prepare(proposal, &self.engine.coordinator).await));
                 self.ready.push(place);
             }
         }
@@ -123,7 +126,8 @@ impl Round<'_> {
         let (mut keys, mut states) = (Vec::new(), Vec::new());
         for (place, proposal) in self.proposals.iter().enumerate() {
             let small = proposal.iter().filter(|proposal| !proposal.is_large());
-            let prepares = small.flat_map(|proposal| proposal.prepares(self.engine, 0..proposal.key_count()));
+            let prepares = small
+                .flat_map(|proposal| driver::prepares(&self.engine.coordinator, proposal, 0..proposal.key_count()));
             for (key, prepare) in prepares.enumerate() {
                 keys.push((place, Some(key)));
                 states.push(prepare);
@@ -136,16 +140,17 @@ impl Round<'_> {
 
     /// Finds the keys of each proposal, and begins its attempt. One that turns out slow, or has no update left, leaves the round.
     fn begin_attempts(&mut self) {
-        for proposal in
-            self.proposals.iter_mut().filter_map(|slot| slot.take_if(|proposal| !proposal.find_keys(self.engine)))
-        {
+        let leaves = |proposal: &mut Proposal| !driver::step(self.engine, |context| proposal.find_keys(context));
+        for proposal in self.proposals.iter_mut().filter_map(|slot| slot.take_if(leaves)) {
             let settles = proposal.settles();
             match proposal.is_empty() {
                 true => self.engine.release_keys(&proposal.into_parts().0, settles),
                 false => self.retries.push(self.engine, proposal),
             }
         }
-        self.proposals.iter_mut().flatten().for_each(|proposal| proposal.begin_attempt(self.engine));
+        driver::step(self.engine, |context| {
+            self.proposals.iter_mut().flatten().for_each(|proposal| proposal.begin_attempt(context));
+        });
     }
 
     fn send(&mut self, keys: Vec<(usize, Option<usize>)>, states: Vec<OperationState>) {
@@ -169,9 +174,8 @@ impl Round<'_> {
             let (mut keys, mut states) = (Vec::new(), Vec::new());
             for place in std::mem::take(&mut self.ready) {
                 let Some(proposal) = &mut self.proposals[place] else { continue };
-                let before = keys.len();
-                match proposal.compute_writes(self.engine) {
-                    NextWrites::Separate(writes) => {
+                match driver::step(self.engine, |context| proposal.advance(context)) {
+                    Next::WriteEach(writes) => {
                         for (key, write) in writes {
                             let requesters = proposal.requesters();
                             keys.push((place, Some(key)));
@@ -179,12 +183,11 @@ impl Round<'_> {
                             states.push(if proposal.is_of_one_key() { accept.with_inquiry() } else { accept });
                         }
                     }
-                    NextWrites::Distributed(writes) => {
+                    Next::WriteInSteps(writes) => {
                         let writes = DistributedWrites::new(&self.engine.coordinator, writes, proposal);
                         self.distributed.push((place, Box::pin(writes.write(&self.engine.coordinator))));
-                        continue;
                     }
-                    NextWrites::Together(writes) => {
+                    Next::WriteTogether(writes) => {
                         keys.push((place, None));
                         states.push(OperationState::accept_all(
                             &self.engine.coordinator,
@@ -192,9 +195,8 @@ impl Round<'_> {
                             &proposal.requesters(),
                         ));
                     }
-                }
-                if keys.len() == before {
-                    self.finish(place);
+                    Next::Retry => self.retry(place),
+                    Next::Reply(replies) => self.reply(place, replies),
                 }
             }
             if !keys.is_empty() {
@@ -204,17 +206,18 @@ impl Round<'_> {
         self.engine.send_all_replies(&mut self.replies, began);
     }
 
-    /// Answers a proposal's updates, or queues it to start again.
-    fn finish(&mut self, place: usize) {
-        let Some(mut proposal) = self.proposals[place].take() else { return };
-        proposal.resolve(self.engine);
-        // Until its replies are on their way, it counts as being at work.
-        let _large: Vec<_> = self.large.extract_if(.., |(other, _)| *other == place).collect();
-        let replies = match proposal.finish_attempt(self.engine) {
-            AttemptResult::Retry => return self.retries.push(self.engine, proposal),
-            AttemptResult::Reply(replies) => replies,
-        };
-        let (settles, replica) = (proposal.settles(), &self.engine.replica);
+    /// Queues a proposal to start again.
+    fn retry(&mut self, place: usize) {
+        let Some(proposal) = self.proposals[place].take() else { return };
+        self.retries.push(self.engine, proposal);
+        self.large.retain(|(other, _)| *other != place);
+    }
+
+    /// Answers a proposal's updates, and releases its keys.
+    fn reply(&mut self, place: usize, replies: Vec<(UpdateResult, KeyVersions)>) {
+        let Some(proposal) = self.proposals[place].take() else { return };
+        let replica = &self.engine.replica;
+        let settles = proposal.settles();
         let (keys, updates) = proposal.into_parts();
         let now = replica.wall.now();
         for (QueuedUpdate { reply_to, .. }, (result, versions)) in updates.into_iter().zip(replies) {
@@ -232,6 +235,8 @@ impl Round<'_> {
             }
         }
         self.engine.release_keys(&keys, settles);
+        // Until its replies are on their way, a large transaction counts as being at work.
+        self.large.retain(|(other, _)| *other != place);
     }
 
     /// Waits for a response, and handles all that have arrived.

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::cluster_view::ClusterView;
 use crate::coordinator::UpdateEngine;
 use crate::peer::{PeerMessage, PeerReply, PeerRequest, TransactionRequest};
 use crate::ring::Slot;
@@ -55,12 +56,11 @@ impl UpdateEngine {
             && !records.iter().any(|record| is_large_record(record))
             && records.iter().all(|record| replica.store.has_old_intent(record, age_ms, now));
         // Keys with the same replicas may have been written together, without the commit record.
-        let (groups, count) =
-            (self.coordinator.group_by_replicas(others.iter().copied(), |key| Slot::of_key(key)), others.len());
+        let groups = ClusterView::of(replica).group_by_replicas(others.iter().copied(), |key| Slot::of_key(key));
         let mut left_out: Vec<Bytes> =
             groups.into_iter().filter(|keys| !has_quorums(keys)).flatten().cloned().collect();
         left_out.sort_unstable();
-        (may_leave_out && left_out.len() < count).then_some(left_out)
+        (may_leave_out && left_out.len() < others.len()).then_some(left_out)
     }
 }
 

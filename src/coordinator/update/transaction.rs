@@ -4,15 +4,13 @@
 //! keys. Each replica then accepts the writes of all keys in one step, so they are one write with one set of acks.
 //! `store/updates/intents.rs` has the rules, and `update/distributed.rs` those for keys with different replicas.
 
-use std::collections::BTreeMap;
 use std::sync::OnceLock;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::cluster_view::ClusterView;
 use super::key_write::KeyWrite;
-use crate::config::TRANSACTION_KEYS_MAX;
 use crate::coordinator::ConsistentHashingKvStore;
 use crate::peer::{PeerMessage, PeerRequest, TransactionRequest};
 use crate::ring::{NodeNumber, Slot};
@@ -20,14 +18,6 @@ use crate::version::Version;
 
 /// How much a distributed transaction may send in its commit record: the deltas of long values, and other values whole.
 pub(super) const RECORDED_BYTES_MAX: usize = 64 << 20;
-
-/// How many keys a transaction may send at once for each millisecond of `request_timeout`. Each of its rounds has to end within
-/// that time, and one that never does could not be settled either. With more keys it is *large*, and travels in parts.
-const KEYS_PER_TIMEOUT_MS: usize = 25;
-/// The most keys of a part. They take a node a few milliseconds.
-const PART_KEYS_MAX: usize = 1024;
-/// A part ends with the key or write with which it has so many bytes.
-const PART_BYTES: usize = 512 << 10;
 
 /// The keys of a transaction that is being prepared.
 #[derive(Debug)]
@@ -92,13 +82,7 @@ impl ConsistentHashingKvStore {
     /// # Errors
     /// The reason why not.
     pub fn check_transaction(&self, slots: &[Slot]) -> Result<(), TransactionError> {
-        if slots.iter().all(|slot| *slot == slots[0]) {
-            return Ok(());
-        }
-        match self.allows_commit_records() || self.have_same_replicas(slots.iter().copied()) {
-            true => Ok(()),
-            false => Err(TransactionError::DifferentReplicas),
-        }
+        ClusterView::of(&self.replica).check_transaction(slots)
     }
 
     /// Whether keys in these slots can be updated at once, all or none of them, whatever the size of their values.
@@ -107,67 +91,9 @@ impl ConsistentHashingKvStore {
         self.have_same_replicas(slots.iter().copied())
     }
 
-    /// How many keys a transaction can send at once.
-    pub(super) fn keys_at_once(&self) -> usize {
-        let timeout_ms = usize::try_from(self.replica.config.request_timeout_ms).unwrap_or(usize::MAX);
-        timeout_ms.saturating_mul(KEYS_PER_TIMEOUT_MS)
-    }
-
-    /// Whether transactions can have a commit record, which they need for keys with different replicas and to travel in parts.
-    fn allows_commit_records(&self) -> bool {
-        let quorum = self.quorum();
-        quorum.replicas > 1 && 2 * quorum.write > quorum.replicas
-    }
-
-    /// Whether a transaction of so many keys travels in parts.
-    pub(super) fn is_large(&self, keys: usize) -> bool {
-        let small_keys_max = match self.replica.limits.part_keys.load(Ordering::Relaxed) {
-            0 => self.keys_at_once(),
-            keys => keys,
-        };
-        keys > small_keys_max && self.allows_commit_records()
-    }
-
-    /// How many of the next items, which have these sizes, make a part.
-    pub(super) fn part_len(&self, sizes: impl Iterator<Item = usize>) -> usize {
-        let keys_max = match self.replica.limits.part_keys.load(Ordering::Relaxed) {
-            0 => PART_KEYS_MAX.min(self.keys_at_once()),
-            keys => keys,
-        };
-        let sizes_before = sizes.take(keys_max).scan(0, |sum, size| Some(std::mem::replace(sum, *sum + size)));
-        sizes_before.take_while(|&bytes| bytes < PART_BYTES).count()
-    }
-
-    /// How many keys a transaction may have without parts.
-    pub(super) fn small_transaction_keys_max(&self) -> usize {
-        match self.replica.limits.keys_max.load(Ordering::Relaxed) {
-            0 => self.keys_at_once(),
-            keys => keys.min(self.keys_at_once()),
-        }
-    }
-
-    /// Checks that a transaction may have so many keys.
-    pub(super) fn check_key_count(&self, keys: usize) -> Result<(), TransactionError> {
-        let keys_max = match self.replica.limits.keys_max.load(Ordering::Relaxed) {
-            0 if keys > self.keys_at_once() && self.allows_commit_records() => {
-                usize::try_from(TRANSACTION_KEYS_MAX.max).unwrap_or(usize::MAX)
-            }
-            0 => self.keys_at_once(),
-            keys_max => keys_max,
-        };
-        if keys <= keys_max {
-            return Ok(());
-        } else if self.allows_commit_records() || self.replica.limits.keys_max.load(Ordering::Relaxed) > 0 {
-            return Err(TransactionError::TooManyKeys(keys_max));
-        }
-        Err(TransactionError::TooManyKeysAtOnce(keys_max))
-    }
-
     /// Whether the same nodes keep all these slots.
     pub(crate) fn have_same_replicas(&self, slots: impl IntoIterator<Item = Slot>) -> bool {
-        let mut replicas = slots.into_iter().map(|slot| self.replicas_of([slot]));
-        self.replica.topology.is_fully_replicated()
-            || replicas.next().is_none_or(|first| replicas.all(|other| other == first))
+        ClusterView::of(&self.replica).have_same_replicas(slots)
     }
 
     /// The nodes that keep any of these slots, in the order of their numbers.
@@ -175,24 +101,7 @@ impl ConsistentHashingKvStore {
         &self,
         slots: impl IntoIterator<Item = Slot>,
     ) -> SmallVec<[NodeNumber; 5]> {
-        let mut nodes = SmallVec::<[NodeNumber; 5]>::new();
-        for slot in slots {
-            for node in self.replica.topology.replicas(slot).as_slice() {
-                if let Err(place) = nodes.binary_search(node) {
-                    nodes.insert(place, *node);
-                }
-            }
-        }
-        nodes
-    }
-
-    /// Sorts items into groups whose slots have the same replicas.
-    pub(super) fn group_by_replicas<T>(&self, items: impl IntoIterator<Item = T>, slot: fn(&T) -> Slot) -> Vec<Vec<T>> {
-        let mut groups = BTreeMap::<_, Vec<T>>::new();
-        for item in items {
-            groups.entry(self.replicas_of([slot(&item)])).or_default().push(item);
-        }
-        groups.into_values().collect()
+        ClusterView::of(&self.replica).replicas_of(slots)
     }
 
     /// Tells a transaction's participants that all or none of its writes are certain to stay, and whether it has settled

@@ -17,7 +17,7 @@ use super::run::RunResult;
 use super::time_readings::TimeReadings;
 use super::working_copy::WorkingCopy;
 use super::{Traits, Update, UpdateEngine, UpdateRef};
-use crate::handler::{CurrentValue, Interruption};
+use crate::handler::{Change, CurrentValue, Interruption};
 use crate::peer::ChangedSlots;
 use crate::pubsub::OwnedMessage;
 use crate::ring::Slot;
@@ -41,7 +41,6 @@ pub(super) struct Workspace {
     pub(super) outputs: Vec<Output>,
     /// What they publish, in their order.
     pub(super) messages: Vec<OwnedMessage>,
-    began: Instant,
     reply_bytes: usize,
 }
 
@@ -85,7 +84,6 @@ impl Workspace {
             has_changes: false,
             outputs: Vec::new(),
             messages: Vec::new(),
-            began: Instant::now(),
             reply_bytes: 0,
         }
     }
@@ -100,25 +98,40 @@ impl Workspace {
         self.keys.iter().filter_map(|key| Some((&key.name, key.copy.change()?)))
     }
 
-    /// Computes the next update of the group. `may_block` is that of [`RunScope`].
+    /// Computes the updates of the group. `may_block` is that of [`RunScope`].
     ///
     /// # Errors
-    /// It has no output.
+    /// Why the first update without an output has none.
     pub(super) fn compute(
         &mut self,
         engine: &UpdateEngine,
-        QueuedUpdate { command: update, listings, .. }: &QueuedUpdate,
+        updates: &[QueuedUpdate],
         may_block: bool,
         times: &TimeReadings,
     ) -> Result<(), Stop> {
-        if !self.outputs.is_empty() && self.is_full(0) {
+        let began = Instant::now();
+        for update in updates {
+            let scope = RunScope { times: Some(times), ..engine.scope(may_block, &update.listings) };
+            self.compute_update(engine, &update.command, scope, began)?;
+        }
+        Ok(())
+    }
+
+    /// Computes the next update of a group whose computation `began` then.
+    fn compute_update(
+        &mut self,
+        engine: &UpdateEngine,
+        update: &Update,
+        scope: RunScope<'_>,
+        began: Instant,
+    ) -> Result<(), Stop> {
+        if !self.outputs.is_empty() && self.is_full(0, began) {
             return Err(Stop::GroupIsFull);
         }
-        let (mut output, scope) =
-            (Output::default(), RunScope { times: Some(times), ..engine.scope(may_block, listings) });
+        let mut output = Output::default();
         update.begin_reply(&mut output.reply);
         for (number, member) in update.members().iter().enumerate() {
-            if number > 0 && self.is_full(output.reply.len()) {
+            if number > 0 && self.is_full(output.reply.len(), began) {
                 return Err(Stop::SeriesIsTooLong);
             }
             self.compute_member(engine, member, scope, &mut output).map_err(Stop::Interrupted)?;
@@ -129,8 +142,8 @@ impl Workspace {
         Ok(())
     }
 
-    fn is_full(&self, more_reply_bytes: usize) -> bool {
-        self.reply_bytes + more_reply_bytes > REPLY_BYTES_MAX || self.began.elapsed() > GROUP_TIME_MAX
+    fn is_full(&self, more_reply_bytes: usize, began: Instant) -> bool {
+        self.reply_bytes + more_reply_bytes > REPLY_BYTES_MAX || began.elapsed() > GROUP_TIME_MAX
     }
 
     /// Runs an update that is no series until it has had all its keys, and applies its changes.
@@ -162,15 +175,20 @@ impl Workspace {
             output.changed_slots.push(update.slot);
         }
         for (key, change) in result.changes {
-            let key = &mut self.keys[positions[key]];
-            key.copy.apply(change, now);
-            if output.changed_slots.last() != Some(&key.slot) {
-                output.changed_slots.push(key.slot);
-            }
-            self.has_changes = true;
+            self.apply(positions[key], change, output);
         }
         self.messages.extend(result.messages);
         Ok(())
+    }
+
+    /// Changes the key at this position, for the update that has this output.
+    pub(super) fn apply(&mut self, position: usize, change: Change, output: &mut Output) {
+        let key = &mut self.keys[position];
+        key.copy.apply(change, self.now);
+        if output.changed_slots.last() != Some(&key.slot) {
+            output.changed_slots.push(key.slot);
+        }
+        self.has_changes = true;
     }
 
     /// One run of an update on the keys at these positions.
@@ -191,7 +209,8 @@ impl Workspace {
         update.with_ref(|update| engine.run_on(&UpdateRef { keys: &names, ..*update }, &current, scope, self.now, out))
     }
 
-    fn find(&self, name: &[u8]) -> Option<usize> {
+    /// The position of a key.
+    pub(super) fn find(&self, name: &[u8]) -> Option<usize> {
         self.keys[..self.given]
             .binary_search_by(|key| key.name[..].cmp(name))
             .ok()

@@ -76,7 +76,7 @@ impl Table {
 }
 
 impl Adoptions {
-    pub(in crate::replica) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         let table = Table { entries: FnvHashMap::default(), order: VecDeque::new(), complete_since: now };
         Self { abandoned: AtomicUsize::new(0), table: Mutex::new(table) }
     }

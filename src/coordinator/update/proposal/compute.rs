@@ -10,13 +10,13 @@ use bytes::Bytes;
 use foldhash::HashSet;
 use tokio::time::Instant;
 
-use super::{KeyState, Proposal, ProposalKey};
+use super::{Effect, KeyState, Pace, Proposal, ProposalKey, StepContext};
+use crate::coordinator::Action;
 use crate::coordinator::update::prepare::PrepareOptions;
 use crate::coordinator::update::queued_update::Company;
 use crate::coordinator::update::result::too_much_at_once;
 use crate::coordinator::update::working_copy::WorkingCopy;
 use crate::coordinator::update::workspace::{Stop, Workspace};
-use crate::coordinator::{Action, UpdateEngine};
 use crate::handler::Interruption;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
@@ -37,21 +37,20 @@ enum Values {
 impl Proposal {
     /// Before the first attempt of a group with open updates, and the first of a slow one: computes it on this node's own copies,
     /// and takes the keys that it needs according to these. So no promise runs out while it is computed. False: no attempt follows here, because it is slow or no update is left.
-    pub(super) fn predict(&mut self, engine: &UpdateEngine) -> bool {
-        let has_copy = |key: &ProposalKey| {
-            engine.coordinator.is_replica(key.slot) || engine.replica.value_cache.get(&key.name).is_some()
-        };
+    pub(super) fn predict(&mut self, context: &mut StepContext<'_>) -> bool {
+        let has_copy =
+            |key: &ProposalKey| context.cluster.is_replica(key.slot) || context.cache.get(&key.name).is_some();
         let has_copies = || self.keys.iter().all(has_copy);
-        let is_wanted = match self.is_slow {
-            true => self.computed.is_none() && (self.slow_rereads > 0 || has_copies()),
-            false => self.attempts == 0 && self.has_open_update(),
+        let is_wanted = match self.pace {
+            Pace::Slow { rereads } => self.computation.latest.is_none() && (rereads > 0 || has_copies()),
+            Pace::Quick => self.attempts.count == 0 && self.has_open_update(),
         };
         if !is_wanted {
             return true;
         }
-        let Some(workspace) = self.compute(engine, Values::OwnCopies, engine.replica.wall.now()) else { return false };
-        self.began = Instant::now();
-        self.computed = self.take_further_keys(engine, &workspace).then_some(workspace);
+        let Some(workspace) = self.compute(context, Values::OwnCopies, context.now.wall) else { return false };
+        self.restart_deadline(context.now.instant);
+        self.computation.latest = self.take_further_keys(context, &workspace).then_some(workspace);
         !self.updates.is_empty()
     }
 
@@ -61,29 +60,33 @@ impl Proposal {
 
     /// Gives the keys, all of which were read, the values that the updates leave. False: the attempt has ended without effect,
     /// because an update is slow or needs more keys.
-    pub(super) fn apply_updates(&mut self, engine: &UpdateEngine) -> bool {
-        let is_slow = self.is_slow && !self.settles;
-        let confirmed = self
-            .computed
-            .take()
-            .filter(|_| self.has_open_update() || is_slow)
-            .filter(|workspace| self.confirms(workspace, engine.replica.wall.now()));
+    pub(super) fn apply_updates(&mut self, context: &mut StepContext<'_>) -> bool {
+        let was_predicted = self.has_open_update() || self.is_slow() && !self.settles();
+        let confirmed = match self.computation.latest.take() {
+            Some(workspace) if was_predicted && self.confirms(&workspace, context.now.wall) => Some(workspace),
+            _ => None,
+        };
         // The value cache has its values now, so it is computed before the next attempt. The promises of a large one last.
-        if is_slow && confirmed.is_none() && !self.is_large() && self.slow_rereads < SLOW_REREADS_MAX {
-            self.slow_rereads += 1;
+        if let Pace::Slow { rereads } = self.pace
+            && rereads < SLOW_REREADS_MAX
+            && confirmed.is_none()
+            && !self.settles()
+            && !self.is_large()
+        {
+            self.pace = Pace::Slow { rereads: rereads + 1 };
             return self.end_attempt();
         }
         let workspace = confirmed.or_else(|| {
-            let now = self.repeated_time.unwrap_or_else(|| engine.replica.wall.now());
-            self.compute(engine, Values::Prepared, now)
+            let now = self.computation.repeated_time.unwrap_or(context.now.wall);
+            self.compute(context, Values::Prepared, now)
         });
-        self.repeated_time = None;
+        self.computation.repeated_time = None;
         let Some(workspace) = workspace else { return self.end_attempt() };
         if workspace.assumptions().any(|(name, _)| self.position_of(name).is_none()) {
-            let has_all = self.take_further_keys(engine, &workspace);
+            let has_all = self.take_further_keys(context, &workspace);
             // Keys that differ in each run may be named after the time.
-            self.repeated_time = (has_all && self.extensions > 1).then_some(workspace.now);
-            self.computed = has_all.then_some(workspace);
+            self.computation.repeated_time = (has_all && self.computation.extensions > 1).then_some(workspace.now);
+            self.computation.latest = has_all.then_some(workspace);
             return self.end_attempt();
         }
         for (name, changed) in workspace.changes() {
@@ -91,10 +94,11 @@ impl Proposal {
             if let ProposalKey { state: KeyState::Seen { content, .. }, is_changed, is_settled_alone, .. } =
                 &mut self.keys[position]
             {
-                (*content, *is_changed) = (changed.clone(), !*is_settled_alone);
+                *content = changed.clone();
+                *is_changed = !*is_settled_alone;
             }
         }
-        self.computed = Some(workspace);
+        self.computation.latest = Some(workspace);
         true
     }
 
@@ -108,21 +112,23 @@ impl Proposal {
     }
 
     /// Computes as many of the first updates as can be, and puts the others back. `None` if the first cannot be computed here.
-    fn compute(&mut self, engine: &UpdateEngine, values: Values, now: UnixMs) -> Option<Workspace> {
-        self.times.begin(self.repeated_time.is_some());
+    fn compute(&mut self, context: &mut StepContext<'_>, values: Values, now: UnixMs) -> Option<Workspace> {
+        self.computation.times.begin(self.computation.repeated_time.is_some());
         loop {
             let copy = |key: &ProposalKey| match &key.state {
                 KeyState::Seen { prepared, content } if values == Values::Prepared => {
                     WorkingCopy::of_content(content.clone(), prepared.base())
                 }
-                _ => WorkingCopy::of_record(engine.replica.likely_record(key.slot, &key.name, now)),
+                _ => WorkingCopy::of_record(context.host.likely_record(key.slot, &key.name, now)),
             };
             let mut workspace =
                 Workspace::new(self.keys.iter().map(|key| (key.name.clone(), key.slot, copy(key))), now);
-            let computed =
-                self.updates.iter().try_for_each(|update| workspace.compute(engine, update, self.is_slow, &self.times));
-            let (Err(stop), place) = (computed, workspace.outputs.len()) else { return Some(workspace) };
-            self.leave_out(engine, place, stop);
+            let (computed, ended) =
+                context.host.compute(&mut workspace, &self.updates, self.is_slow(), &self.computation.times);
+            context.now = ended;
+            let Err(stop) = computed else { return Some(workspace) };
+            let place = workspace.outputs.len();
+            self.leave_out(context, place, stop);
             if stop == Stop::GroupIsFull {
                 return Some(workspace);
             } else if place == 0 {
@@ -132,43 +138,43 @@ impl Proposal {
     }
 
     /// Ends the group before the update at `place`, which was stopped. The others do not wait for a slow one.
-    fn leave_out(&mut self, engine: &UpdateEngine, place: usize, stop: Stop) {
+    fn leave_out(&mut self, context: &mut StepContext<'_>, place: usize, stop: Stop) {
         let is_series = matches!(self.updates[place].command.action, Action::Series(_));
         let company = match stop {
             Stop::GroupIsFull => Company::Any,
             _ if is_series && place == 0 => {
-                engine.end(self.updates.remove(0), too_much_at_once());
-                return self.put_back_from(engine, 0);
+                context.effects.push(Effect::Refuse(self.updates.remove(0).into(), too_much_at_once()));
+                return self.put_back_from(context, 0);
             }
             Stop::Interrupted(Interruption::TooSlow) if !is_series => Company::Slow,
             Stop::Interrupted(_) | Stop::SeriesIsTooLong => Company::NoneBefore,
         };
         self.updates[place].company = company;
         if self.updates.len() == 1 {
-            (self.is_slow, self.began) = (true, Instant::now());
+            self.become_slow(context.now.instant);
         } else {
-            self.put_back_from(engine, place);
+            self.put_back_from(context, place);
         }
     }
 
     /// Has the members of a group proposed again one by one, or a series in smaller ones, since a limit or a failure may be that
     /// of only some of them. False if it is a single update, with no keys of members that have left.
-    pub(super) fn divide(&mut self, engine: &UpdateEngine) -> bool {
+    pub(super) fn divide(&mut self, context: &mut StepContext<'_>) -> bool {
         if self.first_members == 1 {
             if !matches!(self.updates[0].command.action, Action::Series(_)) {
                 return false;
             }
-            engine.end(self.updates.remove(0), too_much_at_once());
+            context.effects.push(Effect::Refuse(self.updates.remove(0).into(), too_much_at_once()));
         }
         self.updates.iter_mut().for_each(|update| update.company = Company::Alone);
-        self.put_back_from(engine, 0);
+        self.put_back_from(context, 0);
         true
     }
 
     /// Puts the updates from `place` on back into their queues, where they are the next.
-    fn put_back_from(&mut self, engine: &UpdateEngine, place: usize) {
-        self.computed = None;
-        engine.queues.put_back(self.updates.drain(place..));
+    fn put_back_from(&mut self, context: &mut StepContext<'_>, place: usize) {
+        self.computation.latest = None;
+        context.effects.push(Effect::PutBack(self.updates.drain(place..).collect()));
     }
 
     pub(super) fn position_of(&self, name: &Bytes) -> Option<usize> {
@@ -177,8 +183,9 @@ impl Proposal {
 
     /// Takes the keys that the updates have used without naming them. False if the group has to end before one of them, which
     /// then waits for its keys.
-    fn take_further_keys(&mut self, engine: &UpdateEngine, workspace: &Workspace) -> bool {
-        let (coordinator, mut added, mut taken) = (&engine.coordinator, Vec::new(), HashSet::default());
+    fn take_further_keys(&mut self, context: &mut StepContext<'_>, workspace: &Workspace) -> bool {
+        let mut added = Vec::new();
+        let mut taken = HashSet::default();
         let mut outputs = workspace.outputs.iter().zip(&self.updates);
         let stopped = outputs.position(|(output, update)| {
             let mut names = output.further_keys.clone();
@@ -187,42 +194,37 @@ impl Proposal {
                 return false;
             }
             let slots: Vec<Slot> = names.iter().map(|name| Slot::of_key(name)).collect();
-            let may_take = coordinator
-                .check_transaction(&ascending_slots(slots.iter().copied().chain([self.keys[0].slot])))
-                .is_ok()
-                && coordinator.check_key_count(self.keys.len() + taken.len()).is_ok()
-                && engine.queues.try_acquire(&names, update.arrived_at);
-            let options = PrepareOptions::TENTATIVE;
-            added.extend(
-                names
-                    .into_iter()
-                    .zip(slots)
-                    .filter(|_| may_take)
-                    .map(|(name, slot)| ProposalKey::new(slot, name, options)),
-            );
+            let all_slots = ascending_slots(slots.iter().copied().chain([self.keys[0].slot]));
+            let may_take = context.cluster.check_transaction(&all_slots).is_ok()
+                && context.cluster.check_key_count(self.keys.len() + taken.len()).is_ok()
+                && context.host.try_acquire(&names, update.arrived_at);
+            if may_take {
+                let key = |(name, slot)| ProposalKey::new(slot, name, PrepareOptions::TENTATIVE);
+                added.extend(names.into_iter().zip(slots).map(key));
+            }
             !may_take
         });
         if !added.is_empty() {
             self.keys.extend(added);
             self.keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-            self.extensions += 1;
+            self.computation.extensions += 1;
         }
         match stopped {
             None => return true,
             Some(0) => {
                 let mut update = self.updates.remove(0);
                 update.command.keys.extend(workspace.outputs[0].further_keys.iter().cloned());
-                self.put_back_from(engine, 0);
-                engine.enqueue_incomplete(update);
+                self.put_back_from(context, 0);
+                context.effects.push(Effect::AwaitKeys(update.into()));
             }
-            Some(place) => self.put_back_from(engine, place),
+            Some(place) => self.put_back_from(context, place),
         }
         false
     }
 
     /// Ends the attempt, whose writes take long to make. The next one runs on a thread that serves no clients.
-    pub(super) fn repeat_slowly(&mut self) {
-        (self.is_slow, self.began) = (true, Instant::now());
+    pub(super) fn repeat_slowly(&mut self, now: Instant) {
+        self.become_slow(now);
         self.end_attempt();
     }
 

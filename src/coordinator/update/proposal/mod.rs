@@ -1,11 +1,32 @@
 //! A group of updates in the rounds of their proposer: a plain state machine.
+//!
+//! A [`Proposal`] sends nothing and reads no clock. Each step gets the time and the state of its node in a [`StepContext`],
+//! and leaves its [`Effect`]s there. `../round.rs` takes it through these steps in each attempt:
+//!
+//! | step | what the proposal does | what the caller does next |
+//! |---|---|---|
+//! | [`Proposal::find_keys`] | predicts which keys it needs | goes on, unless it has become slow or empty |
+//! | [`Proposal::begin_attempt`] | chooses the [`Kind`] of the attempt | sends the prepares, at once or in [`Parts`] |
+//! | [`Proposal::complete`] | notes the result of each prepare | goes on after the last one |
+//! | [`Proposal::advance`] | computes the updates | sends the writes, unless the attempt has ended |
+//! | [`Proposal::complete`] | notes the result of each write | goes on after the last one |
+//! | [`Proposal::advance`] | ends the attempt | replies, or begins again after a pause |
+//!
+//! `tests.rs` has a transcript for each kind.
 
+mod attempts;
 mod cached;
 mod compute;
 mod conclusion;
+mod context;
 mod key;
+mod kind;
 mod large;
 mod recording;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
 mod transaction;
 
 use std::sync::Arc;
@@ -19,97 +40,79 @@ use super::queue::UpdateGroup;
 use super::queued_update::{Company, QueuedUpdate, ReplyTo};
 use super::time_readings::TimeReadings;
 use super::workspace::Workspace;
-use crate::coordinator::batch::operation_state::{Completion, OperationState};
+use crate::coordinator::batch::operation_state::Completion;
 use crate::coordinator::update::key_write::KeyWrite;
 use crate::coordinator::update::prepare::PrepareOptions;
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
-use crate::coordinator::{Action, Traits, Update, UpdateEngine};
+use crate::coordinator::{Action, Traits, Update};
 use crate::mutation::{Mutation, is_on};
+use crate::peer::UpdateResult;
 use crate::ring::{NodeNumber, Slot};
 use crate::time::UnixMs;
 use crate::version::Version;
 
-pub(super) use conclusion::AttemptResult;
-pub(super) use large::LargeAttempt;
+pub(super) use context::{Effect, Host, KeysToSettle, Moment, PeerState, StepContext};
+pub(super) use large::Parts;
 
-use conclusion::PAUSE_DIVISOR_FIRST;
+use attempts::Attempts;
 use key::{KeyState, ProposalKey, Rewrite};
-
-/// A proposal of more keys runs on a thread that serves no clients.
-const QUICK_KEYS_MAX: usize = 10_000;
+use kind::{Kind, Pace, Phase, Purpose, Settlement};
 
 /// Updates that are proposed together, and their progress.
-#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct Proposal {
+    purpose: Purpose,
+    kind: Kind,
+    phase: Phase,
+    pace: Pace,
+    /// Sorted by name.
     keys: SmallVec<[ProposalKey; 1]>,
+    /// The one among them that is its commit record, if it has one.
+    own_record: Option<Bytes>,
     updates: SmallVec<[QueuedUpdate; 1]>,
-    /// The latest computation of the updates. Its outputs count once its changes are written.
-    computed: Option<Workspace>,
-    attempts: usize,
     /// How many updates it has begun with.
     first_members: usize,
-    /// Whether its attempts need a thread that serves no clients.
-    pub(super) is_slow: bool,
-    /// How many of its slow attempts have ended because the replicas showed other values than it was computed on.
-    slow_rereads: u8,
-    /// How often keys were added.
-    extensions: usize,
-    /// The time of the last computation, if the next one has to use it again.
-    repeated_time: Option<UnixMs>,
-    times: TimeReadings,
-    /// Set if the keys are prepared under one ballot and written together.
-    transaction: Option<Arc<TransactionKeys>>,
-    settles: bool,
-    /// If it settles: the keys that it was asked to, in order. Those of large transactions are not among them.
-    requested: Vec<Bytes>,
-    /// Whether it has a commit record, because the keys have different replicas or are too many.
-    is_distributed: bool,
-    /// Whether its changes are too large for such a record, and its command lets the keys be written one by one.
-    is_too_large_to_record: bool,
-    /// The key of that record.
-    own_record: Option<Bytes>,
-    /// Whether the current attempt only writes a base again, and the updates follow in the next one.
-    is_preliminary: bool,
-    /// The keys that it does not settle, as they have no quorum, in order; and what stays of commit records for them.
-    left_out: Vec<Bytes>,
-    remainders: Vec<(Bytes, Bytes)>,
+    computation: Computation,
+    attempts: Attempts,
     /// The bases of the current attempt that too few replicas have shown.
     adopted: SmallVec<[Version; 1]>,
-    overtaken: Overtaken,
-    /// What was in the way of the last attempt.
-    last_conflict: Option<Version>,
-    /// How many operations of the current step are not done.
+    /// How many operations of the current phase are not done.
     awaited: usize,
-    began: Instant,
-    attempt_began: Instant,
-    /// The pause before the next attempt, and the one after the next conflict.
-    pause: Duration,
-    next_pause: Duration,
 }
 
-/// The attempts that have found a plain write above their ballot.
+/// What is kept from one computation of the updates to the next.
 #[derive(Default)]
-struct Overtaken {
-    count: u32,
-    /// Whether the last attempt is one of them.
-    is_recent: bool,
+struct Computation {
+    /// The latest one. Its outputs count once its changes are written.
+    latest: Option<Workspace>,
+    /// How often keys were added.
+    extensions: usize,
+    /// The time of the latest one, if the next one has to use it again.
+    repeated_time: Option<UnixMs>,
+    times: TimeReadings,
 }
 
 /// The write of one key, with its position in the proposal.
 pub(super) type SeparateWrite = (usize, KeyWrite);
 
-/// What follows from the values that were read.
-pub(super) enum NextWrites {
-    /// These keys are written, each by itself. Without any, the attempt has ended.
-    Separate(Vec<SeparateWrite>),
-    /// These keys are written all at once.
-    Together(TransactionWrites),
-    /// These keys, commit records among them, are written in steps.
-    Distributed(TransactionWrites),
+/// Keys, each with its slot and a version.
+pub(super) type KeyVersions = SmallVec<[(Slot, Bytes, Version); 1]>;
+
+/// What the caller does after [`Proposal::advance`].
+pub(super) enum Next {
+    /// It writes these keys, each by itself.
+    WriteEach(Vec<SeparateWrite>),
+    /// It writes these keys all at once.
+    WriteTogether(TransactionWrites),
+    /// It writes these keys, commit records among them, in the steps of a distributed transaction.
+    WriteInSteps(TransactionWrites),
+    /// It begins another attempt after [`Proposal::pause`].
+    Retry,
+    /// It sends these results of the updates, in order, each with the versions that its update has left. The proposal has ended.
+    Reply(Vec<(UpdateResult, KeyVersions)>),
 }
 
 impl Proposal {
-    pub(super) fn new(group: UpdateGroup, request_timeout: Duration) -> Self {
+    pub(super) fn new(group: UpdateGroup, request_timeout: Duration, now: Instant) -> Self {
         let UpdateGroup { keys, updates } = group;
         // A single command that is proposed locally is a deletion, which does not look at what it deletes.
         let is_deletion = |update: &Update| {
@@ -117,63 +120,59 @@ impl Proposal {
         };
         let needs_value = !updates.iter().flat_map(|update| update.command.members()).all(is_deletion);
         let settles = keys.len() > 1 && updates[0].command.action == Action::Refresh;
-        let (is_slow, first_members) = (updates[0].company == Company::Slow, updates.len());
         // Others wait for a transaction to be settled, so that does not give way to them.
         let options = PrepareOptions { force: settles, needs_value, ..PrepareOptions::TENTATIVE };
         let is_repaired = updates.iter().any(|update| update.command.action == Action::Repair);
-        let (rewrite, began) = (if is_repaired { Rewrite::IfLacking } else { Rewrite::Never }, Instant::now());
-        let first = (updates[0].command.keys.first().cloned(), updates[0].command.slot);
+        let rewrite = if is_repaired { Rewrite::IfLacking } else { Rewrite::Never };
+        let first = &updates[0].command;
         let key = |name: Bytes| {
-            let slot = if first.0.as_ref() == Some(&name) { first.1 } else { Slot::of_key(&name) };
+            let slot = if first.keys.first() == Some(&name) { first.slot } else { Slot::of_key(&name) };
             ProposalKey { rewrite, ..ProposalKey::new(slot, name, options) }
         };
+        let purpose = if settles {
+            let keys = KeysToSettle { requested: keys.to_vec(), ..KeysToSettle::default() };
+            Purpose::Settle(Box::new(Settlement { keys, remainders: Vec::new() }))
+        } else {
+            Purpose::Update
+        };
         Self {
-            settles,
-            requested: if settles { keys.to_vec() } else { Vec::new() },
+            purpose,
+            kind: Kind::Separate,
+            phase: Phase::Idle,
+            pace: if updates[0].company == Company::Slow { Pace::Slow { rereads: 0 } } else { Pace::Quick },
             keys: keys.into_iter().map(key).collect(),
-            updates,
-            computed: None,
-            attempts: 0,
-            first_members,
-            is_slow,
-            slow_rereads: 0,
-            extensions: 0,
-            repeated_time: None,
-            times: TimeReadings::default(),
-            transaction: None,
-            is_distributed: false,
-            is_too_large_to_record: false,
             own_record: None,
-            is_preliminary: false,
-            left_out: Vec::new(),
-            remainders: Vec::new(),
+            first_members: updates.len(),
+            updates,
+            computation: Computation::default(),
+            attempts: Attempts::new(request_timeout, now),
             adopted: SmallVec::new(),
-            overtaken: Overtaken::default(),
-            last_conflict: None,
             awaited: 0,
-            began,
-            attempt_began: began,
-            pause: Duration::ZERO,
-            next_pause: request_timeout / PAUSE_DIVISOR_FIRST,
         }
     }
 
     /// The keys that it has been given, and its updates.
     pub(super) fn into_parts(self) -> (SmallVec<[Bytes; 1]>, SmallVec<[QueuedUpdate; 1]>) {
-        (if self.settles { self.requested.into() } else { self.names() }, self.updates)
+        match self.purpose {
+            Purpose::Settle(settlement) => (settlement.keys.requested.into(), self.updates),
+            Purpose::Update | Purpose::UpdateKeyByKey => (self.names(), self.updates),
+        }
     }
 
     /// Its keys, also those that are left out, in order.
     fn names(&self) -> SmallVec<[Bytes; 1]> {
         let mut names: SmallVec<[Bytes; 1]> =
-            self.keys.iter().map(|key| &key.name).chain(&self.left_out).cloned().collect();
+            self.keys.iter().map(|key| &key.name).chain(self.purpose.left_out()).cloned().collect();
         names.sort_unstable();
         names
     }
 
     /// The commit records that are not deleted, with what is left of them.
     pub(super) fn remainders(&self) -> &[(Bytes, Bytes)] {
-        &self.remainders
+        match &self.purpose {
+            Purpose::Settle(settlement) => &settlement.remainders,
+            Purpose::Update | Purpose::UpdateKeyByKey => &[],
+        }
     }
 
     /// Whether all its updates have left it.
@@ -205,47 +204,63 @@ impl Proposal {
 
     /// Whether it settles transactions that their proposers have left. Then it has not waited for its keys.
     pub(super) fn settles(&self) -> bool {
-        self.settles
+        matches!(self.purpose, Purpose::Settle(_))
     }
 
     /// How long to wait before this attempt.
     pub(super) fn pause(&self) -> Duration {
-        self.pause
+        self.attempts.pause
+    }
+
+    /// Whether its attempts need a thread that serves no clients.
+    pub(super) fn is_slow(&self) -> bool {
+        self.pace != Pace::Quick
+    }
+
+    /// Has its further attempts run on such a thread, with a new deadline.
+    pub(super) fn become_slow(&mut self, now: Instant) {
+        if self.pace == Pace::Quick {
+            self.pace = Pace::Slow { rereads: 0 };
+        }
+        self.restart_deadline(now);
+    }
+
+    /// Counts its deadline from `now`.
+    pub(super) fn restart_deadline(&mut self, now: Instant) {
+        self.attempts.began = now;
     }
 
     /// Before an attempt: finds out which keys it needs. False: no attempt follows here, because it is slow or no update is left.
-    pub(super) fn find_keys(&mut self, engine: &UpdateEngine) -> bool {
-        let goes_on = if self.settles { self.choose_keys_to_settle(engine) } else { self.predict(engine) };
-        goes_on && !self.needs_slow_thread(self.keys.len())
-    }
-
-    /// Makes it slow if it has too many keys for a thread that serves clients. Returns whether it has become slow now.
-    fn needs_slow_thread(&mut self, keys: usize) -> bool {
-        let is_needed = !self.is_slow && keys > QUICK_KEYS_MAX;
-        if is_needed {
-            (self.is_slow, self.began) = (true, Instant::now());
+    pub(super) fn find_keys(&mut self, context: &mut StepContext<'_>) -> bool {
+        let goes_on = if self.settles() { self.choose_keys_to_settle(context) } else { self.predict(context) };
+        if goes_on && !self.pace.allows_keys(self.keys.len()) {
+            self.become_slow(context.now.instant);
+            return false;
         }
-        is_needed
+        goes_on
     }
 
     /// Begins an attempt, whose keys are to be prepared next.
-    pub(super) fn begin_attempt(&mut self, engine: &UpdateEngine) {
-        self.attempts += 1;
+    pub(super) fn begin_attempt(&mut self, context: &StepContext<'_>) {
+        debug_assert_eq!(self.phase, Phase::Idle, "an attempt begins only after the last one has ended");
+        self.phase = Phase::Preparing;
         self.plan_rewrites();
-        self.begin_transaction(engine);
-        self.get_ahead_of_writes(engine);
+        self.kind = self.choose_kind(context);
+        self.attempts.begin(context);
         self.awaited = self.keys.len();
         let has_left_write = self.updates.iter().any(|update| update.has_left_write);
-        let awaits_holders = self.is_distributed && !self.settles;
+        let awaits_holders = self.records_writes();
         // The keys of a large transaction would only push all others out of the cache.
-        let fills_cache = self.transaction.is_some() && !self.is_large();
+        let fills_cache = matches!(self.kind, Kind::SameReplicas(_) | Kind::Distributed(_));
         for key in &mut self.keys {
-            (key.state, key.is_changed, key.version) = (KeyState::Unknown, false, Version::default());
+            key.state = KeyState::Unknown;
+            key.is_changed = false;
+            key.version = Version::default();
             if has_left_write {
                 key.rewrite = Rewrite::Always;
             }
             key.options.awaits_holders = awaits_holders;
-            key.plan_cache(engine, fills_cache);
+            key.plan_cache(context, fills_cache);
         }
     }
 
@@ -255,28 +270,20 @@ impl Proposal {
         for name in updates.flat_map(|update| &update.command.keys) {
             let position = self.position_of(name).expect("a group has the keys that its updates name");
             let key = &mut self.keys[position];
-            (key.rewrite, key.options.needs_value) = (Rewrite::Always, true);
+            key.rewrite = Rewrite::Always;
+            key.options.needs_value = true;
         }
     }
 
-    /// The operations that prepare the keys at these positions.
-    pub(super) fn prepares(
-        &self,
-        engine: &UpdateEngine,
-        positions: impl Iterator<Item = usize>,
-    ) -> impl Iterator<Item = OperationState> {
-        let requesters = self.requesters();
-        positions.map(move |position| {
-            let (key, transaction) = (&self.keys[position], self.transaction.clone());
-            OperationState::prepare(
-                &engine.coordinator,
-                key.slot,
-                key.name.clone(),
-                key.options,
-                transaction,
-                &requesters,
-            )
-        })
+    /// The key at this position: its slot, its name, and how it is to be prepared.
+    pub(super) fn key_at(&self, position: usize) -> (Slot, &Bytes, PrepareOptions) {
+        let key = &self.keys[position];
+        (key.slot, &key.name, key.options)
+    }
+
+    /// What the replicas have to note before they promise, if the current attempt is a transaction.
+    pub(super) fn transaction(&self) -> Option<&Arc<TransactionKeys>> {
+        self.kind.transaction()
     }
 
     /// Notes the result of a key's prepare or write, or of the write of all keys. Returns whether it was the last one.
@@ -296,98 +303,122 @@ impl Proposal {
         self.awaited == 0
     }
 
-    /// Computes the updates if all keys were read, and returns the writes that follow: of changed keys, and of records
-    /// that too few replicas have to be relied on. The other keys are done.
-    pub(super) fn compute_writes(&mut self, engine: &UpdateEngine) -> NextWrites {
-        let separate = self.compute_separate_writes(engine);
-        let Some(&ballot) =
-            self.transaction.as_ref().and_then(|keys| keys.ballot.get()).filter(|_| !separate.is_empty())
-        else {
-            return NextWrites::Separate(separate);
-        };
-        let writes = separate.into_iter().map(|(_, write)| write);
-        self.awaited = 1;
-        let writes = TransactionWrites { ballot, writes: writes.collect() };
-        match self.needs_steps(&writes) {
-            true => NextWrites::Distributed(writes),
-            false => NextWrites::Together(writes),
+    /// Goes on after all prepares or all writes have ended.
+    pub(super) fn advance(&mut self, context: &mut StepContext<'_>) -> Next {
+        debug_assert!(self.phase != Phase::Idle && self.awaited == 0, "an attempt goes on only when it awaits nothing");
+        if self.phase == Phase::Preparing {
+            let needed = usize::from(context.cluster.topology.quorum.update_quorum());
+            if self.compute_values(context, needed)
+                && self.may_write(context, needed)
+                && let Some(writes) = self.make_writes(context, needed)
+            {
+                return self.begin_writes(writes);
+            }
+        }
+        self.finish_attempt(context)
+    }
+
+    /// Gives the keys the values that they have to hold, if all were read. `needed` replicas have to show a record before
+    /// anything may rely on it. False: the attempt has ended.
+    fn compute_values(&mut self, context: &mut StepContext<'_>, needed: usize) -> bool {
+        let settles = self.settles();
+        self.keys.iter_mut().for_each(|key| key.find_value(context, settles));
+        if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
+            return false;
+        }
+        if self.rewrite_base_first(needed) {
+            self.phase = Phase::RewritingBase;
+            return true;
+        }
+        self.phase = Phase::Writing;
+        if !self.apply_updates(context) {
+            return false;
+        }
+        match &mut self.purpose {
+            Purpose::Settle(settlement) => settlement.apply_commit_records(&mut self.keys) || self.end_attempt(),
+            Purpose::Update | Purpose::UpdateKeyByKey => self.fill_commit_record(context, needed),
         }
     }
 
-    fn compute_separate_writes(&mut self, engine: &UpdateEngine) -> Vec<SeparateWrite> {
-        self.keys.iter_mut().for_each(|key| key.find_value(engine, self.settles));
-        if !self.keys.iter().all(|key| matches!(key.state, KeyState::Seen { .. })) {
-            return Vec::new();
-        }
-        let needed = usize::from(engine.coordinator.quorum().update_quorum());
-        self.is_preliminary = self.rewrite_base_first(needed);
-        let goes_on = self.is_preliminary
-            || self.apply_updates(engine)
-                && if self.settles { self.apply_commit_records() } else { self.fill_commit_record(engine, needed) };
-        if !goes_on {
-            return Vec::new();
-        }
+    /// Checks that these values may be written under the promises that the attempt has. False: the attempt has ended.
+    fn may_write(&mut self, context: &StepContext<'_>, needed: usize) -> bool {
         // A transaction takes its place in the order of versions, so it must not read what comes after it either.
-        let is_transaction = self.transaction.is_some() && !is_on(Mutation::ReadKeyMayBeNewer);
+        let is_transaction = self.transaction().is_some() && !is_on(Mutation::ReadKeyMayBeNewer);
         if let Some(key) = self.keys.iter_mut().find(|key| key.is_above_ballot(needed, is_transaction)) {
-            self.overtaken = Overtaken { count: self.overtaken.count + 1, is_recent: true };
+            self.attempts.note_overtaken();
             if let KeyState::Seen { prepared, .. } = &key.state {
                 key.state = KeyState::Conflict(prepared.base());
             }
-            return Vec::new();
+            return false;
         }
-        if self.settles && self.may_show_part(engine, needed) {
+        if self.settles() && self.may_show_part(&context.cluster, needed) {
             for key in &mut self.keys {
                 if let KeyState::Seen { prepared, .. } = &key.state {
                     key.state = KeyState::Conflict(prepared.ballot);
                 }
             }
-            return Vec::new();
+            return false;
         }
-        if self.wait_for_common_promises(engine, needed) {
-            return Vec::new();
+        if self.wait_for_common_promises(context, needed) {
+            return false;
         }
         if let Some(key) = self.keys.iter_mut().find(|key| key.lacks_value(needed)) {
             key.options.needs_value = true;
             key.state = KeyState::Unstable { contested: None };
-            return Vec::new();
+            return false;
         }
-        let (mut writes, mut adopted) = (Vec::with_capacity(self.keys.len()), SmallVec::new());
+        true
+    }
+
+    /// The writes of changed keys, and of records that too few replicas have to be relied on. The other keys are done.
+    /// `None`: the attempt has ended, perhaps because no key needs a write.
+    fn make_writes(&mut self, context: &StepContext<'_>, needed: usize) -> Option<Vec<SeparateWrite>> {
+        let may_block = self.is_slow();
+        let mut writes = Vec::with_capacity(self.keys.len());
+        let mut adopted = SmallVec::new();
         for (position, key) in self.keys.iter_mut().enumerate() {
             let KeyState::Seen { prepared, content } = std::mem::replace(&mut key.state, KeyState::Done) else {
                 continue;
             };
-            key.version = prepared.base();
-            if key.must_be_written(&prepared, needed) {
-                (key.version, key.to_cache) = (prepared.ballot, key.uses_cache.then(|| content.clone()));
-                adopted.extend((prepared.holder_count() < needed).then(|| prepared.base()));
-                let Some(write) =
-                    KeyWrite::new(&engine.coordinator, (key.slot, key.name.clone()), content, &prepared, self.is_slow)
-                else {
-                    self.repeat_slowly();
-                    return Vec::new();
-                };
-                writes.push((position, write));
+            if !key.must_be_written(&prepared, needed) {
+                key.version = prepared.base();
+                continue;
             }
+            key.version = prepared.ballot;
+            key.to_cache = key.uses_cache.then(|| content.clone());
+            if prepared.holder_count() < needed {
+                adopted.push(prepared.base());
+            }
+            let Some(write) =
+                KeyWrite::new(&context.cluster, (key.slot, key.name.clone()), content, &prepared, may_block)
+            else {
+                self.repeat_slowly(context.now.instant);
+                return None;
+            };
+            writes.push((position, write));
         }
-        if !self.adopt(engine, adopted) {
-            return Vec::new();
-        }
-        self.awaited = writes.len();
-        writes
-    }
-
-    /// Notes the bases of these writes that too few replicas have shown. False if one of them was abandoned: then the attempt
-    /// has ended.
-    fn adopt(&mut self, engine: &UpdateEngine, bases: SmallVec<[Version; 1]>) -> bool {
-        if !bases.is_empty()
-            && let Err(abandoned) = engine.replica.adoptions.begin(&bases, Instant::now())
+        if !adopted.is_empty()
+            && let Err(abandoned) = context.adoptions.begin(&adopted, context.now.instant)
         {
             self.complete_together(&KeyState::Conflict(abandoned));
-            return false;
+            return None;
         }
-        self.adopted = bases;
-        true
+        self.adopted = adopted;
+        (!writes.is_empty()).then_some(writes)
+    }
+
+    /// Says how these writes are sent, and awaits their results.
+    fn begin_writes(&mut self, writes: Vec<SeparateWrite>) -> Next {
+        let Some(ballot) = self.kind.ballot() else {
+            self.awaited = writes.len();
+            return Next::WriteEach(writes);
+        };
+        self.awaited = 1;
+        let writes = TransactionWrites { ballot, writes: writes.into_iter().map(|(_, write)| write).collect() };
+        match self.needs_steps(&writes) {
+            true => Next::WriteInSteps(writes),
+            false => Next::WriteTogether(writes),
+        }
     }
 
     /// Whether all keys of the attempt are written or needed no write.

@@ -11,14 +11,14 @@
 
 use bytes::Bytes;
 
-use super::{KeyState, Proposal, ProposalKey};
+use super::{Effect, KeyState, Proposal, ProposalKey, Purpose, Settlement, StepContext};
 use crate::codec::LARGE_BULK_BYTES;
+use crate::coordinator::TransactionError;
 use crate::coordinator::update::commit_record::{self, RecordedWrite};
 use crate::coordinator::update::key_write::{KeyContent, delta_of};
 use crate::coordinator::update::prepare::{LONG_BYTES, PreparedKey};
 use crate::coordinator::update::result::refused;
 use crate::coordinator::update::transaction::RECORDED_BYTES_MAX;
-use crate::coordinator::{TransactionError, UpdateEngine};
 use crate::mutation::{Mutation, is_on};
 use crate::peer::{Format, Payload, ReadRecord, ReadValue};
 use crate::store::Body;
@@ -30,13 +30,18 @@ const PROLONGED_BYTES_MAX: usize = 64 << 10;
 const PROLONGED_LIFE_MS_MIN: u64 = 60_000;
 
 impl Proposal {
+    /// Whether the current attempt may put its writes into a commit record.
+    pub(super) fn records_writes(&self) -> bool {
+        self.kind.uses_commit_record() && !self.settles()
+    }
+
     /// Ends a single update with an error, and has the members of a group proposed again one by one.
-    fn refuse(&mut self, engine: &UpdateEngine, error: &TransactionError) {
-        if !self.divide(engine) {
+    fn refuse(&mut self, context: &mut StepContext<'_>, error: &TransactionError) {
+        if !self.divide(context) {
             let update = self.updates.remove(0);
             let refusal = refused(error, &update.command.action);
-            engine.end(update, refusal);
-            self.computed = None;
+            context.effects.push(Effect::Refuse(update.into(), refusal));
+            self.computation.latest = None;
         }
         self.end_attempt();
     }
@@ -48,15 +53,10 @@ impl Proposal {
             KeyState::Seen { prepared, .. } => prepared.holder_count() < needed && base_bytes(prepared) >= LONG_BYTES,
             _ => false,
         };
-        let has_deltas = self.is_distributed && !self.settles;
-        let Some(first) = self
-            .keys
-            .iter()
-            .position(has_rare_base)
-            .filter(|_| has_deltas && !is_on(Mutation::RecordedBaseHasNoQuorum))
-        else {
+        if !self.records_writes() || is_on(Mutation::RecordedBaseHasNoQuorum) {
             return false;
-        };
+        }
+        let Some(first) = self.keys.iter().position(has_rare_base) else { return false };
         for (_, key) in self.keys.iter_mut().enumerate().filter(|(position, _)| *position != first) {
             key.state = KeyState::Done;
         }
@@ -65,10 +65,12 @@ impl Proposal {
 
     /// Puts the writes into the commit record, unless the same replicas can accept them all. False: the attempt has ended,
     /// because that is too much, or too much for this thread.
-    pub(super) fn fill_commit_record(&mut self, engine: &UpdateEngine, needed: usize) -> bool {
+    pub(super) fn fill_commit_record(&mut self, context: &mut StepContext<'_>, needed: usize) -> bool {
         // A commit record alone is refreshed like any other key.
-        let place = self.keys.iter().position(ProposalKey::is_commit_record).filter(|_| self.transaction.is_some());
-        let Some(place) = place else { return true };
+        if self.transaction().is_none() {
+            return true;
+        }
+        let Some(place) = self.keys.iter().position(ProposalKey::is_commit_record) else { return true };
         let written = self.keys.iter().filter_map(|key| match &key.state {
             KeyState::Seen { prepared, content }
                 if !key.is_commit_record() && key.must_be_written(prepared, needed) =>
@@ -79,13 +81,13 @@ impl Proposal {
         });
         let needs_record = match self.is_large() {
             true => written.clone().next().is_some(),
-            false => !engine.coordinator.have_same_replicas(written.clone().map(|(key, ..)| key.slot)),
+            false => !context.cluster.have_same_replicas(written.clone().map(|(key, ..)| key.slot)),
         };
         if !needs_record {
             self.keys[place].state = KeyState::Done;
             return true;
         }
-        let now = engine.replica.wall.now();
+        let now = context.now.wall;
         let writes: Vec<_> = written
             .map(|(key, prepared, content)| (key, prepared, content, recorded_delta(prepared, content, now)))
             .collect();
@@ -95,18 +97,18 @@ impl Proposal {
         });
         let bytes: usize = sizes.sum();
         if bytes > RECORDED_BYTES_MAX && self.is_divisible() {
-            self.is_too_large_to_record = true;
-            self.repeat_slowly();
+            self.purpose = Purpose::UpdateKeyByKey;
+            self.repeat_slowly(context.now.instant);
             return false;
         } else if bytes > RECORDED_BYTES_MAX {
             let error = match self.is_large() {
-                true => TransactionError::TooLargeForItsKeys(engine.coordinator.keys_at_once()),
+                true => TransactionError::TooLargeForItsKeys(context.cluster.keys_at_once()),
                 false => TransactionError::TooLarge,
             };
-            self.refuse(engine, &error);
+            self.refuse(context, &error);
             return false;
-        } else if bytes >= LARGE_BULK_BYTES && !self.is_slow {
-            self.repeat_slowly();
+        } else if bytes >= LARGE_BULK_BYTES && !self.is_slow() {
+            self.repeat_slowly(context.now.instant);
             return false;
         }
         let mut record = Vec::with_capacity(bytes);
@@ -122,15 +124,18 @@ impl Proposal {
                 .encode(&mut record);
         }
         if let ProposalKey { state: KeyState::Seen { content, .. }, is_changed, .. } = &mut self.keys[place] {
-            (*content, *is_changed) = ((Some(record.into()), None), true);
+            *content = (Some(record.into()), None);
+            *is_changed = true;
         }
         true
     }
+}
 
-    /// Gives the keys that are being settled what committed transactions have not written yet. False: the attempt has ended,
+impl Settlement {
+    /// Gives the keys that are being settled what committed transactions have not written yet. False: the attempt has to end,
     /// and the next one asks for the bases of deltas.
-    pub(super) fn apply_commit_records(&mut self) -> bool {
-        let records = self.keys.iter().filter(|key| key.is_commit_record() && !is_on(Mutation::CommitRecordIsIgnored));
+    pub(super) fn apply_commit_records(&mut self, keys: &mut [ProposalKey]) -> bool {
+        let records = keys.iter().filter(|key| key.is_commit_record() && !is_on(Mutation::CommitRecordIsIgnored));
         let records: Vec<(Bytes, Bytes)> = records
             .filter_map(|key| match &key.state {
                 KeyState::Seen { content: (Some(value), _), .. } => Some((key.name.clone(), Payload::of(value).bytes)),
@@ -145,7 +150,7 @@ impl Proposal {
                 continue;
             };
             let is_left_out =
-                |write: &RecordedWrite<'_>| self.left_out.binary_search_by(|key| key[..].cmp(write.key)).is_ok();
+                |write: &RecordedWrite<'_>| self.keys.left_out.binary_search_by(|key| key[..].cmp(write.key)).is_ok();
             let (left, settled): (Vec<_>, Vec<_>) = recorded.into_iter().partition(is_left_out);
             if !left.is_empty() {
                 let mut remainder = Vec::new();
@@ -160,11 +165,11 @@ impl Proposal {
         writes.sort_by_key(|write| write.ballot);
         let mut has_all = true;
         for write in writes {
-            if let Ok(place) = self.keys.binary_search_by(|key| key.name[..].cmp(write.key)) {
-                has_all &= self.keys[place].apply_recorded(&write);
+            if let Ok(place) = keys.binary_search_by(|key| key.name[..].cmp(write.key)) {
+                has_all &= keys[place].apply_recorded(&write);
             }
         }
-        has_all || self.end_attempt()
+        has_all
     }
 }
 
@@ -177,7 +182,8 @@ impl ProposalKey {
             _ if shown >= write.ballot => return true,
             Some(base) if shown > base && !is_on(Mutation::RecordedDeltaOnAnyBase) => {
                 if self.options.wanted != Some(base) {
-                    (self.options.wanted, self.options.needs_tree) = (Some(base), true);
+                    self.options.wanted = Some(base);
+                    self.options.needs_tree = true;
                     return false;
                 }
                 let Some(found) = prepared.wanted.take() else {

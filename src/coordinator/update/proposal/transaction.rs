@@ -6,12 +6,13 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::{KeyState, Proposal, ProposalKey};
+use super::{Effect, KeyState, Kind, PeerState, Proposal, ProposalKey, Purpose, StepContext};
 use crate::coordinator::batch::operation_state::Completion;
+use crate::coordinator::update::cluster_view::ClusterView;
 use crate::coordinator::update::commit_record;
 use crate::coordinator::update::prepare::{PrepareOptions, PreparedKey};
 use crate::coordinator::update::transaction::{TransactionKeys, TransactionWrites};
-use crate::coordinator::{QuorumError, Traits, UpdateEngine};
+use crate::coordinator::{QuorumError, Traits};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::{NodeNumber, Slot};
 use crate::store::{is_commit_record, is_large_record};
@@ -25,65 +26,94 @@ const STARVED_DIVISOR: u32 = 4;
 const COMMON_PROMISES_DIVISOR: u32 = 4;
 
 impl Proposal {
-    /// Makes the next attempt a transaction, if it has several keys or has to lock its only one.
-    pub(super) fn begin_transaction(&mut self, engine: &UpdateEngine) {
-        let replica = &engine.replica;
+    /// Chooses the kind of the next attempt, and adds or removes the key of its commit record to match.
+    pub(super) fn choose_kind(&mut self, context: &StepContext<'_>) -> Kind {
+        let cluster = &context.cluster;
+        let key_count = self.keys.len() - usize::from(self.own_record.is_some());
+        let locks_only_key = self.must_lock_only_key(context);
         let is_divided = || {
-            self.is_too_large_to_record
-                || engine.coordinator.check_key_count(self.keys.len()).is_err() && self.is_divisible()
+            matches!(self.purpose, Purpose::UpdateKeyByKey)
+                || cluster.check_key_count(key_count).is_err() && self.is_divisible()
         };
-        let locks_only_key = self.must_lock_only_key(engine);
         if self.keys.len() == 1 && !locks_only_key || is_divided() {
-            if let Some(record) = self.own_record.take_if(|_| self.is_too_large_to_record) {
-                self.keys.retain(|key| key.name != record);
-                self.is_distributed = false;
-            }
-            self.transaction = None;
-            return;
+            self.remove_own_record();
+            return Kind::Separate;
         }
-        let is_large = match self.settles {
+        let is_large = match self.settles() {
             true => self.keys.iter().any(|key| is_large_record(&key.name)),
-            false => engine.coordinator.is_large(self.keys.len() - usize::from(self.own_record.is_some())),
+            false => cluster.is_large(key_count),
         };
         // The commit record of a large transaction stands for the keys of one attempt.
-        if let Some(record) = self.own_record.take_if(|record| is_large || is_large_record(record)) {
-            self.keys.retain(|key| key.name != record);
+        if is_large || self.own_record.as_deref().is_some_and(is_large_record) {
+            self.remove_own_record();
         }
-        let slots = || self.keys.iter().map(|key| key.slot);
-        self.is_distributed = is_large || !self.left_out.is_empty() || !engine.coordinator.have_same_replicas(slots());
-        if (self.is_distributed || locks_only_key) && !self.settles && self.own_record.is_none() {
-            let neighbour = slots().find(|&slot| engine.coordinator.is_replica(slot)).unwrap_or(self.keys[0].slot);
-            let id = Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation());
-            let record = self.own_record.insert(commit_record::key(id, neighbour, is_large)).clone();
-            self.add_keys(vec![record]);
+        let is_distributed =
+            is_large || !self.purpose.left_out().is_empty() || !cluster.have_same_replicas(self.slots());
+        if (is_distributed || locks_only_key) && !self.settles() && self.own_record.is_none() {
+            self.add_own_record(context, is_large);
         }
-        // A node that keeps none of the keys may have an intent all the same: as its proposer, or from a catch-up.
-        let mut participants = match self.settles {
-            true => replica.topology.numbers().collect(),
-            false => engine.coordinator.replicas_of(self.keys.iter().map(|key| key.slot)),
-        };
-        if is_large {
-            let takes_part = |node| engine.is_linked(node) && !(self.settles && replica.is_peer_syncing(node));
-            participants.retain(|&mut node| node == replica.number || takes_part(node));
-        }
-        self.transaction = Some(Arc::new(TransactionKeys {
+        let keys = Arc::new(TransactionKeys {
             keys: if is_large { SmallVec::new() } else { self.names().into_iter().collect() },
-            participants,
-            settles: self.settles,
+            participants: self.participants(context, is_large),
+            settles: self.settles(),
             is_large,
             ballot: OnceLock::new(),
-        }));
+        });
+        if is_large {
+            Kind::Large(keys)
+        } else if is_distributed {
+            Kind::Distributed(keys)
+        } else {
+            Kind::SameReplicas(keys)
+        }
+    }
+
+    fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.keys.iter().map(|key| key.slot)
+    }
+
+    /// Adds a commit record in the slot of one of its keys, if possible of one that this node keeps.
+    fn add_own_record(&mut self, context: &StepContext<'_>, is_large: bool) {
+        let slot = self.slots().find(|&slot| context.cluster.is_replica(slot)).unwrap_or(self.keys[0].slot);
+        let id = Version::new(context.clock.tick(context.now.wall), context.cluster.own, context.incarnation);
+        let record = commit_record::key(id, slot, is_large);
+        self.own_record = Some(record.clone());
+        self.add_keys(vec![record]);
+    }
+
+    fn remove_own_record(&mut self) {
+        if let Some(record) = self.own_record.take() {
+            self.keys.retain(|key| key.name != record);
+        }
+    }
+
+    /// The nodes that note the intent of the next attempt.
+    fn participants(&self, context: &StepContext<'_>, is_large: bool) -> SmallVec<[NodeNumber; 5]> {
+        // A node that keeps none of the keys may have an intent all the same: as its proposer, or from a catch-up.
+        let mut participants = match self.settles() {
+            true => context.cluster.topology.numbers().collect(),
+            false => context.cluster.replicas_of(self.slots()),
+        };
+        if is_large {
+            let confirms_parts = |node| match context.host.peer_state(node) {
+                PeerState::Unreachable => false,
+                PeerState::Syncing => !self.settles(),
+                PeerState::InSync => true,
+            };
+            participants.retain(|&mut node| node == context.cluster.own || confirms_parts(node));
+        }
+        participants
     }
 
     /// Whether it has one key, and needs an intent for it. Without one, another proposer may take its promises away, and then
     /// only an inquiry of all members can tell what has become of its write. The intent also names a commit record, which is
     /// never written, because only intents of several keys are settled.
-    fn must_lock_only_key(&self, engine: &UpdateEngine) -> bool {
-        let quorum = engine.coordinator.quorum();
+    fn must_lock_only_key(&self, context: &StepContext<'_>) -> bool {
+        let quorum = context.cluster.topology.quorum;
         matches!(&self.keys[..], [key] if !key.is_commit_record())
-            && !self.settles
+            && !self.settles()
             && 2 * quorum.write > quorum.replicas
-            && engine.replica.is_degraded()
+            && context.host.is_degraded()
     }
 
     /// Whether its keys may be written one by one if they cannot be a transaction.
@@ -93,41 +123,35 @@ impl Proposal {
 
     /// Whether the current attempt is a large transaction.
     pub(in crate::coordinator::update) fn is_large(&self) -> bool {
-        self.large_participants().is_some()
+        matches!(self.kind, Kind::Large(_))
     }
 
     /// The nodes that take part in it, if it is.
     pub(in crate::coordinator::update) fn large_participants(&self) -> Option<&[NodeNumber]> {
-        self.transaction.as_ref().filter(|keys| keys.is_large).map(|keys| &keys.participants[..])
+        let Kind::Large(keys) = &self.kind else { return None };
+        Some(&keys.participants)
     }
 
     /// Whether it settles a key that has to be written in one step with others.
     pub(in crate::coordinator::update) fn settles_together(&self, name: &Bytes) -> bool {
-        self.settles && self.position_of(name).is_some_and(|position| !self.keys[position].is_settled_alone)
+        self.settles() && self.position_of(name).is_some_and(|position| !self.keys[position].is_settled_alone)
     }
 
     /// Takes in the keys that have to be settled with these, and leaves out those that have no quorum, if it may. False: it is
     /// slow, or has ended because another node is settling a large transaction among them, or has done so.
-    pub(super) fn choose_keys_to_settle(&mut self, engine: &UpdateEngine) -> bool {
-        self.requested = engine.settling.next_attempt(std::mem::take(&mut self.requested));
-        self.left_out = engine.keys_to_leave_out(&self.requested).unwrap_or_default();
-        let records = self.requested.iter().filter(|key| is_large_record(key));
-        if self.needs_slow_thread(records.map(|record| engine.replica.store.large_intents().key_count_of(record)).sum())
-        {
+    pub(super) fn choose_keys_to_settle(&mut self, context: &StepContext<'_>) -> bool {
+        let Purpose::Settle(settlement) = &mut self.purpose else { return true };
+        settlement.keys = context.host.next_to_settle(std::mem::take(&mut settlement.keys.requested));
+        if !self.pace.allows_keys(settlement.keys.large_key_count) {
+            self.become_slow(context.now.instant);
             return false;
         }
-        let expand = |key: &Bytes| match is_large_record(key) {
-            true => engine.replica.store.large_intents().keys_of(key),
-            false => Some(vec![key.clone()]),
-        };
-        // Attempts in parts take so long that two nodes would interrupt each other for ever.
-        let wanted = (!engine.replica.is_settled_elsewhere(&self.requested)).then_some(&self.requested);
-        let Some(names) = wanted.and_then(|keys| keys.iter().map(expand).collect::<Option<Vec<_>>>()) else {
+        let Some(names) = context.host.expand_large_records(&settlement.keys.requested) else {
             self.updates.clear();
             return false;
         };
-        self.add_keys(names.into_iter().flatten().collect());
-        self.keys.retain(|key| self.left_out.binary_search(&key.name).is_err());
+        self.add_keys(names);
+        self.keys.retain(|key| self.purpose.left_out().binary_search(&key.name).is_err());
         self.updates[0].command.keys = self.keys.iter().map(|key| key.name.clone()).collect();
         true
     }
@@ -146,49 +170,54 @@ impl Proposal {
     /// Ends the attempt if its writes are accepted together, but too few replicas are known to have promised them all. Each
     /// of the others might refuse one, and a read at this node would keep them from being reverted. Replicas that were not
     /// waited for may have promised as well, so after a while the writes are sent all the same. Returns whether it has ended.
-    pub(super) fn wait_for_common_promises(&mut self, engine: &UpdateEngine, needed: usize) -> bool {
-        let Some(&ballot) = self.transaction.as_ref().and_then(|keys| keys.ballot.get()) else { return false };
+    pub(super) fn wait_for_common_promises(&mut self, context: &StepContext<'_>, needed: usize) -> bool {
+        let Some(ballot) = self.kind.ballot() else { return false };
         let written = self.keys.iter().filter_map(|key| match &key.state {
             KeyState::Seen { prepared, .. } if key.must_be_written(prepared, needed) => Some((key, prepared)),
             _ => None,
         });
-        let promised = written.clone().map(|(key, prepared)| promised_by(engine, key.slot, prepared));
+        let promised = written.clone().map(|(key, prepared)| promised_by(&context.cluster, key.slot, prepared));
         let common = promised.reduce(|common, nodes| common.into_iter().filter(|node| nodes.contains(node)).collect());
-        let must_wait = common.is_some_and(|nodes| nodes.len() < usize::from(engine.coordinator.quorum().write))
-            && !self.settles
+        let must_wait = common.is_some_and(|nodes| nodes.len() < usize::from(context.cluster.topology.quorum.write))
+            && !self.settles()
             && !written.clone().any(|(key, _)| key.is_commit_record())
-            && self.began.elapsed() < engine.replica.config.request_timeout() / COMMON_PROMISES_DIVISOR;
-        for key in self.keys.iter_mut().filter(|_| must_wait) {
-            (key.state, key.options.force) = (KeyState::Unstable { contested: Some(ballot) }, true);
+            && self.attempts.time_used(context.now.instant)
+                < context.cluster.request_timeout() / COMMON_PROMISES_DIVISOR;
+        if must_wait {
+            for key in &mut self.keys {
+                key.state = KeyState::Unstable { contested: Some(ballot) };
+                key.options.force = true;
+            }
         }
         must_wait
     }
 
     /// Whether these writes cannot be accepted at once.
     pub(super) fn needs_steps(&self, writes: &TransactionWrites) -> bool {
-        self.is_distributed && self.settles || writes.writes.iter().any(|write| is_commit_record(&write.key))
+        self.kind.uses_commit_record() && self.settles()
+            || writes.writes.iter().any(|write| is_commit_record(&write.key))
     }
 
     /// Whether the updates should go to `other`, whose ballot is in their way. Transactions bring keys to other
     /// proposers than their own, and a former proposer may have updates left. A busy one would never leave a gap; its queue is fair.
-    pub(super) fn gives_way_to(&self, other: NodeNumber, engine: &UpdateEngine) -> bool {
-        let (replica, now) = (&engine.replica, engine.replica.wall.now());
-        let is_starved = self.began.elapsed() >= replica.config.request_timeout() / STARVED_DIVISOR;
-        let has_several_proposers = !replica.topology.is_fully_replicated()
-            && self.keys.iter().any(|key| replica.store.was_in_transaction(key.slot, now));
+    pub(super) fn gives_way_to(&self, other: NodeNumber, context: &StepContext<'_>) -> bool {
+        let cluster = &context.cluster;
+        let is_starved = self.attempts.time_used(context.now.instant) >= cluster.request_timeout() / STARVED_DIVISOR;
+        let has_several_proposers = !cluster.topology.is_fully_replicated()
+            && self.keys.iter().any(|key| context.host.was_in_transaction(key.slot, context.now.wall));
         let is_time = match has_several_proposers {
-            true => other < replica.number || is_starved,
+            true => other < cluster.own || is_starved,
             // Plain writes would be in the way at any proposer.
-            false => is_starved && self.overtaken.count == 0,
+            false => is_starved && self.attempts.overtaken == 0,
         };
         is_time
-            && other != replica.number
-            && self.next_pause >= replica.config.request_timeout() / GIVE_WAY_DIVISOR
+            && other != cluster.own
+            && self.attempts.next_pause >= cluster.request_timeout() / GIVE_WAY_DIVISOR
             && self
                 .updates
                 .iter()
                 .all(|update| !matches!(update.reply_to, super::ReplyTo::Discard) && !update.has_left_write)
-            && engine.is_linked(other)
+            && context.host.peer_state(other) != PeerState::Unreachable
     }
 
     /// Notes the result of the steps of a distributed transaction.
@@ -208,34 +237,33 @@ impl Proposal {
         self.awaited = 0;
     }
 
-    /// Tells the replicas that the attempt of a transaction is decided, before its keys are used again. If it is not,
-    /// it has to be settled.
-    pub(in crate::coordinator::update) fn resolve(&self, engine: &UpdateEngine) {
-        let Some((keys, &ballot)) = self.transaction.as_ref().and_then(|keys| Some((keys, keys.ballot.get()?))) else {
-            return;
-        };
+    /// What becomes of the intent of the attempt that has ended. If it is decided, the replicas are told so before its keys
+    /// are used again. If it is not, it has to be settled.
+    pub(super) fn end_of_intent(&self) -> Option<Effect> {
+        let ballot = self.kind.ballot()?;
+        let transaction = Arc::clone(self.transaction()?);
+        let plain_keys = self.keys.iter().filter(|key| !key.is_commit_record()).map(|key| key.name.clone());
         let is_undecided = |key: &ProposalKey| matches!(key.state, KeyState::Failed(QuorumError::Indeterminate { .. }));
+        let has_settled = self.settles() && self.is_done();
         match self.keys.iter().any(is_undecided) && !is_on(Mutation::IntentIsForgotten) {
             // The replicas ask again after a while. At once, it would most likely fail in the same way.
-            true if self.settles => {}
-            true if keys.is_large => {
-                let first = self.keys.iter().find(|key| !key.is_commit_record()).map(|key| &key.name);
-                engine.replica.forwarded.refresh(self.own_record.iter().chain(first).cloned().collect());
+            true if self.settles() => None,
+            true if self.is_large() => {
+                Some(Effect::Settle(plain_keys.take(1).chain(self.own_record.clone()).collect()))
             }
-            true => engine.replica.forwarded.refresh(keys.keys.to_vec()),
-            false if self.is_done() && !self.left_out.is_empty() => {
-                let settled = self.keys.iter().filter(|key| !key.is_commit_record()).map(|key| &key.name[..]);
-                engine.coordinator.release_settled_keys(&keys.participants, ballot, settled.collect());
+            true => Some(Effect::Settle(transaction.keys.to_vec())),
+            false if has_settled && !self.purpose.left_out().is_empty() => {
+                Some(Effect::Release { transaction, ballot, keys: plain_keys.collect() })
             }
-            false => engine.coordinator.resolve_transaction(&keys.participants, ballot, self.settles && self.is_done()),
+            false => Some(Effect::Resolve { transaction, ballot, has_settled }),
         }
     }
 
     /// Whether the values may show a part of a transaction that is to be settled and has no commit record.
-    pub(super) fn may_show_part(&self, engine: &UpdateEngine, needed: usize) -> bool {
+    pub(super) fn may_show_part(&self, cluster: &ClusterView<'_>, needed: usize) -> bool {
         let together = self.keys.iter().filter(|key| !key.is_commit_record() && !key.is_settled_alone);
-        let groups = engine.coordinator.group_by_replicas(together, |key| key.slot);
-        groups.iter().any(|keys| may_be_part_of_transaction(keys, engine, needed))
+        let groups = cluster.group_by_replicas(together, |key| key.slot);
+        groups.iter().any(|keys| may_be_part_of_transaction(keys, cluster, needed))
     }
 }
 
@@ -246,8 +274,8 @@ impl ProposalKey {
 }
 
 /// The nodes that are known to have promised a key, in the order of their numbers.
-fn promised_by(engine: &UpdateEngine, slot: Slot, prepared: &PreparedKey) -> SmallVec<[NodeNumber; 5]> {
-    let replicas = engine.replica.topology.replicas(slot);
+fn promised_by(cluster: &ClusterView<'_>, slot: Slot, prepared: &PreparedKey) -> SmallVec<[NodeNumber; 5]> {
+    let replicas = cluster.topology.replicas(slot);
     let replicas = replicas.iter().zip(&prepared.promised);
     let mut nodes: SmallVec<[NodeNumber; 5]> =
         replicas.filter(|(_, promised)| **promised).map(|(node, _)| *node).collect();
@@ -258,10 +286,10 @@ fn promised_by(engine: &UpdateEngine, slot: Slot, prepared: &PreparedKey) -> Sma
 /// Whether keys with the same replicas may show a part of a transaction: the replicas of one key may have its
 /// write, and those of another lack it. Each replica has all writes or none, so it is whole if the same replicas have
 /// promised all keys, or if those of each key agree, since some are among them for every other key as well.
-fn may_be_part_of_transaction(keys: &[&ProposalKey], engine: &UpdateEngine, needed: usize) -> bool {
+fn may_be_part_of_transaction(keys: &[&ProposalKey], cluster: &ClusterView<'_>, needed: usize) -> bool {
     let prepared = |key: &ProposalKey| match &key.state {
         KeyState::Seen { prepared, .. } => {
-            Some((promised_by(engine, key.slot, prepared), prepared.holder_count() >= needed))
+            Some((promised_by(cluster, key.slot, prepared), prepared.holder_count() >= needed))
         }
         _ => None,
     };

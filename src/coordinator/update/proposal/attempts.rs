@@ -1,0 +1,120 @@
+//! The timing of a proposal's attempts: how long they have taken, the pauses between them, and the lead of their ballots.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::context::StepContext;
+use crate::ring::NodeNumber;
+use crate::time::UnixMs;
+use crate::version::{Hlc, Version};
+
+/// How long updates wait before they start again after a conflict, at first and at most, as fractions of
+/// `request_timeout`. The pause grows each time and is random, so that two proposers do not keep meeting.
+const PAUSE_DIVISOR_FIRST: u32 = 1000;
+const PAUSE_DIVISOR_MIN: u32 = 20;
+
+/// By how many readings of the clock a ballot is ahead after plain writes have overtaken one.
+const LEAD_READINGS: u64 = 1024;
+/// How far it is ahead at most after they have overtaken several, as a fraction of `request_timeout`.
+const LEAD_DIVISOR: u32 = 10;
+
+/// What a proposal remembers of its attempts so far.
+pub(super) struct Attempts {
+    pub(super) count: usize,
+    /// The moment from which its deadline is counted. Work that needs no promise, such as a prediction, moves it.
+    pub(super) began: Instant,
+    /// What was in the way of the last attempt.
+    pub(super) last_conflict: Option<Version>,
+    /// The pause before the next attempt.
+    pub(super) pause: Duration,
+    /// The longest pause after the next conflict.
+    pub(super) next_pause: Duration,
+    /// How many attempts have found a plain write above their ballot.
+    pub(super) overtaken: u32,
+    is_last_overtaken: bool,
+    /// When the clock was last set ahead, or else when the proposal was made.
+    last_lead_at: Instant,
+}
+
+impl Attempts {
+    pub(super) fn new(request_timeout: Duration, now: Instant) -> Self {
+        Self {
+            count: 0,
+            began: now,
+            last_conflict: None,
+            pause: Duration::ZERO,
+            next_pause: request_timeout / PAUSE_DIVISOR_FIRST,
+            overtaken: 0,
+            is_last_overtaken: false,
+            last_lead_at: now,
+        }
+    }
+
+    /// The time that counts toward the deadline.
+    pub(super) fn time_used(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.began)
+    }
+
+    /// Counts an attempt whose ballot is about to be drawn.
+    pub(super) fn begin(&mut self, context: &StepContext<'_>) {
+        self.count += 1;
+        if std::mem::take(&mut self.is_last_overtaken) {
+            self.get_ahead_of_writes(context);
+        }
+    }
+
+    /// Notes that the current attempt has found a plain write above its ballot.
+    pub(super) fn note_overtaken(&mut self) {
+        self.overtaken += 1;
+        self.is_last_overtaken = true;
+    }
+
+    /// Plans the next attempt: at once, or after a pause and above the version that was in the way.
+    pub(super) fn plan_retry(&mut self, conflict: Option<Version>, context: &StepContext<'_>) {
+        self.last_conflict = conflict;
+        self.pause = Duration::ZERO;
+        if let Some(above) = conflict {
+            // If that version is too far ahead, the next ballot is below it, and time runs out.
+            let _ = context.clock.observe(above.hlc(), context.now.wall);
+            self.pause = jittered(self.next_pause, above, context.cluster.own);
+            self.next_pause = (self.next_pause * 2).min(context.cluster.request_timeout() / PAUSE_DIVISOR_MIN);
+        }
+    }
+
+    /// Sets the clock ahead. A key that is written more often than a prepare travels would always be above the ballot.
+    fn get_ahead_of_writes(&mut self, context: &StepContext<'_>) {
+        let now = context.now;
+        let took = now.instant.saturating_duration_since(self.last_lead_at);
+        self.last_lead_at = now.instant;
+        let lead_ms = took.min(context.cluster.request_timeout() / LEAD_DIVISOR).as_millis().try_into().unwrap_or(0);
+        let last = context.clock.last();
+        let ahead = match self.overtaken {
+            1 => Hlc(last.0.saturating_add(LEAD_READINGS)),
+            _ => Hlc::first_of(UnixMs(last.wall().max(now.wall).0.saturating_add(1).saturating_add(lead_ms))),
+        };
+        // If that is too far ahead, the ballot is drawn as usual.
+        let _ = context.clock.observe(ahead, now.wall);
+    }
+}
+
+/// Between a half and the whole of `pause`, chosen by a hash. It differs between nodes that have met the same version.
+fn jittered(pause: Duration, version: Version, node: NodeNumber) -> Duration {
+    let share = fastrand::Rng::with_seed(version.hash64() ^ u64::from(node.0)).u8(..64);
+    pause / 2 + pause.mul_f64(f64::from(share) / 128.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::version::Incarnation;
+
+    #[test]
+    fn proposers_that_meet_in_one_millisecond_mostly_go_on_in_different_ones() {
+        let pause = |ms, here, other| {
+            let ballot = Version::new(Hlc::first_of(UnixMs(ms)), NodeNumber(other), Incarnation::new(7));
+            jittered(Duration::from_millis(10), ballot, NodeNumber(here)).as_millis()
+        };
+        assert!((0..100).filter(|&ms| pause(ms, 1, 2) != pause(ms, 2, 1)).count() > 50);
+    }
+}
