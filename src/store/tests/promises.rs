@@ -328,3 +328,16 @@ fn an_updates_write_can_be_reverted() {
     assert_eq!(bench.revert("k", v(10)), RevertResult::Confirmed);
     assert_eq!(bench.get("k").as_deref(), Some("a"));
 }
+
+/// Another replica may have accepted the write in time.
+#[test]
+fn a_write_that_comes_after_its_promise_has_timed_out_leaves_a_minimum_ballot() {
+    let late = UnixMs(NOW.0 + OPTIONS.commit_timeout_ms);
+    for serve in [LocalKvStore::accept, LocalKvStore::refuse] {
+        let bench = Bench::new();
+        prepare(&bench, v(10), NOW);
+        let write = UpdateWrite { slot: bench.slot, record: Record::new(b"k", None, None), base: Version::default() };
+        assert!(matches!(serve(&bench.store, &write, v(10), late), AcceptResult::Refused(_)));
+        assert_eq!(bench.set("k", "older", v(7)), WriteResult::Conflict(min_ballot(10)));
+    }
+}

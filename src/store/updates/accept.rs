@@ -108,7 +108,7 @@ impl LocalKvStore {
                 Acceptance::Newest | Acceptance::Below => AcceptResult::Refused(ballot),
                 Acceptance::Refused(refusal) => refusal,
             };
-            if self.promises.active_ballot(key.hash, now) == Some(ballot) {
+            if self.promises.ballot(key.hash) == Some(ballot) {
                 self.promises.raise_min_ballot(write.slot, key.hash, ballot);
             }
             self.promises.remove(key.hash, ballot);
@@ -221,7 +221,7 @@ impl LocalKvStore {
             table.pending.mark_update(key.hash, ballot);
             self.observers().note_base(key.bytes, write.base, ballot);
             self.awaited_keys.note_change(key.bytes);
-        } else if self.promises.active_ballot(key.hash, context.now) == Some(ballot) {
+        } else if self.promises.ballot(key.hash) == Some(ballot) {
             self.promises.raise_min_ballot(write.slot, key.hash, ballot);
         }
         self.promises.remove(key.hash, ballot);

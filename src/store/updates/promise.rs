@@ -179,7 +179,7 @@ impl Promises {
             return self.active_ballot(hash, now);
         }
         // A promise that the sweep has removed is in `min_ballots` by then.
-        let promised = self.shard(hash).lock().get(&hash).map(|promise| promise.ballot);
+        let promised = self.ballot(hash);
         promised.max(min_ballot(self.min_ballots.get(slot, hash)))
     }
 
@@ -216,6 +216,11 @@ impl Promises {
     fn raise_global_min_ballot(&self, min_ballot: Hlc) {
         self.max_ballot.fetch_max(min_ballot.0, Ordering::AcqRel);
         self.global_min_ballot.fetch_max(min_ballot.0, Ordering::AcqRel);
+    }
+
+    /// The ballot promised for a key, even if that promise has timed out.
+    pub(super) fn ballot(&self, hash: u64) -> Option<Version> {
+        self.shard(hash).lock().get(&hash).map(|promise| promise.ballot)
     }
 
     /// The ballot below which nothing new is accepted for a key, not even a copy.
