@@ -30,6 +30,7 @@ impl Replica {
         let is_here = match value {
             Err(UnknownValue::Malformed(refusal)) => return refusal,
             Ok(value) if checked.is_ok() && self.may_vote(slot, now) => {
+                self.assert_clock_has_reached(ballot);
                 let value = value.as_ref().map(ReceivedValue::as_new);
                 self.store.write_if(
                     &UpdateWrite { slot, record: record.with_value(value), base: base.version },

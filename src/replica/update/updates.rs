@@ -150,6 +150,7 @@ impl Replica {
         self.observe_version(ballot, None, now)?;
         self.check_incarnation(ballot)?;
         self.check_promises_allowed(now)?;
+        self.assert_clock_has_reached(ballot);
         match self.store.prepare(slot, key, (ballot, force), now, f) {
             PrepareResult::Granted(shown) => Ok(shown),
             PrepareResult::Unstable(unstable) => Err(PeerReply::Unstable(unstable)),
@@ -158,6 +159,14 @@ impl Replica {
                 Err(PeerReply::Promised(other))
             }
         }
+    }
+
+    /// A node that has lost its memory takes the clocks of the others for a bound of all that was promised.
+    pub(super) fn assert_clock_has_reached(&self, ballot: Version) {
+        debug_assert!(
+            ballot.hlc() <= self.clock.last() || is_on(Mutation::ClockIgnoresPeers),
+            "no promise is above the clock of the node that gives it"
+        );
     }
 
     /// Whether an update needs as many acks as promises. Then a transaction that rests on the promise of a replica which

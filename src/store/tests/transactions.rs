@@ -143,3 +143,49 @@ fn a_transaction_that_meets_an_intent_gets_no_promise_and_keeps_nobody_from_sett
     store.restore_transaction(v(20), ["b", "c"].map(bytes::Bytes::from).into_iter(), false, NOW);
     assert!(!is_promised(&store, b"c", v(40)), "an earlier process may have promised it");
 }
+
+/// A peer may send any request at any time: twice, too late, with a key named twice, or with parts that do not fit together.
+#[test]
+fn no_sequence_of_requests_breaks_an_asserted_rule() {
+    for replicated in [true, false] {
+        let store = LocalKvStore::new(StoreOptions { replicated, ..OPTIONS });
+        let mut random = fastrand::Rng::with_seed(1);
+        for step in 0..30_000 {
+            let oldest = 1 + step / 16;
+            store.resolve_transaction(v(oldest - 1), false);
+            let ballot = v(oldest + random.u64(..3));
+            let now = UnixMs(NOW.0 + random.u64(..OPTIONS.commit_timeout_ms * 3 / 2));
+            serve_random_request(&store, ballot, now, &mut random);
+        }
+    }
+}
+
+fn serve_random_request(store: &LocalKvStore, ballot: Version, now: UnixMs, random: &mut fastrand::Rng) {
+    let keys: Vec<_> = (0..random.usize(1..4)).map(|_| KEYS[random.usize(..2)]).collect();
+    let names = keys.iter().map(|key| bytes::Bytes::from_static(key));
+    let write = |&key: &&'static [u8]| {
+        let value = random.bool().then_some(NewValue::Copied(b"new"));
+        let base = v((ballot.hlc().0 + 1).saturating_sub(random.u64(..6)));
+        UpdateWrite { slot: slot(key), record: Record::new(key, value, None), base }
+    };
+    let writes: Vec<_> = keys.iter().map(write).collect();
+    let key = keys[0];
+    match random.u8(..18) {
+        0 => store.begin_transaction(ballot, names, random.bool(), now),
+        1 => store.restore_transaction(ballot, names, random.bool(), now),
+        2 | 3 => {
+            let part =
+                IntentPart { ballot, settles: random.bool(), before: random.usize(..3), total: random.usize(..5) };
+            store.large_intents().add_part(part, names, now);
+        }
+        4..=6 => store.resolve_transaction(ballot, random.bool()),
+        7 => store.release_keys(ballot, keys.iter().copied()),
+        8 => _ = store.accept(&writes[0], ballot, now),
+        9 => _ = store.accept_all(&writes, ballot, now),
+        10 => _ = store.refuse(&writes[0], ballot, now),
+        11 => _ = store.write_if(&writes[0], store.base(slot(key), key, now).0, ballot, now),
+        12 => _ = revert(store, ballot),
+        13 => store.promises.sweep(&store.intents.large_ballots(), now),
+        _ => _ = store.prepare(slot(key), key, (ballot, random.bool()), now, |_| ()),
+    }
+}

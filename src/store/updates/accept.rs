@@ -6,6 +6,7 @@
 use smallvec::SmallVec;
 
 use super::edit::{LockedSlot, find_slot};
+use super::promise::PromiseEnd;
 use crate::mutation::{Mutation, is_on};
 use crate::ring::Slot;
 use crate::store::changes::journal::Journal;
@@ -58,6 +59,7 @@ impl LocalKvStore {
         let record = self.record_of(write, ballot, now);
         let accepted = self.change(write.slot, now, |table, context| {
             let acceptance = self.check_acceptance(table, key, (ballot, write.base), context);
+            self.assert_may_store(table, write, ballot, acceptance);
             self.apply(table, (key, record), write, (ballot, acceptance), context)
         });
         self.index_uncommitted(write.slot, ballot, accepted, now);
@@ -71,7 +73,9 @@ impl LocalKvStore {
         let mut locked = self.lock_all(&ascending_slots(writes.iter().map(|write| write.slot)), now);
         let check = |write: &UpdateWrite<'_>| {
             let LockedSlot { table, context, .. } = &locked[find_slot(&locked, write.slot)];
-            self.check_acceptance(table, self.hashed(write.record.key), (ballot, write.base), context)
+            let acceptance = self.check_acceptance(table, self.hashed(write.record.key), (ballot, write.base), context);
+            self.assert_may_store(table, write, ballot, acceptance);
+            acceptance
         };
         let mut acceptances: SmallVec<[Acceptance; 4]> = writes.iter().map(check).collect();
         let is_refused = |acceptance: &&Acceptance| matches!(acceptance, Acceptance::Refused(_));
@@ -82,6 +86,7 @@ impl LocalKvStore {
         }
         let _group = self.journal().map(Journal::group);
         let mut result = applied();
+        let mut refusals = 0;
         for ((write, record), acceptance) in writes.iter().zip(records).zip(acceptances) {
             let at = find_slot(&locked, write.slot);
             let LockedSlot { table, context, .. } = &mut locked[at];
@@ -89,8 +94,13 @@ impl LocalKvStore {
                 self.apply(table, (self.hashed(write.record.key), record), write, (ballot, acceptance), context);
             if !is_applied(accepted) {
                 result = accepted;
+                refusals += 1;
             }
         }
+        debug_assert!(
+            refusals == 0 || refusals == writes.len() || is_on(Mutation::PartOfTransactionIsAccepted),
+            "a replica accepts all writes of a transaction or none"
+        );
         self.unlock_all(locked);
         for write in writes {
             self.index_uncommitted(write.slot, ballot, result, now);
@@ -110,8 +120,8 @@ impl LocalKvStore {
             };
             if self.promises.ballot(key.hash) == Some(ballot) {
                 self.promises.raise_min_ballot(write.slot, key.hash, ballot);
+                self.promises.remove(key.hash, ballot, PromiseEnd::Unused);
             }
-            self.promises.remove(key.hash, ballot);
             refusal
         })
     }
@@ -193,6 +203,26 @@ impl LocalKvStore {
         }
     }
 
+    /// In debug builds, checks the rules for a write that is about to be stored.
+    #[inline]
+    fn assert_may_store(&self, table: &SlotTable, write: &UpdateWrite<'_>, ballot: Version, acceptance: Acceptance) {
+        let is_stored = matches!(acceptance, Acceptance::Newest | Acceptance::Below);
+        if !cfg!(debug_assertions) || !is_stored || is_on(Mutation::PromiseIsIgnored) {
+            return;
+        }
+        let key = self.hashed(write.record.key);
+        let is_promised = match self.promises.ballot(key.hash) {
+            Some(promised) => promised == ballot,
+            // The sweep does not lock the slot, so it may have ended the promise just now.
+            None => self.promises.min_ballots.get(write.slot, key.hash) >= ballot.hlc(),
+        };
+        assert!(is_promised, "an update's write is stored only under the promised ballot");
+        let newest = table.version_of(key);
+        assert!(newest <= write.base || newest > ballot, "an update overwrites nothing that it has not read");
+        let reserved = self.promises.reservations.ballot(key.hash);
+        assert!(reserved <= Some(ballot), "no update's write is stored below a reservation");
+    }
+
     /// Does what was decided of an update's write, and ends its promise.
     fn apply(
         &self,
@@ -221,10 +251,11 @@ impl LocalKvStore {
             table.pending.mark_update(key.hash, ballot);
             self.observers().note_base(key.bytes, write.base, ballot);
             self.awaited_keys.note_change(key.bytes);
+            self.promises.remove(key.hash, ballot, PromiseEnd::Written);
         } else if self.promises.ballot(key.hash) == Some(ballot) {
             self.promises.raise_min_ballot(write.slot, key.hash, ballot);
+            self.promises.remove(key.hash, ballot, PromiseEnd::Unused);
         }
-        self.promises.remove(key.hash, ballot);
         accepted
     }
 }

@@ -79,6 +79,8 @@ impl LocalKvStore {
         let (key, table) = (self.hashed(key), self.slots[slot.as_usize()].lock());
         let is_free = table.shows(key.bytes, table.newest(key), base, now) && self.is_free_for(ballot, slot, key, now);
         if is_free {
+            debug_assert!(base.version < ballot, "a key is reserved above the version that it holds");
+            debug_assert!(self.promises.ballot(key.hash).is_none(), "a key with a promise is not reserved");
             table.count_update(key, now);
             self.promises.raise_max_promised(slot, ballot);
             self.promises.reservations.insert(key.hash, ballot);
@@ -98,7 +100,11 @@ impl LocalKvStore {
             table.copy(key, record, CopyOrigin::Sent, context);
             self.observers().note_base(key.bytes, base.version, ballot);
             self.awaited_keys.note_change(key.bytes);
-            self.promises.reservations.remove(key.hash);
+            let reserved = self.promises.reservations.remove(key.hash);
+            debug_assert!(
+                reserved == Some(ballot) || is_on(Mutation::ProposerStoresFirst),
+                "a reservation lasts until its update is decided"
+            );
             true
         });
         // So that the watermark frees its undo entry while that is still in the cache.
@@ -112,7 +118,11 @@ impl LocalKvStore {
         if let Some(ballot) = left {
             self.promises.raise_min_ballot(slot, hash, ballot);
         }
-        self.promises.reservations.remove(hash);
+        let reserved = self.promises.reservations.remove(hash);
+        debug_assert!(
+            reserved.zip(left).is_none_or(|(reserved, left)| reserved == left),
+            "a reservation of unknown outcome leaves its own ballot as a minimum ballot"
+        );
     }
 
     /// Stores the write of another node's update, as one that may be reverted, if the key holds `base` and no other
@@ -136,6 +146,11 @@ impl LocalKvStore {
             if !is_acceptable || table.put(key, context, replace).is_none() {
                 return self.refuse_in(table, (slot, key), ballot, context);
             }
+            debug_assert!(
+                self.promises.ballot(key.hash).or(self.promises.reservations.ballot(key.hash)).is_none()
+                    || is_on(Mutation::OneRoundIgnoresPromises),
+                "a write in one round is stored only while its key is neither promised nor reserved"
+            );
             table.pending.mark_update(key.hash, ballot);
             self.promises.raise_max_promised(slot, ballot);
             self.awaited_keys.note_change(key.bytes);

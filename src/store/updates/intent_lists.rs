@@ -153,12 +153,61 @@ impl IntentLists {
     }
 
     pub(super) fn insert(&mut self, ballot: Version, intent: Intent) {
+        debug_assert!(!self.by_ballot.contains_key(&ballot), "a ballot has one intent at most");
         self.index(ballot, &intent.keys);
         self.large_count += usize::from(intent.large.is_some());
         self.by_ballot.insert(ballot, intent);
+        self.assert_consistent(ballot);
+    }
+
+    /// In debug builds, checks the rules for one intent, if it is here. Its keys are looked at only once all have arrived.
+    #[inline]
+    pub(super) fn assert_consistent(&self, ballot: Version) {
+        if cfg!(debug_assertions)
+            && let Some(intent) = self.by_ballot.get(&ballot)
+        {
+            let is_refusable = !intent.settles && !intent.is_restored;
+            assert!(is_refusable || intent.refused_for.is_none(), "a settling or restored intent is never refused");
+            if intent.is_complete() {
+                let is_indexed = |hash| self.by_key.get(hash).is_some_and(|ballots| ballots.contains(&ballot));
+                assert!(intent.keys.iter().all(|(hash, _)| is_indexed(hash)), "an intent is found by each of its keys");
+                assert!(intent.keys.is_sorted(), "the keys of a complete intent are sorted");
+            }
+        }
+    }
+
+    /// In debug builds, checks the keys that the intent under `ballot` has just got, which are all but the first `before`.
+    #[inline]
+    pub(super) fn assert_exclusive(&self, ballot: Version, before: usize) {
+        if cfg!(debug_assertions) {
+            let intent = &self.by_ballot[&ballot];
+            let may_share = intent.settles || intent.is_restored || intent.refused_for.is_some();
+            let is_alone = |(hash, _): &(u64, Bytes)| self.standing(*hash).all(|(other, _)| other == ballot);
+            assert!(
+                may_share || intent.keys[before..].iter().all(is_alone),
+                "a transaction that meets an intent is refused, unless it settles others or is restored"
+            );
+        }
+    }
+
+    /// Removes the intents that the transaction under `ballot` has settled, and returns them in the order of their ballots.
+    pub(super) fn remove_settled(&mut self, ballot: Version, settling: &Intent) -> Vec<(Version, Intent)> {
+        let others = self.by_ballot.iter().filter(|(other, intent)| **other < ballot && settling.covers(intent));
+        let mut ballots: Vec<Version> = others.map(|(other, _)| *other).collect();
+        ballots.sort_unstable();
+        let remove = |other| {
+            let intent = self.remove(other)?;
+            debug_assert!(
+                settling.settles && intent.keys.iter().all(|key| settling.keys.binary_search(key).is_ok()),
+                "only a settling transaction with all keys of an intent ends it in place of its proposer"
+            );
+            Some((other, intent))
+        };
+        ballots.into_iter().filter_map(remove).collect()
     }
 
     pub(super) fn remove(&mut self, ballot: Version) -> Option<Intent> {
+        self.assert_consistent(ballot);
         let intent = self.by_ballot.remove(&ballot)?;
         self.large_count -= usize::from(intent.large.is_some());
         if self.by_ballot.is_empty() && self.by_key.capacity() > INDEX_CAPACITY_KEPT {

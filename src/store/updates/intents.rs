@@ -81,6 +81,10 @@ impl Intents {
     pub(super) fn change<T>(&self, act: impl FnOnce(&mut IntentLists) -> T) -> T {
         let mut lists = self.lists.lock();
         let result = act(&mut lists);
+        debug_assert!(
+            !lists.by_ballot.is_empty() || lists.by_key.is_empty() && lists.large_count == 0,
+            "nothing is left of intents that have ended"
+        );
         self.count.store(lists.by_ballot.len(), Ordering::Release);
         self.large_count.store(lists.large_count, Ordering::Release);
         result
@@ -132,7 +136,8 @@ impl LocalKvStore {
         keys.sort_unstable();
         self.transaction_slots.note(keys.iter().map(|(_, key)| Slot::of_key(key)), now);
         self.intents.change(|lists| {
-            let refused_for = match lists.remove(ballot) {
+            let known = lists.remove(ballot);
+            let refused_for = match &known {
                 _ if settles || is_restored => None,
                 Some(known) => known.refused_for,
                 None => keys.iter().find_map(|(hash, _)| Some(lists.blocking(*hash, ballot).next()?.0)),
@@ -140,6 +145,9 @@ impl LocalKvStore {
             let large = Large::of_all(&keys, now);
             let intent = Intent { is_restored, refused_for, ..Intent::new(keys, large, settles, now) };
             self.insert_intent(lists, ballot, intent);
+            if known.is_none() {
+                lists.assert_exclusive(ballot, 0);
+            }
         });
     }
 
@@ -149,6 +157,7 @@ impl LocalKvStore {
     }
 
     pub(super) fn log_intent(&self, ballot: Version, intent: &Intent) {
+        debug_assert!(intent.is_complete(), "only a complete intent is logged");
         if let Some(journal) = self.journal() {
             let keys = intent.keys.iter().map(|(_, key)| &key[..]).collect();
             journal.append(&Entry::Intent { ballot, settles: intent.settles, keys });
@@ -201,11 +210,10 @@ impl LocalKvStore {
             if let Some(journal) = self.journal() {
                 journal.append(&Entry::Resolved { ballot, has_settled });
             }
-            let Some(intent) = lists.remove(ballot).filter(|_| has_settled) else { return };
-            let others = lists.by_ballot.iter().filter(|(other, of_other)| **other < ballot && intent.covers(of_other));
-            let settled: Vec<Version> = others.map(|(other, _)| *other).collect();
-            for other in settled {
-                lists.remove(other);
+            if let Some(intent) = lists.remove(ballot)
+                && has_settled
+            {
+                lists.remove_settled(ballot, &intent);
             }
         });
     }
@@ -217,11 +225,7 @@ impl LocalKvStore {
             |ballot| self.journal().map(|log| log.append(&Entry::Resolved { ballot, has_settled: false }));
         self.intents.change(|lists| {
             let Some(settling) = lists.remove(ballot) else { return };
-            let others = lists.by_ballot.iter().filter(|(other, intent)| **other < ballot && settling.covers(intent));
-            let mut settled: Vec<Version> = others.map(|(other, _)| *other).collect();
-            settled.sort_unstable();
-            for other in settled {
-                let Some(mut intent) = lists.remove(other) else { continue };
+            for (other, mut intent) in lists.remove_settled(ballot, &settling) {
                 intent.keys.retain(|(hash, _)| !released.contains(hash));
                 match intent.keys.iter().all(|(_, key)| is_commit_record(key)) {
                     true => drop(log_resolved(other)),

@@ -52,7 +52,7 @@ pub enum PartResult {
     Noted(Vec<(Version, bool, Vec<Bytes>)>),
     /// The transaction with this ballot has one of the keys, so this one gets no promise here.
     Conflict(Version),
-    /// The parts before it are not here, or it has come before.
+    /// The parts before it are not here or do not fit it, or it has come before.
     OutOfOrder,
 }
 
@@ -142,7 +142,7 @@ impl LargeIntents<'_> {
                         Intent::new(Vec::new(), Some(Large::arriving(total, now).into()), settles, now),
                     );
                 }
-                Some(known) if !known.is_complete() && known.keys.len() == before => {}
+                Some(known) if !known.is_complete() && known.keys.len() == before && known.settles == settles => {}
                 _ => return PartResult::OutOfOrder,
             }
             let in_the_way = |(hash, _): &(u64, Bytes)| Some(lists.blocking(*hash, ballot).next()?.0);
@@ -152,11 +152,15 @@ impl LargeIntents<'_> {
             intent.keys.extend(keys);
             intent.large = Some(Large::arriving(missing, now).into());
             intent.refused_for = intent.refused_for.or(conflict);
-            if missing == 0 {
+            lists.assert_exclusive(ballot, before);
+            if missing == 0
+                && let Some(intent) = lists.by_ballot.get_mut(&ballot)
+            {
                 intent.large = Some(Large::complete(&intent.keys, now).into());
                 intent.keys.sort_unstable();
                 self.0.log_intent(ballot, intent);
             }
+            lists.assert_consistent(ballot);
             let intent = &lists.by_ballot[&ballot];
             let is_met = |other: &Intent| other.large.is_none() && other.keys.iter().any(|(hash, _)| intent.has(*hash));
             let met = lists.by_ballot.iter().filter(|(_, other)| settles && missing == 0 && is_met(other));

@@ -99,6 +99,15 @@ impl Promise {
     }
 }
 
+/// Why a promise ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PromiseEnd {
+    /// The update's write is here.
+    Written,
+    /// The update's write is not here, so the minimum ballot was raised.
+    Unused,
+}
+
 /// The promises of one node, by the hash of the key. Each is used under the lock of its key's slot, unless it expires
 /// or is evicted: then it first raises the slot's minimum ballot.
 pub(in crate::store) struct Promises {
@@ -146,7 +155,7 @@ impl Promises {
             self.active(hash, now).filter(|promise| promise.ballot.node() == ballot.node() && promise.ballot < ballot)
         {
             self.raise_min_ballot(promise.slot, hash, promise.ballot);
-            self.remove(hash, promise.ballot);
+            self.remove(hash, promise.ballot, PromiseEnd::Unused);
         }
     }
 
@@ -160,7 +169,7 @@ impl Promises {
                 }
                 // A clock that is set back would make it active again.
                 self.raise_min_ballot(slot, hash, promise.ballot);
-                self.remove(hash, promise.ballot);
+                self.remove(hash, promise.ballot, PromiseEnd::Unused);
             }
         }
         self.reservations.ballot(hash).is_none() && self.conflict_with(slot, hash, ballot, now).is_none()
@@ -263,17 +272,33 @@ impl Promises {
             }
         }
         self.raise_max_promised(promise.slot, promise.ballot);
-        let is_new = shard.insert(hash, promise).is_none();
-        self.count.fetch_add(usize::from(is_new), Ordering::Relaxed);
+        let replaced = shard.insert(hash, promise);
+        debug_assert!(
+            replaced.is_none_or(|old| old.ballot <= promise.ballot) || is_on(Mutation::PromiseIsForgotten),
+            "the ballot that is promised for a key never falls"
+        );
+        self.count.fetch_add(usize::from(replaced.is_none()), Ordering::Relaxed);
     }
 
-    /// Ends the promise to the update under `ballot`: its write is here, or the minimum ballot was raised.
-    pub(in crate::store) fn remove(&self, hash: u64, ballot: Version) {
+    /// Ends the promise to the update under `ballot`, if there is one.
+    pub(super) fn remove(&self, hash: u64, ballot: Version, end: PromiseEnd) {
         let mut shard = self.shard(hash).lock();
-        if shard.get(&hash).is_some_and(|promise| promise.ballot == ballot) {
+        if let Some(promise) = shard.get(&hash).filter(|promise| promise.ballot == ballot) {
+            self.assert_may_end(hash, promise, end);
             shard.remove(&hash);
             self.count.fetch_sub(1, Ordering::Relaxed);
         }
+    }
+
+    fn assert_may_end(&self, hash: u64, promise: &Promise, end: PromiseEnd) {
+        debug_assert!(
+            end == PromiseEnd::Written || self.min_ballots.get(promise.slot, hash) >= promise.ballot.hlc(),
+            "a promise that ends without its write leaves a minimum ballot"
+        );
+        debug_assert!(
+            !self.is_above_all(promise.ballot),
+            "no write below a promised ballot skips the check of promises"
+        );
     }
 
     /// Turns promises that have timed out into minimum ballots, except those of the `large` transactions.
@@ -302,6 +327,7 @@ impl Promises {
             let is_kept = is_kept(promise);
             if !is_kept {
                 self.raise_min_ballot(promise.slot, hash, promise.ballot);
+                self.assert_may_end(hash, promise, PromiseEnd::Unused);
             }
             is_kept
         });
@@ -370,6 +396,7 @@ impl LocalKvStore {
         self.promises.insert(key.hash, promise, now);
         // The record is about to change, so it is withheld. The promise lets this replica accept what the others decide.
         if let Some(reserved) = self.promises.reservations.ballot(key.hash) {
+            debug_assert!(reserved <= ballot, "nothing is promised below a reservation");
             return PrepareResult::Conflict(reserved);
         }
         match table.unstable_version(key, ballot.node(), &self.context(slot, now)) {

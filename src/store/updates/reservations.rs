@@ -35,15 +35,18 @@ impl Reservations {
     pub(in crate::store) fn insert(&self, hash: u64, ballot: Version) {
         let shard = self.shard(hash);
         let mut ballots = shard.ballots.lock();
-        ballots.insert(hash, ballot);
+        let replaced = ballots.insert(hash, ballot);
+        debug_assert!(replaced.is_none() || is_on(Mutation::KeyIsNotReserved), "a key has one reservation at most");
         shard.is_used.store(true, Ordering::Relaxed);
     }
 
-    pub(in crate::store) fn remove(&self, hash: u64) {
+    /// Ends the reservation of a key, and returns its ballot if there was one.
+    pub(in crate::store) fn remove(&self, hash: u64) -> Option<Version> {
         let shard = self.shard(hash);
         let mut ballots = shard.ballots.lock();
-        ballots.remove(&hash);
+        let ballot = ballots.remove(&hash);
         shard.is_used.store(!ballots.is_empty(), Ordering::Relaxed);
+        ballot
     }
 
     fn shard(&self, hash: u64) -> &Shard {
