@@ -1,4 +1,4 @@
-//! Databases 0 to 15, as a prefix of their keys.
+//! Databases 0 to 255, as a prefix of their keys.
 //!
 //! Clients use *names*; the store, the peers and the disk see only *keys*, and know nothing of databases. In database 0
 //! the key is the name, as it was before there were others. In any other it is a prefix of eight bytes and the name. A
@@ -6,38 +6,52 @@
 //!
 //! The prefix ends with its own CRC16, which brings the checksum back to 0, and has no brace. So a key has the slot of
 //! its name in every database.
+//!
+//! Release 0.2.0 knows only the *basic* databases, 0 to 15. It would take the keys of an *extended* one for names in database 0.
 
 use bytes::Bytes;
 
 use crate::ring::crc16;
 
-/// What every prefix begins with; no text in UTF-8 does. The number of the database and the checksum follow.
-const MAGIC: [u8; 5] = [0xff, 0xc0, 0xdb, 0xfe, 0x01];
+/// What every prefix begins with; no text in UTF-8 does. The code of the database and the checksum follow.
+const MAGIC: [u8; 4] = [0xff, 0xc0, 0xdb, 0xfe];
 const PREFIX_BYTES: usize = 8;
+/// A code is a byte for a group of databases, and a byte for the place in that group.
+const GROUP_SIZE: u8 = 16;
+/// The distance between the bytes of two groups. It is the smallest with which no checksum has an opening brace.
+const GROUP_STEP: u8 = 3;
+/// The code of [`Database::INTERNAL`], which follows those of the first group.
+const INTERNAL_CODE: [u8; 2] = [1, GROUP_SIZE];
 
 /// One of the databases that SELECT chooses from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct Database(u8);
+pub struct Database(u16);
 
 impl Database {
-    /// How many databases there can be.
-    pub const COUNT: u8 = 16;
+    /// How many databases there can be. The flush marker of a database has one byte for its number on disk.
+    pub const COUNT: u16 = 256;
+    /// How many of them are basic. A node offers these by default.
+    pub const BASIC_COUNT: u16 = 16;
     /// The database of a connection that has selected none.
     pub const DEFAULT: Self = Self(0);
     /// The keys that nodes keep for themselves. No client can select it.
     pub const INTERNAL: Self = Self(Self::COUNT);
-    /// How many numbers there are, including that of [`Self::INTERNAL`].
-    pub const NUMBERS: usize = Self::COUNT as usize + 1;
 
     /// The database with this number, if there is one.
     #[must_use]
-    pub fn new(number: u8) -> Option<Self> {
+    pub fn new(number: u16) -> Option<Self> {
         (number < Self::COUNT).then_some(Self(number))
     }
 
     /// Every database, in order.
     pub fn all() -> impl Iterator<Item = Self> {
         (0..Self::COUNT).map(Self)
+    }
+
+    /// Whether release 0.2.0 lacks it.
+    #[must_use]
+    pub fn is_extended(self) -> bool {
+        (Self::BASIC_COUNT..Self::COUNT).contains(&self.0)
     }
 
     /// The database of a key.
@@ -49,7 +63,7 @@ impl Database {
 
     /// Its number.
     #[must_use]
-    pub fn number(self) -> u8 {
+    pub fn number(self) -> u16 {
         self.0
     }
 
@@ -66,11 +80,24 @@ impl Database {
     }
 
     fn prefix(self) -> [u8; PREFIX_BYTES] {
-        let mut prefix = [self.0; PREFIX_BYTES];
-        let (head, checksum) = prefix.split_at_mut(MAGIC.len() + 1);
+        let mut prefix = [0; PREFIX_BYTES];
+        let (head, checksum) = prefix.split_at_mut(MAGIC.len() + 2);
         head[..MAGIC.len()].copy_from_slice(&MAGIC);
+        head[MAGIC.len()..].copy_from_slice(&self.code());
         checksum.copy_from_slice(&crc16(head).to_be_bytes());
         prefix
+    }
+
+    fn code(self) -> [u8; 2] {
+        u8::try_from(self.0).map_or(INTERNAL_CODE, |number| [1 + number / GROUP_SIZE * GROUP_STEP, number % GROUP_SIZE])
+    }
+
+    /// The only database that may have this code.
+    fn of_code(code @ [group, place]: [u8; 2]) -> Option<Self> {
+        if code == INTERNAL_CODE {
+            return Some(Self::INTERNAL);
+        }
+        Self::new(u16::from(group / GROUP_STEP) * u16::from(GROUP_SIZE) + u16::from(place))
     }
 }
 
@@ -104,8 +131,8 @@ fn split(key: &[u8]) -> Option<(Database, &[u8])> {
 #[cold]
 fn split_prefix(key: &[u8]) -> Option<(Database, &[u8])> {
     let (prefix, name) = key.split_first_chunk::<PREFIX_BYTES>()?;
-    let database = Database(prefix[MAGIC.len()]);
-    (database <= Database::INTERNAL && *prefix == database.prefix()).then_some((database, name))
+    let database = Database::of_code([prefix[MAGIC.len()], prefix[MAGIC.len() + 1]])?;
+    (*prefix == database.prefix()).then_some((database, name))
 }
 
 #[cfg(test)]
@@ -117,11 +144,24 @@ mod tests {
     fn a_key_tells_its_database_and_has_the_slot_of_its_name() {
         let imitations = Database::all().map(|database| Bytes::from([&database.prefix()[..], b"k"].concat()));
         for name in ["", "k", "{tag}k", "a}b", "{}k"].map(Bytes::from).into_iter().chain(imitations) {
-            for database in Database::all() {
+            for database in Database::all().chain([Database::INTERNAL]) {
                 let key = database.qualify(&name);
                 assert_eq!((Database::of(&key), name_of(&key)), (database, &name[..]));
                 assert_eq!(Slot::of_key(&key), Slot::of_key(&name));
             }
+        }
+    }
+
+    #[test]
+    fn prefixes_never_change() {
+        for (database, head) in [
+            (Database(1), b"\xff\xc0\xdb\xfe\x01\x01"),
+            (Database(15), b"\xff\xc0\xdb\xfe\x01\x0f"),
+            (Database::INTERNAL, b"\xff\xc0\xdb\xfe\x01\x10"),
+            (Database(16), b"\xff\xc0\xdb\xfe\x04\x00"),
+            (Database(255), b"\xff\xc0\xdb\xfe\x2e\x0f"),
+        ] {
+            assert!(database.prefix().starts_with(head), "{database:?}");
         }
     }
 

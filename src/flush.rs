@@ -65,7 +65,8 @@ impl MarkerSet {
 
     #[inline(never)]
     fn of_database(&self, database: Database) -> Version {
-        self.databases.iter().find(|(known, _)| *known == database).map_or(self.all, |(_, version)| *version)
+        let place = self.databases.binary_search_by_key(&database, |(known, _)| *known);
+        place.map_or(self.all, |place| self.databases[place].1)
     }
 
     /// Whether `marker` removes nothing that these do not.
@@ -79,6 +80,11 @@ impl MarkerSet {
     #[must_use]
     pub fn has_databases(&self) -> bool {
         !self.databases.is_empty()
+    }
+
+    /// Whether an [extended](Database::is_extended) database has a marker.
+    pub(crate) fn has_extended_databases(&self) -> bool {
+        self.databases.iter().any(|(database, _)| database.is_extended())
     }
 
     /// The largest version of all markers.
@@ -167,6 +173,11 @@ impl FlushMarkers {
         is_committed && self.committed.insert(marker) || is_new
     }
 
+    /// Whether an [extended](Database::is_extended) database has a marker.
+    pub(crate) fn has_extended_databases(&self) -> bool {
+        self.started.has_extended_databases() || self.committed.has_extended_databases()
+    }
+
     /// Reads both sets from their texts.
     #[must_use]
     pub fn parse(started: &[u8], committed: &[u8]) -> Option<Self> {
@@ -182,7 +193,7 @@ mod tests {
     use crate::ring::NodeNumber;
     use crate::version::{Hlc, Incarnation};
 
-    fn marker((database, hlc): (Option<u8>, u64)) -> FlushMarker {
+    fn marker((database, hlc): (Option<u16>, u64)) -> FlushMarker {
         let version = Version::new(Hlc(hlc), NodeNumber(1), Incarnation::FIRST);
         FlushMarker { database: database.and_then(Database::new), version }
     }
@@ -190,7 +201,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_key_is_gone_up_to_the_largest_marker_that_covers_it(
-            drawn in prop::collection::vec((prop::option::of(0..4_u8), 1..20_u64), 0..12),
+            drawn in prop::collection::vec((prop::option::of(0..4_u16), 1..20_u64), 0..12),
         ) {
             let markers: Vec<_> = drawn.into_iter().map(marker).collect();
             let (mut forth, mut back) = (MarkerSet::default(), MarkerSet::default());
@@ -209,7 +220,7 @@ mod tests {
     fn a_malformed_set_is_refused() {
         let version = marker((None, 5)).version;
         for rest in
-            [" ".to_owned(), " 1".to_owned(), " 1:x".to_owned(), format!(" 16:{version}"), format!(" -1:{version}")]
+            [" ".to_owned(), " 1".to_owned(), " 1:x".to_owned(), format!(" 256:{version}"), format!(" -1:{version}")]
         {
             assert_eq!(MarkerSet::parse(format!("{version}{rest}").as_bytes()), None, "{rest}");
         }

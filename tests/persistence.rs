@@ -12,6 +12,8 @@ mod files;
 mod format_3;
 #[path = "persistence/format_4.rs"]
 mod format_4;
+#[path = "persistence/format_5.rs"]
+mod format_5;
 #[path = "persistence/machine.rs"]
 mod machine;
 #[path = "persistence/members.rs"]

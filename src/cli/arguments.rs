@@ -202,8 +202,8 @@ pub struct ServeArguments {
     #[arg(long, value_name = "LEVEL", env = "RINGKV_LOG", value_parser = log_filter)]
     pub log: Option<String>,
     /// How many databases clients may select [default: 16]
-    #[arg(long, value_name = "N", env = "RINGKV_DATABASES", value_parser = RangedU64ValueParser::<u8>::new().range(DATABASES.range()))]
-    pub databases: Option<u8>,
+    #[arg(long, value_name = "N", env = "RINGKV_DATABASES", value_parser = RangedU64ValueParser::<u16>::new().range(DATABASES.range()))]
+    pub databases: Option<u16>,
     /// Which changes of keys are published, in the letters of Redis, such as KEA [default: none]
     #[arg(long, value_name = "CLASSES", env = "RINGKV_NOTIFY_KEYSPACE_EVENTS")]
     pub notify_keyspace_events: Option<EventClasses>,

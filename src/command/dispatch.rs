@@ -107,7 +107,7 @@ fn dispatch_qualified(spec: &'static CommandSpec, context: &mut Context<'_>) -> 
         return None;
     }
     let begun = context.batch.qualified.take().map(|requests| *requests);
-    let qualified = begun.or_else(|| context.state.qualify(spec, context.request));
+    let qualified = begun.or_else(|| context.state.qualify(context.server, spec, context.request));
     context.state.names_are_keys = qualified.is_none();
     let qualified = qualified?;
     context.batch.is_qualified = true;

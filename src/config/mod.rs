@@ -195,8 +195,8 @@ pub struct ServerConfig {
     pub cluster_enabled: bool,
     /// What the cluster looks like to the clients of this node.
     pub client_view: ClientView,
-    /// How many databases clients may select. 1 to 16, which is the default.
-    pub databases: u8,
+    /// How many databases clients may select. 1 to 256; 16 by default.
+    pub databases: u16,
     /// Which changes of keys are published; none by default.
     pub notify_keyspace_events: EventClasses,
     /// The bytes of memory at which [`ClusterConfig::maxmemory_policy`] applies; 0, the default, is no limit.

@@ -52,7 +52,7 @@ pub const TIMEOUT: NumericSetting = NumericSetting::new("timeout", 0, 2_147_483_
 /// `tcp_keepalive` of `[server]`, in seconds: as far as Linux goes; 0 switches it off.
 pub const TCP_KEEPALIVE: NumericSetting = NumericSetting::new("tcp_keepalive", 0, 32_767);
 /// `databases` of `[server]`.
-pub const DATABASES: NumericSetting = NumericSetting::new("databases", 1, 16);
+pub const DATABASES: NumericSetting = NumericSetting::new("databases", 1, crate::database::Database::COUNT as u64);
 /// `tls_port` of `[server]` and `[[nodes]]`; 0 is none.
 pub(super) const TLS_PORT: NumericSetting = NumericSetting::new("tls_port", 0, 65_535);
 /// `sentinel_port` of `[server]` and `[[nodes]]`; 0 is none.

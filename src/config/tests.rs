@@ -428,7 +428,7 @@ fn values_in_the_words_of_redis_are_checked() {
         ("appendfsync = 'often'", "everysec, always, no"),
         ("save = '60'", "pairs"),
         ("dir = ''", "a path"),
-        ("databases = 17", "1 to 16"),
+        ("databases = 257", "1 to 256"),
         ("http = 8001", "host:port"),
         ("maxmemory_policy = 'allkeys-lru'", "[cluster]"),
     ] {

@@ -9,19 +9,20 @@ use std::ops::RangeInclusive;
 use super::OpenError;
 use crate::config::ClusterConfig;
 use crate::ring::NodeNumber;
+use crate::store::DiskFormat;
 use crate::time::UnixMs;
 use crate::topology::{ClusterId, Topology};
 use crate::version::Incarnation;
 
 /// The formats that this release reads. Each only adds to the one before: 2 has snapshots in parts, 3 has flush markers of
-/// databases, and 4 has hashes with expiries of fields.
-const FORMATS: RangeInclusive<u8> = 1..=FORMAT_OF_FIELD_EXPIRIES;
-/// The format that is written until the directory gets such a hash, so that the release before can still load it.
-pub(super) const FORMAT: u8 = 3;
-pub(super) const FORMAT_OF_FIELD_EXPIRIES: u8 = 4;
-/// A file that holds only a header of format 4. Files that were begun in format 3 may get entries of format 4 once it is on
-/// disk. Earlier releases take it for a log, read its header, and refuse the directory. It is never removed.
-pub(super) const FORMAT_MARKER: FileName = FileName::Log(0);
+/// databases, and the later ones are those of [`DiskFormat`].
+const FORMATS: RangeInclusive<u8> = 1..=DiskFormat::ExtendedDatabases as u8;
+/// A directory gets one of these formats only with the first entry that needs it, so that earlier releases can load it until then.
+///
+/// Each has a *marker*: a file that holds only a header. Files that were begun in an earlier format may get such entries once it
+/// is on disk. Earlier releases take it for a file with data, read its header, and refuse the directory. It is never removed.
+pub(super) const FORMAT_MARKERS: [(DiskFormat, FileName); 2] =
+    [(DiskFormat::FieldExpiries, FileName::Log(0)), (DiskFormat::ExtendedDatabases, FileName::Snapshot(0))];
 /// Ends the name of a file that is not complete yet.
 pub(super) const TEMPORARY: &str = ".tmp";
 
@@ -40,14 +41,15 @@ pub(super) enum FileName {
 }
 
 impl FileName {
-    /// The name of a file with data, which [`FORMAT_MARKER`] is not.
+    /// The name of a file with data, which the [`FORMAT_MARKERS`] are not.
     pub(super) fn parse(name: &str) -> Option<Self> {
         let mut numbers = name.split('-').skip(1);
         let number = numbers.next()?.parse().ok().filter(|&number| i64::try_from(number).is_ok())?;
         let mut slot = || numbers.next().and_then(|slot| slot.parse().ok()).unwrap_or_default();
         let part = Self::Part { number, first: slot(), end: slot() };
         let names = [Self::Snapshot(number), part, Self::Log(number)];
-        names.into_iter().find(|&known| known != FORMAT_MARKER && known.to_string() == name)
+        let is_marker = |name| FORMAT_MARKERS.iter().any(|&(_, marker)| marker == name);
+        names.into_iter().find(|&known| !is_marker(known) && known.to_string() == name)
     }
 
     pub(super) fn number(self) -> u64 {
@@ -135,7 +137,8 @@ pub(super) struct Header {
 }
 
 impl Header {
-    pub(super) fn encode(self, format: u8, identity: &Identity) -> Vec<u8> {
+    pub(super) fn encode(self, format: DiskFormat, identity: &Identity) -> Vec<u8> {
+        let format = format as u8;
         let (release, incarnation) = (env!("CARGO_PKG_VERSION"), self.incarnation.get());
         let first_slot = (self.first_slot > 0).then(|| ("first_slot", self.first_slot.to_string()));
         let mut text = format!("\nformat {format}\nwriter ringkv {release}\nincarnation {incarnation}\n");

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::block::BlockReader;
-use super::header::{FORMAT_MARKER, FileName, Header, Identity, LogEnd, Origin};
+use super::header::{FORMAT_MARKERS, FileName, Header, Identity, LogEnd, Origin};
 use super::{Directory, OpenError};
 use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::sort;
-use crate::store::{Entry, LocalKvStore, Replay};
+use crate::store::{DiskFormat, Entry, LocalKvStore, Replay};
 use crate::time::UnixMs;
 use crate::topology::ClusterId;
 use crate::vec_map::VecMap;
@@ -32,8 +32,10 @@ pub(crate) struct Loaded {
     pub(crate) positions: VecMap<NodeNumber, LogPosition>,
     /// What is damaged or missing.
     pub(crate) damage: Vec<String>,
-    /// Whether [`FORMAT_MARKER`] is damaged. It holds no data, and is written again.
-    pub(super) has_damaged_marker: bool,
+    /// The latest format that has a marker, damaged or not.
+    pub(super) format: DiskFormat,
+    /// The markers that are not damaged.
+    pub(super) markers: Vec<FileName>,
     /// The files that were loaded.
     pub(super) files: Vec<FileName>,
     pub(super) end: LogEnd,
@@ -72,9 +74,13 @@ pub(super) fn load(
     let last_number = names.iter().map(|name| name.number()).max().unwrap_or_default();
     let (replay, loaded) = (Replay::new(store, now), Loaded { last_number, ..Loaded::default() });
     let mut loader = Loader { directory, identity, replay, loaded, has_gap: false, stated_log_bytes: None };
-    if listed.contains(&FORMAT_MARKER.to_string()) && loader.open(FORMAT_MARKER)?.block_at(0).is_none() {
-        tracing::error!("{FORMAT_MARKER} is damaged; it holds no data, and is written again");
-        loader.loaded.has_damaged_marker = true;
+    for (format, marker) in FORMAT_MARKERS.into_iter().filter(|(_, marker)| listed.contains(&marker.to_string())) {
+        loader.loaded.format = format;
+        if loader.open(marker)?.block_at(0).is_some() {
+            loader.loaded.markers.push(marker);
+        } else {
+            tracing::error!("{marker} is damaged; it holds no data, and is written again");
+        }
     }
 
     let snapshot = names.iter().copied().rfind(|name| matches!(name, FileName::Snapshot(_)));

@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Disk;
 use super::block::{BlockWriter, HEAD_BYTES};
-use crate::store::{Changes, NotTaken};
+use crate::store::{Changes, DiskFormat, NotTaken};
 
 /// Between blocks each buffer keeps memory for the largest recent block, within these bounds.
 pub(super) const SPARE_BYTES_MIN: usize = 512 << 10;
@@ -27,8 +27,8 @@ pub(super) struct Log {
     pub(super) is_shared: bool,
     /// What one of them has met, until the writer takes it.
     pub(super) error: Option<io::Error>,
-    /// Whether the format of the directory allows hashes with expiries of fields.
-    pub(super) allows_field_expiries: bool,
+    /// The format of the directory.
+    pub(super) format: DiskFormat,
     /// Whether no block has been written since the last sync.
     pub(super) needs_seal: bool,
     /// How much longer than their size the latest blocks take to load, until the writer takes it.
@@ -44,8 +44,8 @@ impl Log {
     /// Moves the journal to the payload. Returns the sequence number of its last change.
     pub(super) fn take_changes(&mut self, disk: &Disk) -> Result<u64, NotTaken> {
         self.recent_bytes = self.recent_bytes.max(disk.backlog_bytes()).min(SPARE_BYTES_MAX);
-        let (last, spare_bytes) =
-            (disk.journal.take(&mut self.changes, self.allows_field_expiries)?, self.spare_bytes());
+        let last = disk.journal.take(&mut self.changes, self.format)?;
+        let spare_bytes = self.spare_bytes();
         self.delta_cost += self.changes.drain_into(&mut self.payload, spare_bytes) as u64;
         Ok(last)
     }
@@ -108,7 +108,7 @@ impl Disk {
             match catch_unwind(append).unwrap_or_else(|_| Ok(Err(io::Error::other("a panic, which is a bug")))) {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => (log.error, log.is_shared) = (Some(error), false),
-                Err(NotTaken::Dropped | NotTaken::FieldExpiries) => {}
+                Err(NotTaken::Dropped | NotTaken::Needs(_)) => {}
             }
         }
         self.wake_writer();

@@ -14,16 +14,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::block::BlockWriter;
-use super::header::{
-    FORMAT, FORMAT_MARKER, FORMAT_OF_FIELD_EXPIRIES, FileName, Header, Identity, LogEnd, Origin, TEMPORARY,
-};
+use super::header::{FORMAT_MARKERS, FileName, Header, Identity, LogEnd, Origin, TEMPORARY};
 use super::log::{Log, SPARE_BYTES_MIN};
 use super::schedule::sync_interval;
 use super::snapshot::Snapshots;
 use super::{ACCEPT_DAMAGE, Directory, Disk, Health, OpenError, load};
 use crate::config::DiskConfig;
 use crate::mutation::{Mutation, is_on};
-use crate::store::{Entry, LocalKvStore, NotTaken};
+use crate::store::{DiskFormat, Entry, LocalKvStore, NotTaken};
 use crate::time::UnixMs;
 use crate::version::{Incarnation, LogPosition};
 
@@ -54,7 +52,7 @@ pub struct Writer {
     pub(super) directory: Box<dyn Directory>,
     identity: Identity,
     /// The format of the directory, which new files state.
-    format: u8,
+    format: DiskFormat,
     /// Whether the log would be loaded. One that continues none is not, until its snapshot is complete.
     pub(super) is_logging: bool,
     last_number: u64,
@@ -90,9 +88,10 @@ impl Writer {
             tracing::error!(kept_in = disk.aside_name(), "{damage}; what it held is lost unless other nodes have it");
         }
         store.set_journal(Arc::clone(&disk.journal));
-        let is_marked = directory.list()?.contains(&FORMAT_MARKER.to_string()) && !disk.loaded.has_damaged_marker;
+        let is_marked = |(_, marker): &(DiskFormat, FileName)| disk.loaded.markers.contains(marker);
+        let marked = FORMAT_MARKERS.into_iter().take_while(is_marked).last();
         Ok(Self {
-            format: if is_marked { FORMAT_OF_FIELD_EXPIRIES } else { FORMAT },
+            format: marked.map_or(DiskFormat::Basic, |(format, _)| format),
             is_logging: false,
             last_number: disk.loaded.last_number,
             logged_origin: None,
@@ -136,10 +135,8 @@ impl Writer {
             self.directory.open(&name)?.sync()?;
         }
         self.directory.sync()?;
-        // The marker is missing if somebody has copied the other files alone.
-        if node.store.counts().expiring_hashes > 0 || disk.loaded.has_damaged_marker {
-            self.raise_format(node)?;
-        }
+        // Markers are missing if somebody has copied the other files alone.
+        self.raise_format(disk.loaded.format.max(format_of(node.store)), node)?;
         if disk.loaded.damage.is_empty() {
             self.remove_files(|name| !disk.loaded.files.contains(&name))?;
         }
@@ -213,10 +210,10 @@ impl Writer {
         }
         log.check()?;
         self.written = loop {
-            log.allows_field_expiries = self.format >= FORMAT_OF_FIELD_EXPIRIES;
+            log.format = self.format;
             match log.take_changes(&disk) {
                 Ok(last) => break last,
-                Err(NotTaken::FieldExpiries) => self.raise_format(node)?,
+                Err(NotTaken::Needs(format)) => self.raise_format(format, node)?,
                 Err(NotTaken::Dropped) => return Err(io::Error::other("the disk is too slow for the writes")),
             }
         };
@@ -252,14 +249,16 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes earlier releases refuse the directory, before it gets the first hash with expiries of fields. That also covers a
+    /// Makes earlier releases refuse the directory, before it gets the first entry of the format `needed`. That also covers a
     /// snapshot, whose files get their names only after the log was written.
-    fn raise_format(&mut self, node: &NodeState<'_>) -> io::Result<()> {
-        if self.format < FORMAT_OF_FIELD_EXPIRIES {
-            let mut marker = self.create_in_format(FORMAT_OF_FIELD_EXPIRIES, FORMAT_MARKER, node.header())?;
-            self.complete(FORMAT_MARKER, &mut marker)?;
-            self.format = FORMAT_OF_FIELD_EXPIRIES;
-            tracing::info!("hash fields expire, so the directory has format 4 now, which earlier releases refuse");
+    fn raise_format(&mut self, needed: DiskFormat, node: &NodeState<'_>) -> io::Result<()> {
+        for (format, name) in FORMAT_MARKERS {
+            if self.format < format && format <= needed {
+                let mut marker = self.create_in_format(format, name, node.header())?;
+                self.complete(name, &mut marker)?;
+                self.format = format;
+                tracing::info!(reason = ?needed, "the directory has format {} now, which earlier releases refuse", format as u8);
+            }
         }
         Ok(())
     }
@@ -353,7 +352,7 @@ impl Writer {
         self.create_in_format(self.format, name, header)
     }
 
-    fn create_in_format(&self, format: u8, name: FileName, header: Header) -> io::Result<BlockWriter> {
+    fn create_in_format(&self, format: DiskFormat, name: FileName, header: Header) -> io::Result<BlockWriter> {
         let mut file = BlockWriter::new(self.directory.create(&name.temporary())?, name.number());
         file.append(&header.encode(format, &self.identity))?;
         Ok(file)
@@ -379,5 +378,16 @@ impl Writer {
             }
         }
         Ok(())
+    }
+}
+
+/// The format that the contents of a store need.
+fn format_of(store: &LocalKvStore) -> DiskFormat {
+    if store.has_extended_databases() {
+        DiskFormat::ExtendedDatabases
+    } else if store.counts().expiring_hashes > 0 {
+        DiskFormat::FieldExpiries
+    } else {
+        DiskFormat::Basic
     }
 }

@@ -135,11 +135,11 @@ async fn serve_key(
     body: Incoming,
 ) -> Result<Response, HttpError> {
     let request = KeyRequest::parse(operation, &read_body(body).await?)?;
-    let (databases, bytes_max) = (server.settings.databases, server.runtime_config.max_value_bytes());
+    let (databases, bytes_max) = (server.replica.limits.databases(), server.runtime_config.max_value_bytes());
     if request.command.iter().any(|word| word.len() > bytes_max) {
         return Err(too_large("a key or value", bytes_max));
     }
-    if request.database >= databases {
+    if u16::from(request.database) >= databases {
         return Err(HttpError::bad_request(format!("db must be below {databases}")));
     }
     if request.database > 0 {

@@ -111,6 +111,8 @@ pub struct Replica {
     shared: Versioned<SharedSlots>,
     /// Whether a client of this node has ever named another database than 0.
     has_selected_database: AtomicBool,
+    /// The same for the extended databases.
+    has_selected_extended_database: AtomicBool,
 }
 
 impl Replica {
@@ -159,6 +161,7 @@ impl Replica {
             fast_paths: FastPaths::ALL,
             shared: Versioned::new(SharedSlots::new(&topology.ring, index)),
             has_selected_database: AtomicBool::new(false),
+            has_selected_extended_database: AtomicBool::new(false),
             topology,
             wall,
             clocks,

@@ -7,8 +7,8 @@ use crate::config::{NAME_BYTES_MAX, NODES_MAX, SECRET_BYTES_MAX};
 use super::buffers::READ_BYTES_MAX;
 
 /// Bytes of one request before authentication: the longest `RHELLO`, which has the ids of all nodes, with ample room
-/// for its other words. Redis allows about twice as much.
-const PREAUTH_REQUEST_BYTES_MAX: usize = NODES_MAX * (NAME_BYTES_MAX + 1) + (16 << 10);
+/// for its other words and the flush markers of all databases. Redis allows about twice as much.
+const PREAUTH_REQUEST_BYTES_MAX: usize = NODES_MAX * (NAME_BYTES_MAX + 1) + (24 << 10);
 const _: () = assert!(2 * SECRET_BYTES_MAX <= 16 << 10, "the secret is the longest of the other words");
 /// Memory that such a connection can take: buffers grow by doubling.
 const _: () = assert!(2 * PREAUTH_REQUEST_BYTES_MAX + READ_BYTES_MAX <= 256 << 10, "a quarter of a megabyte at most");

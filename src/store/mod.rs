@@ -36,7 +36,7 @@ use crate::value::Value;
 use crate::version::{Hlc, Incarnation, Version};
 
 pub use changes::awaited_keys::AwaitedKeys;
-pub(crate) use changes::entry::{Body, Entry};
+pub(crate) use changes::entry::{Body, DiskFormat, Entry};
 pub(crate) use changes::feed::Feed;
 pub(crate) use changes::journal::{Changes, Journal, NotTaken};
 pub use changes::observers::Observers;

@@ -13,18 +13,18 @@ use crate::harness::{Cluster, Layout, NodeProcess, RawClient, Reply, TIMEOUT, co
 /// What was sent to the first of two nodes to make `format-1/node-1`. Neither ever changes.
 const SAMPLE_COMMANDS: &str = include_str!("format-1/commands.txt");
 
-fn with_directory(nodes: usize, settings: &str) -> (TempDir, Layout) {
+pub(super) fn with_directory(nodes: usize, settings: &str) -> (TempDir, Layout) {
     let directory = tempfile::tempdir().unwrap();
     let server = format!("dir = \"{}\"\n{settings}", directory.path().display());
     (directory, Layout { server, read_quorum: nodes / 2 + 1, ..Layout::of(nodes) })
 }
 
-fn ask(client: &mut RawClient, line: &str) -> Reply {
+pub(super) fn ask(client: &mut RawClient, line: &str) -> Reply {
     client.send(format!("{line}\r\n"));
     client.reply()
 }
 
-fn restart(cluster: &mut Cluster) {
+pub(super) fn restart(cluster: &mut Cluster) {
     (0..cluster.layout.nodes).for_each(|node| cluster.spawn(node));
     cluster.wait_all_ready();
 }
@@ -36,7 +36,7 @@ fn spawn_with_small_files(cluster: &Cluster) -> NodeProcess {
     NodeProcess::spawn_with(limited, &cluster.config, "node-1", cluster.ports[0])
 }
 
-fn shut_down(cluster: &mut Cluster, line: &str) {
+pub(super) fn shut_down(cluster: &mut Cluster, line: &str) {
     let mut node = cluster.detach(0);
     node.client().send(format!("{line}\r\n"));
     assert!(node.wait_for_exit(TIMEOUT).success());
@@ -66,7 +66,7 @@ fn contents(mut client: RawClient) -> Vec<String> {
     lines
 }
 
-fn files(directory: &Path) -> Vec<PathBuf> {
+pub(super) fn files(directory: &Path) -> Vec<PathBuf> {
     fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 

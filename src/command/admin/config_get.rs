@@ -88,7 +88,6 @@ pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
         ("dir", std::path::absolute(&disk.dir).unwrap_or(disk.dir).display().to_string()),
         ("maxmemory", node.memory.limit().to_string()),
         ("maxmemory-policy", node.memory.policy().to_string()),
-        ("databases", runtime_config.databases().to_string()),
         ("maxclients", runtime_config.max_clients().to_string()),
         ("proto-max-bulk-len", runtime_config.max_value_bytes().to_string()),
         ("timeout", seconds(runtime_config.idle_timeout())),

@@ -13,7 +13,7 @@ use crate::command::integer::parse_i64;
 use crate::command::notifications;
 use crate::command::server::Server;
 use crate::config::{
-    AclPubsubDefault, AppendFsync, ClientView, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy,
+    AclPubsubDefault, AppendFsync, ClientView, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy,
     NumericSetting, SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes, parse_query_buffer_limit,
 };
 use crate::task;
@@ -187,7 +187,6 @@ fn parse_change(
             let bytes = parse_bytes(text).ok_or(NOT_MEMORY)?;
             check_range(bytes, &MAX_VALUE_BYTES).map(|bytes| RuntimeChange::MaxValueBytes(to_usize(bytes)))
         }
-        "databases" => parse_in_range(value, &DATABASES).map(to_usize).map(RuntimeChange::Databases),
         "cluster-enabled" if server.settings.client_view == ClientView::Mixed => {
             yes_or_no(text).map(RuntimeChange::ClusterEnabled)
         }

@@ -119,7 +119,7 @@ impl<'a> Report<'a> {
     }
 
     fn counts(&self) -> StoreCounts {
-        *self.counts.get_or_init(|| self.server.replica.store.counts())
+        self.counts.get_or_init(|| self.server.replica.store.counts()).clone()
     }
 
     fn add_server(&mut self) {
@@ -229,7 +229,7 @@ impl<'a> Report<'a> {
     /// cluster.
     fn add_keyspace(&mut self) {
         let counts = self.counts().live_keys_by_database;
-        for (database, keys) in Database::all().zip(counts).filter(|&(_, keys)| keys > 0) {
+        for (database, keys) in counts.into_iter().filter(|&(database, _)| database != Database::INTERNAL) {
             let ExpiryStats { keys: expires, average_ttl_ms } =
                 self.server.replica.store.expiry_stats(database, self.now);
             self.field(

@@ -29,7 +29,6 @@ pub struct RuntimeConfig {
     tcp_keepalive_seconds: AtomicU64,
     protected_mode: AtomicBool,
     cluster_enabled: AtomicBool,
-    databases: AtomicUsize,
     output_limits: Mutex<OutputLimits>,
     query_buffer_limit: AtomicU64,
     maxmemory_clients: Mutex<MaxmemoryClients>,
@@ -48,7 +47,6 @@ pub(crate) enum RuntimeChange {
     TcpKeepaliveSeconds(u64),
     ProtectedMode(bool),
     ClusterEnabled(bool),
-    Databases(usize),
     OutputLimits(OutputLimits),
     QueryBufferLimit(u64),
     MaxmemoryClients(MaxmemoryClients),
@@ -69,7 +67,6 @@ impl RuntimeConfig {
             tcp_keepalive_seconds: config.tcp_keepalive.into(),
             protected_mode: config.protected_mode.into(),
             cluster_enabled: (config.cluster_enabled || config.client_view == ClientView::Cluster).into(),
-            databases: usize::from(config.databases).into(),
             output_limits: Mutex::new(config.client_output_buffer_limit),
             query_buffer_limit: config.client_query_buffer_limit.into(),
             maxmemory_clients: Mutex::new(config.maxmemory_clients),
@@ -86,11 +83,6 @@ impl RuntimeConfig {
     /// Lets no more than `count` clients connect from now on.
     fn set_max_clients(&self, count: usize) {
         self.max_clients.store(count, Ordering::Relaxed);
-    }
-
-    /// How many databases clients may select from now on.
-    pub(crate) fn databases(&self) -> usize {
-        self.databases.load(Ordering::Relaxed)
     }
 
     /// The maximum size of a value from a client that connects now.
@@ -169,7 +161,6 @@ impl RuntimeConfig {
             RuntimeChange::TimeoutSeconds(seconds) => self.timeout_seconds.store(seconds, Ordering::Relaxed),
             RuntimeChange::TcpKeepaliveSeconds(seconds) => self.tcp_keepalive_seconds.store(seconds, Ordering::Relaxed),
             RuntimeChange::ProtectedMode(on) => self.protected_mode.store(on, Ordering::Relaxed),
-            RuntimeChange::Databases(count) => self.databases.store(count, Ordering::Relaxed),
             RuntimeChange::ClusterEnabled(on) => self.cluster_enabled.store(on, Ordering::Relaxed),
             RuntimeChange::OutputLimits(limits) => *self.output_limits.lock() = limits,
             RuntimeChange::QueryBufferLimit(bytes) => self.query_buffer_limit.store(bytes, Ordering::Relaxed),

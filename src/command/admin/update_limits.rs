@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 
 use crate::command::server::Server;
 use crate::config::{
-    NumericSetting, SCRIPT_MEMORY_BYTES_MAX, SCRIPT_TIME_LIMIT_MS, TRANSACTION_KEYS_MAX, VALUE_CACHE_BYTES_MAX,
+    DATABASES, NumericSetting, SCRIPT_MEMORY_BYTES_MAX, SCRIPT_TIME_LIMIT_MS, TRANSACTION_KEYS_MAX,
+    VALUE_CACHE_BYTES_MAX,
 };
 
 /// One of these settings.
@@ -14,10 +15,12 @@ pub(super) enum UpdateLimit {
     ScriptTime,
     ScriptMemory,
     ValueCache,
+    Databases,
 }
 
 /// Each under all its names.
-pub(super) const ALL: [(&str, UpdateLimit); 6] = [
+pub(super) const ALL: [(&str, UpdateLimit); 7] = [
+    ("databases", UpdateLimit::Databases),
     ("transaction-keys-max", UpdateLimit::TransactionKeys),
     ("script-time-limit-ms", UpdateLimit::ScriptTime),
     ("busy-reply-threshold", UpdateLimit::ScriptTime),
@@ -33,6 +36,7 @@ pub(crate) fn configure_update_limits(server: &Server) {
     UpdateLimit::ScriptTime.set(server, settings.script_time_limit_ms);
     UpdateLimit::ScriptMemory.set(server, settings.script_memory_bytes_max as u64);
     UpdateLimit::ValueCache.set(server, settings.value_cache_bytes_max as u64);
+    UpdateLimit::Databases.set(server, settings.databases.into());
 }
 
 impl UpdateLimit {
@@ -42,6 +46,7 @@ impl UpdateLimit {
             Self::ScriptTime => &SCRIPT_TIME_LIMIT_MS,
             Self::ScriptMemory => &SCRIPT_MEMORY_BYTES_MAX,
             Self::ValueCache => &VALUE_CACHE_BYTES_MAX,
+            Self::Databases => &DATABASES,
         }
     }
 
@@ -51,6 +56,7 @@ impl UpdateLimit {
             Self::ScriptTime => replica.limits.script_ms.load(Ordering::Relaxed),
             Self::ScriptMemory => replica.limits.script_bytes.load(Ordering::Relaxed) as u64,
             Self::ValueCache => replica.value_cache.bytes_max() as u64,
+            Self::Databases => replica.limits.databases().into(),
         }
     }
 
@@ -61,6 +67,7 @@ impl UpdateLimit {
             Self::ScriptTime => replica.limits.script_ms.store(value, Ordering::Relaxed),
             Self::ScriptMemory => replica.limits.script_bytes.store(size, Ordering::Relaxed),
             Self::ValueCache => replica.value_cache.set_bytes_max(size),
+            Self::Databases => replica.limits.databases.store(value.try_into().unwrap_or(u16::MAX), Ordering::Relaxed),
         }
     }
 }

@@ -21,18 +21,18 @@ impl SessionState {
     }
 
     /// A request of this connection with keys in place of names; `None` if these are the same.
-    pub(crate) fn qualify(&self, spec: &CommandSpec, request: &Request<'_>) -> Option<Requests> {
+    pub(crate) fn qualify(&self, server: &Server, spec: &CommandSpec, request: &Request<'_>) -> Option<Requests> {
         let database = match &self.transaction {
             Some(transaction) => transaction.database_of(spec)?,
             None => self.database,
         };
-        qualify(database, spec, &request.args().collect::<SmallVec<[&[u8]; 8]>>())
+        qualify(database, spec, &request.args().collect::<SmallVec<[&[u8]; 8]>>(), || server.replica.usable_databases())
     }
 }
 
 /// Checks that this node and the cluster have `database`, which is about to be used.
 pub(crate) fn admit(server: &Server, database: Database) -> Result<Database, CommandError> {
-    if usize::from(database.number()) >= server.runtime_config.databases() {
+    if database.number() >= server.replica.limits.databases() {
         return Err(CommandError::DatabaseOutOfRange);
     }
     server.replica.use_database(database).map_err(CommandError::text)?;
@@ -84,4 +84,51 @@ pub(crate) fn flush(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 pub(crate) fn has_flush_mode(request: &Request<'_>, first: usize) -> bool {
     let is_mode = |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
     request.len() <= first + 1 && request.args().skip(first).all(is_mode)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::command::testing::TestBench;
+    use crate::peer::{Capabilities, Hello, LocalNode, Release};
+    use crate::ring::NodeNumber;
+
+    #[tokio::test]
+    async fn no_command_reaches_beyond_the_setting() {
+        for count in [16, 32, 256] {
+            let mut bench = TestBench::single_node();
+            assert_eq!(bench.ask(&format!("CONFIG SET databases {count}")), "+OK\r\n");
+            bench.ask("SET k v");
+            for command in ["SELECT", "MOVE k", "COPY k other DB"] {
+                for way in ["", "EVAL 'return redis.call(unpack(ARGV))' 0 "] {
+                    let reply = bench.ask_and_wait(&format!("{way}{command} {count}")).await;
+                    assert!(reply.starts_with("-ERR DB index is out of range"), "{way}{command} {count}: {reply}");
+                }
+            }
+            assert_eq!(bench.server.replica.store.counts().keys, 1);
+            assert_eq!(bench.ask(&format!("SELECT {}", count - 1)), "+OK\r\n");
+        }
+    }
+
+    #[test]
+    fn an_extended_database_is_refused_beside_the_release_before() {
+        let mut bench = TestBench::three_nodes();
+        bench.ask("CONFIG SET databases 32");
+        let hello = Hello { capabilities: Capabilities::of(Release::Third), ..bench.server.node.hello() };
+        bench.server.replica.note_hello(NodeNumber(2), &hello);
+        let refusal = "-ERR databases above 15 can be used when all nodes run this release; upgrade node-3\r\n";
+        assert_eq!(bench.ask("SELECT 16"), refusal);
+        assert_eq!(bench.ask("MOVE k 16"), refusal);
+        assert_eq!(bench.ask("COPY k k DB 16"), "-ERR DB index is out of range\r\n");
+        assert_eq!(bench.ask("SELECT 15"), "+OK\r\n");
+        assert!(bench.server.replica.check_release(NodeNumber(2), Release::Third).is_ok());
+    }
+
+    #[test]
+    fn the_release_before_is_refused_once_an_extended_database_is_selected() {
+        let mut bench = TestBench::three_nodes();
+        bench.ask("CONFIG SET databases 32");
+        assert_eq!(bench.ask("SELECT 16"), "+OK\r\n");
+        let refusal = bench.server.replica.check_release(NodeNumber(2), Release::Third).unwrap_err();
+        assert!(refusal.to_string().contains("without databases above 15"), "{refusal}");
+    }
 }

@@ -10,8 +10,14 @@ use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::database::{Database, name_of};
 
-/// A command with keys of `database` in place of names; `None` if these are the same.
-pub(crate) fn qualify(database: Database, spec: &CommandSpec, args: &[&[u8]]) -> Option<Requests> {
+/// A command with keys of `database` in place of names; `None` if these are the same. The destination of COPY
+/// gets the database that it names only if that is below `count`.
+pub(crate) fn qualify(
+    database: Database,
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    count: impl FnOnce() -> u16,
+) -> Option<Requests> {
     let needs_no_prefix =
         spec.id != CommandId::Copy && args[1..].iter().all(|word| database.prefix_for(word).is_none());
     if needs_no_prefix || spec.is_internal() || spec.keys.is_some_and(|keys| !keys.are_keys()) {
@@ -22,7 +28,7 @@ pub(crate) fn qualify(database: Database, spec: &CommandSpec, args: &[&[u8]]) ->
         prefixes[position] = database.prefix_for(args[position]);
     }
     if spec.id == CommandId::Copy
-        && let Ok((_, Some(destination))) = parse_copy_options(args[3..].iter().copied())
+        && let Ok((_, Some(destination))) = parse_copy_options(args[3..].iter().copied(), count())
     {
         prefixes[2] = destination.prefix_for(args[2]);
     }
@@ -43,14 +49,38 @@ pub(crate) fn unqualified(spec: &CommandSpec, request: &Request<'_>) -> Requests
 
 /// Reads the number of a database.
 pub(crate) fn parse_database(word: &[u8]) -> Result<Database, CommandError> {
+    parse_database_below(word, Database::COUNT)
+}
+
+/// Reads the number of one of the first `count` databases.
+pub(in crate::command) fn parse_database_below(word: &[u8], count: u16) -> Result<Database, CommandError> {
     let number = parse_i64(word).ok_or(CommandError::NotAnInteger)?;
     let number = i32::try_from(number).map_err(|_| CommandError::NotAnInt32)?;
-    u8::try_from(number).ok().and_then(Database::new).ok_or(CommandError::DatabaseOutOfRange)
+    u16::try_from(number)
+        .ok()
+        .filter(|&number| number < count)
+        .and_then(Database::new)
+        .ok_or(CommandError::DatabaseOutOfRange)
+}
+
+/// Whether COPY with these options replaces a key that exists. Fails if [`qualify`] has not put the key `destination` into the
+/// database that they name.
+pub(in crate::command) fn parse_qualified_copy<'a>(
+    destination: &[u8],
+    options: impl Iterator<Item = &'a [u8]>,
+) -> Result<bool, CommandError> {
+    let granted = Database::of(destination);
+    let count = if granted.is_extended() { Database::COUNT } else { Database::BASIC_COUNT };
+    match parse_copy_options(options, count)? {
+        (_, Some(named)) if named != granted => Err(CommandError::DatabaseOutOfRange),
+        (replace, _) => Ok(replace),
+    }
 }
 
 /// Whether COPY with these options replaces a key that exists, and the database of its destination.
-pub(in crate::command) fn parse_copy_options<'a>(
+fn parse_copy_options<'a>(
     mut options: impl Iterator<Item = &'a [u8]>,
+    count: u16,
 ) -> Result<(bool, Option<Database>), CommandError> {
     let (mut replace, mut destination) = (false, None);
     while let Some(option) = options.next() {
@@ -59,7 +89,7 @@ pub(in crate::command) fn parse_copy_options<'a>(
             continue;
         }
         let database = options.next().filter(|_| option.eq_ignore_ascii_case(b"DB")).ok_or(CommandError::Syntax)?;
-        destination = Some(parse_database(database)?);
+        destination = Some(parse_database_below(database, count)?);
     }
     Ok((replace, destination))
 }

@@ -129,13 +129,13 @@ impl ScriptHost<'_, '_> {
         let Self { ref mut context, database, .. } = *self;
         match spec.id {
             Id::Select => {
-                self.database = qualify::parse_database(args[1])?;
+                self.database = qualify::parse_database_below(args[1], context.databases())?;
                 reply::ok(out);
             }
             Id::Keys | Id::Scan | Id::DbSize => context.list_keys((spec.id, args), database, out)?,
             Id::RandomKey => context.random_key(database, protocol, out)?,
             Id::FlushAll | Id::FlushDb if !is_flush_mode(&args[1..]) => return Err(CommandError::Syntax),
-            Id::FlushAll => context.flush(Database::all(), out)?,
+            Id::FlushAll => context.flush(Database::all().take(context.databases().into()), out)?,
             Id::FlushDb => context.flush(std::iter::once(database), out)?,
             _ if spec.keys.is_none() && is_about_node(spec) => {
                 context.ask_node((spec, args), (database, protocol), out)?;
@@ -194,7 +194,10 @@ fn is_flush_mode(args: &[&[u8]]) -> bool {
 impl CommandHost for ScriptHost<'_, '_> {
     fn call(&mut self, words: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) -> Result<(), Stop> {
         let spec = table::resolve(words.iter().copied());
-        let qualified = spec.as_ref().ok().and_then(|spec| qualify::qualify(self.database, spec, words));
+        let qualified = spec
+            .as_ref()
+            .ok()
+            .and_then(|spec| qualify::qualify(self.database, spec, words, || self.context.databases()));
         let qualified: Option<Vec<&[u8]>> = qualified.as_ref().map(|requests| requests.first().args().collect());
         let args = qualified.as_deref().unwrap_or(words);
         match self.admit(spec, args) {

@@ -29,6 +29,7 @@ use crate::command::catalog::spec::{CommandId, CommandSpec, Flags};
 use crate::command::catalog::table;
 use crate::command::client::connection;
 use crate::command::errors::CommandError;
+use crate::command::key::qualify::parse_database_below;
 use crate::command::key::read_query::{self, ReadQuery};
 use crate::command::updates::{self, Handler};
 use crate::config::EventClasses;
@@ -279,6 +280,7 @@ impl<'a> TransactionContext<'a> {
             Id::Ping => connection::write_pong(args, out)?,
             Id::Echo => reply::bulk(out, args[1]),
             Id::Time => config_get::write_time(self.read_clock(), out),
+            Id::Move if let Err(error) = parse_database_below(args[2], self.databases()) => return Err(error),
             Id::ObjectFreq if self.scope.is_some_and(|scope| scope.node.memory.policy().is_lfu()) => {
                 self.write_frequency(keys[0], protocol, out);
             }

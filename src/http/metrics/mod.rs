@@ -45,7 +45,7 @@ pub(super) fn render(server: &Server, info: &str) -> String {
         let count = Fields::of_line(&info.text(&format!("errorstat_{code}"))).number("count").unwrap_or(0.0);
         out.add("ringkv_quorum_failures_total", "Commands that missed their quorum.", &[("outcome", outcome)], count);
     }
-    for database in (0..server.settings.databases).map(|number| format!("db{number}")) {
+    for database in (0..server.replica.limits.databases()).map(|number| format!("db{number}")) {
         let line = info.text(&database);
         let line = Fields::of_line(if line.is_empty() { "keys=0,expires=0" } else { &line });
         add_fields(&mut out, names::DATABASE, &line, &[("db", &database)]);

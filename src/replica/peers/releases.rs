@@ -134,16 +134,10 @@ impl Replica {
         if theirs >= self.capabilities.release {
             return Ok(());
         }
-        match self.unknown_to(theirs) {
+        match self.databases_unknown_to(theirs) {
             Some(feature) => Err(HandshakeError::LacksFeature { node: self.topology.name(peer).into(), feature }),
             None => Ok(()),
         }
-    }
-
-    /// The name of something in this node that `release` could not store.
-    fn unknown_to(&self, release: Release) -> Option<&'static str> {
-        let in_use: [(bool, Release, &str); 0] = [];
-        in_use.into_iter().find_map(|(is_used, since, name)| (is_used && release < since).then_some(name))
     }
 
     /// Records what `peer` has just reported. Logs when it changes between this release and the one before.

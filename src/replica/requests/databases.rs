@@ -3,10 +3,14 @@
 use std::sync::atomic::{Ordering, fence};
 
 use crate::database::Database;
+use crate::peer::Release;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::time::UnixMs;
 use crate::version::Version;
+
+/// The [extended](Database::is_extended) databases, as errors name them.
+const EXTENDED: &str = "databases above 15";
 
 impl Replica {
     /// As [`Self::count_keys`], for one database.
@@ -14,12 +18,34 @@ impl Replica {
         self.counted_slots(alive).map(|slot| self.store.live_keys_in(slot, database) as u64).sum()
     }
 
+    /// How many databases the commands within an update may name. The basic ones are always among them, so a lower setting at
+    /// the proposer does not fail the scripts of another node's clients.
+    pub(crate) fn usable_databases(&self) -> u16 {
+        let configured = self.limits.databases();
+        if configured > Database::BASIC_COUNT && self.all_have(Release::Fourth) {
+            configured
+        } else {
+            Database::BASIC_COUNT
+        }
+    }
+
+    /// The name of the databases that `release` lacks, if this node holds anything of them or its clients may be writing there.
+    pub(in crate::replica) fn databases_unknown_to(&self, release: Release) -> Option<&'static str> {
+        let are_used =
+            || self.has_selected_extended_database.load(Ordering::SeqCst) || self.store.has_extended_databases();
+        (release < Release::Fourth && are_used()).then_some(EXTENDED)
+    }
+
     /// Notes that keys of `database` are about to be written through this node.
     ///
     /// # Errors
-    /// The error for the client if a node of the cluster has only one database.
+    /// The error for the client if a node of the cluster lacks that database.
     pub(crate) fn use_database(&self, database: Database) -> Result<(), String> {
         if ![Database::DEFAULT, Database::INTERNAL].contains(&database) {
+            if database.is_extended() {
+                self.require(Release::Fourth, EXTENDED)?;
+                self.has_selected_extended_database.store(true, Ordering::SeqCst);
+            }
             self.has_selected_database.store(true, Ordering::SeqCst);
         }
         Ok(())
@@ -34,8 +60,7 @@ impl Replica {
     }
 
     /// Whether this node holds keys of other databases than 0.
-    pub(in crate::replica) fn holds_other_databases(&self) -> bool {
-        let counts = self.store.counts();
-        counts.live_keys > counts.live_keys_by_database[0]
+    fn holds_other_databases(&self) -> bool {
+        self.store.counts().live_keys_by_database.keys().any(|&database| database != Database::DEFAULT)
     }
 }

@@ -1,12 +1,13 @@
 //! The limits of the transactions and scripts that this node carries out, and the scripts that SCRIPT KILL can end.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS, SCRIPT_TIME_LIMIT_MS_DEFAULT};
+use crate::database::Database;
 
 /// In Redis the setting only says when other clients are told BUSY. So a small value must not end scripts that early.
 const SCRIPT_MS_MIN: u64 = 1000;
@@ -22,6 +23,8 @@ pub struct UpdateLimits {
     pub script_ms: AtomicU64,
     /// `script_memory_bytes_max`.
     pub script_bytes: AtomicUsize,
+    /// `databases`.
+    pub databases: AtomicU16,
     /// The switches of the runs that are under way on threads which serve no clients.
     running: Mutex<Vec<Weak<AtomicBool>>>,
 }
@@ -33,12 +36,18 @@ impl Default for UpdateLimits {
             part_keys: AtomicUsize::new(0),
             script_ms: SCRIPT_TIME_LIMIT_MS_DEFAULT.into(),
             script_bytes: SCRIPT_MEMORY_BYTES_DEFAULT.into(),
+            databases: Database::BASIC_COUNT.into(),
             running: Mutex::default(),
         }
     }
 }
 
 impl UpdateLimits {
+    /// How many databases clients may select.
+    pub(crate) fn databases(&self) -> u16 {
+        self.databases.load(Ordering::Relaxed)
+    }
+
     /// How long the scripts of one update may run.
     #[must_use]
     pub fn script_time(&self) -> Duration {

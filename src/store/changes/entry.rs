@@ -27,6 +27,18 @@ const DATABASES_FLUSHED: u8 = 13;
 /// Added to the tag of a record that has an expiry.
 const EXPIRES: u8 = 0x80;
 
+/// What a release has to know to read an entry. The numbers are those of the formats of directories.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) enum DiskFormat {
+    /// All that the later formats do not add.
+    #[default]
+    Basic = 3,
+    /// Hashes with expiries of fields.
+    FieldExpiries = 4,
+    /// Keys and flush markers of [extended](Database::is_extended) databases.
+    ExtendedDatabases = 5,
+}
+
 /// One change of a store, or one fact about it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Entry<'a> {
@@ -65,6 +77,20 @@ pub(crate) enum Body<'a> {
 }
 
 impl<'a> Entry<'a> {
+    /// Whether it concerns an [extended](Database::is_extended) database.
+    pub(super) fn has_extended_databases(&self) -> bool {
+        match self {
+            Self::Record { key, .. } | Self::Removed { key } => Database::of(key).is_extended(),
+            Self::Flushed(markers) => markers.has_extended_databases(),
+            Self::Intent { keys, .. } => keys.iter().any(|key| Database::of(key).is_extended()),
+            Self::Resolved { .. }
+            | Self::Discarded { .. }
+            | Self::Collected { .. }
+            | Self::Position { .. }
+            | Self::End { .. } => false,
+        }
+    }
+
     /// Appends the entry to `out`.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         match *self {
@@ -218,7 +244,7 @@ fn put_markers(markers: &MarkerSet, out: &mut Vec<u8>) {
     put_version(markers.of_all(), out);
     put_number(out, databases().count());
     for (database, version) in databases() {
-        put_head(database.number(), version, out);
+        put_head(database.number().try_into().expect("no client flushes the internal database"), version, out);
     }
 }
 
@@ -226,7 +252,7 @@ fn take_markers(input: &mut &[u8]) -> Option<MarkerSet> {
     let mut markers = MarkerSet::from(take_version(input)?);
     for _ in 0..take_length(input)? {
         let [number] = take(input)?;
-        markers.insert(FlushMarker { database: Some(Database::new(number)?), version: take_version(input)? });
+        markers.insert(FlushMarker { database: Some(Database::new(number.into())?), version: take_version(input)? });
     }
     Some(markers)
 }

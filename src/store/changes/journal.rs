@@ -6,11 +6,12 @@
 //! Small records are copied. Of a large one the journal keeps a reference, and one to the record before it; the disk's
 //! thread finds the difference.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use super::entry::{Body, Entry, encode_record};
+use super::entry::{Body, DiskFormat, Entry, encode_record};
+use crate::database::Database;
 use crate::prefetch::prefetch;
 use crate::store::records::record::StoredRecord;
 use crate::value::{ValueRef, delta};
@@ -40,8 +41,8 @@ pub(crate) struct Journal {
     backlog_bytes: AtomicUsize,
     /// The number of the last change that has to be on disk before the node replies, whatever `appendfsync` says.
     required: AtomicU64,
-    /// Whether any change was a hash with expiries of fields. It is set before that change is added.
-    has_field_expiries: AtomicBool,
+    /// The format that the changes so far need. It is raised before the change that needs it is added.
+    format: Mutex<DiskFormat>,
 }
 
 /// While it lives, no changes are taken: those made meanwhile reach the disk all or not at all.
@@ -52,8 +53,8 @@ pub(in crate::store) type Group<'a> = RwLockReadGuard<'a, ()>;
 pub(crate) enum NotTaken {
     /// Some were dropped.
     Dropped,
-    /// One of them, or an earlier one, is a hash with expiries of fields, which the caller does not allow.
-    FieldExpiries,
+    /// One of them, or an earlier one, needs this format, which is later than the caller's.
+    Needs(DiskFormat),
 }
 
 /// Consecutive changes.
@@ -75,7 +76,7 @@ impl Journal {
     /// Notes that `record` has become the newest of its key, in place of `before`.
     #[inline(never)]
     pub(in crate::store) fn record(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
-        match record.string() {
+        match record.plain_string() {
             Some(string) if string.len() < REFERENCED_BYTES_MIN => {
                 let (key, version, expires_at) = (record.key(), record.version(), record.expires_at());
                 self.change(|changes| {
@@ -86,11 +87,13 @@ impl Journal {
         }
     }
 
-    /// The same for all but short strings.
+    /// The same for all but short strings of database 0.
     #[inline(never)]
     fn record_other(&self, before: Option<&StoredRecord>, record: &StoredRecord) {
-        if record.has_field_expiries() {
-            self.has_field_expiries.store(true, Ordering::Relaxed);
+        if Database::of(record.key()).is_extended() {
+            self.require_format(DiskFormat::ExtendedDatabases);
+        } else if record.has_field_expiries() {
+            self.require_format(DiskFormat::FieldExpiries);
         }
         let bytes = match record.value() {
             Some(ValueRef::Tree(_)) if before.is_some() => TREE_CHANGE_BYTES,
@@ -108,7 +111,15 @@ impl Journal {
 
     /// Notes any other change.
     pub(crate) fn append(&self, entry: &Entry<'_>) {
+        if entry.has_extended_databases() {
+            self.require_format(DiskFormat::ExtendedDatabases);
+        }
         self.change(|changes| entry.encode(&mut changes.encoded));
+    }
+
+    fn require_format(&self, needed: DiskFormat) {
+        let mut format = self.format.lock();
+        *format = needed.max(*format);
     }
 
     #[inline]
@@ -167,12 +178,13 @@ impl Journal {
     }
 
     /// Exchanges the changes for `empty`, and returns the number of the last one.
-    pub(crate) fn take(&self, empty: &mut Changes, allows_field_expiries: bool) -> Result<u64, NotTaken> {
+    pub(crate) fn take(&self, empty: &mut Changes, format: DiskFormat) -> Result<u64, NotTaken> {
         let _no_group = self.groups.write();
         let mut kept = self.changes.lock();
         let changes = kept.as_mut().ok_or(NotTaken::Dropped)?;
-        if !allows_field_expiries && self.has_field_expiries.load(Ordering::Relaxed) {
-            return Err(NotTaken::FieldExpiries);
+        let needed = *self.format.lock();
+        if needed > format {
+            return Err(NotTaken::Needs(needed));
         }
         std::mem::swap(changes, empty);
         self.backlog_bytes.store(0, Ordering::Relaxed);

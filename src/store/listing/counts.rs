@@ -5,16 +5,17 @@ use std::sync::atomic::Ordering;
 use crate::database::Database;
 use crate::ring::Slot;
 use crate::store::LocalKvStore;
+use crate::vec_map::VecMap;
 
 /// What a store holds, summed over its slots; slots change while others are counted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StoreCounts {
     /// Keys that have a record, a value or a tombstone.
     pub keys: usize,
     /// Keys with a value; an expired one counts until the sweep finds it.
     pub live_keys: usize,
-    /// The same for each database, by its number.
-    pub live_keys_by_database: [usize; Database::NUMBERS],
+    /// The same for each database that has any.
+    pub live_keys_by_database: VecMap<Database, usize>,
     /// Those among them that hold collections.
     pub collections: usize,
     /// The collections that are hashes with expiries of fields.
@@ -72,12 +73,23 @@ impl LocalKvStore {
             let extras = table.extras.counts();
             counts.collections += extras.collections as usize;
             counts.expiring_hashes += extras.expiring_hashes as usize;
-            counts.live_keys_by_database.iter_mut().zip(extras.keys).for_each(|(sum, keys)| *sum += keys as usize);
+            for (&database, &keys) in table.extras.databases() {
+                *counts.live_keys_by_database.get_or_insert_default(database) += keys as usize;
+            }
             counts.records += table.records.len() + table.pending.undo_records();
             counts.uncommitted_records += table.pending.uncommitted_records();
             counts.abort_markers += table.pending.abort_markers();
         }
-        counts.live_keys_by_database[0] = counts.live_keys - counts.live_keys_by_database.iter().sum::<usize>();
+        let in_others: usize = counts.live_keys_by_database.values().sum();
+        counts.live_keys_by_database.insert(Database::DEFAULT, counts.live_keys - in_others);
+        counts.live_keys_by_database.retain(|_, keys| *keys > 0);
         counts
+    }
+
+    /// Whether it may hold a record, live or not, or a flush marker of an [extended](Database::is_extended) database.
+    pub(crate) fn has_extended_databases(&self) -> bool {
+        self.flush_markers().has_extended_databases()
+            || self.applied_markers().has_extended_databases()
+            || self.slots.iter().any(|slot| slot.lock().extras.databases().keys().any(|known| known.is_extended()))
     }
 }

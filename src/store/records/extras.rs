@@ -8,6 +8,7 @@ use crate::flush::MarkerSet;
 use crate::prefetch::prefetch;
 use crate::store::removal::eviction::SlotUsage;
 use crate::store::removal::frequency::FrequencySketch;
+use crate::vec_map::VecMap;
 use crate::version::Version;
 
 /// Versions up to which a slot refuses records.
@@ -19,17 +20,13 @@ pub(super) struct MinVersions {
     pub(in crate::store) gc_version: Version,
 }
 
-/// The live records of a slot that are no strings of the default database.
+/// The live records of a slot that are no strings.
 #[derive(Clone, Copy, Default)]
 #[repr(C)]
 pub(in crate::store) struct ExtraCounts {
     pub(in crate::store) collections: u32,
     /// The collections that are hashes with expiries of fields.
     pub(in crate::store) expiring_hashes: u32,
-    /// By the number of the database; 0 for the default one, which has all other keys.
-    pub(in crate::store) keys: [u32; Database::NUMBERS],
-    /// A bit for each other database that may have a record here, live or not.
-    pub(in crate::store) databases: u32,
 }
 
 /// Nothing, until a slot is flushed, loses a tombstone, or gets a collection or a key of another database, or
@@ -46,6 +43,8 @@ struct Fields {
     frequencies: Option<RefCell<FrequencySketch>>,
     min_versions: MinVersions,
     counts: ExtraCounts,
+    /// Each database but the default one that may have a record here, live or not, with the number of its live keys.
+    databases: VecMap<Database, u32>,
 }
 
 impl Extras {
@@ -63,6 +62,12 @@ impl Extras {
         self.0.as_ref().map(|extras| extras.counts).unwrap_or_default()
     }
 
+    /// Each database but the default one that may have a record here, with the number of its live keys.
+    pub(in crate::store) fn databases(&self) -> &VecMap<Database, u32> {
+        static NONE: VecMap<Database, u32> = VecMap::new();
+        self.0.as_ref().map_or(&NONE, |extras| &extras.databases)
+    }
+
     /// Begins to load what a request is going to look at.
     #[inline]
     pub(in crate::store) fn prefetch(&self) {
@@ -74,11 +79,13 @@ impl Extras {
 
     /// Notes that no record of a database is left.
     pub(super) fn forget_database(&mut self, database: Database) {
-        self.0.get_or_insert_default().counts.databases &= !(1 << database.number());
+        self.0.get_or_insert_default().databases.remove(&database);
     }
 
     pub(super) fn reset_counts(&mut self) {
-        self.0.get_or_insert_default().counts = ExtraCounts::default();
+        let extras = self.0.get_or_insert_default();
+        extras.counts = ExtraCounts::default();
+        extras.databases.clear();
         if let Some(usage) = self.usage() {
             usage.clear();
         }
@@ -110,7 +117,10 @@ impl Extras {
     pub(in crate::store) fn count(&mut self, record: &StoredRecord, change: i32) -> bool {
         let database = Database::of(record.key());
         if database != Database::DEFAULT {
-            self.0.get_or_insert_default().counts.databases |= 1 << database.number();
+            let keys = self.0.get_or_insert_default().databases.get_or_insert_default(database);
+            if !record.is_tombstone() {
+                *keys = keys.strict_add_signed(change);
+            }
         }
         if record.is_tombstone() {
             if let Some(usage) = self.usage() {
@@ -124,10 +134,6 @@ impl Extras {
             if record.has_field_expiries() {
                 counts.expiring_hashes = counts.expiring_hashes.strict_add_signed(change);
             }
-        }
-        if database != Database::DEFAULT {
-            let keys = &mut counts.keys[usize::from(database.number())];
-            *keys = keys.strict_add_signed(change);
         }
         true
     }

@@ -302,6 +302,13 @@ impl StoredRecord {
         if let ValueRef::String(bytes) = self.value()? { Some(bytes) } else { None }
     }
 
+    /// The value, if it is a string in the record's own block and the key has no prefix.
+    #[inline]
+    pub(in crate::store) fn plain_string(&self) -> Option<&[u8]> {
+        let BlockHeader::Inline(header) = &self.0.header.header else { return None };
+        self.is_plain().then(|| &self.0.slice[header.key_end()..])
+    }
+
     /// The value for use without the record: a large one is shared, any other copied.
     #[must_use]
     pub fn to_value(&self) -> Option<Value> {

@@ -74,10 +74,10 @@ impl SlotTable {
 
     /// How many keys of a database have a value, expired or not.
     pub(in crate::store) fn live_keys_in(&self, database: Database) -> u32 {
-        let keys = self.extras.counts().keys;
+        let keys = self.extras.databases();
         match database {
-            Database::DEFAULT => self.stats.live - keys.iter().sum::<u32>(),
-            _ => keys[usize::from(database.number())],
+            Database::DEFAULT => self.stats.live - keys.values().sum::<u32>(),
+            _ => keys.get(&database).copied().unwrap_or(0),
         }
     }
 
@@ -212,11 +212,13 @@ impl SlotTable {
         if max_hlc.is_reset() && self.records.len() == 0 {
             return;
         }
-        let others = self.extras.counts().databases;
+        let others = self.extras.databases();
         match marker.database {
             None => self.drop_records(marker.version, max_hlc, hash_state, dropped),
-            Some(Database::DEFAULT) if others == 0 => self.drop_records(marker.version, max_hlc, hash_state, dropped),
-            Some(database) if database == Database::DEFAULT || others & (1 << database.number()) != 0 => {
+            Some(Database::DEFAULT) if others.is_empty() => {
+                self.drop_records(marker.version, max_hlc, hash_state, dropped)
+            }
+            Some(database) if database == Database::DEFAULT || others.contains_key(&database) => {
                 self.drop_covered(marker, hash_state, dropped);
                 if max_hlc.is_before(marker.version) {
                     self.extras.forget_database(database);

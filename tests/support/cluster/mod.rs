@@ -294,7 +294,7 @@ impl TestCluster {
 
     /// FLUSHDB.
     pub(crate) async fn flush_database(&self, node: usize, database: u8) -> ClientReply {
-        let (Some(node), database) = (self.find(node), Database::new(database).unwrap()) else {
+        let (Some(node), database) = (self.find(node), Database::new(database.into()).unwrap()) else {
             return ClientReply::Died;
         };
         let Some(flushed) = node.serve(node.coordinator.flush_database(database)).await else {
@@ -436,7 +436,7 @@ pub(crate) fn write(key: &str, value: Option<&str>) -> Operation {
 
 /// The same operation in another database.
 pub(crate) fn in_database(database: u8, operation: Operation) -> Operation {
-    Operation { key: Database::new(database).unwrap().qualify(&operation.key), ..operation }
+    Operation { key: Database::new(database.into()).unwrap().qualify(&operation.key), ..operation }
 }
 
 /// An update in its words. DEL becomes the update that nodes use for it. GETDEL is proposed like DEL, but its reply tells more.

@@ -34,10 +34,11 @@ use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::command::updates;
 use crate::coordinator::Update;
+use crate::database::Database;
 use crate::peer::{Reason, UpdateResult};
 use crate::ring::Slot;
 
-use super::qualify::parse_copy_options;
+use super::qualify::parse_qualified_copy;
 
 use sequence::{MoveSequence, NextStep};
 
@@ -65,8 +66,8 @@ impl Context<'_> {
             CommandId::Rename => MoveKind::Rename,
             CommandId::RenameNx => MoveKind::RenameNx,
             _ => {
-                let (replace, database) = parse_copy_options(request.args().skip(3))?;
-                super::databases::admit(self.server, database.unwrap_or(self.state.database))?;
+                let replace = parse_qualified_copy(request.arg(2), request.args().skip(3))?;
+                super::databases::admit(self.server, Database::of(request.arg(2)))?;
                 MoveKind::Copy { replace }
             }
         };

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::command::catalog::spec::{EventList, KeyEvent};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
-use crate::command::key::qualify::{parse_copy_options, parse_database};
+use crate::command::key::qualify::{parse_database, parse_qualified_copy};
 use crate::command::updates::UpdateContextExt;
 use crate::command::work::Work;
 use crate::database::name_of;
@@ -56,7 +56,7 @@ fn move_unless_same(context: &mut UpdateContext<'_>, current: CurrentValue<'_>) 
 
 /// COPY source destination [DB destination-db] [REPLACE].
 pub(crate) fn copy(context: &mut UpdateContext<'_>) -> Result<(), CommandError> {
-    let (replace, _) = parse_copy_options(context.args[3..].iter().copied())?;
+    let replace = parse_qualified_copy(context.args[2], context.args[3..].iter().copied())?;
     if context.args[1] == context.args[2] {
         return Err(CommandError::SameObject);
     }

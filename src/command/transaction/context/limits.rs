@@ -1,4 +1,4 @@
-//! The time and the memory that the commands and scripts of one update may take.
+//! The time, the memory and the databases that the commands and scripts of one update may use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use crate::command::errors::CommandError;
 use crate::command::work::Work;
 use crate::config::{SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS_DEFAULT};
+use crate::database::Database;
 use crate::handler::Interruption;
 
 use super::TransactionContext;
@@ -64,6 +65,11 @@ impl TransactionContext<'_> {
     pub(in crate::command) fn memory_bytes_max(&self) -> usize {
         self.scope
             .map_or(SCRIPT_MEMORY_BYTES_DEFAULT, |scope| scope.replica.limits.script_bytes.load(Ordering::Relaxed))
+    }
+
+    /// How many databases its commands may name.
+    pub(in crate::command) fn databases(&self) -> u16 {
+        self.scope.map_or(Database::BASIC_COUNT, |scope| scope.replica.usable_databases())
     }
 
     /// The switch by which SCRIPT KILL ends its scripts. A quick run has none.
