@@ -6,5 +6,7 @@ mod command_line;
 mod log;
 #[path = "process_environment/open_files.rs"]
 mod open_files;
+#[path = "process_environment/settings.rs"]
+mod settings;
 #[path = "process_environment/variables.rs"]
 mod variables;

@@ -10,6 +10,8 @@ mod cycles;
 mod impls;
 #[path = "tidy/released_examples.rs"]
 mod released_examples;
+#[path = "tidy/settings_table.rs"]
+mod settings_table;
 
 use std::collections::BTreeSet;
 use std::fs;

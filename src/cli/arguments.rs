@@ -4,21 +4,17 @@ use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use clap::builder::RangedU64ValueParser;
-use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 
-use crate::config::{
-    AppendFsync, ClientView, DATABASES, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy, NumericSetting,
-    SaveRules, Secret, Supervised, TlsAuthClients, WORKER_THREADS, check_announced, check_name, parse_http_address,
-    parse_memory, parse_permissions,
-};
+use crate::config::{Secret, check_announced};
 
 use super::join::JoinArguments;
 use super::log_filter::log_filter;
 use super::membership::{ChangeArguments, LeaveArguments, RecoverArguments, SetArguments};
 use super::redis_conf::STANDARD_INPUT;
 use super::ring::RingSource;
-use super::secrets::{password, secret_file};
+use super::secrets::secret_file;
+use super::setting_flags::SettingFlags;
 use super::simulate::SimulateArguments;
 use super::status::StatusArguments;
 use super::transfer::{BackupArguments, ExportArguments, ImportArguments};
@@ -163,12 +159,6 @@ pub struct ServeArguments {
     /// The port to bind without a file; 0 takes a free one [default: 6379]
     #[arg(long, short, value_name = "PORT", env = "RINGKV_PORT")]
     pub port: Option<u16>,
-    /// Also serve clients on a Unix socket at this path; with --port 0, on nothing else
-    #[arg(long, value_name = "PATH", env = "RINGKV_UNIXSOCKET")]
-    pub unixsocket: Option<PathBuf>,
-    /// The permissions of that socket, in octal, such as 770 [default: as the umask allows]
-    #[arg(long, value_name = "MODE", env = "RINGKV_UNIXSOCKETPERM", value_parser = parse_permissions)]
-    pub unixsocketperm: Option<u32>,
     /// Where nodes and clients reach this node, instead of the file's `announce` [default: as at its last start, or what
     /// it binds, or its address on the way to the seed, which it then also binds unless --bind says otherwise]
     #[arg(long, value_name = "HOST:PORT", env = "RINGKV_ANNOUNCE", value_parser = |text: &str| check_announced(text).map(|()| text.to_owned()))]
@@ -177,113 +167,16 @@ pub struct ServeArguments {
     /// repeated
     #[arg(long = "seed", value_name = "HOST:PORT", env = "RINGKV_SEED", value_delimiter = ',')]
     pub seeds: Vec<String>,
-    /// The threads that serve requests, instead of the file's `worker_threads` [default: one per processor]
-    #[arg(long, value_name = "N", env = "RINGKV_THREADS", value_parser = legal(&WORKER_THREADS))]
-    pub threads: Option<usize>,
-    /// How many clients may be connected at a time, instead of the file's `max_clients` [default: 10000]
-    #[arg(long, value_name = "N", env = "RINGKV_MAX_CLIENTS", value_parser = legal(&MAX_CLIENTS))]
-    pub max_clients: Option<usize>,
-    /// The longest value that a client may send, instead of the file's `max_value_bytes` [default: 536870912]
-    #[arg(long, value_name = "BYTES", env = "RINGKV_MAX_VALUE_BYTES", value_parser = legal(&MAX_VALUE_BYTES))]
-    pub max_value_bytes: Option<usize>,
-    /// The password that clients must send, instead of the file's `requirepass`. Other users of this machine can read
-    /// arguments, so the environment variable is better
-    #[arg(long, value_name = "PASSWORD", env = "RINGKV_REQUIREPASS", hide_env_values = true, value_parser = password)]
-    pub requirepass: Option<Secret>,
     /// A file with the secret that nodes prove to each other, instead of the file's `secret`
     #[arg(long, value_name = "FILE", env = "RINGKV_SECRET_FILE", value_parser = secret_file)]
     pub secret_file: Option<Secret>,
-    /// Whether a node without a password refuses clients of other machines, instead of the file's `protected_mode`
-    /// [default: yes]
-    #[arg(long, value_name = "yes|no", env = "RINGKV_PROTECTED_MODE", hide_possible_values = true, ignore_case = true)]
-    pub protected_mode: Option<Switch>,
     /// What to log: error, warn, info, debug, trace, off, Redis' warning, notice, verbose, nothing, or a filter by module such as
     /// `info,ringkv::peer=debug` [default: what `RUST_LOG` says, else info]
     #[arg(long, value_name = "LEVEL", env = "RINGKV_LOG", value_parser = log_filter)]
     pub log: Option<String>,
-    /// How many databases clients may select [default: 16]
-    #[arg(long, value_name = "N", env = "RINGKV_DATABASES", value_parser = RangedU64ValueParser::<u16>::new().range(DATABASES.range()))]
-    pub databases: Option<u16>,
-    /// Which changes of keys are published, in the letters of Redis, such as KEA [default: none]
-    #[arg(long, value_name = "CLASSES", env = "RINGKV_NOTIFY_KEYSPACE_EVENTS")]
-    pub notify_keyspace_events: Option<EventClasses>,
-    /// What the cluster looks like to clients: one Redis (single, behind a balancer), a Redis Cluster (cluster), or one
-    /// Redis with a slot map [default: mixed]
-    #[arg(long, value_name = "mixed|single|cluster", env = "RINGKV_CLIENT_VIEW")]
-    pub client_view: Option<ClientView>,
-    /// Serve the dashboard, metrics, health checks and the JSON interface at this host:port [default: off]
-    #[arg(long, value_name = "ADDR", env = "RINGKV_HTTP", value_parser = parse_http_address)]
-    pub http: Option<String>,
-    /// Report the start, the readiness and the stop to systemd, for units with Type=notify [default: no]
-    #[arg(long, value_name = "no|systemd|auto", env = "RINGKV_SUPERVISED")]
-    pub supervised: Option<Supervised>,
-    /// Keep this node's data in this directory [default: in memory alone]
-    #[arg(long, value_name = "DIR", env = "RINGKV_DIR", help_heading = "Disk and memory")]
-    pub dir: Option<PathBuf>,
-    /// Whether every write goes to a log [default: yes with a directory]
-    #[arg(
-        long,
-        value_name = "yes|no",
-        env = "RINGKV_APPENDONLY",
-        hide_possible_values = true,
-        ignore_case = true,
-        help_heading = "Disk and memory"
-    )]
-    pub appendonly: Option<Switch>,
-    /// When the log is synchronised with the disk: always, everysec or no [default: everysec]
-    #[arg(long, value_name = "WHEN", env = "RINGKV_APPENDFSYNC", help_heading = "Disk and memory")]
-    pub appendfsync: Option<AppendFsync>,
-    /// Take a snapshot after so many seconds and changes, such as "3600 1 300 100"
-    #[arg(long, value_name = "RULES", env = "RINGKV_SAVE", help_heading = "Disk and memory")]
-    pub save: Option<SaveRules>,
-    /// The memory at which the policy applies, such as 4gb [default: 0, no limit]
-    #[arg(long, value_name = "BYTES", env = "RINGKV_MAXMEMORY", value_parser = parse_memory, help_heading = "Disk and memory")]
-    pub maxmemory: Option<u64>,
-    /// What happens at the limit: noeviction, allkeys-lru, -lfu, -random, volatile-lru, -lfu, -random, -ttl
-    /// [default: noeviction]
-    #[arg(long, value_name = "POLICY", env = "RINGKV_MAXMEMORY_POLICY", help_heading = "Disk and memory")]
-    pub maxmemory_policy: Option<MaxmemoryPolicy>,
-    /// Answer the protocol of Redis Sentinel on this port, such as 26379; 0 is off [default: off]
-    #[arg(long, value_name = "PORT", env = "RINGKV_SENTINEL_PORT", help_heading = "Sentinel")]
-    pub sentinel_port: Option<u16>,
-    /// The name by which clients of that port ask for the master [default: mymaster]
-    #[arg(long, value_name = "NAME", env = "RINGKV_SENTINEL_MASTER_NAME", value_parser = name, help_heading = "Sentinel")]
-    pub sentinel_master_name: Option<String>,
-    /// The password of that port, to which --requirepass does not apply
-    #[arg(
-        long,
-        value_name = "PASSWORD",
-        env = "RINGKV_SENTINEL_REQUIREPASS",
-        hide_env_values = true,
-        value_parser = password,
-        help_heading = "Sentinel"
-    )]
-    pub sentinel_requirepass: Option<Secret>,
-    /// The port for TLS; with --port 0, or if it is the node's own port, there is no plain port
-    #[arg(long, value_name = "PORT", env = "RINGKV_TLS_PORT", help_heading = "TLS")]
-    pub tls_port: Option<u16>,
-    /// The node's certificate chain, in PEM
-    #[arg(long, value_name = "FILE", env = "RINGKV_TLS_CERT_FILE", help_heading = "TLS")]
-    pub tls_cert_file: Option<PathBuf>,
-    /// The node's private key, in PEM
-    #[arg(long, value_name = "FILE", env = "RINGKV_TLS_KEY_FILE", help_heading = "TLS")]
-    pub tls_key_file: Option<PathBuf>,
-    /// The authorities that sign the certificates of clients and nodes, in PEM
-    #[arg(long, value_name = "FILE", env = "RINGKV_TLS_CA_CERT_FILE", help_heading = "TLS")]
-    pub tls_ca_cert_file: Option<PathBuf>,
-    /// Whether clients must present a certificate [default: yes]
-    #[arg(long, value_name = "yes|no|optional", env = "RINGKV_TLS_AUTH_CLIENTS", help_heading = "TLS")]
-    pub tls_auth_clients: Option<TlsAuthClients>,
-    /// Whether this node connects to the others with TLS [default: no]
-    #[arg(
-        long,
-        value_name = "yes|no",
-        env = "RINGKV_TLS_REPLICATION",
-        hide_possible_values = true,
-        ignore_case = true,
-        help_heading = "TLS"
-    )]
-    pub tls_replication: Option<Switch>,
+    /// The settings that outrank those of a file.
+    #[command(flatten)]
+    pub(super) settings: SettingFlags,
     /// The flags that are further directives of a redis.conf, each as its name and its values.
     #[arg(skip)]
     pub directives: Directives,
@@ -305,15 +198,6 @@ impl fmt::Debug for Directives {
     }
 }
 
-/// On or off, in Redis' words.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Switch {
-    /// On.
-    Yes,
-    /// Off.
-    No,
-}
-
 /// Parses the path of a redis.conf. A plain word that names no file is more likely a mistyped subcommand.
 fn redis_conf(text: &str) -> Result<PathBuf, String> {
     if text.contains(['.', '/']) || text == STANDARD_INPUT || Path::new(text).is_file() {
@@ -322,15 +206,6 @@ fn redis_conf(text: &str) -> Result<PathBuf, String> {
     let command = Cli::command();
     let names: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
     Err(format!("unrecognized subcommand; write one of {}, or the path of a file", names.join(", ")))
-}
-
-fn name(text: &str) -> Result<String, String> {
-    check_name(text).map(|()| text.to_owned())
-}
-
-/// A parser that accepts the values which `setting` may have in the file.
-fn legal(setting: &NumericSetting) -> RangedU64ValueParser<usize> {
-    RangedU64ValueParser::new().range(setting.range())
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use clap::{Arg, Command, CommandFactory, FromArgMatches};
 use super::Cli;
 use super::redis_flags::CommandLine;
 use super::spelling::{distance, is_near};
+use crate::config::Setting;
 
 /// The variables that may contain the address of a service, `ringkv` or `ringkv-sentinel`, instead of a port.
 const PORTS: [&str; 2] = ["RINGKV_PORT", "RINGKV_SENTINEL_PORT"];
@@ -44,6 +45,10 @@ pub(super) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
     {
         let message = format!("--{} is for serving; leave it or the subcommand out\n", words[0]);
         return Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
+    }
+    // A flag outranks the variable of its setting, also if it is read as a directive.
+    for setting in directives.lines.iter().filter_map(|words| Setting::of_directive(&words[0])) {
+        cli.serve.settings.remove(setting);
     }
     cli.serve.directives = directives;
     Ok(cli)

@@ -21,6 +21,7 @@ mod restart;
 mod ring;
 mod secrets;
 mod serve;
+mod setting_flags;
 mod simulate;
 mod spelling;
 mod status;

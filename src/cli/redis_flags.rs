@@ -1,7 +1,7 @@
 //! The command line of redis-server, where each directive of a redis.conf may be a flag with any number of values.
 //!
-//! No declaration for `clap` can say that. So the words are rewritten before it sees them: a directive for which ringkv has a
-//! flag becomes that flag, in its own spelling and with one value, and the other directives are set aside. What is neither stays
+//! No declaration for `clap` can say that. So the words are rewritten before it sees them: a directive whose flag is in the short
+//! help becomes that flag, in its own spelling and with one value, and the other directives are set aside. What is neither stays
 //! as it is, and `clap` reports it.
 
 use std::ffi::{OsStr, OsString};
@@ -12,26 +12,19 @@ use clap::{Command, CommandFactory};
 
 use super::Cli;
 use super::arguments::Directives;
-use super::redis_conf::{self, STANDARD_INPUT, bind_address, lowered};
-use crate::config::parse_memory;
+use super::redis_conf::{self, STANDARD_INPUT, bind_address};
+use crate::config::Setting;
 use crate::sort;
 
 /// The programs whose name a compose file may have before the arguments.
 const PROGRAMS: [&str; 2] = ["redis-server", "valkey-server"];
-/// Directives whose flags have other names.
-const RENAMED: [(&str, &str); 4] = [
-    ("io-threads", "threads"),
-    ("loglevel", "log"),
-    ("maxclients", "max-clients"),
-    ("proto-max-bulk-len", "max-value-bytes"),
-];
 
 /// A command line in ringkv's own form.
 #[derive(Default, Debug)]
 pub(super) struct CommandLine {
     /// The words for `clap`, the program's name first.
     pub(super) words: Vec<OsString>,
-    /// The directives that ringkv has no flags for.
+    /// The directives that were set aside.
     pub(super) directives: Directives,
 }
 
@@ -103,10 +96,11 @@ impl CommandLine {
             true => rest.next_if(|word| !is_flag(word))?.clone(),
             false => values.join(" ").into(),
         };
-        let bytes = value.to_str().filter(|_| name == "max-value-bytes").and_then(|text| parse_memory(text).ok());
-        let directive = RENAMED.iter().find(|(_, flag)| *flag == name).map_or(name, |(directive, _)| directive);
-        let ceiling = value.to_str().and_then(|text| lowered(directive, text, &mut self.directives.warnings));
-        Some(ceiling.or(bytes).map_or(value, |number| number.to_string().into()))
+        let setting = Setting::all().find(|setting| setting.flag == name);
+        let clamped = setting.and_then(|setting| {
+            setting.kind.clamped(setting.names.first()?, value.to_str()?, &mut self.directives.warnings)
+        });
+        Some(clamped.map_or(value, OsString::from))
     }
 }
 
@@ -121,8 +115,12 @@ fn split_flag(word: &OsStr) -> Option<(String, Vec<String>)> {
             (words.next()?.to_ascii_lowercase(), words.collect())
         }
     };
-    let renamed = RENAMED.iter().find(|(directive, _)| *directive == name);
-    Some((renamed.map_or(name, |(_, flag)| (*flag).to_owned()), values))
+    let flag = match Setting::of_directive(&name) {
+        Some(setting) if setting.heading.is_some() => setting.flag.clone(),
+        None if name == "loglevel" => "log".to_owned(),
+        _ => name,
+    };
+    Some((flag, values))
 }
 
 /// The word for a flag of ringkv; none for an empty password or socket, by which Redis is told that there is none.
@@ -148,7 +146,7 @@ fn is_flag(word: &OsStr) -> bool {
 }
 
 fn has_flag(command: &Command, name: &str) -> bool {
-    command.get_arguments().any(|argument| argument.get_long() == Some(name))
+    command.get_arguments().any(|argument| argument.get_long() == Some(name) && !argument.is_hide_short_help_set())
 }
 
 fn is_subcommand(command: &Command, word: &OsStr) -> bool {
@@ -174,7 +172,7 @@ mod tests {
             ("--save|60|1|--save||--Port|1|--port 2", "--save=|--port=2"),
             ("--save|--appendonly|YES", "--save=|--appendonly=YES"),
             ("--bind|localhost|-::1|--maxclients|5|--io-threads=2", "--bind=127.0.0.1|--max-clients=5|--threads=2"),
-            ("--bind|* -::*|--proto-max-bulk-len|1mb", "--bind=0.0.0.0|--max-value-bytes=1048576"),
+            ("--bind|* -::*|--proto-max-bulk-len|1mb", "--bind=0.0.0.0|--max-value-bytes=1mb"),
             ("--requirepass|-a b|--dir|check", "--requirepass=-a b|--dir=check"),
             ("--requirepass 'a b'|--unixsocket|", "--requirepass=a b"),
             ("--requirepass=a b=c|-p|1", "-p|1|--requirepass=a b=c"),

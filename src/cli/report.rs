@@ -12,7 +12,8 @@ pub(super) fn check(file: &Path, arguments: &ServeArguments) -> Result<String, F
     let (mut config, config_warnings) = ClusterConfig::load_with_warnings(file)?;
     let mut warnings: Vec<String> = config_warnings.iter().map(ToString::to_string).collect();
     warnings.extend(arguments.clone().read_directives()?);
-    if arguments.requirepass.as_ref().is_some_and(Secret::ends_in_line_break) {
+    let password = arguments.settings.alone().requirepass;
+    if password.as_ref().is_some_and(Secret::ends_in_line_break) {
         warnings.push(format!("RINGKV_REQUIREPASS (or --requirepass) {}", Secret::LINE_BREAK_WARNING));
     }
     let mut lines = Vec::new();
@@ -27,7 +28,7 @@ pub(super) fn check(file: &Path, arguments: &ServeArguments) -> Result<String, F
         }
         lines.extend(optional_features(&own).map(|features| format!("{}: {features}\n", node.id)));
     }
-    config.server.requirepass = arguments.requirepass.clone().or(config.server.requirepass);
+    config.server.requirepass = password.or(config.server.requirepass);
     config.cluster.secret = arguments.secret_file.clone().or(config.cluster.secret);
     config.apply_default_secret();
     finish(&config, file, lines, &warnings)
@@ -146,11 +147,8 @@ mod tests {
         assert!(shown.contains(&warning) && !shown.contains("s3s3"), "{shown}");
 
         std::fs::write(&file, node).unwrap();
-        let shown = check(
-            &file,
-            &ServeArguments { requirepass: Some(Secret::new("s3s3\n".to_owned())), ..ServeArguments::default() },
-        )
-        .unwrap();
+        let cli: crate::cli::Cli = clap::Parser::parse_from(["ringkv", "--requirepass", "s3s3\n"]);
+        let shown = check(&file, &cli.serve).unwrap();
         assert!(shown.contains("warning: RINGKV_REQUIREPASS") && !shown.contains("s3s3"), "{shown}");
         assert!(shown.contains("clients: must know the password"), "{shown}");
         assert!(!check(&file, &ServeArguments::default()).unwrap().contains("warning"));

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{self, Path, PathBuf};
 
-use crate::config::{ClusterConfig, LoadedConfig, NodeConfig, ServerConfig};
+use crate::config::{ClusterConfig, LoadedConfig, NodeConfig};
 use crate::ring::{NodeId, NodeNumber};
 use crate::topology::{AddressFile, TopologyFile};
 
@@ -32,7 +32,9 @@ impl ServeArguments {
         if self.node.as_deref().is_some_and(is_listed) {
             return Ok(None);
         }
-        let Some(dir) = self.dir.clone().or_else(|| self.directory_below(file.as_ref()?)) else { return Ok(None) };
+        let Some(dir) = self.settings.alone().dir.or_else(|| self.directory_below(file.as_ref()?)) else {
+            return Ok(None);
+        };
         let Some(topology) = TopologyFile::load(&dir).map_err(failure)? else { return Ok(None) };
         let member = topology.state.member(topology.node()).ok_or_else(|| failure("the directory names no member"))?;
         if let Some(name) = self.node.as_ref().filter(|name| **name != member.name) {
@@ -95,13 +97,15 @@ impl ServeArguments {
         });
         let node = NodeConfig { addr: addr.to_string(), announce: self.announce.clone().or(kept), ..before };
         let mut own = alone(config, node.clone())?;
-        Self { dir: Some(dir.to_owned()), ..self.clone() }.apply(&mut own, ALONE)?;
+        let mut arguments = self.clone();
+        arguments.settings.set_dir(dir.to_owned());
+        arguments.apply(&mut own, ALONE)?;
         self.options_of_member(own, JoinedNode { node, topology }, config)
     }
 
     /// The port to bind without a file. As in Redis, `--port 0` leaves the TLS port as the only one.
     pub(super) fn port_or(&self, default: u16) -> u16 {
-        match (self.port, self.tls_port) {
+        match (self.port, self.settings.tls_port()) {
             (Some(0), Some(tls_port)) => tls_port,
             (port, _) => port.unwrap_or(default),
         }
@@ -130,7 +134,7 @@ impl ServeArguments {
 pub(super) fn alone(config: Option<&Path>, node: NodeConfig) -> Result<LoadedConfig, Failure> {
     let mut own = match config {
         Some(file) => ClusterConfig::load(file)?,
-        None => LoadedConfig { cluster: ClusterConfig::single_node(), server: ServerConfig::default() },
+        None => LoadedConfig::default(),
     };
     own.cluster.nodes = vec![node];
     own.select_node(ALONE);

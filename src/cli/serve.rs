@@ -3,7 +3,6 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{self, Path, PathBuf};
 
-use super::arguments::Switch;
 use super::redis_conf::{Arguments, RedisConf, STANDARD_INPUT, asks_for_disk, locate, read_acl_file};
 use super::{Failure, ServeArguments};
 use crate::config::{ClusterConfig, ConfigError, LoadedConfig, NodeConfig, ServerConfig, check_name};
@@ -49,22 +48,27 @@ impl ServeArguments {
 
     /// Checks the directives among the flags, and takes the arguments from a file that they include. Returns their warnings.
     pub(super) fn read_directives(&mut self) -> Result<Vec<String>, Failure> {
-        let blank = LoadedConfig { cluster: ClusterConfig::single_node(), server: ServerConfig::default() };
-        let conf = RedisConf::of_flags(blank, &self.directives.lines).map_err(Failure::usage_error)?;
+        let conf =
+            RedisConf::of_flags(LoadedConfig::default(), &self.directives.lines).map_err(Failure::usage_error)?;
         self.fill_in(conf.arguments);
         Ok([self.directives.warnings.clone(), conf.warnings].concat())
     }
 
     /// Takes from a redis.conf what no flag or variable has set.
     fn fill_in(&mut self, Arguments { bind, port, tls_port, log }: Arguments) {
-        (self.bind, self.port, self.tls_port) = (self.bind.or(bind), self.port.or(port), self.tls_port.or(tls_port));
+        self.bind = self.bind.or(bind);
+        self.port = self.port.or(port);
+        if let Some(port) = tls_port {
+            self.settings.default_tls_port(port);
+        }
         self.log = self.log.take().or(log);
     }
 
     /// As in Redis, a single node that is told to keep its data, but not where, uses the working directory.
     fn default_to_working_directory(&mut self) {
-        if asks_for_disk(self.appendonly.map(|switch| switch == Switch::Yes), self.save.as_ref()) {
-            self.dir.get_or_insert_with(|| ".".into());
+        let given = self.settings.alone();
+        if given.dir.is_none() && asks_for_disk(given.appendonly, given.save.as_ref()) {
+            self.settings.set_dir(".".into());
         }
     }
 
@@ -91,8 +95,8 @@ impl ServeArguments {
         let closes_port = self.port.is_none() && arguments.port == Some(0);
         self.fill_in(arguments);
         self.directives.acl_files = acl_files;
-        let has_socket = self.unixsocket.is_some() || config.server.unixsocket.is_some();
-        if closes_port && matches!(self.tls_port, None | Some(0)) && !has_socket {
+        let has_socket = self.settings.alone().unixsocket.is_some() || config.server.unixsocket.is_some();
+        if closes_port && matches!(self.settings.tls_port(), None | Some(0)) && !has_socket {
             let advice = "write a port, a `tls-port` or a `unixsocket`";
             return Err(Failure::usage_error(format!("{shown}: `port 0` leaves nothing to listen on; {advice}")));
         }
@@ -129,32 +133,8 @@ impl ServeArguments {
         }
         let own = &mut loaded.cluster.nodes[node.as_usize()];
         own.announce = self.announce.or(own.announce.take());
+        self.settings.apply(loaded);
         let server = &mut loaded.server;
-        server.worker_threads = self.threads.unwrap_or(server.worker_threads);
-        server.max_clients = self.max_clients.unwrap_or(server.max_clients);
-        server.max_value_bytes = self.max_value_bytes.unwrap_or(server.max_value_bytes);
-        server.protected_mode = self.protected_mode.map_or(server.protected_mode, |switch| switch == Switch::Yes);
-        server.requirepass = self.requirepass.or(server.requirepass.take());
-        server.supervised = self.supervised.unwrap_or(server.supervised);
-        server.notify_keyspace_events = self.notify_keyspace_events.unwrap_or(server.notify_keyspace_events);
-        server.databases = self.databases.unwrap_or(server.databases);
-        server.client_view = self.client_view.unwrap_or(server.client_view);
-        server.maxmemory = self.maxmemory.unwrap_or(server.maxmemory);
-        server.appendfsync = self.appendfsync.unwrap_or(server.appendfsync);
-        server.tls_auth_clients = self.tls_auth_clients.unwrap_or(server.tls_auth_clients);
-        server.unixsocket = self.unixsocket.or(server.unixsocket.take());
-        server.unixsocketperm = self.unixsocketperm.unwrap_or(server.unixsocketperm);
-        server.http = self.http.or(server.http.take());
-        server.sentinel_port = self.sentinel_port.or(server.sentinel_port).filter(|&port| port > 0);
-        server.sentinel_master_name = self.sentinel_master_name.unwrap_or_else(|| server.sentinel_master_name.clone());
-        server.sentinel_requirepass = self.sentinel_requirepass.or(server.sentinel_requirepass.take());
-        server.dir = self.dir.or(server.dir.take());
-        server.save = self.save.or(server.save.take());
-        server.tls_cert_file = self.tls_cert_file.or(server.tls_cert_file.take());
-        server.tls_key_file = self.tls_key_file.or(server.tls_key_file.take());
-        server.tls_ca_cert_file = self.tls_ca_cert_file.or(server.tls_ca_cert_file.take());
-        server.appendonly = self.appendonly.map(|switch| switch == Switch::Yes).or(server.appendonly);
-        server.tls_replication = self.tls_replication.map_or(server.tls_replication, |switch| switch == Switch::Yes);
         let dir = server.dir.as_deref();
         for file in
             [&mut server.tls_cert_file, &mut server.tls_key_file, &mut server.tls_ca_cert_file].into_iter().flatten()
@@ -164,8 +144,7 @@ impl ServeArguments {
         for file in &acl_files {
             read_acl_file(&locate(file, dir), &mut loaded.cluster.users).map_err(ConfigError::without_file)?;
         }
-        loaded.cluster.maxmemory_policy = self.maxmemory_policy.unwrap_or(loaded.cluster.maxmemory_policy);
-        if let Some(port) = self.tls_port {
+        if let Some(port) = self.settings.tls_port() {
             loaded.set_tls_port(node, port);
         }
         loaded.cluster.secret = self.secret_file.or(loaded.cluster.secret.take());
@@ -194,7 +173,7 @@ impl ServeArguments {
         let mut cluster = ClusterConfig::single_node();
         if let Some(id) = &self.node {
             // Only a node with a directory can grow into a cluster, in which its name matters.
-            if self.dir.is_none() {
+            if self.settings.alone().dir.is_none() {
                 let advice = "name it with --config as well, or give the node a --dir";
                 return Err(Failure::usage_error(format!("--node {id} is a node of a file; {advice}")));
             }

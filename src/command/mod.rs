@@ -66,10 +66,10 @@ pub use updates::{Commands, parse_update, reply_of, run_in_order};
 
 pub(crate) use acl::{confirm_peer, replicate_users};
 pub(crate) use admin::cluster::{hex_node_id, is_wildcard, split_address};
+pub(crate) use admin::live_settings::apply_settings;
 pub(crate) use admin::persistence::sync::RdbStream;
 pub(crate) use admin::ready::not_ready_reason;
 pub(crate) use admin::slowlog::log_if_slow;
-pub(crate) use admin::update_limits::configure_update_limits;
 pub(crate) use blocking::{BlockingCommand, serve_blocking};
 pub(crate) use client::commands::printable;
 pub(crate) use client::connection::{REDIS_VERSION, parse_protocol, write_pong};

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::raw::is_invisible;
+use super::characters::is_invisible;
 
 /// The name that stands for both loopback addresses of a machine.
 const LOCALHOST: &str = "localhost";

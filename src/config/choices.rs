@@ -15,6 +15,8 @@ macro_rules! choice {
         impl $name {
             /// All values, in the order of their declaration.
             pub const ALL: &[Self] = &[$(Self::$variant),+];
+            /// Their words.
+            pub const WORDS: &[&str] = &[$($word),+];
 
             /// The word for this value.
             #[must_use]
@@ -30,7 +32,7 @@ macro_rules! choice {
 
             fn from_str(text: &str) -> Result<Self, String> {
                 let found = Self::ALL.iter().find(|value| value.name().eq_ignore_ascii_case(text));
-                found.copied().ok_or_else(|| format!("write one of {} instead", [$($word),+].join(", ")))
+                found.copied().ok_or_else(|| format!("write one of {} instead", Self::WORDS.join(", ")))
             }
         }
 

@@ -1,33 +1,21 @@
 //! Parses cluster.toml into a configuration, or reports the first mistake in it.
 
+mod users;
 mod warnings;
 
 use std::borrow::Cow;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use toml::{Spanned, Value};
 
 use super::nodes::NodeTables;
-use super::numeric_setting::{
-    ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES,
-    NAME_BYTES_MAX, NumericSetting, REQUEST_TIMEOUT_MS, SCRIPT_MEMORY_BYTES_MAX, SCRIPT_TIME_LIMIT_MS,
-    SECRET_BYTES_MAX, SENTINEL_PORT, SYNC_TIMEOUT_MS, TCP_KEEPALIVE, TIMEOUT, TLS_PORT, TRANSACTION_KEYS_MAX,
-    VALUE_CACHE_BYTES_MAX, VIRTUAL_NODES, WORKER_THREADS,
-};
-use super::raw::{Document, Entry, RawCluster, RawServer, Table, decode, line_number_at};
-use super::values::{parse_http_address, parse_memory, parse_move_rate, parse_path, parse_switch};
-use super::{AclPubsubDefault, ClusterConfig, ConfigError, OutputLimits, Secret, ServerConfig, UserConfig, defaults};
+use super::numeric_setting::{NAME_BYTES_MAX, NumericSetting, SECRET_BYTES_MAX};
+use super::raw::{Document, Entry, RawFile, decode, line_number_at};
+use super::{ClusterConfig, ConfigError, Kind, LoadedConfig, Section, Setting, Source, defaults};
 use crate::ring::NodeNumber;
 
-/// The content of one file: the cluster, which is the same on every node, and the server.
-#[derive(Clone, Debug)]
-pub struct LoadedConfig {
-    /// The cluster.
-    pub cluster: ClusterConfig,
-    /// The server.
-    pub server: ServerConfig,
-}
+const OUTPUT_LIMITS_EXAMPLE: &str = "normal 256mb 64mb 60";
 
 impl LoadedConfig {
     /// Makes the settings of a file those of `node`: it has a directory of its own, and its `[[nodes]]` table outranks
@@ -95,12 +83,18 @@ impl ClusterConfig {
     /// For the first mistake in it.
     pub fn parse(text: &str, file_name: &str) -> Result<LoadedConfig, ConfigError> {
         let document = Document { file: file_name, text };
-        let raw = document.read()?;
-        let server = document.server(table_or_default(raw.server))?;
-        let nodes = document.nodes(raw.nodes)?;
-        let users = document.users(raw.users.unwrap_or_default())?;
-        let mut config =
-            LoadedConfig { cluster: document.cluster(table_or_default(raw.cluster), nodes, users)?, server };
+        let mut raw = document.read()?;
+        let mut config = LoadedConfig::default();
+        document.settings(&raw, Section::Server, &mut config)?;
+        let NodeTables { nodes, ports, zones } = document.nodes(raw.nodes.take())?;
+        let users = document.users(raw.users.take().unwrap_or_default())?;
+        // No file can set a write quorum of 0, so that stands for the default until the replication factor is known.
+        config.cluster = Self { nodes, ports, zones, users, write_quorum: 0, ..config.cluster };
+        config.cluster.replication_factor = defaults::REPLICATION_FACTOR.min(node_count(&config.cluster));
+        document.settings(&raw, Section::Cluster, &mut config)?;
+        if config.cluster.write_quorum == 0 {
+            config.cluster.write_quorum = defaults::write_quorum(config.cluster.replication_factor);
+        }
         config.apply_default_secret();
         Ok(config)
     }
@@ -127,150 +121,62 @@ fn read(path: &Path, file: &str) -> Result<String, ConfigError> {
 }
 
 impl Document<'_> {
-    fn cluster(
+    /// Puts the values of one table into `config`.
+    fn settings(self, raw: &RawFile, section: Section, config: &mut LoadedConfig) -> Result<(), ConfigError> {
+        for setting in Setting::all().filter(|setting| setting.section == section) {
+            let Some(entry) = raw.value_of(setting) else { continue };
+            let text = self.setting_text(setting, entry, config)?;
+            setting.set(config, text.as_bytes(), Source::File).map_err(|why| match setting.kind {
+                Kind::OutputLimits => self.wrong_output_limits(setting.key, entry, &why),
+                _ => self.wrong_value(setting.key, entry, &why),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The value of a setting as a flag would have it, if its type in TOML is right. `config` has the settings before it.
+    fn setting_text(
         self,
-        raw: RawCluster,
-        NodeTables { nodes, ports, zones }: NodeTables,
-        users: Vec<UserConfig>,
-    ) -> Result<ClusterConfig, ConfigError> {
-        let node_count = u16::try_from(nodes.len()).expect("at most NODES_MAX nodes");
-
-        let setting = NumericSetting::node_count("replication_factor", node_count, "the number of nodes");
-        let replication_factor =
-            self.number(raw.replication_factor, &setting, defaults::REPLICATION_FACTOR.min(node_count))?;
-        let quorum = |key| NumericSetting::node_count(key, replication_factor, "the replication factor");
-        let write_default = defaults::write_quorum(replication_factor);
-        Ok(ClusterConfig {
-            name: raw.name.map_or_else(|| Ok(defaults::NAME.to_owned()), |entry| self.name("name", entry, "ringkv"))?,
-            replication_factor,
-            write_quorum: self.number(raw.write_quorum, &quorum("write_quorum"), write_default)?,
-            read_quorum: self.number(raw.read_quorum, &quorum("read_quorum"), defaults::READ_QUORUM)?,
-            virtual_nodes: self.number(raw.virtual_nodes, &VIRTUAL_NODES, defaults::VIRTUAL_NODES)?,
-            request_timeout_ms: self.number(
-                raw.request_timeout_ms,
-                &REQUEST_TIMEOUT_MS,
-                defaults::REQUEST_TIMEOUT_MS,
-            )?,
-            max_clock_drift_ms: self.number(
-                raw.max_clock_drift_ms,
-                &MAX_CLOCK_DRIFT_MS,
-                defaults::MAX_CLOCK_DRIFT_MS,
-            )?,
-            sync_timeout_ms: self.number(raw.sync_timeout_ms, &SYNC_TIMEOUT_MS, defaults::SYNC_TIMEOUT_MS)?,
-            hint_ttl_ms: self.number(raw.hint_ttl_ms, &HINT_TTL_MS, defaults::HINT_TTL_MS)?,
-            read_repair_chance: self.chance(
-                "read_repair_chance",
-                raw.read_repair_chance,
-                defaults::READ_REPAIR_CHANCE,
-            )?,
-            secret: self.secret("secret", raw.secret)?,
-            nodes,
-            ports,
-            zones,
-            move_rate: self.parsed("move_rate", raw.move_rate, parse_move_rate)?.unwrap_or(defaults::MOVE_RATE),
-            maxmemory_policy: self.parsed("maxmemory_policy", raw.maxmemory_policy, str::parse)?.unwrap_or_default(),
-            users,
-            acl_pubsub_default: AclPubsubDefault::default(),
-        })
+        setting: &Setting,
+        entry: &Spanned<Value>,
+        config: &LoadedConfig,
+    ) -> Result<String, ConfigError> {
+        let key = setting.key;
+        let quoted = |example| Ok(self.text(key, entry.clone(), example)?.into_inner());
+        let up_to = |max, meaning| Ok(self.number(entry, &NumericSetting::node_count(key, max, meaning))?.to_string());
+        match (setting.kind, entry.get_ref()) {
+            (Kind::Share, Value::Float(share)) => Ok(share.to_string()),
+            (Kind::Number(_) | Kind::Share, Value::Integer(_))
+            | (Kind::Boolean, Value::Boolean(_))
+            | (Kind::Memory | Kind::Switch | Kind::Choice(_) | Kind::SaveRules | Kind::Text(_), _) => {
+                self.word(key, entry)
+            }
+            (Kind::Number(number), _) => Err(self.wrong_type(key, entry, &number.range_error(Source::File))),
+            (Kind::Share, _) => Err(self.wrong_type(key, entry, Kind::SHARE_ADVICE)),
+            (Kind::Boolean, _) => Err(self.wrong_type(key, entry, Kind::BOOLEAN_ADVICE)),
+            (Kind::Replicas, _) => up_to(node_count(&config.cluster), "the number of nodes"),
+            (Kind::Quorum, _) => up_to(config.cluster.replication_factor, "the replication factor"),
+            (Kind::Path, _) => quoted("/path"),
+            (Kind::Permissions, _) => quoted("770"),
+            (Kind::OutputLimits, _) => quoted(OUTPUT_LIMITS_EXAMPLE),
+            (Kind::Name, _) => self.name(key, entry.clone(), &setting.show(config)),
+            (Kind::Password, _) => self.secret(key, entry.clone()),
+        }
     }
 
-    fn server(self, raw: RawServer) -> Result<ServerConfig, ConfigError> {
-        let default = ServerConfig::default();
-        Ok(ServerConfig {
-            worker_threads: self.number(raw.worker_threads, &WORKER_THREADS, default.worker_threads)?,
-            max_clients: self.number(raw.max_clients, &MAX_CLIENTS, default.max_clients)?,
-            max_value_bytes: self.number(raw.max_value_bytes, &MAX_VALUE_BYTES, default.max_value_bytes)?,
-            hint_bytes_max: self.number(raw.hint_bytes_max, &HINT_BYTES_MAX, default.hint_bytes_max)?,
-            transaction_keys_max: self.number(
-                raw.transaction_keys_max,
-                &TRANSACTION_KEYS_MAX,
-                default.transaction_keys_max,
-            )?,
-            script_time_limit_ms: self.number(
-                raw.script_time_limit_ms,
-                &SCRIPT_TIME_LIMIT_MS,
-                default.script_time_limit_ms,
-            )?,
-            script_memory_bytes_max: self.number(
-                raw.script_memory_bytes_max,
-                &SCRIPT_MEMORY_BYTES_MAX,
-                default.script_memory_bytes_max,
-            )?,
-            value_cache_bytes_max: self.number(
-                raw.value_cache_bytes_max,
-                &VALUE_CACHE_BYTES_MAX,
-                default.value_cache_bytes_max,
-            )?,
-            anti_entropy_interval_ms: self.number(
-                raw.anti_entropy_interval_ms,
-                &ANTI_ENTROPY_INTERVAL_MS,
-                default.anti_entropy_interval_ms,
-            )?,
-            requirepass: self.secret("requirepass", raw.requirepass)?,
-            protected_mode: self.switch("protected_mode", raw.protected_mode, default.protected_mode)?,
-            timeout: self.number(raw.timeout, &TIMEOUT, default.timeout)?,
-            tcp_keepalive: self.number(raw.tcp_keepalive, &TCP_KEEPALIVE, default.tcp_keepalive)?,
-            client_output_buffer_limit: self.output_limits(raw.client_output_buffer_limit)?,
-            client_query_buffer_limit: self
-                .parsed("client_query_buffer_limit", raw.client_query_buffer_limit, super::parse_query_buffer_limit)?
-                .unwrap_or(default.client_query_buffer_limit),
-            maxmemory_clients: self
-                .parsed("maxmemory_clients", raw.maxmemory_clients, str::parse)?
-                .unwrap_or(default.maxmemory_clients),
-            databases: self.number(raw.databases, &DATABASES, default.databases)?,
-            notify_keyspace_events: self
-                .parsed("notify_keyspace_events", raw.notify_keyspace_events, str::parse)?
-                .unwrap_or_default(),
-            cluster_enabled: self.switch("cluster_enabled", raw.cluster_enabled, default.cluster_enabled)?,
-            client_view: self.parsed("client_view", raw.client_view, str::parse)?.unwrap_or_default(),
-            maxmemory: self.parsed("maxmemory", raw.maxmemory, parse_memory)?.unwrap_or_default(),
-            dir: self.path("dir", raw.dir)?,
-            appendonly: self.parsed("appendonly", raw.appendonly, parse_switch)?,
-            appendfsync: self.parsed("appendfsync", raw.appendfsync, str::parse)?.unwrap_or_default(),
-            save: self.parsed("save", raw.save, str::parse)?,
-            tls_port: self.port(raw.tls_port, &TLS_PORT)?,
-            tls_cert_file: self.path("tls_cert_file", raw.tls_cert_file)?,
-            tls_key_file: self.path("tls_key_file", raw.tls_key_file)?,
-            tls_ca_cert_file: self.path("tls_ca_cert_file", raw.tls_ca_cert_file)?,
-            tls_auth_clients: self.parsed("tls_auth_clients", raw.tls_auth_clients, str::parse)?.unwrap_or_default(),
-            tls_replication: self.parsed("tls_replication", raw.tls_replication, parse_switch)?.unwrap_or_default(),
-            http: self.parsed("http", raw.http, parse_http_address)?,
-            sentinel_port: self.port(raw.sentinel_port, &SENTINEL_PORT)?,
-            sentinel_master_name: match raw.sentinel_master_name {
-                Some(entry) => self.name("sentinel_master_name", entry, "mymaster")?,
-                None => default.sentinel_master_name,
-            },
-            sentinel_requirepass: self.secret("sentinel_requirepass", raw.sentinel_requirepass)?,
-            ..default
-        })
-    }
-
-    /// The whole number in `entry`, or `default`.
-    fn number<T: TryFrom<u64>>(self, entry: Entry, setting: &NumericSetting, default: T) -> Result<T, ConfigError> {
-        let Some(entry) = entry else { return Ok(default) };
-        let written = match entry.get_ref() {
-            Value::Integer(number) => number.to_string(),
-            other => kind(other).to_owned(),
-        };
-        let number = entry.get_ref().as_integer().and_then(|number| u64::try_from(number).ok());
-        let legal =
-            number.filter(|number| setting.range().contains(number)).and_then(|number| T::try_from(number).ok());
-        legal
-            .ok_or_else(|| self.error_at(entry.span(), format!("`{}` is {written}; {}", setting.key, setting.advice())))
+    /// The whole number in `entry`.
+    fn number(self, entry: &Spanned<Value>, range: &NumericSetting) -> Result<u16, ConfigError> {
+        let number = entry.get_ref().as_integer().ok_or_else(|| self.wrong_type(range.key, entry, &range.advice()))?;
+        let legal = u16::try_from(number).ok().filter(|&number| range.range().contains(&number.into()));
+        legal.ok_or_else(|| self.wrong_value(range.key, entry, &range.advice()))
     }
 
     /// The port in `entry`, unless it is 0.
-    pub(super) fn port(self, entry: Entry, setting: &NumericSetting) -> Result<Option<u16>, ConfigError> {
-        Ok(Some(self.number(entry, setting, 0)?).filter(|&port| port > 0))
+    pub(super) fn port(self, entry: Entry, range: &NumericSetting) -> Result<Option<u16>, ConfigError> {
+        Ok(entry.map(|entry| self.number(&entry, range)).transpose()?.filter(|&port| port > 0))
     }
 
-    /// The path in `entry`.
-    fn path(self, key: &str, entry: Entry) -> Result<Option<PathBuf>, ConfigError> {
-        entry.clone().map(|entry| self.text(key, entry, "/path")).transpose()?;
-        self.parsed(key, entry, parse_path)
-    }
-
-    /// The value in `entry`, parsed as on the command line, where true and false are `yes` and `no`.
+    /// The value in `entry`, parsed as on the command line.
     pub(super) fn parsed<T>(
         self,
         key: &str,
@@ -278,48 +184,33 @@ impl Document<'_> {
         parse: fn(&str) -> Result<T, String>,
     ) -> Result<Option<T>, ConfigError> {
         let Some(entry) = entry else { return Ok(None) };
-        let (written, value) = match entry.get_ref() {
-            Value::String(text) => (format!("{text:?}"), parse(text)),
-            Value::Integer(number) => (number.to_string(), parse(&number.to_string())),
-            Value::Boolean(on) => (on.to_string(), parse(if *on { "yes" } else { "no" })),
-            other => (kind(other).to_owned(), Err("write text in quotes instead".to_owned())),
-        };
-        value.map(Some).map_err(|advice| self.error_at(entry.span(), format!("`{key}` is {written}; {advice}")))
+        parse(&self.word(key, &entry)?).map(Some).map_err(|advice| self.wrong_value(key, &entry, &advice))
     }
 
-    /// The share of a whole in `entry`, or `default`.
-    fn chance(self, key: &str, entry: Entry, default: f64) -> Result<f64, ConfigError> {
-        let Some(entry) = entry else { return Ok(default) };
-        let (written, share) = match entry.get_ref() {
-            Value::Float(share) => (share.to_string(), Some(*share)),
-            Value::Integer(share @ (0 | 1)) => (share.to_string(), Some(if *share == 0 { 0.0 } else { 1.0 })),
-            Value::Integer(number) => (number.to_string(), None),
-            other => (kind(other).to_owned(), None),
-        };
-        share.filter(|share| (0.0..=1.0).contains(share)).ok_or_else(|| {
-            self.error_at(entry.span(), format!("`{key}` is {written}; write a share from 0.0 to 1.0 instead"))
-        })
+    /// The value in `entry` as it is written on the command line, where true and false are `yes` and `no`.
+    fn word(self, key: &str, entry: &Spanned<Value>) -> Result<String, ConfigError> {
+        match entry.get_ref() {
+            Value::String(text) => Ok(text.clone()),
+            Value::Integer(number) => Ok(number.to_string()),
+            Value::Boolean(on) => Ok(if *on { "yes" } else { "no" }.to_owned()),
+            _ => Err(self.wrong_type(key, entry, "write text in quotes instead")),
+        }
     }
 
-    /// Whether the switch in `entry` is on, or `default`.
-    fn switch(self, key: &str, entry: Entry, default: bool) -> Result<bool, ConfigError> {
-        let Some(entry) = entry else { return Ok(default) };
-        entry.get_ref().as_bool().ok_or_else(|| {
-            let written = kind(entry.get_ref());
-            self.error_at(entry.span(), format!("`{key}` is {written}; write true or false instead"))
-        })
+    fn wrong_type(self, key: &str, entry: &Spanned<Value>, advice: &str) -> ConfigError {
+        self.error_at(entry.span(), format!("`{key}` is {}; {advice}", kind(entry.get_ref())))
     }
 
-    /// The limits in `entry`, or those of Redis.
-    fn output_limits(self, entry: Entry) -> Result<OutputLimits, ConfigError> {
-        const EXAMPLE: &str = "normal 256mb 64mb 60";
-        let Some(entry) = entry else { return Ok(OutputLimits::default()) };
-        let text = self.text("client_output_buffer_limit", entry, EXAMPLE)?;
-        OutputLimits::default().changed_by(text.get_ref()).map_err(|why| {
-            let why = why.trim_end_matches('.');
-            let advice = format!("write a class, a hard limit, a soft limit and seconds instead, such as `{EXAMPLE}`");
-            self.error_at(text.span(), format!("`client_output_buffer_limit` is {:?}: {why}; {advice}", text.get_ref()))
-        })
+    fn wrong_value(self, key: &str, entry: &Spanned<Value>, advice: &str) -> ConfigError {
+        self.error_at(entry.span(), format!("`{key}` is {}; {advice}", written(entry.get_ref())))
+    }
+
+    /// Adds advice to `why`, which is in the words of Redis.
+    fn wrong_output_limits(self, key: &str, entry: &Spanned<Value>, why: &str) -> ConfigError {
+        let why = why.trim_end_matches('.');
+        let advice =
+            format!("write a class, a hard limit, a soft limit and seconds instead, such as `{OUTPUT_LIMITS_EXAMPLE}`");
+        self.error_at(entry.span(), format!("`{key}` is {}: {why}; {advice}", written(entry.get_ref())))
     }
 
     /// The text in `entry`; `example` shows how to write one.
@@ -352,21 +243,30 @@ impl Document<'_> {
     }
 
     /// A secret, which no error repeats.
-    fn secret(self, key: &str, entry: Entry) -> Result<Option<Secret>, ConfigError> {
-        let Some(entry) = entry else { return Ok(None) };
+    fn secret(self, key: &str, entry: Spanned<Value>) -> Result<String, ConfigError> {
         let secret = self.text(key, entry, "32 random characters")?;
         if !(1..=SECRET_BYTES_MAX).contains(&secret.get_ref().len()) {
             let bytes = secret.get_ref().len();
             let advice = format!("write 1 to {SECRET_BYTES_MAX} bytes, or leave the line out, instead");
             return Err(self.error_at(secret.span(), format!("`{key}` has {bytes} bytes; {advice}")));
         }
-        Ok(Some(Secret::new(secret.into_inner())))
+        Ok(secret.into_inner())
     }
 }
 
-/// A table that may be left out: every key in it has a default.
-fn table_or_default<T: Default>(table: Option<Table<T>>) -> T {
-    table.map_or_else(T::default, |Table(keys)| keys)
+fn node_count(cluster: &ClusterConfig) -> u16 {
+    u16::try_from(cluster.nodes.len()).expect("at most NODES_MAX nodes")
+}
+
+/// A value as an error repeats it.
+fn written(value: &Value) -> String {
+    match value {
+        Value::String(text) => format!("{text:?}"),
+        Value::Integer(number) => number.to_string(),
+        Value::Float(number) => number.to_string(),
+        Value::Boolean(on) => on.to_string(),
+        Value::Datetime(_) | Value::Array(_) | Value::Table(_) => kind(value).to_owned(),
+    }
 }
 
 /// A value's kind, in the operator's words.

@@ -5,13 +5,11 @@ use std::str::FromStr;
 
 use super::parse_bytes;
 
-/// The default of `client_query_buffer_limit`, as in Redis.
-pub(super) const QUERY_BUFFER_BYTES_DEFAULT: u64 = 1 << 30;
-/// Its smallest value, as in Redis. It is also the limit of a client that has not authenticated.
+/// The smallest `client_query_buffer_limit`, as in Redis. It is also the limit of a client that has not authenticated.
 pub(crate) const QUERY_BUFFER_BYTES_MIN: u64 = 1 << 20;
 
 /// Parses `client_query_buffer_limit`. The errors are those of CONFIG SET in Redis.
-pub(crate) fn parse_query_buffer_limit(text: &str) -> Result<u64, String> {
+pub(super) fn parse_query_buffer_limit(text: &str) -> Result<u64, String> {
     let bytes = parse_bytes(text).ok_or("argument must be a memory value")?;
     match (QUERY_BUFFER_BYTES_MIN..=i64::MAX.cast_unsigned()).contains(&bytes) {
         true => Ok(bytes),

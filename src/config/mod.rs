@@ -4,6 +4,7 @@
 //! and what to write instead. Afterwards all values are legal, so nothing else in ringkv checks them again.
 
 mod address;
+mod characters;
 mod choices;
 mod clients;
 mod consistency;
@@ -16,7 +17,10 @@ mod nodes;
 mod numeric_setting;
 mod output_limits;
 mod raw;
+mod save_rules;
 mod secret;
+mod setting;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -24,7 +28,6 @@ mod users;
 mod values;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
@@ -32,22 +35,24 @@ use crate::vec_map::VecMap;
 
 pub use choices::{AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, Supervised, TlsAuthClients};
 pub use consistency::Consistency;
-pub use disk::{DiskConfig, SaveRule, SaveRules};
+pub use disk::DiskConfig;
 pub use error::ConfigError;
 pub use event_classes::EventClasses;
-pub use file::LoadedConfig;
 pub use input_limits::MaxmemoryClients;
-pub(crate) use input_limits::{QUERY_BUFFER_BYTES_MIN, parse_query_buffer_limit};
+pub(crate) use input_limits::QUERY_BUFFER_BYTES_MIN;
 pub use numeric_setting::{
-    ANTI_ENTROPY_INTERVAL_MS, DATABASES, HINT_BYTES_MAX, HINT_TTL_MS, HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX,
-    MAX_CLIENTS, MAX_CLOCK_DRIFT_MS, MAX_VALUE_BYTES, NAME_BYTES_MAX, NODES_MAX, NumericSetting, REQUEST_TIMEOUT_MS,
-    SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_MEMORY_BYTES_MAX, SCRIPT_TIME_LIMIT_MS, SCRIPT_TIME_LIMIT_MS_DEFAULT,
-    SECRET_BYTES_MAX, SENTINEL_CONNECTIONS_MAX, SYNC_TIMEOUT_MS, TCP_KEEPALIVE, TIMEOUT, TRANSACTION_KEYS_MAX,
-    VALUE_CACHE_BYTES_DEFAULT, VALUE_CACHE_BYTES_MAX, VIRTUAL_NODES, WORKER_THREADS,
+    HINT_TTL_MS, HTTP_CONNECTIONS_MAX, HTTP_SESSIONS_MAX, MAX_CLOCK_DRIFT_MS, NAME_BYTES_MAX, NODES_MAX,
+    NumericSetting, REQUEST_TIMEOUT_MS, SCRIPT_MEMORY_BYTES_DEFAULT, SCRIPT_TIME_LIMIT_MS,
+    SCRIPT_TIME_LIMIT_MS_DEFAULT, SECRET_BYTES_MAX, SENTINEL_CONNECTIONS_MAX, SYNC_TIMEOUT_MS, TRANSACTION_KEYS_MAX,
+    VALUE_CACHE_BYTES_DEFAULT, VIRTUAL_NODES,
 };
 pub use output_limits::{OutputLimit, OutputLimits, parse_bytes};
 pub(crate) use raw::decode;
+pub use save_rules::{SaveRule, SaveRules};
 pub use secret::Secret;
+pub(crate) use setting::{Effect, Kind, Source};
+pub use setting::{Row, Section};
+pub use settings::{LoadedConfig, ServerConfig, Setting};
 pub use tls::TlsConfig;
 pub use users::UserConfig;
 pub use values::{check_announced, check_name, parse_http_address, parse_memory, parse_move_rate, parse_permissions};
@@ -103,7 +108,7 @@ pub struct ClusterConfig {
     pub maxmemory_policy: MaxmemoryPolicy,
     /// The users of the `[[users]]` tables.
     pub users: Vec<UserConfig>,
-    /// The channels of the users that this node creates. Only a redis.conf or a flag sets it.
+    /// The channels of the users that this node creates.
     pub acl_pubsub_default: AclPubsubDefault,
 }
 
@@ -150,152 +155,6 @@ impl NodeConfig {
     }
 }
 
-/// The settings of a single node: the `[server]` table.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ServerConfig {
-    /// The threads that serve requests. 1 to 1024; as many as there are processors by default.
-    pub worker_threads: usize,
-    /// How many clients may be connected at a time; the next is turned away with an error. Below the limit of open
-    /// files (`ulimit -n`). 1 to 1000000; 10000 by default.
-    pub max_clients: usize,
-    /// The longest value that a client may send, in bytes. Smaller saves memory from a careless client.
-    /// 1024 to 536870912 (512 MiB), which is the default.
-    pub max_value_bytes: usize,
-    /// How many bytes of hints this node keeps for each replica, and four times as many in all; anti-entropy copies
-    /// what is over. 0 to 1099511627776 (1 TiB), 0 keeps none; 67108864 (64 MiB) by default.
-    pub hint_bytes_max: usize,
-    /// How many keys a replicated transaction or script may have; 0 follows `request_timeout_ms`.
-    pub transaction_keys_max: usize,
-    /// How long the scripts of one update may run.
-    pub script_time_limit_ms: u64,
-    /// How much memory a script may use.
-    pub script_memory_bytes_max: usize,
-    /// Memory for large values that this node proposes updates for and does not keep.
-    pub value_cache_bytes_max: usize,
-    /// How often, in milliseconds, this node compares its records with the other replicas and copies what it lacks.
-    /// 0 switches that off, and tombstone GC with it. 0 to 3600000; 1000 by default.
-    pub anti_entropy_interval_ms: u64,
-    /// The password that a client must send before it is served. Where the cluster has no secret it is the secret, too:
-    /// otherwise any client could connect as a node and bypass the password. 1 to 1024 bytes; none by default.
-    pub requirepass: Option<Secret>,
-    /// Whether a node without a password refuses clients of other machines. True by default.
-    pub protected_mode: bool,
-    /// After how many seconds of silence a client is closed. 0 to 2147483647; 0, the default, is never.
-    pub timeout: u64,
-    /// After how many seconds of silence the system sends keepalive probes to a client. 0 to 32767, 0 sends none; 300
-    /// by default.
-    pub tcp_keepalive: u64,
-    /// When a client that does not take its replies is closed; never by default.
-    pub client_output_buffer_limit: OutputLimits,
-    /// The bytes of requests that may wait to be served before their client is closed.
-    pub client_query_buffer_limit: u64,
-    /// The same for all clients together.
-    pub maxmemory_clients: MaxmemoryClients,
-    /// Whether INFO presents the node as one of a Redis Cluster, for tools that ask before they send CLUSTER commands.
-    pub cluster_enabled: bool,
-    /// What the cluster looks like to the clients of this node.
-    pub client_view: ClientView,
-    /// How many databases clients may select. 1 to 256; 16 by default.
-    pub databases: u16,
-    /// Which changes of keys are published; none by default.
-    pub notify_keyspace_events: EventClasses,
-    /// The bytes of memory at which [`ClusterConfig::maxmemory_policy`] applies; 0, the default, is no limit.
-    pub maxmemory: u64,
-    /// The directory of the data. [`Self::disk`] has this and the next three settings with their defaults.
-    pub dir: Option<PathBuf>,
-    /// Whether every write goes to a log.
-    pub appendonly: Option<bool>,
-    /// When the log is synchronised with the disk.
-    pub appendfsync: AppendFsync,
-    /// When snapshots are taken.
-    pub save: Option<SaveRules>,
-    /// The port for TLS. [`Self::tls`] has all settings of TLS together.
-    pub tls_port: Option<u16>,
-    /// The node's certificate chain.
-    pub tls_cert_file: Option<PathBuf>,
-    /// The node's private key.
-    pub tls_key_file: Option<PathBuf>,
-    /// The authorities that sign the certificates of clients and nodes.
-    pub tls_ca_cert_file: Option<PathBuf>,
-    /// Whether clients of the TLS port must present a certificate.
-    pub tls_auth_clients: TlsAuthClients,
-    /// Whether the node connects to the TLS ports of the others.
-    pub tls_replication: bool,
-    /// The address for HTTP, `host:port`; none by default.
-    pub http: Option<String>,
-    /// The port for the Sentinel protocol; none by default.
-    pub sentinel_port: Option<u16>,
-    /// The name by which clients of that port ask for the master; `mymaster` by default.
-    pub sentinel_master_name: String,
-    /// The password of that port, to which [`Self::requirepass`] does not apply; none by default.
-    pub sentinel_requirepass: Option<Secret>,
-    /// Whether the node reports to systemd. It belongs to the way of starting, so cluster.toml does not have it.
-    pub supervised: Supervised,
-    /// The path of a Unix socket for clients. Nodes on one machine need different ones, so cluster.toml does not have it.
-    pub unixsocket: Option<PathBuf>,
-    /// The permissions of that socket; 0, the default, leaves them to the umask.
-    pub unixsocketperm: u32,
-    /// The threshold of the slow log in microseconds, if a redis.conf sets it.
-    pub slowlog_log_slower_than: Option<i64>,
-    /// The length of the slow log, if a redis.conf sets it.
-    pub slowlog_max_len: Option<u64>,
-}
-
-impl ServerConfig {
-    /// [`Self::anti_entropy_interval_ms`] as a duration; `None` if it is switched off.
-    #[must_use]
-    pub fn anti_entropy_interval(&self) -> Option<Duration> {
-        (self.anti_entropy_interval_ms > 0).then(|| Duration::from_millis(self.anti_entropy_interval_ms))
-    }
-}
-
-impl Default for ServerConfig {
-    fn default() -> Self {
-        Self {
-            worker_threads: std::thread::available_parallelism().map_or(1, usize::from),
-            max_clients: 10_000,
-            max_value_bytes: 512 * 1024 * 1024,
-            hint_bytes_max: 64 * 1024 * 1024,
-            transaction_keys_max: 0,
-            script_time_limit_ms: SCRIPT_TIME_LIMIT_MS_DEFAULT,
-            script_memory_bytes_max: SCRIPT_MEMORY_BYTES_DEFAULT,
-            value_cache_bytes_max: VALUE_CACHE_BYTES_DEFAULT,
-            anti_entropy_interval_ms: 1000,
-            requirepass: None,
-            protected_mode: true,
-            timeout: 0,
-            tcp_keepalive: 300,
-            client_output_buffer_limit: OutputLimits::default(),
-            client_query_buffer_limit: input_limits::QUERY_BUFFER_BYTES_DEFAULT,
-            maxmemory_clients: MaxmemoryClients::Bytes(0),
-            databases: 16,
-            notify_keyspace_events: EventClasses::default(),
-            cluster_enabled: false,
-            client_view: ClientView::default(),
-            maxmemory: 0,
-            dir: None,
-            appendonly: None,
-            appendfsync: AppendFsync::default(),
-            save: None,
-            tls_port: None,
-            tls_cert_file: None,
-            tls_key_file: None,
-            tls_ca_cert_file: None,
-            tls_auth_clients: TlsAuthClients::default(),
-            tls_replication: false,
-            http: None,
-            sentinel_port: None,
-            sentinel_master_name: "mymaster".to_owned(),
-            sentinel_requirepass: None,
-            supervised: Supervised::No,
-            unixsocket: None,
-            unixsocketperm: 0,
-            slowlog_log_slower_than: None,
-            slowlog_max_len: None,
-        }
-    }
-}
-
 impl ClusterConfig {
     /// The cluster of one node, `node-1` on 127.0.0.1:6379, that runs when no file is given.
     #[must_use]
@@ -305,7 +164,7 @@ impl ClusterConfig {
             name: defaults::NAME.to_owned(),
             replication_factor: 1,
             write_quorum: 1,
-            read_quorum: 1,
+            read_quorum: defaults::READ_QUORUM,
             virtual_nodes: defaults::VIRTUAL_NODES,
             request_timeout_ms: defaults::REQUEST_TIMEOUT_MS,
             max_clock_drift_ms: defaults::MAX_CLOCK_DRIFT_MS,

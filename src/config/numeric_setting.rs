@@ -1,4 +1,4 @@
-//! The legal range of every number in a configuration, in one place for cluster.toml and the command line.
+//! The limits and defaults of a configuration that other code needs as well as the rows of the settings.
 
 use std::ops::RangeInclusive;
 
@@ -23,36 +23,16 @@ pub const MAX_CLOCK_DRIFT_MS: NumericSetting = NumericSetting::new("max_clock_dr
 pub const SYNC_TIMEOUT_MS: NumericSetting = NumericSetting::new("sync_timeout_ms", 0, 86_400_000);
 /// `hint_ttl_ms`: from longer than any request takes up to a day.
 pub const HINT_TTL_MS: NumericSetting = NumericSetting::new("hint_ttl_ms", 1000, 86_400_000);
-/// `hint_bytes_max` of `[server]`: up to a terabyte; 0 keeps none.
-pub const HINT_BYTES_MAX: NumericSetting = NumericSetting::new("hint_bytes_max", 0, 1 << 40);
-/// `anti_entropy_interval_ms` of `[server]`: up to an hour; 0 switches it off.
-pub const ANTI_ENTROPY_INTERVAL_MS: NumericSetting = NumericSetting::new("anti_entropy_interval_ms", 0, 3_600_000);
 /// `transaction_keys_max` of `[server]`: as many as a replica keeps promises for; 0 stands for as many as can be carried out.
 pub const TRANSACTION_KEYS_MAX: NumericSetting = NumericSetting::new("transaction_keys_max", 0, 1_000_000);
 /// `script_time_limit_ms` of `[server]`: up to an hour, which 0 stands for, too. The default is Redis' `busy-reply-threshold`.
 pub const SCRIPT_TIME_LIMIT_MS: NumericSetting = NumericSetting::new("script_time_limit_ms", 0, 3_600_000);
 /// Its default.
 pub const SCRIPT_TIME_LIMIT_MS_DEFAULT: u64 = 5000;
-/// `script_memory_bytes_max` of `[server]`: from what an idle VM may keep up to 1 GiB. From 2 GiB on, counts in Lua's lexer overflow.
-pub const SCRIPT_MEMORY_BYTES_MAX: NumericSetting = NumericSetting::new("script_memory_bytes_max", 32 << 20, 1 << 30);
-/// Its default.
+/// The default of `script_memory_bytes_max`.
 pub const SCRIPT_MEMORY_BYTES_DEFAULT: usize = 256 << 20;
-/// `value_cache_bytes_max` of `[server]`: up to a terabyte.
-pub const VALUE_CACHE_BYTES_MAX: NumericSetting = NumericSetting::new("value_cache_bytes_max", 0, 1 << 40);
-/// Its default: room for two of the largest collections.
+/// The default of `value_cache_bytes_max`: room for two of the largest collections.
 pub const VALUE_CACHE_BYTES_DEFAULT: usize = 1 << 30;
-/// `worker_threads` of `[server]`.
-pub const WORKER_THREADS: NumericSetting = NumericSetting::new("worker_threads", 1, 1024);
-/// `max_clients` of `[server]`.
-pub const MAX_CLIENTS: NumericSetting = NumericSetting::new("max_clients", 1, 1_000_000);
-/// `max_value_bytes` of `[server]`: at least room for a command's other words, at most Redis' own limit.
-pub const MAX_VALUE_BYTES: NumericSetting = NumericSetting::new("max_value_bytes", 1024, 512 * 1024 * 1024);
-/// `timeout` of `[server]`, in seconds: as far as Redis goes; 0 switches it off.
-pub const TIMEOUT: NumericSetting = NumericSetting::new("timeout", 0, 2_147_483_647);
-/// `tcp_keepalive` of `[server]`, in seconds: as far as Linux goes; 0 switches it off.
-pub const TCP_KEEPALIVE: NumericSetting = NumericSetting::new("tcp_keepalive", 0, 32_767);
-/// `databases` of `[server]`.
-pub const DATABASES: NumericSetting = NumericSetting::new("databases", 1, crate::database::Database::COUNT as u64);
 /// `tls_port` of `[server]` and `[[nodes]]`; 0 is none.
 pub(super) const TLS_PORT: NumericSetting = NumericSetting::new("tls_port", 0, 65_535);
 /// `sentinel_port` of `[server]` and `[[nodes]]`; 0 is none.

@@ -5,6 +5,7 @@
 
 mod syntax_errors;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Range;
@@ -13,10 +14,9 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use toml::{Spanned, Value};
 
-use super::ConfigError;
+use super::{ConfigError, Section, Setting};
 
 pub(crate) use syntax_errors::decode;
-pub(super) use syntax_errors::{is_invisible, visual_form};
 
 /// A value with its place in the text; `None` if the file leaves it out.
 pub(super) type Entry = Option<Spanned<Value>>;
@@ -25,78 +25,30 @@ pub(super) type Entry = Option<Spanned<Value>>;
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawFile {
-    pub(super) cluster: Option<Table<RawCluster>>,
-    pub(super) server: Option<Table<RawServer>>,
+    cluster: Option<Table<RawSettings>>,
+    server: Option<Table<RawSettings>>,
     pub(super) nodes: Option<Spanned<Vec<Spanned<Table<RawNode>>>>>,
     pub(super) users: Option<Vec<Spanned<Table<RawUser>>>>,
 }
 
-/// `[cluster]`.
-#[derive(serde::Deserialize, Default)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RawCluster {
-    pub(super) name: Entry,
-    pub(super) replication_factor: Entry,
-    pub(super) write_quorum: Entry,
-    pub(super) read_quorum: Entry,
-    pub(super) virtual_nodes: Entry,
-    pub(super) request_timeout_ms: Entry,
-    pub(super) max_clock_drift_ms: Entry,
-    pub(super) sync_timeout_ms: Entry,
-    pub(super) hint_ttl_ms: Entry,
-    pub(super) read_repair_chance: Entry,
-    pub(super) move_rate: Entry,
-    pub(super) secret: Entry,
-    #[serde(alias = "maxmemory-policy")]
-    pub(super) maxmemory_policy: Entry,
+impl RawFile {
+    /// The keys and values of one table.
+    fn entries(&self, section: Section) -> impl Iterator<Item = (&Spanned<String>, &Spanned<Value>)> {
+        let table = match section {
+            Section::Cluster => &self.cluster,
+            Section::Server => &self.server,
+        };
+        table.iter().flat_map(|Table(entries)| entries)
+    }
+
+    /// The value of a setting, unless the file leaves it out.
+    pub(super) fn value_of(&self, setting: &Setting) -> Option<&Spanned<Value>> {
+        self.entries(setting.section).find_map(|(key, value)| setting.has_key(key.get_ref()).then_some(value))
+    }
 }
 
-/// `[server]`.
-#[derive(serde::Deserialize, Default)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RawServer {
-    pub(super) worker_threads: Entry,
-    pub(super) max_clients: Entry,
-    pub(super) max_value_bytes: Entry,
-    pub(super) hint_bytes_max: Entry,
-    pub(super) transaction_keys_max: Entry,
-    pub(super) script_time_limit_ms: Entry,
-    pub(super) script_memory_bytes_max: Entry,
-    pub(super) value_cache_bytes_max: Entry,
-    pub(super) anti_entropy_interval_ms: Entry,
-    pub(super) requirepass: Entry,
-    pub(super) protected_mode: Entry,
-    pub(super) timeout: Entry,
-    pub(super) tcp_keepalive: Entry,
-    pub(super) client_output_buffer_limit: Entry,
-    pub(super) client_query_buffer_limit: Entry,
-    pub(super) maxmemory_clients: Entry,
-    pub(super) databases: Entry,
-    pub(super) notify_keyspace_events: Entry,
-    pub(super) cluster_enabled: Entry,
-    pub(super) client_view: Entry,
-    pub(super) maxmemory: Entry,
-    pub(super) dir: Entry,
-    pub(super) appendonly: Entry,
-    pub(super) appendfsync: Entry,
-    pub(super) save: Entry,
-    #[serde(alias = "tls-port")]
-    pub(super) tls_port: Entry,
-    #[serde(alias = "tls-cert-file")]
-    pub(super) tls_cert_file: Entry,
-    #[serde(alias = "tls-key-file")]
-    pub(super) tls_key_file: Entry,
-    #[serde(alias = "tls-ca-cert-file")]
-    pub(super) tls_ca_cert_file: Entry,
-    #[serde(alias = "tls-auth-clients")]
-    pub(super) tls_auth_clients: Entry,
-    #[serde(alias = "tls-replication")]
-    pub(super) tls_replication: Entry,
-    pub(super) http: Entry,
-    pub(super) sentinel_port: Entry,
-    pub(super) sentinel_master_name: Entry,
-    pub(super) sentinel_requirepass: Entry,
-}
+/// `[cluster]` or `[server]`.
+type RawSettings = BTreeMap<Spanned<String>, Spanned<Value>>;
 
 /// `[[nodes]]`.
 #[derive(serde::Deserialize)]
@@ -153,7 +105,7 @@ pub(super) struct Document<'a> {
 impl<'a> Document<'a> {
     /// Parses the text into the shape of a configuration.
     pub(super) fn read(self) -> Result<RawFile, ConfigError> {
-        toml::from_str(self.text).map_err(|error| {
+        let raw = toml::from_str(self.text).map_err(|error| {
             let span = error.span().unwrap_or_default();
             let message = match is_syntax_error(error.message()) {
                 true => syntax_errors::explain(self.line_text(span.start)),
@@ -162,7 +114,30 @@ impl<'a> Document<'a> {
             let found = self.text.get(span.clone()).unwrap_or_default();
             let message = message.unwrap_or_else(|| explain(error.message(), found));
             self.error_at(span, message)
-        })
+        })?;
+        self.check_keys(&raw, Section::Cluster)?;
+        self.check_keys(&raw, Section::Server)?;
+        Ok(raw)
+    }
+
+    /// Refuses keys that a table does not have, and two spellings of one key.
+    fn check_keys(self, raw: &RawFile, section: Section) -> Result<(), ConfigError> {
+        let settings = || Setting::all().filter(|setting| setting.section == section);
+        let mut seen = Vec::new();
+        for (key, _) in raw.entries(section) {
+            let Some(setting) = settings().find(|setting| setting.has_key(key.get_ref())) else {
+                let legal: Vec<&str> = settings().map(|setting| setting.key).collect();
+                let written = self.text.get(key.span()).unwrap_or_default();
+                return Err(
+                    self.error_at(key.span(), unknown_key(&format!("one of `{}`", legal.join("`, `")), written))
+                );
+            };
+            if seen.contains(&setting.key) {
+                return Err(self.error_at(key.span(), repeated_key(setting.key)));
+            }
+            seen.push(setting.key);
+        }
+        Ok(())
     }
 
     /// The mistake `message` about the text at `span`.
@@ -199,7 +174,7 @@ fn is_syntax_error(message: &str) -> bool {
 /// Says what the parser reports about `found` in the style of all other errors.
 fn explain(message: &str, found: &str) -> String {
     if message.starts_with("unknown field") {
-        return format!("there is no key `{found}` here; {}", advice_on_unknown_key(message, found));
+        return unknown_key(message.split_once(", expected ").map_or("a legal key", |(_, legal)| legal), found);
     }
     match message.split_once(", expected ") {
         Some((_, "any valid TOML value")) => "the number is too large; write a smaller one instead".to_owned(),
@@ -213,7 +188,7 @@ fn explain(message: &str, found: &str) -> String {
             "this is a single table; write two brackets, a `[[nodes]]` table for each node, instead".to_owned()
         }
         Some((wrong, legal)) => format!("{wrong}; write {} instead", legal_text(legal)),
-        None if message == "duplicate key" => format!("`{found}` stands here a second time; write it once instead"),
+        None if message == "duplicate key" => repeated_key(found),
         None => format!("{message}; write `key = value` instead"),
     }
 }
@@ -226,9 +201,16 @@ fn legal_text(expected: &str) -> &str {
     }
 }
 
+fn repeated_key(key: &str) -> String {
+    format!("`{key}` stands here a second time; write it once instead")
+}
+
+fn unknown_key(legal: &str, key: &str) -> String {
+    format!("there is no key `{key}` here; {}", advice_on_unknown_key(legal, key))
+}
+
 /// What to write instead of an unknown key: the right table if the key belongs to another one, else the legal keys.
-fn advice_on_unknown_key(message: &str, key: &str) -> String {
-    let legal = message.split_once(", expected ").map_or("a legal key", |(_, legal)| legal);
+fn advice_on_unknown_key(legal: &str, key: &str) -> String {
     let is_above_all_tables = legal.contains("`nodes`");
     // `max-clients` and `MaxClients` are recognised as other spellings.
     let plain = |text: &str| text.replace(['-', '_'], "").to_lowercase();
@@ -236,46 +218,11 @@ fn advice_on_unknown_key(message: &str, key: &str) -> String {
         return format!("write `{meant}` instead");
     }
     match key {
-        "replication_factor" | "write_quorum" | "read_quorum" | "virtual_nodes" | "request_timeout_ms" | "secret"
-        | "max_clock_drift_ms" | "sync_timeout_ms" | "hint_ttl_ms" | "read_repair_chance" | "maxmemory_policy"
-        | "maxmemory-policy" => "write it below a line `[cluster]` instead".to_owned(),
         // In another table a name is more likely meant for what that table describes.
-        "name" if is_above_all_tables => "write it below a line `[cluster]` instead".to_owned(),
-        "worker_threads"
-        | "max_clients"
-        | "max_value_bytes"
-        | "hint_bytes_max"
-        | "transaction_keys_max"
-        | "script_time_limit_ms"
-        | "script_memory_bytes_max"
-        | "value_cache_bytes_max"
-        | "anti_entropy_interval_ms"
-        | "requirepass"
-        | "protected_mode"
-        | "timeout"
-        | "tcp_keepalive"
-        | "client_output_buffer_limit"
-        | "client_query_buffer_limit"
-        | "maxmemory_clients"
-        | "databases"
-        | "notify_keyspace_events"
-        | "cluster_enabled"
-        | "client_view"
-        | "maxmemory"
-        | "dir"
-        | "appendonly"
-        | "appendfsync"
-        | "save"
-        | "tls_port"
-        | "tls_cert_file"
-        | "tls_key_file"
-        | "tls_ca_cert_file"
-        | "tls_auth_clients"
-        | "tls_replication"
-        | "sentinel_port"
-        | "sentinel_master_name"
-        | "sentinel_requirepass"
-        | "http" => "write it below a line `[server]` instead".to_owned(),
+        "name" if !is_above_all_tables => format!("write {legal} instead"),
+        _ if let Some(setting) = Setting::of_key(key) => {
+            format!("write it below a line `{}` instead", setting.section.header())
+        }
         "rules" => "write it below a line `[[users]]` instead".to_owned(),
         "id" | "addr" | "announce" => "write it below a line `[[nodes]]` instead".to_owned(),
         _ if is_above_all_tables => {

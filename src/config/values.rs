@@ -1,7 +1,5 @@
 //! Parsers of values that are written the same in cluster.toml and on the command line. Errors say what to write.
 
-use std::path::PathBuf;
-
 use super::NAME_BYTES_MAX;
 use super::{address, parse_bytes};
 
@@ -32,23 +30,6 @@ pub fn parse_http_address(text: &str) -> Result<String, String> {
     match address::invalid_reason(&checked) {
         None => Ok(text.to_owned()),
         Some(why) => Err(format!("it {why}; write `host:port` instead, such as \"127.0.0.1:8001\"")),
-    }
-}
-
-/// Parses the path of a file or a directory.
-pub(super) fn parse_path(text: &str) -> Result<PathBuf, String> {
-    match text.is_empty() || text.contains('\0') {
-        true => Err("write a path, or leave the line out, instead".to_owned()),
-        false => Ok(text.into()),
-    }
-}
-
-/// Parses a switch in the words of Redis.
-pub(super) fn parse_switch(text: &str) -> Result<bool, String> {
-    match text.to_ascii_lowercase().as_str() {
-        "yes" => Ok(true),
-        "no" => Ok(false),
-        _ => Err("write true or false instead".to_owned()),
     }
 }
 

@@ -28,7 +28,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use crate::cli::ServeOptions;
 use crate::command::{
     Barriers, Clients, Commands, KillToken, Libraries, LibrariesError, Metrics, Pause, QueryBuffers, RejectedPeers,
-    RuntimeConfig, Server, Statistics, UsersError, configure_update_limits, replicate_functions, replicate_users,
+    RuntimeConfig, Server, Statistics, UsersError, apply_settings, replicate_functions, replicate_users,
     start_notifications, track_remote_keys, wake_clients,
 };
 use crate::config::{DiskConfig, ServerConfig};
@@ -227,8 +227,7 @@ impl RunningNode {
             metrics: Metrics::default(),
         });
         server.runtime_config.reserve_open_files(server.coordinator.replica.topology.members().len() - 1)?;
-        configure_slow_log(&server);
-        configure_update_limits(&server);
+        apply_settings(&server);
         let sentinel_port = SentinelPort::open(&server).await?;
         log_startup(&server, address);
         let node = Self {
@@ -357,15 +356,6 @@ async fn bind_http(settings: &mut ServerConfig) -> Result<Option<TcpListener>, S
         *address = format!("{host}:{}", listener.local_addr()?.port());
     }
     Ok(Some(listener))
-}
-
-fn configure_slow_log(Server { settings, metrics, .. }: &Server) {
-    if let Some(micros) = settings.slowlog_log_slower_than {
-        metrics.slow_log.set_slower_than(micros);
-    }
-    if let Some(commands) = settings.slowlog_max_len {
-        metrics.slow_log.set_len_max(commands);
-    }
 }
 
 /// The links to all other nodes.

@@ -27,7 +27,7 @@ fn run(directory: &Path, arguments: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
-fn setting(client: &mut RawClient, name: &str) -> String {
+pub(super) fn setting(client: &mut RawClient, name: &str) -> String {
     let Reply::Array(pair) = client.ask(&["CONFIG", "GET", name]) else { panic!("no {name}") };
     pair[1].text()
 }

@@ -4,6 +4,7 @@
 //! must not start without its password because of a typing mistake, so it refuses names that are close to a guard's.
 
 use crate::cli::spelling::{distance, is_near, letters};
+use crate::config::Setting;
 
 /// The directives of Redis, of Valkey and of ringkv, one on each line.
 const KNOWN: &str = include_str!("directives.txt");
@@ -38,9 +39,11 @@ pub(super) enum Unread {
     Refused(String),
 }
 
-/// Whether Redis or Valkey has a directive with this name, which is in lower case.
+/// Whether Redis, Valkey or ringkv has a directive with this name, which is in lower case.
 pub(in crate::cli) fn is_directive(name: &str) -> bool {
-    KNOWN.lines().any(|known| known == name) || MODULE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    Setting::of_directive(name).is_some()
+        || KNOWN.lines().any(|known| known == name)
+        || MODULE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Judges the directive `name`, in lower case. No text repeats one of its `values`, which may be passwords.
@@ -96,7 +99,9 @@ fn consequence(name: &str, values: &[String]) -> Option<&'static str> {
         "sentinel" => {
             "ringkv watches no other servers; with `--sentinel-port` it answers as the Sentinel of its own cluster"
         }
-        "cluster-enabled" if is("yes") => "this is a single node; `ringkv join` adds others",
+        "cluster-enabled" if is("yes") => {
+            "this is a single node; `ringkv join` adds others, and `cluster_enabled yes` makes INFO show a cluster"
+        }
         "min-replicas-to-write" | "min-slaves-to-write" if !is("0") => {
             "this node takes writes without other copies; a cluster has `write_quorum` for that"
         }

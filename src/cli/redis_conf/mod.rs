@@ -1,7 +1,6 @@
 //! Reads a redis.conf as the settings of a single node, and names the directives that have no meaning here. Directives on the
 //! command line are read in the same way.
 
-mod ceilings;
 mod directives;
 mod files;
 mod users;
@@ -17,19 +16,13 @@ use bytes::BytesMut;
 use tokio_util::codec::Decoder;
 
 use crate::codec::{DecodeLimits, RequestDecoder};
-use crate::config::{
-    ClusterConfig, DATABASES, LoadedConfig, MAX_CLIENTS, MAX_VALUE_BYTES, NumericSetting, SCRIPT_TIME_LIMIT_MS,
-    SaveRules, Secret, ServerConfig, TCP_KEEPALIVE, TIMEOUT, UserConfig, WORKER_THREADS, decode, parse_http_address,
-    parse_memory, parse_permissions, parse_query_buffer_limit,
-};
-use crate::value::limits;
+use crate::config::{LoadedConfig, SaveRules, Secret, Setting, Source, UserConfig, decode};
 
 use super::log_filter::log_filter;
-use super::secrets::password;
+use super::setting_flags::TLS_PORT;
 use directives::Unread;
 use files::{lines, read_file};
 
-pub(super) use ceilings::lowered;
 pub(super) use directives::is_directive;
 pub(super) use files::{STANDARD_INPUT, locate};
 pub(super) use users::read_acl_file;
@@ -68,8 +61,7 @@ impl RedisConf {
 
     /// As [`Self::load`], for files with these bytes.
     pub(super) fn parse(files: &[(&Path, impl AsRef<[u8]>)]) -> Result<Self, String> {
-        let config = LoadedConfig { cluster: ClusterConfig::single_node(), server: ServerConfig::default() };
-        let mut conf = Self::new(config);
+        let mut conf = Self::new(LoadedConfig::default());
         files.iter().try_for_each(|(file, bytes)| conf.read(bytes.as_ref(), file, 0))?;
         let server = &mut conf.config.server;
         if asks_for_disk(server.appendonly, server.save.as_ref()) {
@@ -157,15 +149,21 @@ impl RedisConf {
         Ok(())
     }
 
+    /// Gives a setting the `values` of its directive `name`.
+    fn set(&mut self, setting: &Setting, name: &str, values: &[String]) -> Result<(), String> {
+        let value = if setting.kind.has_words() { values.join(" ") } else { only_value(values)?.to_owned() };
+        let value = setting.kind.clamped(name, &value, &mut self.warnings).unwrap_or(value);
+        setting.set(&mut self.config, value.as_bytes(), Source::Directive)?;
+        // With `port 0` it decides the address of the node.
+        if setting.key == TLS_PORT {
+            self.arguments.tls_port = Some(self.config.server.tls_port.unwrap_or(0));
+        }
+        Ok(())
+    }
+
     fn apply(&mut self, name: &str, values: &[String], place: Place<'_>) -> Result<Directive, String> {
-        let (LoadedConfig { cluster, server }, arguments) = (&mut self.config, &mut self.arguments);
-        let value = match values {
-            [value] => Ok(value.as_str()),
-            _ => Err("write exactly one value"),
-        };
-        let ceiling = value.ok().and_then(|value| lowered(name, value, &mut self.warnings)).map(|max| max.to_string());
-        let value = ceiling.as_deref().map_or(value, Ok);
-        let optional = value.map(|value| Some(value).filter(|value| !value.is_empty()));
+        let arguments = &mut self.arguments;
+        let value = only_value(values);
         match name {
             "bind" => {
                 let (first, others) = values.split_first().ok_or("write an address")?;
@@ -173,52 +171,13 @@ impl RedisConf {
                 self.warnings.extend(unused_addresses(others));
             }
             "port" => arguments.port = Some(number(value?)?),
-            "tls-port" => arguments.tls_port = Some(number(value?)?),
-            "unixsocket" => server.unixsocket = optional?.map(PathBuf::from),
-            "unixsocketperm" => server.unixsocketperm = parse_permissions(value?)?,
             "loglevel" => arguments.log = Some(log_filter(value?)?),
-            "supervised" => server.supervised = value?.parse()?,
-            "http" => server.http = Some(parse_http_address(value?)?),
-            "requirepass" => server.requirepass = optional?.map(password).transpose()?,
-            "protected-mode" => server.protected_mode = switch(value?)?,
-            "maxclients" => server.max_clients = in_range(number(value?)?, &MAX_CLIENTS)?,
-            "io-threads" => server.worker_threads = in_range(number(value?)?, &WORKER_THREADS)?,
-            "proto-max-bulk-len" => server.max_value_bytes = in_range(parse_memory(value?)?, &MAX_VALUE_BYTES)?,
-            "timeout" => server.timeout = in_range(number(value?)?, &TIMEOUT)?,
-            "tcp-keepalive" => server.tcp_keepalive = in_range(number(value?)?, &TCP_KEEPALIVE)?,
-            "databases" => server.databases = in_range(number(value?)?, &DATABASES)?,
-            "slowlog-log-slower-than" => server.slowlog_log_slower_than = Some(number(value?)?),
-            "busy-reply-threshold" | "lua-time-limit" => {
-                server.script_time_limit_ms = number::<u64>(value?)?.min(SCRIPT_TIME_LIMIT_MS.max);
-            }
-            "client-query-buffer-limit" => server.client_query_buffer_limit = parse_query_buffer_limit(value?)?,
-            "maxmemory-clients" => server.maxmemory_clients = value?.parse()?,
-            "slowlog-max-len" => server.slowlog_max_len = Some(number(value?)?),
-            "client-output-buffer-limit" => {
-                server.client_output_buffer_limit = server.client_output_buffer_limit.changed_by(&values.join(" "))?;
-            }
-            "notify-keyspace-events" => server.notify_keyspace_events = value?.parse()?,
-            "maxmemory" => server.maxmemory = parse_memory(value?)?,
-            "maxmemory-policy" => cluster.maxmemory_policy = value?.parse()?,
-            "dir" => server.dir = optional?.map(PathBuf::from),
-            "appendonly" => server.appendonly = Some(switch(value?)?),
-            "appendfsync" => server.appendfsync = value?.parse()?,
             "stop-writes-on-bgsave-error" if switch(value?)? => {}
             "stop-writes-on-bgsave-error" => {
                 self.warnings
                     .push(format!("`{name} no` is not offered: without a log, a failed snapshot stops writes"));
             }
-            // Lines add up, and an empty one clears them.
-            "save" => match values.join(" ").parse()? {
-                SaveRules(rules) if rules.is_empty() => server.save = Some(SaveRules::default()),
-                SaveRules(rules) => server.save.get_or_insert_default().0.extend(rules),
-            },
-            "tls-cert-file" => server.tls_cert_file = optional?.map(PathBuf::from),
-            "tls-key-file" => server.tls_key_file = optional?.map(PathBuf::from),
-            "tls-ca-cert-file" => server.tls_ca_cert_file = optional?.map(PathBuf::from),
-            "tls-auth-clients" => server.tls_auth_clients = value?.parse()?,
-            "aclfile" => self.acl_files.extend(optional?.map(PathBuf::from)),
-            "acl-pubsub-default" => cluster.acl_pubsub_default = value?.parse()?,
+            "aclfile" => self.acl_files.extend(Some(value?).filter(|path| !path.is_empty()).map(PathBuf::from)),
             "user" => {
                 let (name, rules) = values.split_first().ok_or("write a name and rules")?;
                 if rules.iter().any(|rule| rule.starts_with('>') && rule.contains(char::is_whitespace)) {
@@ -229,7 +188,7 @@ impl RedisConf {
                     Place::CommandLine => (None, 0),
                 };
                 let user = UserConfig { name: name.clone(), rules: Secret::new(rules.join(" ")), file, line };
-                users::declare(user, &mut cluster.users)?;
+                users::declare(user, &mut self.config.cluster.users)?;
             }
             "rename-command" => {
                 let command = values.first().ok_or("write a command")?;
@@ -237,11 +196,7 @@ impl RedisConf {
                     "`rename-command` is ignored, so {command} stays available; forbid it with a `user` line"
                 ));
             }
-            _ if let Some((_, limit)) = limits::all().find(|(known, _)| *known == name) => {
-                let bytes = parse_memory(value?).ok().and_then(|bytes| i64::try_from(bytes).ok());
-                let size = bytes.or(value?.parse().ok()).filter(|&size| size >= limit.min);
-                limit.set(size.ok_or_else(|| format!("write a number of at least {}", limit.min))?);
-            }
+            _ if let Some(setting) = Setting::of_directive(name) => self.set(setting, name, values)?,
             _ => return Ok(Directive::Unread),
         }
         Ok(Directive::Read)
@@ -299,9 +254,11 @@ fn number<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error| format!("{error}; write a whole number"))
 }
 
-fn in_range<T: TryFrom<u64>>(number: u64, setting: &NumericSetting) -> Result<T, String> {
-    let legal = T::try_from(number).ok().filter(|_| setting.range().contains(&number));
-    legal.ok_or_else(|| format!("write a number from {} to {}", setting.min, setting.max))
+fn only_value(values: &[String]) -> Result<&str, &'static str> {
+    match values {
+        [value] => Ok(value),
+        _ => Err("write exactly one value"),
+    }
 }
 
 fn switch(text: &str) -> Result<bool, &'static str> {

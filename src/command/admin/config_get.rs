@@ -7,19 +7,15 @@
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, whether they can fail or not")]
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use crate::codec::reply;
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
+use crate::config::Setting;
 use crate::glob::{Case, Glob};
-use crate::value::limits;
 
-use super::tls_settings;
-
-/// Shown instead of a password.
-const HIDDEN: &str = "(hidden)";
+use super::live_settings;
 
 /// CONFIG GET: the settings whose names match one of the patterns, each once.
 pub(crate) fn get(context: &mut Context<'_>) -> Result<Flow, CommandError> {
@@ -73,66 +69,27 @@ fn shown_name<'a>(name: &'a str, pattern: &'a [u8]) -> &'a [u8] {
 
 /// All settings by name, without the cluster's secret. Of the password it only says that one is set.
 pub(crate) fn settings(server: &Server) -> Vec<(&'static str, String)> {
-    let (node, replica) = (&server.node, &server.replica);
-    let (cluster, server_config, runtime_config) = (&replica.config, &server.settings, &server.runtime_config);
-    let yes_or_no = |on: bool| if on { "yes" } else { "no" }.to_owned();
-    let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs()).to_string();
+    let config = live_settings::current(server);
+    let mut settings = Vec::new();
+    for setting in Setting::all() {
+        settings.extend(setting.names.iter().map(|name| (name.as_str(), setting.show(&config))));
+    }
+    settings.extend(facts(server));
+    settings
+}
+
+/// What clients expect among the settings, although no setting of ringkv says it.
+fn facts(server: &Server) -> [(&'static str, String); 5] {
     let addr = &server.node_config.addr;
     let host = addr.rsplit_once(':').map_or(addr.as_str(), |(host, _)| host);
-    let disk = node.persistence.disk().map(|disk| disk.config());
-    let (save, disk) = (disk.as_ref().map(|disk| disk.save_rules().to_string()), disk.unwrap_or_default());
-    let mut settings = vec![
-        ("save", save.unwrap_or_default()),
-        ("appendonly", yes_or_no(disk.appendonly)),
-        ("appendfsync", disk.appendfsync.to_string()),
-        ("dir", std::path::absolute(&disk.dir).unwrap_or(disk.dir).display().to_string()),
-        ("maxmemory", node.memory.limit().to_string()),
-        ("maxmemory-policy", node.memory.policy().to_string()),
-        ("maxclients", runtime_config.max_clients().to_string()),
-        ("proto-max-bulk-len", runtime_config.max_value_bytes().to_string()),
-        ("timeout", seconds(runtime_config.idle_timeout())),
-        ("tcp-keepalive", seconds(runtime_config.tcp_keepalive())),
-        ("client-output-buffer-limit", runtime_config.output_limits().to_string()),
-        ("client-query-buffer-limit", runtime_config.query_buffer_limit().to_string()),
-        ("maxmemory-clients", runtime_config.maxmemory_clients().to_string()),
-        ("protected-mode", yes_or_no(runtime_config.protected_mode())),
+    [
         ("bind", host.to_owned()),
         ("port", server.port.to_string()),
-        ("unixsocket", server_config.unixsocket.clone().unwrap_or_default().display().to_string()),
-        ("unixsocketperm", format!("{:o}", server_config.unixsocketperm)),
-        ("slowlog-log-slower-than", server.metrics.slow_log.slower_than().to_string()),
-        ("slowlog-max-len", server.metrics.slow_log.len_max().to_string()),
         ("latency-tracking", "yes".to_owned()),
         ("latency-tracking-info-percentiles", "50 99 99.9".to_owned()),
-        ("requirepass", if runtime_config.has_password() { HIDDEN } else { "" }.to_owned()),
-        ("acl-pubsub-default", server.users().pubsub_default().to_string()),
-        ("io-threads", server_config.worker_threads.to_string()),
-        ("cluster-enabled", yes_or_no(runtime_config.cluster_enabled())),
         // A slot without enough nodes does not affect the other slots.
         ("cluster-require-full-coverage", "no".to_owned()),
-        ("notify-keyspace-events", server.node.subscriptions.events.latest().1.to_string()),
-        ("supervised", server_config.supervised.to_string()),
-        ("http", server_config.http.clone().unwrap_or_default()),
-        ("client-view", server_config.client_view.to_string()),
-        ("sentinel-port", server_config.sentinel_port.unwrap_or_default().to_string()),
-        ("sentinel-master-name", server_config.sentinel_master_name.clone()),
-        ("replication-factor", replica.topology.quorum.replicas.to_string()),
-        ("write-quorum", replica.topology.quorum.write.to_string()),
-        ("read-quorum", replica.topology.quorum.read.to_string()),
-        ("virtual-nodes", node.membership.state().settings.virtual_nodes.to_string()),
-        ("request-timeout-ms", cluster.request_timeout_ms.to_string()),
-        ("max-clock-drift-ms", cluster.max_clock_drift_ms.to_string()),
-        ("sync-timeout-ms", cluster.sync_timeout_ms.to_string()),
-        ("hint-ttl-ms", cluster.hint_ttl_ms.to_string()),
-        ("move-rate", node.membership.state().move_rate.unwrap_or(cluster.move_rate).to_string()),
-        ("read-repair-chance", cluster.read_repair_chance.to_string()),
-        ("hint-bytes-max", server_config.hint_bytes_max.to_string()),
-        ("anti-entropy-interval-ms", server_config.anti_entropy_interval_ms.to_string()),
-    ];
-    settings.extend(super::update_limits::ALL.map(|(name, limit)| (name, limit.get(server).to_string())));
-    settings.extend(limits::all().map(|(name, limit)| (name, limit.value().to_string())));
-    settings.extend(tls_settings::all(server));
-    settings
+    ]
 }
 
 #[cfg(test)]

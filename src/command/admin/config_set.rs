@@ -1,6 +1,6 @@
 //! CONFIG SET, which changes several settings of a running node at once or none of them, and CONFIG REWRITE.
 //!
-//! All values are parsed into [`SettingChange`]s first, and these are applied only if every value is legal. A setting
+//! All values go into a copy of the settings first, which takes effect only if every value is legal. A setting
 //! that must be equal on all nodes cannot be changed on one, nor can a setting that is used only when the node starts.
 //! Such a setting may still be "set" to its current value, because scripts written for Redis begin with
 //! `CONFIG SET save ""`.
@@ -9,19 +9,12 @@ use std::sync::Arc;
 
 use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
-use crate::command::integer::parse_i64;
 use crate::command::notifications;
 use crate::command::server::Server;
-use crate::config::{
-    AclPubsubDefault, AppendFsync, ClientView, EventClasses, MAX_CLIENTS, MAX_VALUE_BYTES, MaxmemoryPolicy,
-    NumericSetting, SECRET_BYTES_MAX, SaveRules, Secret, TCP_KEEPALIVE, TIMEOUT, parse_bytes, parse_query_buffer_limit,
-};
+use crate::config::{ClientView, Effect, LoadedConfig, ServerConfig, Setting, Source, TlsConfig};
 use crate::task;
-use crate::value::limits::{self, Limit};
 
-use super::runtime_config::RuntimeChange;
-use super::update_limits::{self, UpdateLimit};
-use super::{config_get, tls_settings};
+use super::{config_get, live_settings};
 
 /// Why an existing setting cannot be changed.
 const SHARED: &str = "all nodes have to agree on it: change it for the whole cluster with CLUSTER SET or `ringkv set`";
@@ -29,69 +22,39 @@ const IMMUTABLE: &str = "can't set immutable config";
 const NO_DIRECTORY: &str = "this node keeps its data in memory alone: restart it with a directory (dir, --dir)";
 const DUPLICATE: &str = "duplicate parameter";
 const TOO_MANY_CLIENTS: &str = "The operating system is not able to handle the specified number of clients";
-const NOT_MEMORY: &str = "argument must be a memory value";
-const NOT_AN_INTEGER: &str = "argument couldn't be parsed into an integer";
 
 /// A change of the memory settings may look at every key. With more keys than these it runs on a thread of its own.
 const QUICK_KEYS: usize = 10_000;
-
-/// A change of one setting, by the component that holds the setting.
-enum SettingChange {
-    Events(EventClasses),
-    AclPubsubDefault(AclPubsubDefault),
-    Runtime(RuntimeChange),
-    /// In microseconds; a negative number switches the slow log off.
-    SlowerThan(i64),
-    SlowLogLen(u64),
-    Disk(DiskChange),
-    Limit(&'static Limit, i64),
-    UpdateLimit(UpdateLimit, u64),
-    Maxmemory(u64),
-    MaxmemoryPolicy(MaxmemoryPolicy),
-}
-
-/// A change of how a node with a directory keeps its data.
-enum DiskChange {
-    AppendOnly(bool),
-    AppendFsync(AppendFsync),
-    Save(SaveRules),
-}
 
 /// CONFIG SET: pairs of a setting and its new value.
 pub(crate) fn set(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let words: Vec<&[u8]> = context.request.args().skip(2).collect();
     let (pairs, []) = words.as_chunks::<2>() else { return Err(CommandError::Syntax) };
     let server = context.server;
-    let mut changes = Vec::with_capacity(pairs.len());
-    for [name, _] in pairs {
-        if find_setting(server, name).is_none() {
-            return Err(CommandError::unknown_setting(name));
-        }
+    let _only_change = server.runtime_config.begin_change();
+    let old = live_settings::current(server);
+    let mut new = old.clone();
+    let effects = parse(server, pairs, &mut new)?;
+    let position_of = |effect| effects.iter().position(|&known| known == Some(effect));
+    let has = |effect| position_of(effect).is_some();
+    // This is the only step that can fail, so it comes first.
+    if let Some(position) = position_of(Effect::Tls) {
+        change_tls(server, &new.server).map_err(|why| CommandError::setting_refused(pairs[position][0], why))?;
     }
-    for (position, [name, value]) in pairs.iter().enumerate() {
-        let failed = |why: String| CommandError::setting_refused(name, why);
-        if pairs[..position].iter().any(|[earlier, _]| earlier.eq_ignore_ascii_case(name)) {
-            return Err(failed(DUPLICATE.to_owned()));
-        }
-        let text = std::str::from_utf8(value).unwrap_or_default();
-        let (name, current_value) = find_setting(server, name).unwrap_or_default();
-        changes.push(parse_change(server, name, &current_value, value, text).map_err(failed)?);
+    if has(Effect::Disk) {
+        change_disk(server, &old.server, &new.server);
     }
-    tls_settings::apply(server, pairs)?;
-    let (mut events_sent, mut maxmemory, mut policy) = (None, None, None);
-    for change in changes {
-        match change {
-            SettingChange::Events(classes) => events_sent = Some(notifications::set_classes(context, classes)),
-            SettingChange::AclPubsubDefault(channels) => server.users().set_pubsub_default(channels),
-            SettingChange::Runtime(change) => server.runtime_config.apply(change),
-            SettingChange::SlowerThan(micros) => server.metrics.slow_log.set_slower_than(micros),
-            SettingChange::SlowLogLen(commands) => server.metrics.slow_log.set_len_max(commands),
-            SettingChange::Disk(change) => change_disk(server, change),
-            SettingChange::Limit(limit, value) => limit.set(value),
-            SettingChange::UpdateLimit(limit, value) => limit.set(server, value),
-            SettingChange::Maxmemory(bytes) => maxmemory = Some(bytes),
-            SettingChange::MaxmemoryPolicy(chosen) => policy = Some(chosen),
-        }
+    if has(Effect::Password) {
+        server.users().set_requirepass(new.server.requirepass.as_ref());
+    }
+    let events_sent =
+        has(Effect::Events).then(|| notifications::set_classes(context, new.server.notify_keyspace_events));
+    let maxmemory = has(Effect::MemoryLimit).then_some(new.server.maxmemory);
+    let policy = has(Effect::MemoryPolicy).then_some(new.cluster.maxmemory_policy);
+    server.runtime_config.replace(new.server.clone());
+    if has(Effect::Live) {
+        server.users().set_pubsub_default(new.cluster.acl_pubsub_default);
+        live_settings::hand_out(server, old.server, new.server);
     }
     let node = Arc::clone(&server.node);
     let mut change_memory =
@@ -123,155 +86,92 @@ pub(crate) fn rewrite(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     }
 }
 
-/// The setting called `name`, in any case, and its current value.
-fn find_setting(server: &Server, name: &[u8]) -> Option<(&'static str, String)> {
-    config_get::settings(server).into_iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))
+/// Puts the values of `pairs` into `config`. Returns the effect of each pair; `None` if it only repeats the current value.
+fn parse(
+    server: &Server,
+    pairs: &[[&[u8]; 2]],
+    config: &mut LoadedConfig,
+) -> Result<Vec<Option<Effect>>, CommandError> {
+    let shown = config_get::settings(server);
+    let find = |[name, _]: &[&[u8]; 2]| {
+        let found = shown.iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
+        found.ok_or_else(|| CommandError::unknown_setting(name))
+    };
+    let found = pairs.iter().map(find).collect::<Result<Vec<_>, _>>()?;
+    let mut effects = Vec::new();
+    for (position, [written, value]) in pairs.iter().enumerate() {
+        let failed = |why: String| CommandError::setting_refused(written, why);
+        if found[..position].contains(&found[position]) {
+            return Err(failed(DUPLICATE.to_owned()));
+        }
+        let (name, current) = found[position];
+        effects.push(parse_value(server, name, current.as_bytes(), value, config).map_err(failed)?);
+    }
+    Ok(effects)
 }
 
-/// The change of setting `name` from its current value to `value`; `text` is the same if it is UTF-8, otherwise empty.
-///
-/// A new setting that can change at run time needs an arm here, and a variant of [`RuntimeChange`], or of
-/// [`SettingChange`] if it is not part of [`super::runtime_config`].
-fn parse_change(
+/// The same for the setting `name`, which has the value `current`.
+fn parse_value(
     server: &Server,
     name: &str,
-    current_value: &str,
+    current: &[u8],
     value: &[u8],
-    text: &str,
-) -> Result<SettingChange, String> {
-    if let Some((_, limit)) = limits::all().find(|(known, _)| *known == name) {
-        let bytes = parse_bytes(text).and_then(|bytes| i64::try_from(bytes).ok());
-        return bytes
-            .map_or_else(|| parse_at_least(value, limit.min), Ok)
-            .map(|value| SettingChange::Limit(limit, value));
-    }
-    if let Some(&(_, limit)) = update_limits::ALL.iter().find(|(known, _)| *known == name) {
-        let number = parse_bytes(text)
-            .map_or_else(|| parse_in_range(value, limit.range()), |number| check_range(number, limit.range()));
-        return number.map(|number| SettingChange::UpdateLimit(limit, number));
-    }
-    let change = match name {
-        "slowlog-log-slower-than" => return parse_at_least(value, -1).map(SettingChange::SlowerThan),
-        "notify-keyspace-events" => return String::from_utf8_lossy(value).parse().map(SettingChange::Events),
-        "acl-pubsub-default" => {
-            return text.parse().map(SettingChange::AclPubsubDefault).map_err(|_| one_of(AclPubsubDefault::ALL));
-        }
-        "slowlog-max-len" => {
-            return parse_at_least(value, 0).map(|count| SettingChange::SlowLogLen(count.cast_unsigned()));
-        }
-        "appendonly" | "appendfsync" | "save" if !value.eq_ignore_ascii_case(current_value.as_bytes()) => {
-            let change = parse_disk_change(name, &String::from_utf8_lossy(value))?;
-            return server
-                .node
-                .persistence
-                .disk()
-                .map(|_| SettingChange::Disk(change))
-                .ok_or_else(|| NO_DIRECTORY.to_owned());
-        }
-        "appendonly" | "appendfsync" => Ok(RuntimeChange::None),
-        "maxmemory" => return Ok(SettingChange::Maxmemory(parse_bytes(text).ok_or(NOT_MEMORY)?)),
-        "maxmemory-policy" => {
-            return text.parse().map(SettingChange::MaxmemoryPolicy).map_err(|_| one_of(MaxmemoryPolicy::ALL));
-        }
-        "maxclients" => {
-            let count = parse_in_range(value, &MAX_CLIENTS).map(to_usize)?;
-            let peers = server.replica.topology.members().len() - 1;
-            match server.runtime_config.raise_file_limit(count, peers) {
-                granted if granted < count => Err(format!("{TOO_MANY_CLIENTS}, try with {granted}")),
-                _ => Ok(RuntimeChange::MaxClients(count)),
-            }
-        }
-        "timeout" => parse_in_range(value, &TIMEOUT).map(RuntimeChange::TimeoutSeconds),
-        "tcp-keepalive" => parse_in_range(value, &TCP_KEEPALIVE).map(RuntimeChange::TcpKeepaliveSeconds),
-        "proto-max-bulk-len" => {
-            let bytes = parse_bytes(text).ok_or(NOT_MEMORY)?;
-            check_range(bytes, &MAX_VALUE_BYTES).map(|bytes| RuntimeChange::MaxValueBytes(to_usize(bytes)))
-        }
-        "cluster-enabled" if server.settings.client_view == ClientView::Mixed => {
-            yes_or_no(text).map(RuntimeChange::ClusterEnabled)
-        }
-        "protected-mode" => yes_or_no(text).map(RuntimeChange::ProtectedMode),
-        "client-output-buffer-limit" => {
-            Ok(server.runtime_config.output_limits().changed_by(text).map(RuntimeChange::OutputLimits)?)
-        }
-        "client-query-buffer-limit" => parse_query_buffer_limit(text).map(RuntimeChange::QueryBufferLimit),
-        "maxmemory-clients" => text.parse().map(RuntimeChange::MaxmemoryClients),
-        "requirepass" => password(value, text).map(RuntimeChange::Password),
-        _ if value == current_value.as_bytes() || tls_settings::is_mutable(server, name) => Ok(RuntimeChange::None),
-        _ if is_shared(server, name) => Err(SHARED.to_owned()),
-        _ => Err(IMMUTABLE.to_owned()),
+    config: &mut LoadedConfig,
+) -> Result<Option<Effect>, String> {
+    let setting = match Setting::all().find(|setting| setting.names.iter().any(|known| known == name)) {
+        Some(setting) if setting.effect == Effect::Disk && value.eq_ignore_ascii_case(current) => return Ok(None),
+        Some(setting) if is_mutable(server, setting) => setting,
+        _ if value == current => return Ok(None),
+        Some(setting) if setting.effect == Effect::Shared => return Err(SHARED.to_owned()),
+        _ => return Err(IMMUTABLE.to_owned()),
     };
-    change.map(SettingChange::Runtime)
+    setting.set(config, value, Source::Command)?;
+    if setting.effect == Effect::Disk && server.node.persistence.disk().is_none() {
+        return Err(NO_DIRECTORY.to_owned());
+    }
+    if setting.effect == Effect::OpenFiles {
+        reserve_files(server, config.server.max_clients)?;
+    }
+    Ok(Some(setting.effect))
 }
 
-fn parse_disk_change(name: &str, text: &str) -> Result<DiskChange, String> {
-    match name {
-        "appendonly" => yes_or_no(text).map(DiskChange::AppendOnly),
-        "appendfsync" => text.parse().map(DiskChange::AppendFsync).map_err(|_| one_of(AppendFsync::ALL)),
-        _ => text.parse().map(DiskChange::Save).map_err(|_| "Invalid save parameters".to_owned()),
+fn is_mutable(server: &Server, setting: &Setting) -> bool {
+    setting.is_mutable()
+        && (setting.effect != Effect::Tls || server.tls.is_some())
+        && (setting.effect != Effect::MixedView || server.settings.client_view == ClientView::Mixed)
+}
+
+fn reserve_files(server: &Server, clients: usize) -> Result<(), String> {
+    let peers = server.replica.topology.members().len() - 1;
+    match server.runtime_config.raise_file_limit(clients, peers) {
+        granted if granted < clients => Err(format!("{TOO_MANY_CLIENTS}, try with {granted}")),
+        _ => Ok(()),
     }
 }
 
-fn change_disk(server: &Server, change: DiskChange) {
+/// Applies the settings of TLS together, since a certificate needs its key.
+fn change_tls(server: &Server, new: &ServerConfig) -> Result<(), String> {
+    let Some(tls) = &server.tls else { return Ok(()) };
+    let config = TlsConfig {
+        cert_file: new.tls_cert_file.clone().unwrap_or_default(),
+        key_file: new.tls_key_file.clone().unwrap_or_default(),
+        ca_cert_file: new.tls_ca_cert_file.clone(),
+        auth_clients: new.tls_auth_clients,
+        ..tls.config()
+    };
+    tls.reconfigure(config).map_err(|error| error.to_string())
+}
+
+fn change_disk(server: &Server, old: &ServerConfig, new: &ServerConfig) {
     let Some(disk) = server.node.persistence.disk() else { return };
-    disk.configure(|config| match change {
-        DiskChange::AppendOnly(on) => config.appendonly = on,
-        DiskChange::AppendFsync(when) => config.appendfsync = when,
-        DiskChange::Save(rules) => config.save = Some(rules),
+    disk.configure(|config| {
+        config.appendonly = new.appendonly.unwrap_or(config.appendonly);
+        config.appendfsync = new.appendfsync;
+        // Rules that nobody has set go on following `appendonly`.
+        if new.save != old.save {
+            config.save.clone_from(&new.save);
+        }
     });
-}
-
-/// The error for a value that is none of `legal`.
-fn one_of(legal: &[impl ToString]) -> String {
-    let names: Vec<String> = legal.iter().map(ToString::to_string).collect();
-    format!("argument(s) must be one of the following: {}", names.join(", "))
-}
-
-/// Whether all nodes have to agree on the setting. Peers refuse each other if they differ in one of these, except
-/// `read-quorum`.
-fn is_shared(server: &Server, name: &str) -> bool {
-    let shared = server.replica.config.peer_settings();
-    name == "read-quorum" || shared.iter().any(|(key, _)| key.replace('_', "-") == name)
-}
-
-/// Parses a number that is at least `min`.
-fn parse_at_least(value: &[u8], min: i64) -> Result<i64, String> {
-    let number = parse_i64(value).ok_or(NOT_AN_INTEGER)?;
-    let out_of_range = || format!("argument must be between {min} and {} inclusive", i64::MAX);
-    if number >= min { Ok(number) } else { Err(out_of_range()) }
-}
-
-fn parse_in_range(value: &[u8], setting: &NumericSetting) -> Result<u64, String> {
-    let number = parse_i64(value).ok_or(NOT_AN_INTEGER)?;
-    // A negative number becomes `u64::MAX`, which is outside every range.
-    check_range(u64::try_from(number).unwrap_or(u64::MAX), setting)
-}
-
-fn check_range(number: u64, setting: &NumericSetting) -> Result<u64, String> {
-    let NumericSetting { min, max, .. } = setting;
-    let is_legal = setting.range().contains(&number);
-    is_legal.then_some(number).ok_or_else(|| format!("argument must be between {min} and {max} inclusive"))
-}
-
-fn to_usize(number: u64) -> usize {
-    usize::try_from(number).unwrap_or(usize::MAX)
-}
-
-fn yes_or_no(text: &str) -> Result<bool, String> {
-    match text {
-        _ if text.eq_ignore_ascii_case("yes") => Ok(true),
-        _ if text.eq_ignore_ascii_case("no") => Ok(false),
-        _ => Err("argument must be 'yes' or 'no'".to_owned()),
-    }
-}
-
-/// Parses a password; an empty one removes it. The error does not repeat it.
-fn password(value: &[u8], text: &str) -> Result<Option<Secret>, String> {
-    match value.len() {
-        0 => Ok(None),
-        1..=SECRET_BYTES_MAX if text.len() == value.len() => Ok(Some(Secret::new(text.to_owned()))),
-        _ => Err(format!("argument must be UTF-8 text of at most {SECRET_BYTES_MAX} bytes")),
-    }
 }
 
 #[cfg(test)]

@@ -5,9 +5,10 @@ use std::path::Path;
 
 use toml::{Spanned, Value};
 
-use super::super::raw::{Document, Entry, RawFile, Table, visual_form};
-use super::super::{ClusterConfig, ConfigError, Secret};
-use super::{LoadedConfig, read};
+use super::super::characters::visual_form;
+use super::super::raw::Document;
+use super::super::{ClusterConfig, ConfigError, Kind, LoadedConfig, Secret, Setting};
+use super::read;
 
 impl ClusterConfig {
     /// Reads the file at `path` as [`Self::load`] does, and returns warnings as well.
@@ -20,17 +21,11 @@ impl ClusterConfig {
         let text = read(path.as_ref(), &file)?;
         let config = Self::parse(&text, &file)?;
         let document = Document { file: &file, text: &text };
-        let RawFile { cluster, server, nodes, .. } = document.read()?;
-        let ids = nodes.into_iter().flat_map(Spanned::into_inner).map(|node| node.into_inner().0.id);
+        let mut raw = document.read()?;
+        let ids = raw.nodes.take().into_iter().flat_map(Spanned::into_inner).map(|node| node.into_inner().0.id);
         document.reject_lookalikes(ids.flatten())?;
-        let (requirepass, sentinel_requirepass) =
-            server.map_or((None, None), |Table(server)| (server.requirepass, server.sentinel_requirepass));
-        let secrets = [
-            ("secret", cluster.and_then(|Table(cluster)| cluster.secret)),
-            ("requirepass", requirepass),
-            ("sentinel_requirepass", sentinel_requirepass),
-        ];
-        let warnings = secrets.into_iter().filter_map(|(key, entry)| document.line_break_warning(key, &entry));
+        let secrets = Setting::all().filter(|setting| matches!(setting.kind, Kind::Password));
+        let warnings = secrets.filter_map(|secret| document.line_break_warning(secret.key, raw.value_of(secret)?));
         Ok((config, warnings.collect()))
     }
 }
@@ -53,8 +48,7 @@ impl Document<'_> {
         Ok(())
     }
 
-    fn line_break_warning(self, key: &str, entry: &Entry) -> Option<ConfigError> {
-        let entry = entry.as_ref()?;
+    fn line_break_warning(self, key: &str, entry: &Spanned<Value>) -> Option<ConfigError> {
         let ends_so = entry.get_ref().as_str()?.ends_with(['\n', '\r']);
         ends_so.then(|| self.error_at(entry.span(), format!("`{key}` {}", Secret::LINE_BREAK_WARNING)))
     }

@@ -6,29 +6,13 @@
 
 use std::borrow::Cow;
 
-/// Keys whose values are text.
-const TEXT_KEYS: &[&str] = &[
-    "id",
-    "addr",
-    "announce",
-    "name",
-    "client_output_buffer_limit",
-    "client_query_buffer_limit",
-    "maxmemory_clients",
-    "dir",
-    "appendfsync",
-    "save",
-    "maxmemory",
-    "maxmemory_policy",
-    "tls_cert_file",
-    "tls_key_file",
-    "tls_ca_cert_file",
-    "tls_auth_clients",
-    "http",
-    "notify_keyspace_events",
-];
-/// Keys whose values must not appear in a log.
-const SECRET_KEYS: [&str; 3] = ["secret", "requirepass", "rules"];
+use crate::config::characters::{is_dash, is_invisible};
+use crate::config::{Kind, Setting};
+
+/// The keys of `[[nodes]]` whose values are text.
+const TEXT_KEYS: [&str; 3] = ["id", "addr", "announce"];
+/// The key of `[[users]]` whose value must not appear in a log.
+const SECRET_KEY: &str = "rules";
 /// The longest value that is repeated.
 const SHOWN_BYTES_MAX: usize = 64;
 
@@ -66,6 +50,8 @@ fn explain_value(key: &str, value: &str, quotes: Quotes) -> Option<String> {
         "no" | "off" | "false" => Some("false"),
         _ => None,
     };
+    let kind = Setting::of_key(key).map(|setting| setting.kind);
+    let is_text = TEXT_KEYS.contains(&key) || kind.is_some_and(Kind::is_quoted);
     Some(match (quotes, switch) {
         (Quotes::Open, _) => format!("the text of `{key}` has no quote at its end; write one there instead"),
         (Quotes::Closed, _) if !value.is_empty() => {
@@ -77,14 +63,14 @@ fn explain_value(key: &str, value: &str, quotes: Quotes) -> Option<String> {
         (Quotes::None, _) if value.is_empty() => {
             format!("`{key}` has no value; write one behind the `=`, or leave the line out, instead")
         }
-        (Quotes::None, _) if SECRET_KEYS.contains(&key) => {
+        (Quotes::None, _) if key == SECRET_KEY || matches!(kind, Some(Kind::Password)) => {
             format!("`{key}` has no quotes; write `{key} = \"...\"` with the text between them instead")
         }
-        (Quotes::None, _) if TEXT_KEYS.contains(&key) && value.len() <= SHOWN_BYTES_MAX => {
+        (Quotes::None, _) if is_text && value.len() <= SHOWN_BYTES_MAX => {
             format!("`{key}` has no quotes; write `{key} = \"{value}\"` instead")
         }
         (Quotes::None, Some(switch)) => format!("`{key}` is `{value}`; write `{key} = {switch}` instead"),
-        (Quotes::None, None) if key == "read_repair_chance" => {
+        (Quotes::None, None) if matches!(kind, Some(Kind::Share)) => {
             format!("`{key}` is no number; write a share from 0.0 to 1.0, such as `{key} = 0.5`, instead")
         }
         (Quotes::None, None) if value.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c)) => {
@@ -167,23 +153,6 @@ fn explain_char(sign: char) -> String {
 
 fn is_quote(sign: char) -> bool {
     matches!(sign, '\u{2018}'..='\u{201f}' | '\u{ab}' | '\u{bb}' | '\u{b4}' | '\u{2032}' | '\u{2033}' | '\u{2039}' | '\u{203a}' | '\u{300c}'..='\u{300f}' | '\u{301d}'..='\u{301f}' | '\u{ff02}' | '\u{ff07}')
-}
-
-fn is_dash(sign: char) -> bool {
-    matches!(sign, '\u{2010}'..='\u{2015}' | '\u{2212}' | '\u{fe58}' | '\u{fe63}' | '\u{ff0d}')
-}
-
-/// Whether `sign` is invisible or looks like a space.
-pub(in super::super) fn is_invisible(sign: char) -> bool {
-    sign.is_control()
-        || sign.is_whitespace()
-        || matches!(sign, '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{3164}' | '\u{fe00}'..='\u{fe0f}' | '\u{feff}' | '\u{ffa0}' | '\u{e0000}'..='\u{e0fff}')
-}
-
-/// `text` as people read it: without invisible characters, with plain dashes, and in lower case.
-pub(in super::super) fn visual_form(text: &str) -> String {
-    let seen = text.chars().filter(|&sign| !is_invisible(sign));
-    seen.map(|sign| if is_dash(sign) { '-' } else { sign }).flat_map(char::to_lowercase).collect()
 }
 
 /// Decodes a file as editors of all systems save it: in UTF-8 or UTF-16, with or without a byte-order mark. Lines may end as

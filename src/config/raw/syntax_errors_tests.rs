@@ -1,6 +1,7 @@
 //! Lines with common mistakes, and how they are explained.
 
 use super::*;
+use crate::config::characters::visual_form;
 
 #[test]
 fn a_line_is_explained_by_what_was_meant() {

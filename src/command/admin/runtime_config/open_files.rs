@@ -77,10 +77,19 @@ impl RuntimeConfig {
 
     /// Files that are not available to clients, with `peers` other nodes.
     fn reserved_files(&self, peers: usize) -> usize {
+        let settings = self.settings();
         // A session of the HTTP port takes two files.
-        let http = if self.has_http { files_for_other_port(HTTP_CONNECTIONS_MAX + 2 * HTTP_SESSIONS_MAX) } else { 0 };
-        let sentinel = if self.has_sentinel { Self::sentinel_connections_max() } else { 0 };
-        OWN_FILES + http + sentinel + FILES_PER_PEER * peers + FILES_PER_THREAD * self.worker_threads.saturating_sub(1)
+        let http = if settings.http.is_some() {
+            files_for_other_port(HTTP_CONNECTIONS_MAX + 2 * HTTP_SESSIONS_MAX)
+        } else {
+            0
+        };
+        let sentinel = if settings.sentinel_port.is_some() { Self::sentinel_connections_max() } else { 0 };
+        OWN_FILES
+            + http
+            + sentinel
+            + FILES_PER_PEER * peers
+            + FILES_PER_THREAD * settings.worker_threads.saturating_sub(1)
     }
 }
 

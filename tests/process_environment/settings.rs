@@ -1,0 +1,189 @@
+//! Every setting of a node, from every source, as CONFIG GET of a real process shows it.
+
+use std::fmt::Write;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use ringkv::config::{LoadedConfig, Section, Setting};
+use tempfile::TempDir;
+
+use super::command_line::setting as shown;
+use crate::harness::{Ports, Program, RawClient, Reply};
+
+const PASSWORD: &str = "sesame";
+
+#[derive(Clone, Copy, Debug)]
+enum Source {
+    ClusterToml,
+    Flags,
+    Environment,
+    RedisConf,
+    DirectiveFlags,
+}
+
+/// The ports and files that the settings of one node name.
+struct Machine {
+    ports: Ports,
+    directory: TempDir,
+}
+
+impl Machine {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let request =
+            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node -keyout key -out crt";
+        let made = Command::new("openssl").args(request.split(' ')).current_dir(&directory).output().unwrap();
+        assert!(made.status.success(), "{made:?}");
+        Self { ports: Ports::reserve(4), directory }
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.directory.path().join(name).display().to_string()
+    }
+
+    /// A legal value that is not the default. Numbers and switches need no entry.
+    fn sample(&self, setting: &Setting) -> String {
+        let default = setting.show(&LoadedConfig::default());
+        let value = match setting.key {
+            "dir" => &self.path("node-1"),
+            "unixsocket" => &self.path("socket"),
+            "tls_cert_file" | "tls_ca_cert_file" => &self.path("crt"),
+            "tls_key_file" => &self.path("key"),
+            "tls_port" => &self.ports.numbers[1].to_string(),
+            "sentinel_port" => &self.ports.numbers[2].to_string(),
+            "http" => &format!("127.0.0.1:{}", self.ports.numbers[3]),
+            "requirepass" | "sentinel_requirepass" => PASSWORD,
+            "save" => "900 7",
+            "appendonly" | "appendfsync" => "no",
+            "maxmemory" | "maxmemory_clients" | "timeout" => "1000000000",
+            "maxmemory_policy" => "allkeys-lru",
+            "max_clients" => "50",
+            "client_output_buffer_limit" => "normal 1000000 2000000 3 slave 4 5 6 pubsub 7 8 9",
+            "unixsocketperm" => "770",
+            "notify_keyspace_events" => "AKE",
+            "supervised" => "auto",
+            "client_view" => "single",
+            "sentinel_master_name" => "other",
+            "acl_pubsub_default" => "allchannels",
+            "read_repair_chance" => "0.5",
+            _ if default == "yes" => "no",
+            _ if default == "no" => "yes",
+            key => {
+                let number: i64 = default.parse().unwrap_or_else(|_| panic!("`{key}` needs a sample"));
+                &(if number > 1 { number - 1 } else { number + 1 }).to_string()
+            }
+        };
+        assert_ne!(value, default, "{}", setting.key);
+        value.to_owned()
+    }
+
+    fn cluster_toml(&self, settings: &[&Setting]) -> String {
+        let mut text = format!("[[nodes]]\nid = 'node-1'\naddr = '127.0.0.1:{}'\n", self.ports.numbers[0]);
+        for section in [Section::Cluster, Section::Server] {
+            writeln!(text, "{}", section.header()).unwrap();
+            for setting in settings.iter().filter(|setting| setting.section == section) {
+                let value = match (setting.key, self.sample(setting).as_str()) {
+                    ("dir", _) => format!("'{}'", self.directory.path().display()),
+                    (_, "yes") => "true".to_owned(),
+                    (_, "no") => "false".to_owned(),
+                    (key, number) if key != "unixsocketperm" && number.parse::<f64>().is_ok() => number.to_owned(),
+                    (_, other) => format!("'{other}'"),
+                };
+                writeln!(text, "{} = {value}", setting.key).unwrap();
+            }
+        }
+        text
+    }
+
+    /// Makes `source` give their samples to these settings.
+    fn configure(&self, source: Source, settings: &[&Setting], command: &mut Command, directory: &Path) {
+        let port = ["--port".to_owned(), self.ports.numbers[0].to_string()];
+        let flag = |setting: &&Setting| [format!("--{}", setting.flag), self.sample(setting)];
+        let variable = |setting: &&Setting| (setting.variable.clone(), self.sample(setting));
+        let line = |setting: &&Setting| format!("{} {}", setting.directives.last().unwrap(), self.sample(setting));
+        let lines: Vec<String> = settings.iter().map(line).collect();
+        fs::write(directory.join("cluster.toml"), self.cluster_toml(settings)).unwrap();
+        fs::write(directory.join("redis.conf"), lines.join("\n")).unwrap();
+        match source {
+            Source::ClusterToml => command.args(["--config", "cluster.toml"]),
+            Source::Flags => command.args(port).args(settings.iter().flat_map(flag)),
+            Source::Environment => command.args(port).envs(settings.iter().map(variable)),
+            Source::RedisConf => command.args(port).arg("redis.conf"),
+            Source::DirectiveFlags => command.args(port).args(lines.iter().map(|line| format!("--{line}"))),
+        };
+    }
+
+    fn start(&self, prepare: impl FnOnce(&mut Command, &Path)) -> (Program, RawClient) {
+        let port = self.ports.numbers[0];
+        let node = Program::start(env!("CARGO_BIN_EXE_ringkv"), port, |command, directory| {
+            prepare(command.env_remove("NOTIFY_SOCKET"), directory);
+        });
+        let mut client = RawClient::connect(port);
+        assert_eq!(client.ask(&["AUTH", "default", PASSWORD]), Reply::ok());
+        (node, client)
+    }
+
+    /// What CONFIG GET shows for the sample.
+    fn expected(&self, setting: &Setting) -> String {
+        self.sample(setting).replace(PASSWORD, "(hidden)")
+    }
+}
+
+#[test]
+fn every_setting_of_a_node_is_read_from_every_source() {
+    // The sample of `client_view` excludes that of `cluster_enabled`.
+    let of_node = Setting::all().filter(|setting| setting.is_of_node());
+    let (view, others): (Vec<_>, Vec<_>) = of_node.partition(|setting| setting.key == "client_view");
+    for source in [Source::ClusterToml, Source::Flags, Source::Environment, Source::RedisConf, Source::DirectiveFlags] {
+        for settings in [&view, &others] {
+            let machine = Machine::new();
+            let (_node, mut client) =
+                machine.start(|command, directory| machine.configure(source, settings, command, directory));
+            for setting in settings {
+                for name in &setting.names {
+                    assert_eq!(shown(&mut client, name), machine.expected(setting), "{name} from {source:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn config_set_changes_the_settings_whose_rows_say_so_and_no_other() {
+    let first = Machine::new();
+    let second = Machine::new();
+    let needed = ["dir", "tls_port", "tls_cert_file", "tls_key_file", "tls_ca_cert_file"];
+    let needed: Vec<_> = Setting::all().filter(|setting| needed.contains(&setting.key)).collect();
+    let (_node, mut client) =
+        first.start(|command, directory| first.configure(Source::Flags, &needed, command, directory));
+    let listed = Setting::all().filter(|setting| !setting.names.is_empty());
+    let (mutable, fixed): (Vec<_>, Vec<_>) = listed.partition(|setting| setting.is_mutable());
+    for setting in fixed {
+        let name = &setting.names[0];
+        let current = shown(&mut client, name);
+        assert!(client.ask(&["CONFIG", "SET", name, &second.sample(setting)]).is_error("ERR"), "{name}");
+        assert_eq!(client.ask(&["CONFIG", "SET", name, &current]), Reply::ok(), "{name}");
+    }
+    let pairs: Vec<_> = mutable.iter().flat_map(|setting| [setting.names[0].clone(), second.sample(setting)]).collect();
+    let request: Vec<_> = ["CONFIG", "SET"].into_iter().chain(pairs.iter().map(String::as_str)).collect();
+    assert_eq!(client.ask(&request), Reply::ok());
+    for setting in mutable {
+        assert_eq!(shown(&mut client, &setting.names[0]), second.expected(setting), "{}", setting.key);
+    }
+}
+
+#[test]
+fn a_flag_outranks_a_variable_and_that_outranks_the_file() {
+    let machine = Machine::new();
+    let (_node, mut client) = machine.start(|command, directory| {
+        fs::write(directory.join("redis.conf"), "timeout 11\ntcp-keepalive 11\nmaxclients 11\ndatabases 11").unwrap();
+        command.envs(
+            ["TIMEOUT", "TCP_KEEPALIVE", "MAX_CLIENTS", "DATABASES"].map(|name| (format!("RINGKV_{name}"), "22")),
+        );
+        command.args(["redis.conf", "--timeout", "33", "--maxclients", "33", "--port"]);
+        command.arg(machine.ports.numbers[0].to_string());
+    });
+    let names = ["timeout", "maxclients", "tcp-keepalive", "databases"];
+    assert_eq!(names.map(|name| shown(&mut client, name)), ["33", "33", "22", "22"]);
+}
