@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # The gate: runs all checks that a change has to pass, locally and in CI. The stages are format, lints, documentation, every Rust test,
 # the release build, the files of the Docker image (scripts/image.sh),
-# the smoke test with redis-cli, redis-benchmark and redis-py (scripts/smoke.sh), upgrades of running clusters from
-# earlier releases (scripts/upgrade.sh), client libraries (scripts/clients.sh), BullMQ while nodes are killed (scripts/job_queue_faults.sh)
+# the smoke test with redis-cli, redis-benchmark and redis-py (scripts/smoke.sh), the upgrade of a running cluster from
+# the previous release (scripts/upgrade.sh), client libraries (scripts/clients.sh), BullMQ while nodes are killed (scripts/job_queue_faults.sh)
 # and while nodes join and leave (scripts/job_queue_growth.sh), the dashboard in a browser (scripts/dashboard.sh), and the budget of
 # instructions per operation (scripts/budget.sh).
 # Stops at the first stage that fails, and prints the command that goes on from there.
@@ -17,8 +17,8 @@
 #
 # Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm, openssl, haproxy,
 # chromium and valgrind. As root on Debian, the script installs missing tools. Elsewhere it names the first missing tool and fails before the
-# first stage. redis-py is installed into target/venv, ioredis and node-redis into target/clients, BullMQ into target/bullmq; earlier releases
-# are built once, in target/upgrade. The script can run from any directory, without standard input, and several times at once.
+# first stage. redis-py is installed into target/venv, ioredis and node-redis into target/clients, BullMQ into target/bullmq; the previous release
+# is built once, in target/upgrade. The script can run from any directory, without standard input, and several times at once.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"

@@ -1,10 +1,11 @@
 """Upgrades the nodes of a running cluster one by one to another release, and downgrades them again, under load.
 
-    upgrade.py --dir DIR --earlier BINARY --later BINARY --restart SCRIPT [--strings-only | --without-functions]
+    upgrade.py --dir DIR --earlier BINARY [--through BINARY] --later BINARY --restart SCRIPT [--strings-only | --without-functions]
 
 Meanwhile clients of every node use strings, collections, transactions, scripts, queues, functions and hash fields that expire.
 Their replies are checked at once, and their keys at every node in the end. Then all nodes are stopped and started with the later release,
 which must show the same data, and once more with the earlier one.
+--through names a release between the two, which all nodes run on the way up and on the way back.
 --strings-only is for an earlier release that has neither other types nor directories.
 --without-functions is for one that has neither functions nor hash fields that expire.
 scripts/upgrade.sh calls this script, and starts and stops the cluster.
@@ -19,6 +20,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from itertools import product
 from pathlib import Path
 
 from upgrading.applications import Applications
@@ -126,22 +128,21 @@ def served_by(clients: list[Client]) -> int:
     return sum(client.served for client in clients)
 
 
-def replace_all(cluster: Cluster, status: UpgradeStatus, clients: list[Client], earlier: str, later: str) -> None:
-    """Replaces each node by the later release, then each by the earlier one again, in the same order."""
+def replace_all(cluster: Cluster, status: UpgradeStatus, clients: list[Client], steps: list[tuple[str, str]]) -> None:
+    """Replaces each node by the release of the first step, given as its name and binary, then by that of the next, and so on."""
     count = len(status.ports)
-    for step in range(2 * count):
-        node, is_later = step % count, step < count
+    running = ["earlier"] * count
+    for (release, binary), node in product(steps, range(count)):
         time.sleep(CALM_SECONDS)
-        # The first node that returns to the earlier release makes the cluster mixed again.
-        status.is_mixed = True
+        status.is_mixed = "earlier" in [*running, release]
         begin, served = time.monotonic(), served_by(clients)
         status.begin_restart(node)
-        release = "later" if is_later else "earlier"
         status.step = f"node-{node + 1} is replaced by the {release} release"
-        cluster.replace(node, later if is_later else earlier)
+        cluster.replace(node, binary)
+        running[node] = release
         status.step = "all nodes serve"
         status.restarting[node] = False
-        status.is_mixed = step != count - 1
+        status.is_mixed = "earlier" in running
         took = time.monotonic() - begin
         print(f"  node-{node + 1} runs the {release} release after {took:.1f} s, {served_by(clients) - served} requests served", flush=True)
     time.sleep(CALM_SECONDS)
@@ -179,12 +180,12 @@ def reopen(cluster: Cluster, release: str, binary: str, check: Callable[[int], l
     print(f"  all nodes were stopped, and the {release} release has opened their directories with {before} keys", flush=True)
 
 
-def run_load(cluster: Cluster, status: UpgradeStatus, clients: list[Client], earlier: str, later: str) -> None:
+def run_load(cluster: Cluster, status: UpgradeStatus, clients: list[Client], steps: list[tuple[str, str]]) -> None:
     """Runs the clients while the nodes are replaced."""
     with ThreadPoolExecutor(len(clients)) as threads:
         runs = [threads.submit(client.run) for client in clients]
         try:
-            replace_all(cluster, status, clients, earlier, later)
+            replace_all(cluster, status, clients, steps)
         finally:
             status.is_over.set()
         for finished in runs:
@@ -196,6 +197,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     for name in ("--dir", "--earlier", "--later", "--restart"):
         parser.add_argument(name, required=True)
+    parser.add_argument("--through")
     parser.add_argument("--strings-only", action="store_true")
     parser.add_argument("--without-functions", action="store_true")
     arguments = parser.parse_args()
@@ -213,7 +215,8 @@ def main() -> int:
         found = [*wrong_values(port, strings), *miscounted(port, strings), *(applications.check(port) if applications else [])]
         return found + [text for client in leases for text in client.check(port)]
 
-    run_load(cluster, status, clients, arguments.earlier, arguments.later)
+    through = [("intermediate", arguments.through)] if arguments.through else []
+    run_load(cluster, status, clients, [*through, ("later", arguments.later), *through, ("earlier", arguments.earlier)])
     time.sleep(SHORT_LEASE_MS / 1000)
     errors = [text for client in clients for text in client.errors]
     for port in status.ports:

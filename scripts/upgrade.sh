@@ -3,6 +3,8 @@
 # is lost, a deleted value comes back, a counter is wrong, or a request fails at a node that does not restart. Only an update
 # that the restarting node carries out may end INDETERMINATE there.
 #
+# A cluster of a release before 0.2.0 goes through 0.2.0, in both directions: scripts/upgrade.sh 58a3128 6f0afff
+#
 # From the second release on, the nodes have directories, and the clients also use collections, transactions, scripts and blocking
 # commands. In the end all nodes are stopped, and each of the two releases must open the directories that the other has left.
 # From the third release on, the clients also load and call functions, and write hash fields that expire.
@@ -12,7 +14,7 @@
 #
 # Usage: scripts/upgrade.sh [COMMIT...] [--build-only] [--help]
 #
-#   COMMIT        the earlier release, as a git revision (default: 58a3128, 6f0afff, 45f40c1e, and the newest tag before this commit)
+#   COMMIT        the earlier release, as a git revision (default: 45f40c1e, and the newest tag before this commit)
 #   --build-only  only build the earlier releases
 #   --help        this text
 #
@@ -23,12 +25,12 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-# The first release whose clusters can be upgraded while they run.
-FIRST_RELEASE=58a3128
 # The first release with directories, collections, transactions and scripts.
 SECOND_RELEASE=6f0afff
 # 0.2.0, the first release with functions and hash fields that expire.
 THIRD_RELEASE=45f40c1e
+# The oldest release whose running nodes this one talks to.
+PREVIOUS_RELEASE=$THIRD_RELEASE
 NODES=3
 REQUEST_TIMEOUT_MS=3000
 # Time limit for the upgrade and downgrade of one cluster.
@@ -37,6 +39,8 @@ UPGRADE_SECONDS_MAX=600
 COMMITS=() BUILD_ONLY=''
 # The binary of the earlier release that is tested now.
 EARLIER=''
+# The binary of the release that its clusters go through, if they need one.
+THROUGH=''
 
 parse_arguments() {
     while [[ -n ${1:-} && $1 != -* ]]; do
@@ -46,11 +50,11 @@ parse_arguments() {
     read_options --build-only:BUILD_ONLY -- "$@"
 }
 
-# Sets the default COMMITS: the first three releases, and the newest tag before this commit if there is one.
+# Sets the default COMMITS: the previous release, and the newest tag before this commit if there is one.
 choose_commits() {
     local tag
     ((${#COMMITS[@]})) && return
-    COMMITS=("$FIRST_RELEASE" "$SECOND_RELEASE" "$THIRD_RELEASE")
+    COMMITS=("$PREVIOUS_RELEASE")
     if tag=$(git -C "$ROOT" describe --tags --abbrev=0 'HEAD^' 2>/dev/null); then COMMITS+=("$tag"); fi
 }
 
@@ -91,6 +95,18 @@ build_earlier() {
     exec 6>&-
 }
 
+# build_chain COMMIT: sets EARLIER and THROUGH for an upgrade from COMMIT.
+build_chain() {
+    local commit
+    commit=$(full_name "$1")
+    THROUGH=''
+    if ! git -C "$ROOT" merge-base --is-ancestor "$PREVIOUS_RELEASE" "$commit"; then
+        build_earlier "$PREVIOUS_RELEASE"
+        THROUGH=$EARLIER
+    fi
+    build_earlier "$1"
+}
+
 # start_earlier DIR BASE_PORT: starts a cluster of the earlier release in which every read returns the last acknowledged write. The
 # long request timeout keeps nodes from being considered dead when a busy machine does not run them for a second.
 start_earlier() {
@@ -102,9 +118,10 @@ start_earlier() {
 # upgrade COMMIT: upgrades a cluster of COMMIT and downgrades it again.
 upgrade() {
     local dir=$TEMP/${1//\//_} options=()
-    build_earlier "$1"
+    build_chain "$1"
     git -C "$ROOT" merge-base --is-ancestor "$THIRD_RELEASE" "$1" || options=(--without-functions)
     git -C "$ROOT" merge-base --is-ancestor "$SECOND_RELEASE" "$1" || options=(--strings-only)
+    if [[ -n $THROUGH ]]; then options+=(--through "$THROUGH"); fi
     start_on_free_ports "$NODES" start_earlier "$dir"
     say "upgrading a cluster of $1 under load"
     run_interruptible timeout "$UPGRADE_SECONDS_MAX" python3 "$ROOT/scripts/upgrade.py" --dir "$dir" --earlier "$EARLIER" --later "$BIN" \
@@ -126,7 +143,7 @@ main() {
     require_tool python3 python3
     choose_commits
     if [[ -n $BUILD_ONLY ]]; then
-        for commit in "${COMMITS[@]}"; do build_earlier "$commit"; done
+        for commit in "${COMMITS[@]}"; do build_chain "$commit"; done
         return
     fi
     find_or_build_binary
