@@ -7,6 +7,7 @@ use clap::Args;
 
 use crate::config::{LoadedConfig, NodeConfig, Secret, check_announced, check_name};
 use crate::disk::{Directory, LockedDirectory};
+use crate::health::verdict::UNSUPPORTED_RELEASE;
 use crate::tls::{Connector, Tls};
 use crate::topology::{TopologyFile, join_proof};
 
@@ -110,22 +111,20 @@ impl JoinArguments {
         let has_only_secret = !has_file && self.serve.secret_file.is_some();
         let flags = [("CONFIGURED", has_file), ("WITHSECRET", has_only_secret), ("ANYWAY", self.anyway)];
         words.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()));
-        let with_limit = [&words[..], &["MAXMEMORY".to_owned(), own.server.maxmemory.to_string()]].concat();
+        words.extend(["MAXMEMORY".to_owned(), own.server.maxmemory.to_string()]);
         let proof = join_proof(own.cluster.secret.as_ref(), &words[0], &words[1]);
-        let with_proof = [&with_limit[..], &["SECRETPROOF".to_owned(), proof]].concat();
+        words.extend(["SECRETPROOF".to_owned(), proof]);
         let tls = own.server.tls().filter(|tls| tls.replication).map(|tls| Connector::of_node(&tls));
         let password = self.password.clone().or(own.server.requirepass);
         let access = Access { user: self.user.clone(), password, tls: tls.transpose().map_err(failure)? };
         let mut errors = Vec::new();
         for seed in &self.serve.seeds {
-            let join = |words: &[String]| block_on(ask(seed, &access, "JOIN", words));
-            // Earlier releases do not know the later options.
-            let or_join = |reply: Result<String, Failure>, words| match reply {
-                Err(error) if error.message.ends_with("syntax error") => join(words),
-                reply => reply,
-            };
-            match or_join(or_join(join(&with_proof), &with_limit), &words) {
+            match block_on(ask(seed, &access, "JOIN", &words)) {
                 Ok(json) => return TopologyFile::parse(json.as_bytes()).map_err(failure),
+                // Every supported release knows all of these options.
+                Err(error) if error.message.ends_with("syntax error") => {
+                    errors.push(format!("{seed} {UNSUPPORTED_RELEASE}"))
+                }
                 Err(error) => errors.push(error.message),
             }
         }

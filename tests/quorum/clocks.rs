@@ -282,7 +282,7 @@ async fn a_coordinator_follows_the_version_for_which_its_write_was_refused() {
     assert!(next_version(&cluster, 1) > version);
 }
 
-/// Two replicas hold a version further ahead than the clock of the third node, which is of the first release, may follow. Its
+/// Two replicas hold a version further ahead than the clock of the third node may follow. Its
 /// refusals, as a replica and as a coordinator, name both clocks.
 #[tokio::test(start_paused = true)]
 async fn a_coordinator_refuses_to_follow_a_clock_too_far_ahead_and_names_both() {

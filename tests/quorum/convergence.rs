@@ -194,7 +194,7 @@ async fn a_huge_slot_is_copied_in_pages() {
     assert!(progress.ended.is_some_and(|ended| ended > progress.began));
 }
 
-/// Node 2, of the first release, refuses one record of a slot, because its clock is too far behind the one that stamped it. It
+/// Node 2 refuses one record of a slot, because its clock is too far behind the one that stamped it. It
 /// gets all the others.
 #[tokio::test(start_paused = true)]
 async fn a_record_that_cannot_be_taken_keeps_no_other_from_being_copied() {

@@ -301,11 +301,11 @@ async fn a_flush_of_the_only_database_in_use_needs_no_marker_of_its_own() {
     assert!(cluster.set(0, "k", "v").await.is_done());
     assert!(cluster.flush_database(0, 0).await.is_done());
     assert_eq!(cluster.get(1, "k").await, ClientReply::nil());
-    assert!(!cluster.node(1).replica().store.has_database_markers());
+    assert!(!cluster.node(1).replica().store.flush_markers().started.has_databases());
 
     assert!(cluster.flush_database(0, 1).await.is_done());
-    assert!(cluster.node(1).replica().store.has_database_markers());
+    assert!(cluster.node(1).replica().store.flush_markers().started.has_databases());
     assert!(cluster.flush(0).await.is_done());
     cluster.sleep_ms(10).await;
-    assert!(!cluster.node(1).replica().store.has_database_markers(), "FLUSHALL supersedes it");
+    assert!(!cluster.node(1).replica().store.flush_markers().started.has_databases(), "FLUSHALL supersedes it");
 }

@@ -208,7 +208,7 @@ async fn a_flush_drops_hints() {
     }
 }
 
-/// Node 1 is down, and node 2 refuses the write (it is of the first release, and its clock is behind). So the write is reverted,
+/// Node 1 is down, and node 2 refuses the write (its clock is behind). So the write is reverted,
 /// and needs no hint.
 #[tokio::test(start_paused = true)]
 async fn a_reverted_write_leaves_no_hint() {

@@ -142,7 +142,7 @@ async fn a_syncing_node_counts_for_the_slots_that_are_in_sync() {
     assert_eq!(cluster.version_at(0, &key), Some(version));
 }
 
-/// Node 2 comes back as the first release with a clock two minutes slow, so it refuses what the others hold. It must not count as
+/// Node 2 comes back with a slow clock, so it refuses what the others hold. It must not count as
 /// if there were nothing to fetch.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_cannot_take_what_the_others_hold_does_not_count() {

@@ -294,7 +294,7 @@ pub(super) fn unknown_digests<'a>(server: &Server, words: impl Iterator<Item = &
 /// Copies scripts from the first nodes that have them.
 pub(super) async fn fetch(server: &Server, digests: BTreeSet<ScriptDigest>) {
     for digest in digests {
-        let nodes: Vec<_> = peers::alive(&server.coordinator, Release::Third).collect();
+        let nodes: Vec<_> = peers::alive(&server.coordinator, Release::PREVIOUS).collect();
         for node in nodes {
             let exchange = send(server, node, ScriptRequest::Get(digest.to_string().as_bytes()));
             if let Some(PeerReply::Text(source)) = exchange.await.replies.first() {

@@ -82,13 +82,6 @@ impl LocalKvStore {
         self.flushes.state.lock().complete.clone()
     }
 
-    /// Whether any marker that this store tells its peers is that of a single database.
-    #[must_use]
-    pub fn has_database_markers(&self) -> bool {
-        let FlushState { markers, complete } = &*self.flushes.state.lock();
-        [&markers.started, &markers.committed, complete].into_iter().any(MarkerSet::has_databases)
-    }
-
     /// The newest marker of all keys that all slots have applied, or the default version.
     #[must_use]
     pub fn flush_marker(&self) -> Version {
