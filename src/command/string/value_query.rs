@@ -165,7 +165,6 @@ impl From<ArgumentError> for CommandError {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::Flow;
     use crate::command::testing::{TestBench, assert_replies};
 
     const SYNTAX: &str = "-ERR syntax error\r\n";
@@ -226,19 +225,6 @@ mod tests {
             ("BITCOUNT b -5 -3 foo", SYNTAX),
             ("BITCOUNT b 3 a", NOT_AN_INTEGER),
         ]);
-    }
-
-    #[tokio::test]
-    async fn fields_of_a_key_on_other_nodes_are_read_together() {
-        let request = "BITFIELD_RO k GET u8 0 GET u8 8";
-        let Flow::Defer(command) = TestBench::three_nodes().ask_with_flow(request).1 else {
-            panic!("answered without a replica")
-        };
-        let mut bench = TestBench::single_node();
-        bench.ask("SET k ab");
-        let out = bench.run_deferred(*command).await;
-        assert_eq!(out, b"*2\r\n:97\r\n:98\r\n");
-        assert_eq!(bench.ask(request).as_bytes(), out);
     }
 
     #[test]

@@ -21,7 +21,7 @@ const HANDLERS: &[&str] = &[
     "work.rs",
 ];
 /// The files among these that serve requests.
-const SERVING: &[&str] = &["string/read.rs"];
+const SERVING: &[&str] = &["string/serve.rs"];
 /// The names of modules and types by which a handler would reach the cluster or a connection.
 const CLUSTER: &[&str] =
     &["coordinator", "replica", "peer", "node", "topology", "scope", "server", "Server", "Context"];
