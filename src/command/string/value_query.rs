@@ -165,7 +165,7 @@ impl From<ArgumentError> for CommandError {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::testing::{TestBench, assert_replies};
+    use crate::command::testing::assert_replies;
 
     const SYNTAX: &str = "-ERR syntax error\r\n";
     const NOT_AN_INTEGER: &str = "-ERR value is not an integer or out of range\r\n";

@@ -16,9 +16,7 @@ pub struct StoreCounts {
     pub live_keys: usize,
     /// The same for each database that has any.
     pub live_keys_by_database: VecMap<Database, usize>,
-    /// Those among them that hold collections.
-    pub collections: usize,
-    /// The collections that are hashes with expiries of fields.
+    /// The live keys that hold hashes with expiries of fields.
     pub expiring_hashes: usize,
     /// Keys whose newest record is a tombstone.
     pub tombstones: usize,
@@ -70,9 +68,7 @@ impl LocalKvStore {
             counts.keys += table.records.len();
             counts.tombstones += table.records.len() - table.stats.live as usize;
             counts.live_keys += table.stats.live as usize;
-            let extras = table.extras.counts();
-            counts.collections += extras.collections as usize;
-            counts.expiring_hashes += extras.expiring_hashes as usize;
+            counts.expiring_hashes += table.extras.expiring_hashes() as usize;
             for (&database, &keys) in table.extras.databases() {
                 *counts.live_keys_by_database.get_or_insert_default(database) += keys as usize;
             }

@@ -20,17 +20,8 @@ pub(super) struct MinVersions {
     pub(in crate::store) gc_version: Version,
 }
 
-/// The live records of a slot that are no strings.
-#[derive(Clone, Copy, Default)]
-#[repr(C)]
-pub(in crate::store) struct ExtraCounts {
-    pub(in crate::store) collections: u32,
-    /// The collections that are hashes with expiries of fields.
-    pub(in crate::store) expiring_hashes: u32,
-}
-
-/// Nothing, until a slot is flushed, loses a tombstone, or gets a collection or a key of another database, or
-/// until memory or reads are counted.
+/// Nothing, until a slot is flushed, loses a tombstone, or gets a hash with expiring fields or a key of another
+/// database, or until memory or reads are counted.
 #[derive(Default)]
 pub(in crate::store) struct Extras(Option<Box<Fields>>);
 
@@ -42,7 +33,8 @@ struct Fields {
     /// A lookup changes it, and only borrows its slot.
     frequencies: Option<RefCell<FrequencySketch>>,
     min_versions: MinVersions,
-    counts: ExtraCounts,
+    /// The live records that are hashes with expiries of fields.
+    expiring_hashes: u32,
     /// Each database but the default one that may have a record here, live or not, with the number of its live keys.
     databases: VecMap<Database, u32>,
 }
@@ -58,8 +50,8 @@ impl Extras {
     }
 
     #[inline]
-    pub(in crate::store) fn counts(&self) -> ExtraCounts {
-        self.0.as_ref().map(|extras| extras.counts).unwrap_or_default()
+    pub(in crate::store) fn expiring_hashes(&self) -> u32 {
+        self.0.as_ref().map_or(0, |extras| extras.expiring_hashes)
     }
 
     /// Each database but the default one that may have a record here, with the number of its live keys.
@@ -73,7 +65,7 @@ impl Extras {
     pub(in crate::store) fn prefetch(&self) {
         if let Some(extras) = &self.0 {
             prefetch(std::ptr::from_ref(&extras.usage).cast());
-            prefetch(std::ptr::from_ref(&extras.counts.collections).cast());
+            prefetch(std::ptr::from_ref(&extras.expiring_hashes).cast());
         }
     }
 
@@ -84,7 +76,7 @@ impl Extras {
 
     pub(super) fn reset_counts(&mut self) {
         let extras = self.0.get_or_insert_default();
-        extras.counts = ExtraCounts::default();
+        extras.expiring_hashes = 0;
         extras.databases.clear();
         if let Some(usage) = self.usage() {
             usage.clear();
@@ -128,12 +120,9 @@ impl Extras {
             }
             return false;
         }
-        let counts = &mut self.0.get_or_insert_default().counts;
-        if record.is_collection() {
-            counts.collections = counts.collections.strict_add_signed(change);
-            if record.has_field_expiries() {
-                counts.expiring_hashes = counts.expiring_hashes.strict_add_signed(change);
-            }
+        if record.is_collection() && record.has_field_expiries() {
+            let hashes = &mut self.0.get_or_insert_default().expiring_hashes;
+            *hashes = hashes.strict_add_signed(change);
         }
         true
     }

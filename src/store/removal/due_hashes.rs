@@ -35,7 +35,7 @@ pub(crate) struct DueHashes {
 impl DueHashes {
     /// Adds the hashes of a slot that have expired fields.
     pub(super) fn collect(&self, table: &SlotTable, now: UnixMs) {
-        if table.extras.counts().expiring_hashes == 0 {
+        if table.extras.expiring_hashes() == 0 {
             return;
         }
         let mut keys = self.keys.lock();
