@@ -50,7 +50,7 @@ pub mod server;
 pub mod session;
 mod sort;
 pub mod store;
-mod task;
+pub mod task;
 pub mod time;
 pub mod tls;
 pub mod topology;

@@ -281,6 +281,12 @@ pub fn set(mutation: Option<Mutation>) {
     PRESENT.set(mutation);
 }
 
+/// The rule that is broken on the current thread, if any.
+#[must_use]
+pub fn get() -> Option<Mutation> {
+    PRESENT.get()
+}
+
 /// Whether this rule is broken on the current thread.
 #[inline]
 #[must_use]

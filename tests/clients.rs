@@ -194,6 +194,7 @@ async fn cluster_connections_work() {
     let cluster = three();
     assert_works(cluster_client(&cluster).get_async_connection().await.unwrap(), "cluster").await;
     let client = cluster_client(&cluster);
+    #[expect(clippy::disallowed_methods, reason = "this is a client, and no part of a node")]
     tokio::task::spawn_blocking(move || {
         let mut connection = client.get_connection().unwrap();
         for number in 0..1000 {

@@ -4,7 +4,9 @@
 //! match arm, with a single call. So have GET, SET and the other plain reads and writes, which need no update.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::codec::{Request, reply};
 use crate::ring::Slot;

@@ -106,7 +106,7 @@ pub struct Replica {
     has_later_epoch: AtomicBool,
     peers: NodeTable<PeerInfo>,
     capabilities: Capabilities,
-    fast_paths: FastPaths,
+    pub(crate) fast_paths: FastPaths,
     /// The slots shared with each peer.
     shared: Versioned<SharedSlots>,
     /// Whether a client of this node has ever named another database than 0.

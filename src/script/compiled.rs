@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use foldhash::fast::RandomState;
 use mlua::{Function, Lua, RegistryKey};
+use tokio::time::Instant;
 
 use super::c_api::{self, Compilation};
 use super::errors::{LIBRARY_CHUNK_NAME, SCRIPT_CHUNK_NAME};

@@ -10,10 +10,11 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mlua::state::{GcIncParams, GcMode};
 use mlua::{Error, FromLua, Lua};
+use tokio::time::Instant;
 
 use super::c_api::{self, Builder};
 use super::errors::{self, Raised};

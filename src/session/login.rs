@@ -20,6 +20,7 @@ impl Session {
                 .is_some_and(|(request, _)| !request.arg(0).eq_ignore_ascii_case(HELLO_COMMAND.as_bytes()));
         if is_client && users.is_loading() {
             tokio::select! {
+                biased;
                 () = users.loaded() => {}
                 () = killed.killed() => return false,
             }

@@ -225,6 +225,7 @@ impl Session {
                     tokio::task::yield_now().await;
                 }
                 BatchEnd::Paused => tokio::select! {
+                    biased;
                     () = self.server.pause.wait_until_over() => {}
                     () = killed.killed() => return Ok(BatchEnd::Close),
                 },
@@ -256,7 +257,7 @@ impl Session {
         self.batch.out = buffers::acquire_output();
         let (node, replica) = (&self.server.node, &self.server.replica);
         self.batch.checks_writes = node.refuses_writes() | node.subscriptions.events.active().is_some();
-        self.batch.is_degraded = replica.is_degraded();
+        self.batch.is_degraded = replica.is_degraded() && replica.fast_paths.degraded_writes_as_updates;
         if replica.topology.has_changed() {
             self.state.follow_quorum(replica.topology.quorum);
         }

@@ -65,6 +65,7 @@ impl Session {
                 }
             };
             let output = tokio::select! {
+                biased;
                 received = self.connection.receive(kill_signal.as_mut(), killed) => return received,
                 messages = messages => messages.map_err(closed)?,
                 lines = lines => lines,

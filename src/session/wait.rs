@@ -154,6 +154,7 @@ impl Session {
 /// Reads ahead for a client that waits, until it leaves, exceeds a limit or is killed. The lock lets one wait ask several times.
 async fn until_left(connection: &Mutex<&mut Connection>, limits: InputLimits<'_>, killed: &KillToken) {
     tokio::select! {
+        biased;
         () = killed.killed() => {}
         closed = poll_fn(|context| connection.lock().poll_closed(context, limits)) => {
             closed.unwrap_or_else(|error| log_loss(limits.client, &error));

@@ -13,6 +13,7 @@ use crate::command::work::QUICK_PASS_BYTES;
 use crate::peer::{ArrivedValue, Format, PeerRequest, TransactionRequest, UpdateRequest, WireRecord};
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
+use crate::task;
 use crate::value::{Value, delta};
 use crate::version::Version;
 
@@ -55,7 +56,7 @@ pub(super) fn serve(peer: NodeNumber, args: Vec<Bytes>, mut values: Vec<ArrivedV
                 let delta = args.iter().find(is_delta).expect("a value is an argument").clone();
                 // Not one of the threads for slow updates: those of all nodes might wait for each other's replies.
                 let apply = move || ArrivedValue::of_delta(delta.clone(), delta::apply(base.as_ref(), &delta));
-                match tokio::task::spawn_blocking(apply).await {
+                match task::spawn_blocking(apply).await {
                     Ok(applied) => values.insert(0, applied),
                     Err(error) => return reply::error(out, &format!("ERR the delta was not applied: {error}")),
                 }

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Instant;
 
 use smallvec::SmallVec;
+use tokio::time::Instant;
 
 use crate::codec::{Protocol, is_error, reply};
 use crate::command::acl::{Denial, Permissions};

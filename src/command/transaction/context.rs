@@ -18,10 +18,10 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
+use tokio::time::Instant;
 
 use crate::codec::{Protocol, reply};
 use crate::command::admin::config_get;
@@ -134,7 +134,7 @@ impl<'a> TransactionContext<'a> {
     /// those of other nodes are left to `messages.rs`.
     fn publish(&mut self, message: Message<'_>, out: &mut Vec<u8>) -> Result<(), CommandError> {
         let here = self.scope.map_or(0, |scope| scope.node.subscriptions.receiver_count(message));
-        let elsewhere = if self.is_in_script { self.remote_receivers(message)? } else { 0 };
+        let elsewhere = if self.is_in_script { self.remote_receivers(message) } else { 0 };
         self.messages.push(message.into());
         reply::count(out, here + elsewhere);
         Ok(())

@@ -14,9 +14,8 @@ pub(super) mod state;
 mod update;
 mod watch;
 
-use std::time::Instant;
-
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use crate::codec::reply;
 use crate::ring::Slot;

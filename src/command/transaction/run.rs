@@ -1,9 +1,9 @@
 //! Carries out a transaction that is more than one update, because some of its commands need the client's node.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use crate::codec::{Protocol, Requests, reply, split_array};
 use crate::command::batch::RequestBatch;

@@ -76,13 +76,13 @@ use replies::{UnconfirmedReplies, UpdateReply};
 use rewrites::Rewrites;
 use settling::Settling;
 
+pub use crate::task::off_thread;
 pub use executor::{ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
 pub use local::LocalResult;
 pub use request::{
     Action, Keys, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Step, StepRef, Traits, Transaction, Update,
     UpdateRef, WatchedKey,
 };
-pub use slow::off_thread;
 
 /// Carries out the updates of this node's clients, and those that other nodes forward to it.
 pub struct UpdateEngine {

@@ -79,8 +79,8 @@ pub(super) async fn run(engine: Arc<UpdateEngine>) {
         }
         tokio::select! {
             biased;
-            () = engine.replica.forwarded.arrived.notified() => {}
             Some(_) = tasks.join_next() => {}
+            () = engine.replica.forwarded.arrived.notified() => {}
         }
         // Tasks that have ended must not pile up while updates keep arriving.
         while tasks.try_join_next().is_some() {}

@@ -4,8 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use super::Update;
 use super::executor::KeyListings;
@@ -13,21 +12,7 @@ use super::proposal::Proposal;
 use super::round::Retries;
 use super::run::RunResult;
 use crate::coordinator::UpdateEngine;
-use crate::task;
-
-/// The slow updates that a process runs at a time. Each may take the memory of a script; further ones wait.
-static THREADS: Semaphore = Semaphore::const_new(8);
-
-/// Does `work` on a thread that serves no clients.
-pub async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let _permit = THREADS.acquire().await;
-    match task::spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime is stopping, and drops this task next.
-        Err(_) => std::future::pending().await,
-    }
-}
+use crate::task::{block_on, off_thread};
 
 /// Carries out one attempt of a slow proposal. It keeps its keys, so only updates of these wait for it.
 pub(super) async fn propose(engine: Arc<UpdateEngine>, proposal: Proposal, retries: Retries) {
@@ -38,7 +23,7 @@ pub(super) async fn propose(engine: Arc<UpdateEngine>, proposal: Proposal, retri
             engine.apply_local(&mut updates, true);
             return engine.release_keys(&keys, false);
         }
-        Handle::current().block_on(async {
+        block_on(async {
             tokio::select! {
                 biased;
                 _ = dropped => {}

@@ -27,11 +27,20 @@ pub struct FastPaths {
     pub one_round_updates: bool,
     /// Whether tombstones are dropped without waiting for the proof by digests.
     pub early_tombstone_drop: bool,
+    /// Whether plain writes go as updates while a member is missing.
+    pub degraded_writes_as_updates: bool,
+    /// How long a script or a transaction may run on a thread that serves clients.
+    pub quick_run_max: Duration,
 }
 
 impl FastPaths {
     /// All of them, as every real node has.
-    pub const ALL: Self = Self { one_round_updates: true, early_tombstone_drop: true };
+    pub const ALL: Self = Self {
+        one_round_updates: true,
+        early_tombstone_drop: true,
+        degraded_writes_as_updates: true,
+        quick_run_max: Duration::from_millis(5),
+    };
 }
 
 impl Replica {

@@ -136,8 +136,8 @@ impl Replica {
         }
         // Freeing millions of records takes long: requests must not wait for it.
         match tokio::runtime::Handle::try_current() {
-            Ok(runtime) if dropped.records() > FREED_INLINE_MAX => {
-                drop(runtime.spawn_blocking(move || drop(dropped)));
+            Ok(_) if dropped.records() > FREED_INLINE_MAX => {
+                drop(crate::task::spawn_blocking(move || drop(dropped)));
             }
             Ok(_) | Err(_) => drop(dropped),
         }

@@ -117,7 +117,7 @@ impl RdbStream {
             }
             io::Result::Ok(writer)
         };
-        let writer = if bytes < SLOW_BYTES { encode() } else { tokio::task::spawn_blocking(encode).await? }?;
+        let writer = if bytes < SLOW_BYTES { encode() } else { crate::task::spawn_blocking(encode).await? }?;
         Ok(Some(std::mem::take(self.writer.insert(writer).sink_mut())))
     }
 

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::command::errors::CommandError;
 use crate::command::work::Work;
@@ -11,9 +13,6 @@ use crate::database::Database;
 use crate::handler::Interruption;
 
 use super::TransactionContext;
-
-/// How long an update may run on a thread that serves clients.
-const QUICK_RUN_MAX: Duration = Duration::from_millis(5);
 
 impl TransactionContext<'_> {
     pub(super) fn may_block(&self) -> bool {
@@ -28,7 +27,10 @@ impl TransactionContext<'_> {
 
     /// How long scripts may still run. The time begins with the first call.
     pub(in crate::command) fn time_left(&mut self) -> Duration {
-        let limit = if self.may_block() { self.script_time() } else { QUICK_RUN_MAX };
+        let limit = match self.scope {
+            Some(scope) if !scope.may_block => scope.replica.fast_paths.quick_run_max,
+            _ => self.script_time(),
+        };
         limit.saturating_sub(self.began.get_or_insert_with(Instant::now).elapsed())
     }
 

@@ -143,7 +143,7 @@ impl TransactionContext<'_> {
         let has_all_keys = scope.replica.topology.is_fully_replicated() && scope.replica.syncing.count() == 0;
         // Only the copies at the client's own node are sure to have its writes.
         let may_lack_writes = self.origin.is_some_and(|origin| origin != scope.replica.number || !has_all_keys);
-        if may_lack_writes && !self.pass_barrier()? {
+        if may_lack_writes && !self.pass_barrier() {
             return Ok(None);
         }
         if !has_all_keys {
@@ -182,7 +182,7 @@ impl TransactionContext<'_> {
         wanted: Option<&ScanRequest>,
     ) -> Result<Option<KeyListing>, CommandError> {
         let cluster = scope.cluster;
-        let Some(listed) = self.wait_for(|| list_cluster(cluster, keys, wanted))? else { return Ok(None) };
+        let Some(listed) = self.wait_for(|| list_cluster(cluster, keys, wanted)) else { return Ok(None) };
         // As NOQUORUM, it would say that the whole script has had no effect.
         let mut listing = listed.map_err(|error| CommandError::text(format!("ERR cannot list keys: {error}")))?;
         self.count_listed(listing.keys.iter().map(|(key, _)| key.len() + ENTRY_BYTES).sum())?;

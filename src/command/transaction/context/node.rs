@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use crate::codec::Protocol;
@@ -18,6 +17,7 @@ use crate::coordinator::{RunScope, ScriptCall, ScriptCode};
 use crate::database::Database;
 use crate::handler::Interruption;
 use crate::pubsub::Message;
+use crate::task::block_on;
 use crate::version::Version;
 
 use super::TransactionContext;
@@ -92,7 +92,7 @@ impl<'a> TransactionContext<'a> {
         let at_once = (!asks_others).then(|| serve().as_mut().poll(&mut Context::from_waker(Waker::noop())));
         let reply = match at_once {
             Some(Poll::Ready(reply)) => Some(reply),
-            Some(Poll::Pending) | None => self.wait_for(serve)?,
+            Some(Poll::Pending) | None => self.wait_for(serve),
         };
         out.extend(reply.unwrap_or_default());
         Ok(())
@@ -107,7 +107,7 @@ impl<'a> TransactionContext<'a> {
     ) -> Result<FoundFunction, CommandError> {
         let node = self.node.and_then(Weak::upgrade).ok_or(CommandError::NotInUpdate("fcall"))?;
         let is_behind = || library.is_some_and(|(name, version)| !node.libraries().has(name, *version));
-        if is_behind() && (self.wait_for(|| node.catch_up_on_libraries())?.is_none() || is_behind()) {
+        if is_behind() && (self.wait_for(|| node.catch_up_on_libraries()).is_none() || is_behind()) {
             return Err(CommandError::text("TRYAGAIN the function's library has not reached the node of its keys yet"));
         }
         node.libraries().find(name).ok_or(CommandError::text(FUNCTION_NOT_FOUND))
@@ -115,23 +115,23 @@ impl<'a> TransactionContext<'a> {
 
     /// How many subscribers of other nodes would get a message. To ask for their numbers may stop the run. A node that does
     /// not tell counts as one subscriber, since a script may take 0 for proof that nobody listens.
-    pub(super) fn remote_receivers(&mut self, message: Message<'_>) -> Result<usize, CommandError> {
-        let Some(node) = self.node.and_then(Weak::upgrade) else { return Ok(0) };
+    pub(super) fn remote_receivers(&mut self, message: Message<'_>) -> usize {
+        let Some(node) = self.node.and_then(Weak::upgrade) else { return 0 };
         let mut receivers = node.remote_receivers(message);
         if receivers.unknown_nodes > 0 && !std::mem::replace(&mut self.has_asked_for_subscribers, true) {
-            self.wait_for(|| node.follow_subscribers())?;
+            self.wait_for(|| node.follow_subscribers());
             receivers = node.remote_receivers(message);
         }
-        Ok(receivers.known + receivers.unknown_nodes)
+        receivers.known + receivers.unknown_nodes
     }
 
     /// Waits, once in a run, until the client's earlier writes have reached all their replicas. False: the run is stopped.
-    pub(super) fn pass_barrier(&mut self) -> Result<bool, CommandError> {
+    pub(super) fn pass_barrier(&mut self) -> bool {
         let Some(node) = self.node.filter(|_| !self.has_passed_barrier).and_then(Weak::upgrade) else {
-            return Ok(true);
+            return true;
         };
-        self.has_passed_barrier = self.wait_for(|| node.wait_for_writes())?.is_some();
-        Ok(self.has_passed_barrier)
+        self.has_passed_barrier = self.wait_for(|| node.wait_for_writes()).is_some();
+        self.has_passed_barrier
     }
 
     /// Shows a slow call of a function in FUNCTION STATS, until the result is dropped.
@@ -157,25 +157,12 @@ impl<'a> TransactionContext<'a> {
     }
 
     /// Blocks the thread until other nodes have answered. `None`: the run is stopped, because it has no time for that.
-    pub(super) fn wait_for<T: Send, F: Future<Output = T>>(
-        &mut self,
-        begin: impl FnOnce() -> F + Send,
-    ) -> Result<Option<T>, CommandError> {
-        let (runtime, time_left) = (Handle::current(), self.time_left());
-        let wait = || runtime.block_on(async { timeout(time_left, begin()).await.ok() });
-        // This thread may be driving the update's round, and a runtime cannot be entered twice.
-        let on_other_thread = || {
-            std::thread::scope(|threads| {
-                let thread = std::thread::Builder::new().spawn_scoped(threads, wait)?;
-                Ok::<_, std::io::Error>(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-            })
-        };
-        let result = self.may_block().then(on_other_thread).transpose();
-        let result =
-            result.map_err(|error| CommandError::text(format!("ERR cannot ask other nodes: {error}")))?.flatten();
+    pub(super) fn wait_for<F: Future>(&mut self, begin: impl FnOnce() -> F) -> Option<F::Output> {
+        let time_left = self.time_left();
+        let result = if self.may_block() { block_on(timeout(time_left, begin())).ok() } else { None };
         if result.is_none() {
             self.time_out();
         }
-        Ok(result)
+        result
     }
 }
