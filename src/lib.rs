@@ -30,7 +30,7 @@ pub mod database;
 mod deprecated;
 pub mod disk;
 pub mod flush;
-mod fsync;
+pub mod fsync;
 pub mod glob;
 pub mod handler;
 mod health;

@@ -32,6 +32,8 @@ mod large_values;
 mod members;
 #[path = "quorum/one_round.rs"]
 mod one_round;
+#[path = "quorum/probed_engine.rs"]
+mod probed_engine;
 #[path = "quorum/read_repair.rs"]
 mod read_repair;
 #[path = "quorum/reads.rs"]
@@ -69,7 +71,7 @@ use ringkv::time::UnixMs;
 use ringkv::version::{Incarnation, Version};
 use tokio::time::{Instant, timeout};
 
-use support::cluster::{ClientReply, Setup, TestCluster, encoded, index, slot, update, write};
+use support::cluster::{ClientReply, Setup, TestCluster, encoded, index, slot, write};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -115,11 +117,4 @@ fn next_version(cluster: &TestCluster, node: usize) -> Version {
     let node = cluster.node(node);
     let replica = node.replica();
     Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation())
-}
-
-/// The reply of `node` to a request of the peer `from`.
-fn ask(cluster: &TestCluster, from: usize, node: usize, request: PeerRequest<'_>) -> Vec<u8> {
-    let (node, mut out) = (cluster.node(node), Vec::new());
-    node.local().serve(index(from), request, None, node.replica().wall.now(), &mut out);
-    out
 }

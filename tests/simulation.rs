@@ -33,16 +33,14 @@ mod large_transaction_scenarios;
 mod member_scenarios;
 #[path = "simulation/mutations.rs"]
 mod mutations;
-#[path = "harness/ports.rs"]
-mod ports;
 #[path = "simulation/recorded_delta_scenarios.rs"]
 mod recorded_delta_scenarios;
 #[path = "simulation/runner.rs"]
 mod runner;
 #[path = "simulation/scenario.rs"]
 mod scenario;
-#[path = "simulation/session_scenarios.rs"]
-mod session_scenarios;
+#[path = "simulation/sessions/mod.rs"]
+mod sessions;
 #[path = "simulation/shared_key_scenarios.rs"]
 mod shared_key_scenarios;
 #[path = "simulation/shared_keys.rs"]
@@ -66,6 +64,10 @@ use runner::SeedResult;
 const SEEDS: u64 = 400;
 /// The themes of shared keys get one further seed for so many of these.
 const SEEDS_PER_SHARED_KEYS_SEED: u64 = 4;
+/// The same for the themes of sessions.
+const SEEDS_PER_SESSIONS_SEED: u64 = 8;
+/// The seeds of each family of themes that run twice.
+const REPEATED_SEEDS: u64 = 12;
 
 fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
@@ -107,6 +109,7 @@ fn promises_hold_under_random_faults() {
     run_seeds(requested_themes(), count);
     if requested_themes().is_empty() {
         run_seeds(&[theme::SHARED_KEYS], count / SEEDS_PER_SHARED_KEYS_SEED);
+        run_seeds(&[theme::SESSIONS], count / SEEDS_PER_SESSIONS_SEED);
     }
 }
 
@@ -153,8 +156,12 @@ fn seeds_that_have_found_bugs_pass() {
 
 #[test]
 fn a_seed_is_reproducible() {
-    for seed in 0..8 {
-        let (once, again) = (runner::run(seed), runner::run(seed));
-        assert_eq!(once.history, again.history);
+    for themes in [&[][..], &[theme::SHARED_KEYS], &[theme::SESSIONS]] {
+        theme::select_themes(themes);
+        for seed in 0..env_number("RINGKV_SIM_SEEDS").unwrap_or(REPEATED_SEEDS) {
+            let [once, again] = [seed; 2].map(|seed| runner::run(seed).history);
+            let difference = once.lines().zip(again.lines()).find(|(once, again)| once != again);
+            assert!(once == again, "seed {seed} of {themes:?}: {difference:#?}");
+        }
     }
 }

@@ -76,7 +76,7 @@ impl ServeArguments {
         config: Option<&Path>,
         unsaved: Unsaved,
     ) -> Result<ServeOptions, Failure> {
-        let saved = AddressFile::load(dir, topology.node()).map_err(failure)?;
+        let saved = AddressFile::load(&dir.to_owned(), topology.node()).map_err(failure)?;
         let state = topology.state.with_moves(&saved.as_ref().map(|saved| saved.members.clone()).unwrap_or_default());
         let member = state.member(topology.node()).ok_or_else(|| failure("the directory names no member"))?;
         let (id, announced) = (NodeId::from(member.name.as_str()), &member.address);

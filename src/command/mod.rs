@@ -61,7 +61,7 @@ pub use metrics::{Metrics, SlowLog, Statistics};
 pub use pubsub::subscriber::SubscriptionCounts;
 pub use scripting::barrier::Barriers;
 pub use scripting::functions::{Libraries, LibrariesError};
-pub use server::Server;
+pub use server::{Server, ServerOptions};
 pub use updates::{Commands, parse_update, reply_of, run_in_order};
 
 pub(crate) use acl::{confirm_peer, replicate_users};

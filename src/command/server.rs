@@ -1,13 +1,15 @@
 //! The parts of a node that commands work with.
 
+use std::hash::BuildHasher;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{NodeConfig, ServerConfig};
-use crate::coordinator::{ConsistentHashingKvStore, UpdateEngine};
+use crate::coordinator::{ConsistentHashingKvStore, Executor, UpdateEngine};
 use crate::node::Node;
+use crate::peer::NodeCommunicator;
 use crate::replica::Replica;
 use crate::script::ScriptCache;
 use crate::time::UnixMs;
@@ -74,11 +76,65 @@ pub struct Server {
     pub port: u16,
 }
 
+/// What a [`Server`] is started with. Each field becomes the one of the same name.
+#[expect(missing_docs, reason = "the fields are described there")]
+pub struct ServerOptions {
+    pub node_config: NodeConfig,
+    pub settings: ServerConfig,
+    pub config_file: Option<PathBuf>,
+    pub tls: Option<Arc<Tls>>,
+    pub port: u16,
+}
+
 impl Server {
+    /// The server around `node`, without clients and without background work.
+    pub(crate) fn new(
+        node: Arc<Node>,
+        peers: Arc<dyn NodeCommunicator>,
+        executor: Arc<dyn Executor>,
+        runtime_config: RuntimeConfig,
+        options: ServerOptions,
+    ) -> Self {
+        let ServerOptions { node_config, settings, config_file, tls, port } = options;
+        let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&node), peers));
+        Self {
+            replica: Arc::clone(&node.replica),
+            updates: Arc::new(UpdateEngine::new(Arc::clone(&coordinator), executor)),
+            coordinator,
+            started_at: node.replica.machine_time(),
+            run_id: run_id(&node.replica),
+            clients: Clients::new(node.replica.number),
+            node,
+            node_config,
+            port,
+            runtime_config,
+            settings,
+            config_file,
+            tls,
+            query_buffers: QueryBuffers::default(),
+            pause: Pause::default(),
+            barriers: Barriers::default(),
+            shutdown: CancellationToken::new(),
+            rejected_peers: RejectedPeers::default(),
+            sentinel: OnceLock::new(),
+            statistics: Statistics::default(),
+            scripts: ScriptCache::default(),
+            libraries: Arc::default(),
+            metrics: Metrics::default(),
+        }
+    }
+
     /// The users that this node knows.
     #[inline]
     #[must_use]
     pub fn users(&self) -> &Arc<Users> {
         &self.runtime_config.users
     }
+}
+
+/// The run id of this process: 40 hexadecimal digits, as in Redis.
+fn run_id(replica: &Replica) -> String {
+    let seed = foldhash::fast::RandomState::default();
+    let part = |salt: u64| seed.hash_one((salt, replica.incarnation().get(), std::process::id()));
+    format!("{:016x}{:016x}{:08x}", part(0), part(1), part(2) >> 32)
 }

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio_util::codec::Decoder;
-use tokio_util::sync::CancellationToken;
 
 use crate::codec::{DecodeLimits, RequestDecoder, Requests};
 use crate::command::Commands;
 use crate::config::{ClusterConfig, NodeConfig, Secret, ServerConfig};
-use crate::coordinator::{ConsistentHashingKvStore, Outcomes, UpdateEngine};
+use crate::coordinator::Outcomes;
 use crate::node::Node;
 use crate::peer::{Exchange, LinkState, LinkStatus, NodeCommunicator, PeerMessage};
 use crate::replica::Replica;
@@ -20,8 +19,8 @@ use crate::time::{UnixMs, WallClock};
 use crate::version::Incarnation;
 
 use super::{
-    Client, Clients, DeferredCommand, DeferredContext, Flow, Invocation, KillToken, Pause, RejectedPeers, RequestBatch,
-    RuntimeConfig, Server, SessionState, Statistics, dispatch,
+    Client, DeferredCommand, DeferredContext, Flow, Invocation, KillToken, RequestBatch, RuntimeConfig, Server,
+    ServerOptions, SessionState, dispatch,
 };
 
 /// The time of commands, unless a test sets another.
@@ -192,7 +191,7 @@ impl TestBench {
 }
 
 /// A cluster of three with N=3, W=2 and a secret.
-pub(super) fn three_nodes() -> ClusterConfig {
+fn three_nodes() -> ClusterConfig {
     let node = |number| NodeConfig {
         id: NodeId::from(format!("node-{number}").as_str()),
         addr: format!("127.0.0.1:700{number}"),
@@ -208,34 +207,16 @@ pub(super) fn three_nodes() -> ClusterConfig {
 }
 
 /// The server around a replica, without any background work.
-pub(super) fn server_of(replica: Replica, peers: Arc<dyn NodeCommunicator>) -> Server {
+fn server_of(replica: Replica, peers: Arc<dyn NodeCommunicator>) -> Server {
     let node_config = replica.config.nodes[replica.number.as_usize()].clone();
     let node = Arc::new(Node::new(replica));
-    let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&node), peers));
+    let settings = ServerConfig::default();
+    let runtime_config = RuntimeConfig::new(&settings);
+    let options = ServerOptions { node_config, settings, config_file: None, tls: None, port: 7001 };
     Server {
-        replica: Arc::clone(&node.replica),
-        updates: Arc::new(UpdateEngine::new(Arc::clone(&coordinator), Arc::new(Commands::default()))),
-        coordinator,
-        settings: ServerConfig::default(),
-        runtime_config: RuntimeConfig::new(&ServerConfig::default()),
-        config_file: None,
-        tls: None,
-        clients: Clients::default(),
-        query_buffers: super::QueryBuffers::default(),
-        pause: Pause::default(),
-        barriers: super::Barriers::default(),
-        shutdown: CancellationToken::new(),
-        rejected_peers: RejectedPeers::default(),
-        sentinel: std::sync::OnceLock::new(),
-        statistics: Statistics::default(),
-        scripts: crate::script::ScriptCache::default(),
-        libraries: Arc::default(),
-        metrics: super::Metrics::default(),
         started_at: UnixMs(NOW.0 - UPTIME_MS),
-        node,
-        node_config,
         run_id: "0123456789".repeat(4),
-        port: 7001,
+        ..Server::new(node, peers, Arc::new(Commands::default()), runtime_config, options)
     }
 }
 

@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::{Directory, File};
+use crate::fsync::SmallFiles;
 
 /// A simulated directory. Its clones are the same directory.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct SimulatedDirectory(Arc<Mutex<State>>);
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 struct State {
     /// All files that were ever created.
     contents: Vec<Contents>,
@@ -24,7 +26,7 @@ struct State {
     changes_left: Option<usize>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 struct Contents {
     bytes: Vec<u8>,
     synced: usize,
@@ -148,6 +150,31 @@ impl Directory for SimulatedDirectory {
             state.synced_names.clone_from(&state.names);
             Some(())
         })
+    }
+}
+
+impl SmallFiles for SimulatedDirectory {
+    fn path(&self) -> &Path {
+        Path::new("simulated")
+    }
+
+    fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        let state = self.0.lock();
+        Ok(state.names.get(name).map(|&index| state.contents[index].bytes.clone()))
+    }
+
+    fn replace_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        self.change(|state| {
+            state.names.insert(name.to_owned(), state.contents.len());
+            state.contents.push(Contents { bytes: bytes.to_vec(), synced: bytes.len(), given_up: 0..0 });
+            Some(())
+        })?;
+        self.sync()
+    }
+
+    fn remove_file(&self, name: &str) -> io::Result<()> {
+        self.change(|state| Some(state.names.remove(name)))?;
+        self.sync()
     }
 }
 

@@ -1,14 +1,11 @@
-//! What links need from the node that they serve: its part in the handshake, and what it does with requests.
+//! What links need from the node that they serve: its part in the handshake, and what it learns of its peers.
 
 use std::time::Duration;
-
-use tokio::time::Instant;
 
 use super::Node;
 use crate::clock::latest_possible;
 use crate::peer::{
-    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerRequest, PeerResponse, ReplyHold,
-    Watermark, check_compatible,
+    BASE_PROTOCOL, HandshakeError, Hello, HelloReply, LinkState, LocalNode, PeerResponse, Watermark, check_compatible,
 };
 use crate::replica::MissedWrites;
 use crate::ring::{NodeId, NodeNumber};
@@ -106,21 +103,6 @@ impl LocalNode for Node {
 
     fn watermark(&self) -> Watermark {
         self.replica.watermark()
-    }
-
-    fn reply_hold(&self) -> Option<ReplyHold> {
-        self.persistence.hold_replies(Instant::now())
-    }
-
-    fn handle(&self, from: NodeNumber, request: PeerRequest<'_>, out: &mut Vec<u8>) {
-        match self.membership.is_active().then(|| self.membership.fence(from, &request)).transpose() {
-            Ok(_admission) => match self.serve(from, request, None, self.replica.wall.now(), out) {
-                None => {}
-                Some(super::Unanswered::LargeRecord(_, large)) => large.encode(out),
-                Some(_) => crate::codec::reply::error(out, "ERR only a session serves this request"),
-            },
-            Err(refusal) => refusal.encode(out),
-        }
     }
 
     fn message_unacked(&self, peer: NodeNumber, response: PeerResponse) {

@@ -5,9 +5,8 @@
 //! has come with that one, it is in force, and the former password opens nothing any more.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::checksum::{self, Damaged};
 use crate::config::{ClusterConfig, Secret};
-use crate::fsync::{remove_file, replace_file};
+use crate::fsync::SmallFiles;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
 use crate::task;
@@ -48,9 +47,13 @@ impl PasswordChange {
     }
 
     /// Puts the secret that `directory` keeps in force, before any link is up, and returns it.
-    pub(crate) fn restore(&self, directory: &Path, state: &ClusterState) -> Result<Option<Secret>, SecretFileError> {
-        let path = directory.join(FILE);
-        let kept = read(&path).map_err(|reason| SecretFileError { path, reason })?;
+    pub(crate) fn restore(
+        &self,
+        directory: &dyn SmallFiles,
+        state: &ClusterState,
+    ) -> Result<Option<Secret>, SecretFileError> {
+        let path = directory.path().join(FILE);
+        let kept = read(directory).map_err(|reason| SecretFileError { path, reason })?;
         if let Some((kept, configured)) = kept.as_ref().zip(self.configured(state))
             && kept != configured
         {
@@ -87,7 +90,7 @@ impl PasswordChange {
     /// `kept` is what the file holds, and `password` is the node's `requirepass`.
     pub(crate) async fn run(
         &self,
-        directory: PathBuf,
+        directory: Arc<dyn SmallFiles>,
         mut kept: Option<Secret>,
         password: Option<Secret>,
         state: impl Fn() -> Arc<ClusterState>,
@@ -127,19 +130,16 @@ impl PasswordChange {
     }
 }
 
-fn read(path: &Path) -> io::Result<Option<Secret>> {
-    let file = match fs::read(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        read => read?,
-    };
+fn read(directory: &dyn SmallFiles) -> io::Result<Option<Secret>> {
+    let Some(file) = directory.read_file(FILE)? else { return Ok(None) };
     let secret = checksum::verify(LABEL, &file).and_then(|content| content.ok_or(Damaged)).map_err(io::Error::other)?;
     Ok(Some(Secret::new(str::from_utf8(secret).map_err(io::Error::other)?.to_owned())))
 }
 
-async fn write(directory: PathBuf, secret: Option<Secret>) -> io::Result<()> {
+async fn write(directory: Arc<dyn SmallFiles>, secret: Option<Secret>) -> io::Result<()> {
     let write = move || match secret {
-        Some(secret) => replace_file(&directory, FILE, &checksum::prepend(LABEL, secret.reveal().as_bytes())),
-        None => remove_file(&directory, FILE),
+        Some(secret) => directory.replace_file(FILE, &checksum::prepend(LABEL, secret.reveal().as_bytes())),
+        None => directory.remove_file(FILE),
     };
     task::spawn_blocking(write).await?
 }

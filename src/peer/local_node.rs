@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use super::{HandshakeError, Hello, HelloReply, LinkState, PeerRequest, PeerResponse, Watermark};
+use super::{HandshakeError, Hello, HelloReply, LinkState, PeerResponse, Watermark};
 use crate::ring::{NodeId, NodeNumber};
 
 /// The node that a communicator belongs to. The links' tasks call these methods, so none of them may block.
@@ -47,14 +47,6 @@ pub trait LocalNode: Send + Sync + 'static {
 
     /// This node's watermark. A link sends it before the requests.
     fn watermark(&self) -> Watermark;
-
-    /// What the replies to requests that were carried out just now have to wait for, if anything.
-    fn reply_hold(&self) -> Option<ReplyHold> {
-        None
-    }
-
-    /// Carries out one request of `from` and appends exactly one reply to `out`.
-    fn handle(&self, from: NodeNumber, request: PeerRequest<'_>, out: &mut Vec<u8>);
 
     /// Takes back a message of which `peer` may have missed requests, if the sender asked for that with
     /// [`PeerMessage::return_unacked`](super::PeerMessage::return_unacked) and no longer waits for the response. Called once per message.

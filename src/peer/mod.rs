@@ -50,17 +50,19 @@ mod transport;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 pub use exchange::{Exchange, LinkFault, PeerResponse};
 pub use greeting::announcement::{Announcement, SignedAnnouncement};
 pub use greeting::dialback::{Dialback, DialbackAnswer, DialbackKey, DialbackQuestion};
-pub use greeting::handshake::{HandshakeError, check_compatible, reply_to_hello};
+pub use greeting::handshake::{HandshakeError, check_compatible};
 pub use greeting::hello::{HELLO_COMMAND, Hello};
 pub use greeting::hello_reply::HelloReply;
 pub use greeting::history::History;
 pub(crate) use greeting::probe::check_members;
 pub use greeting::secret_proof::HandshakeResponder;
-pub use in_memory::{FaultRates, InMemoryCommunicator, InMemoryNetwork};
+pub use in_memory::{FaultRates, InMemoryCommunicator, InMemoryNetwork, MemorySocket};
 pub use local_node::{LocalNode, ReplyHold, UserDirectory};
 pub use messages::batched_writes::BatchedWrite;
 pub use messages::conditional_writes::ConditionalWrite;
@@ -96,6 +98,11 @@ use crate::version::Incarnation;
 
 /// How this node talks to its peers.
 pub trait NodeCommunicator: Send + Sync + 'static {
+    /// Keeps all links up, in tasks of `tracker` that end with `cancel`. To be called once.
+    fn start(&self, tracker: &TaskTracker, cancel: &CancellationToken) {
+        let _ = (tracker, cancel);
+    }
+
     /// Queues a message for `to` before it returns, so messages arrive in the order of the calls. The future returns
     /// the response, in time whatever the peer does: see the module's text. The limit on queued bytes refuses a message
     /// for what is queued before it, not for its own size.

@@ -1,35 +1,15 @@
-//! The start of a node in a cluster that has changed, and what a change means for its clients.
+//! What a change of the members means for the process and its clients.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::ServeError;
 use crate::command::Server;
-use crate::config::{ClusterConfig, ServerConfig};
-use crate::ring::NodeNumber;
-use crate::topology::TopologyFile;
 
 /// For how many seconds a node that keeps no slots any more goes on serving its clients, unless `--drain` says otherwise.
 const DRAIN_SECONDS: u32 = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The epoch in the directory of a node of cluster.toml, if the cluster has ever changed.
-pub(super) fn saved_topology(
-    cluster: &ClusterConfig,
-    node: NodeNumber,
-    settings: &ServerConfig,
-) -> Result<Option<TopologyFile>, ServeError> {
-    let Some(disk) = settings.disk() else { return Ok(None) };
-    match TopologyFile::load(&disk.dir).map_err(ServeError::Topology)? {
-        Some(file) if !file.is_of(cluster, node) => Err(ServeError::Topology(format!(
-            "the directory {0} is of another node or cluster; start that node with `ringkv --dir {0}`, or this one with its own directory",
-            disk.dir.display()
-        ))),
-        file => Ok(file),
-    }
-}
 
 /// Gets the open files for the links of members that join, until the future is dropped.
 pub(super) async fn reserve_files_for_new_members(server: Arc<Server>) {

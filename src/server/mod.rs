@@ -1,6 +1,8 @@
-//! The node as a process: builds and connects the parts, accepts connections, and shuts down.
+//! The node as a process: gives an [`Instance`] its ports, its threads and its directory, and stops it on a signal.
 
 mod accept;
+mod directory;
+mod instance;
 mod log;
 mod membership;
 mod memory;
@@ -14,40 +16,30 @@ mod supervisor;
 mod tests;
 mod workers;
 
-use std::future::Future;
-use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock, Weak};
-use std::time::Instant;
+use std::sync::Arc;
 
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::cli::ServeOptions;
-use crate::command::{
-    Barriers, Clients, Commands, KillToken, Libraries, LibrariesError, Metrics, Pause, QueryBuffers, RejectedPeers,
-    RuntimeConfig, Server, Statistics, UsersError, apply_settings, replicate_functions, replicate_users,
-    start_notifications, track_remote_keys, wake_clients,
-};
-use crate::config::{DiskConfig, ServerConfig};
-use crate::coordinator::{ConsistentHashingKvStore, UpdateEngine, run_eviction, run_field_expiry};
-use crate::disk::{LockedDirectory, OpenError, Writer, warn_of_redis_files};
+use crate::command::{KillToken, LibrariesError, Server, ServerOptions, UsersError};
+use crate::config::ServerConfig;
+use crate::disk::{OpenError, warn_of_redis_files};
 use crate::http;
 use crate::node::addresses::announce::Announcer;
-use crate::node::history::cluster_id;
-use crate::node::{self, DiskThread, Node, SecretFileError, janitor};
-use crate::peer::{LinkOptions, LocalNode, RespCommunicator};
-use crate::replica::Replica;
+use crate::node::{DiskThread, Node, SecretFileError};
+use crate::peer::{HandshakeError, LinkOptions, LocalNode, Release, RespCommunicator, check_members};
+use crate::replica::FastPaths;
 use crate::ring::NodeNumber;
-use crate::script::ScriptCache;
 use crate::task;
 use crate::time::WallClock;
 use crate::tls::{Tls, TlsError};
-use crate::topology::TopologyFile;
 
 use accept::{Listeners, SentinelPort};
+pub use directory::NodeDirectory;
+use directory::saved_topology;
+pub use instance::{Instance, InstanceOptions};
 use signals::{IgnoredSignals, StopSignals};
 use supervisor::Supervisor;
 use workers::Workers;
@@ -67,7 +59,7 @@ pub enum ServeError {
     },
     /// A member runs a release that this one does not talk to.
     #[error("not started, and the directory is unchanged: {0}")]
-    Member(#[from] crate::peer::HandshakeError),
+    Member(#[from] HandshakeError),
     /// The certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -143,207 +135,105 @@ pub struct RunningNode {
     pub server: Arc<Server>,
     /// The address that it listens on.
     pub address: SocketAddr,
-    /// The listener and the sessions. They end first, since running commands still need the links.
-    sessions: TaskTracker,
+    instance: Instance,
     /// Closes all ports, and the connections to those of HTTP and Sentinel.
     stop_listeners: KillToken,
-    stop_sessions: KillToken,
-    /// The links and background work, which end last.
-    tasks: TaskTracker,
-    stop_tasks: CancellationToken,
     /// It ends when nothing changes the store any more.
     disk_thread: Option<DiskThread>,
 }
 
 impl RunningNode {
-    /// Builds the parts and starts them. Must be called within a runtime.
+    /// Opens the ports and the directory, and starts an [`Instance`] on them. Must be called within a runtime.
     ///
     /// # Errors
     /// [`ServeError::Bind`] if the address cannot be bound.
     pub async fn start(options: ServeOptions) -> Result<Self, ServeError> {
         let ServeOptions { cluster, node: index, server: mut settings, config_file, joined, seeds, .. } = options;
-        let (mut own, saved) = match joined {
+        let (node_config, joined) = match joined {
             Some(joined) => (joined.node, Some(joined.topology)),
-            None => (cluster.nodes[index.as_usize()].clone(), membership::saved_topology(&cluster, index, &settings)?),
+            None => (cluster.nodes[index.as_usize()].clone(), None),
         };
         let tls = settings.tls().map(Tls::new).transpose()?.map(Arc::new);
-        if let Some(disk) = settings.disk() {
+        if let Some(dir) = &settings.dir {
+            let saved = if joined.is_some() { joined.clone() } else { saved_topology(dir, &cluster, index)? };
             let tls = if settings.tls_replication { tls.clone() } else { None };
-            crate::peer::check_members(&disk.dir, &cluster, saved.as_ref(), index, tls).await?;
+            check_members(dir, &cluster, saved.as_ref(), index, tls).await?;
         }
-        let runtime_config = RuntimeConfig::new(&settings);
-        let listeners = Listeners::of_node(&own, &settings).await?;
+        let listeners = Listeners::of_node(&node_config, &settings).await?;
         let address = listeners.local_addr()?;
         let http_listener = bind_http(&mut settings).await?;
-        let wall = WallClock::System;
-        let replica = Replica::new(cluster, index, wall.clone()).with_hint_bytes_max(settings.hint_bytes_max);
-        let (local, writer) = restore(replica, saved, settings.disk())?;
-        let (replica, local) = (Arc::clone(&local.replica), Arc::new(local));
-        // Users and libraries are read only from a directory that has been locked and accepted.
-        let has_peers = replica.topology.members().len() > 1;
-        runtime_config.users.load(&replica.config, settings.disk().map(|disk| disk.dir).as_deref(), has_peers)?;
-        let libraries = Arc::<Libraries>::default();
-        settings.disk().map(|disk| libraries.load(&disk.dir)).transpose()?;
-        let password_change = password_change(&local, &settings)?;
-        local.memory.set_limit(settings.maxmemory);
-        own_address::start(&local, &mut own, address, &settings, &seeds)?;
-        let link_options = LinkOptions {
-            tls: tls.clone().filter(|_| settings.tls_replication),
-            users: Some(runtime_config.users.clone()),
-            ..LinkOptions::new(replica.config.request_timeout(), wall.clone())
+        let options = InstanceOptions {
+            cluster,
+            number: index,
+            clock: WallClock::System,
+            release: Release::CURRENT,
+            fast_paths: FastPaths::ALL,
+            joined,
+            directory: settings.disk().map(NodeDirectory::lock).transpose()?,
+            server: ServerOptions { node_config, settings, config_file, tls, port: address.port() },
         };
-        let peers = Arc::new(communicator(&local, &link_options));
-        let directory = settings.disk().map(|disk| disk.dir);
-        let announcer = Announcer::new(Arc::clone(&local), peers.clone(), link_options, seeds, directory);
-        let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&local), writer)).transpose()?;
-        let coordinator = Arc::new(ConsistentHashingKvStore::new(Arc::clone(&local), peers.clone()));
-        let clients = Clients::new(index);
-        let server = Arc::new_cyclic(|server| Server {
-            replica: Arc::clone(&replica),
-            updates: Arc::new(UpdateEngine::new(
-                Arc::clone(&coordinator),
-                Arc::new(Commands::of_server(Weak::clone(server))),
-            )),
-            coordinator,
-            node: local,
-            node_config: own,
-            started_at: wall.now(),
-            run_id: run_id(&replica),
-            port: address.port(),
-            runtime_config,
-            settings,
-            config_file,
-            tls,
-            clients,
-            query_buffers: QueryBuffers::default(),
-            pause: Pause::default(),
-            barriers: Barriers::default(),
-            shutdown: CancellationToken::new(),
-            rejected_peers: RejectedPeers::default(),
-            sentinel: OnceLock::new(),
-            statistics: Statistics::default(),
-            scripts: ScriptCache::default(),
-            libraries,
-            metrics: Metrics::default(),
-        });
-        server.runtime_config.reserve_open_files(server.coordinator.replica.topology.members().len() - 1)?;
-        apply_settings(&server);
+        let (instance, writer) = Instance::new(options, |node, options, link_options| {
+            own_address::start(node, &mut options.node_config, address, &options.settings, &seeds)?;
+            Ok(communicator(node, link_options))
+        })?;
+        let server = Arc::clone(&instance.server);
+        let disk_thread = writer.map(|writer| DiskThread::spawn(Arc::clone(&server.node), writer)).transpose()?;
+        server.runtime_config.reserve_open_files(server.replica.topology.members().len() - 1)?;
         let sentinel_port = SentinelPort::open(&server).await?;
         log_startup(&server, address);
-        let node = Self {
-            server,
-            address,
-            sessions: TaskTracker::new(),
-            stop_listeners: KillToken::default(),
-            stop_sessions: KillToken::default(),
-            tasks: TaskTracker::new(),
-            stop_tasks: CancellationToken::new(),
-            disk_thread,
-        };
-        peers.start(&node.tasks, &node.stop_tasks);
-        node.start_tasks(listeners);
-        node.spawn_background(announcer.run());
-        if let Some(work) = password_change {
-            node.spawn_background(work);
-        }
-        node.sessions.spawn(task::boxed(sentinel_port.serve(node.stop_listeners.clone())));
-        if let Some(listener) = http_listener {
-            let server = Arc::clone(&node.server);
-            node.sessions.spawn(task::boxed(http::serve(
-                server,
-                listener,
-                node.sessions.clone(),
-                node.stop_listeners.clone(),
-            )));
-        }
+        instance.start();
+        let node = Self { server, address, instance, stop_listeners: KillToken::default(), disk_thread };
+        node.start_tasks(seeds);
+        node.serve_ports(listeners, sentinel_port, http_listener);
         // Testcontainers and other tools wait for these words of Redis, some of them with the star.
         tracing::info!("* Ready to accept connections");
         Ok(node)
     }
 
-    fn start_tasks(&self, listeners: Listeners) {
-        let (workers, incoming) = Workers::new(self.server.settings.worker_threads, self.sessions.clone());
-        self.spawn_background(start_notifications(&self.server));
-        self.spawn_background(replicate_functions(Arc::clone(&self.server)));
-        self.spawn_background(incoming.serve());
-        let server = Arc::clone(&self.server);
-        let (stop, stop_sessions) = (self.stop_listeners.clone(), self.stop_sessions.clone());
-        self.sessions.spawn(task::boxed(accept::run(server, listeners, self.sessions.clone(), stop, stop_sessions)));
-        let coordinator = &self.server.coordinator;
-
-        self.spawn_background(janitor::run(Arc::clone(&coordinator.node)));
-        self.spawn_background(cluster_id::run(Arc::clone(&coordinator.node), Arc::clone(&coordinator.peers)));
-        self.spawn_background(wake_clients(Arc::clone(&self.server)));
-        self.spawn_background(Arc::clone(&self.server.updates).run());
-        self.spawn_background(run_eviction(Arc::clone(&self.server.updates)));
-        self.spawn_background(run_field_expiry(Arc::clone(&self.server.updates)));
-        let server = Arc::clone(&self.server);
-        self.spawn_background(async move { server.coordinator.run_read_repair().await });
-        let interval = self.server.settings.anti_entropy_interval();
-        let directory = self.server.settings.disk().map(|disk| disk.dir);
-        self.spawn_background(node::membership::run(
-            Arc::clone(&coordinator.node),
-            Arc::clone(&coordinator.peers),
-            interval,
-            directory,
-        ));
-        self.spawn_background(membership::reserve_files_for_new_members(Arc::clone(&self.server)));
-        self.spawn_background(rates::sample(Arc::clone(&self.server), workers));
-        if let Some(tls) = &self.server.tls {
-            self.spawn_background(Arc::clone(tls).watch_files());
+    /// Starts the background work that is about the machine: its threads, open files, certificates and addresses.
+    fn start_tasks(&self, seeds: Vec<String>) {
+        let Self { server, instance, .. } = self;
+        let (workers, incoming) = Workers::new(server.settings.worker_threads, instance.sessions.clone());
+        instance.spawn_background(incoming.serve());
+        instance.spawn_background(rates::sample(Arc::clone(server), workers));
+        instance.spawn_background(membership::reserve_files_for_new_members(Arc::clone(server)));
+        if let Some(tls) = &server.tls {
+            instance.spawn_background(Arc::clone(tls).watch_files());
         }
-        self.spawn_background(replicate_users(Arc::clone(&self.server)));
-        self.spawn_background(track_remote_keys(Arc::clone(&self.server)));
-        self.spawn_background(accept::close_idle(Arc::clone(&self.server)));
+        let announcer = Announcer::new(
+            Arc::clone(&server.node),
+            Arc::clone(&server.coordinator.peers),
+            instance.link_options.clone(),
+            seeds,
+            server.settings.dir.clone(),
+        );
+        instance.spawn_background(announcer.run());
     }
 
-    /// Runs `work` until the node stops. A panic is logged, since it would go unnoticed for long.
-    fn spawn_background(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.supervise(AbortOnDropHandle::new(tokio::spawn(task::boxed(work))));
-    }
-
-    fn supervise(&self, work: AbortOnDropHandle<()>) {
-        let stop = self.stop_tasks.clone();
-        self.tasks.spawn(task::boxed(async move {
-            if let Some(Err(error)) = stop.run_until_cancelled(work).await {
-                tracing::error!(%error, "background work has ended, which is a bug; restart this node");
-            }
-        }));
-    }
-}
-
-/// The node around `replica`, with what its directory holds, which is locked from now on.
-fn restore(
-    replica: Replica,
-    saved: Option<TopologyFile>,
-    disk: Option<DiskConfig>,
-) -> Result<(Node, Option<Writer>), ServeError> {
-    let (dir, began) = (disk.as_ref().map(|disk| disk.dir.clone()).unwrap_or_default(), Instant::now());
-    let refuse = |source| ServeError::Directory { dir: dir.clone(), source: Box::new(source) };
-    let directory = match disk {
-        Some(config) => Some((Box::new(LockedDirectory::open(&dir).map_err(refuse)?) as _, config)),
-        None => None,
-    };
-    let (node, writer) = Node::restore(replica, saved, directory).map_err(refuse)?;
-    if writer.is_some() {
-        let keys = node.replica.store.counts().live_keys;
-        tracing::info!(dir = %dir.display(), keys, seconds = began.elapsed().as_secs_f64(), "loaded");
-        if keys == 0 {
-            warn_of_redis_files(&dir, node.replica.topology.name(node.replica.number));
+    fn serve_ports(&self, listeners: Listeners, sentinel_port: SentinelPort, http_listener: Option<TcpListener>) {
+        let Instance { server, sessions, stop_sessions, .. } = &self.instance;
+        let stop = &self.stop_listeners;
+        let clients = accept::run(Arc::clone(server), listeners, sessions.clone(), stop.clone(), stop_sessions.clone());
+        sessions.spawn(task::boxed(clients));
+        sessions.spawn(task::boxed(sentinel_port.serve(stop.clone())));
+        if let Some(listener) = http_listener {
+            sessions.spawn(task::boxed(http::serve(Arc::clone(server), listener, sessions.clone(), stop.clone())));
         }
     }
-    Ok((node, writer))
-}
 
-/// Restores the secret of a node with a directory, and returns the work that follows a change of its password.
-fn password_change(
-    node: &Arc<Node>,
-    settings: &ServerConfig,
-) -> Result<Option<impl Future<Output = ()> + use<>>, SecretFileError> {
-    let Some(dir) = settings.dir.clone() else { return Ok(None) };
-    let kept = node.password_change.restore(&dir, &node.membership.state())?;
-    let (node, password) = (Arc::clone(node), settings.requirepass.clone());
-    Ok(Some(async move { node.password_change.run(dir, kept, password, || node.membership.state()).await }))
+    /// Closes the ports, stops the [`Instance`] in order, and waits for the disk.
+    ///
+    /// Returns the error if its data could not be saved.
+    pub async fn stop(self) -> Option<ServeError> {
+        self.stop_listeners.kill();
+        self.instance.stop().await;
+        let error = match self.disk_thread {
+            Some(thread) => thread.stop().await.err(),
+            None => None,
+        };
+        tracing::info!("stopped");
+        error.map(ServeError::NotSaved)
+    }
 }
 
 /// Opens the HTTP port if there is one, and puts a port that the system has chosen into the setting.
@@ -368,16 +258,14 @@ fn communicator(local: &Arc<Node>, options: &LinkOptions) -> RespCommunicator {
     RespCommunicator::new(replica.number, dialled, options, &node)
 }
 
-/// The run id of this process: 40 hexadecimal digits, as in Redis.
-fn run_id(replica: &Replica) -> String {
-    let seed = foldhash::fast::RandomState::default();
-    let part = |salt: u64| seed.hash_one((salt, replica.incarnation().get(), std::process::id()));
-    format!("{:016x}{:016x}{:08x}", part(0), part(1), part(2) >> 32)
-}
-
 /// Logs in one line what has started.
 fn log_startup(server: &Server, address: SocketAddr) {
     let replica = &server.coordinator.replica;
+    if let Some(dir) = &server.settings.dir
+        && replica.store.counts().live_keys == 0
+    {
+        warn_of_redis_files(dir, replica.topology.name(replica.number));
+    }
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         node = %replica.topology.name(replica.number),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
-use super::{RunningNode, ServeError};
+use super::Instance;
 
 /// How long a step may take that waits for running commands or tasks.
 const LONG_STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -14,13 +14,10 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a step checks whether it is done.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-impl RunningNode {
-    /// Stops the node: it accepts no more connections, lets the running commands of its clients and the updates that peers have
-    /// forwarded finish, sends their replies and the last copies of their writes, then ends every task.
-    ///
-    /// Returns the error if its data could not be saved.
-    pub async fn stop(self) -> Option<ServeError> {
-        self.stop_listeners.kill();
+impl Instance {
+    /// Lets the running commands of its clients and the updates that peers have forwarded finish, sends their replies and the
+    /// last copies of their writes, then ends every task. No connection may be made meanwhile.
+    pub async fn stop(&self) {
         wait_for("commands of clients", LONG_STEP_TIMEOUT, self.close_clients()).await;
         wait_for("updates of peers", LONG_STEP_TIMEOUT, self.server.updates.finish_forwarded()).await;
         self.stop_sessions.kill();
@@ -28,12 +25,6 @@ impl RunningNode {
         wait_for("requests to peers", STEP_TIMEOUT, self.drain_links()).await;
         self.stop_tasks.cancel();
         wait_for("tasks", LONG_STEP_TIMEOUT, join(&self.tasks)).await;
-        let error = match self.disk_thread {
-            Some(thread) => thread.stop().await.err(),
-            None => None,
-        };
-        tracing::info!("stopped");
-        error.map(ServeError::NotSaved)
     }
 
     /// Ends the sessions of clients. Those of peers stay, since they bring the results of the updates that this node has forwarded.

@@ -32,7 +32,8 @@ async fn a_session_that_panics_leaves_nothing_of_its_client() {
     let mut theirs = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (ours, _) = listener.accept().await.unwrap();
     let server = Arc::clone(&node.server);
-    let client = server.clients.connect(String::new(), String::new(), server.started_at, 1, &node.stop_sessions);
+    let client =
+        server.clients.connect(String::new(), String::new(), server.started_at, 1, &node.instance.stop_sessions);
     let client = client.unwrap();
 
     let session = session::serve(Arc::clone(&server), Arc::clone(&client), ours, Admission::Open);

@@ -69,13 +69,12 @@ impl Connection {
     /// Registers the socket with the runtime of this thread. If that fails, the runtime of the previous thread keeps
     /// watching the socket, which costs a wake of this thread each time.
     pub(super) fn reregister(&mut self) {
-        let here =
-            || TcpStream::from_std(std::net::TcpStream::from(self.transport.socket().as_fd().try_clone_to_owned()?));
-        match here() {
-            Ok(socket) => *self.transport.socket_mut() = socket,
+        self.kill_waker_registered = false;
+        let Some(socket) = self.transport.socket_mut() else { return };
+        match socket.as_fd().try_clone_to_owned().and_then(|descriptor| TcpStream::from_std(descriptor.into())) {
+            Ok(here) => *socket = here,
             Err(error) => tracing::debug!(%error, "a connection stays with the runtime that it comes from"),
         }
-        self.kill_waker_registered = false;
     }
 
     /// Bytes that were received and not yet decoded.
@@ -156,7 +155,7 @@ impl Connection {
         match &self.transport {
             Transport::Plain(socket) if !piece.is_empty() => socket.try_write(piece).unwrap_or_default(),
             // Once bytes are encrypted, somebody has to wait until the socket has taken them.
-            Transport::Plain(_) | Transport::Tls(_) => 0,
+            Transport::Plain(_) | Transport::Tls(_) | Transport::Memory(_) => 0,
         }
     }
 
@@ -223,7 +222,7 @@ impl Connection {
 
     /// Waits until the socket takes more, for `time` at most. With `limits` it also ends after one read, and returns its size.
     async fn wait_to_write(&mut self, time: Duration, limits: Option<InputLimits<'_>>) -> io::Result<Option<usize>> {
-        let event = poll_fn(|context| match (self.transport.socket().poll_write_ready(context), limits) {
+        let event = poll_fn(|context| match (self.transport.poll_write_ready(context), limits) {
             (Poll::Pending, Some(limits)) => self.poll_read_ahead(context, limits).map_ok(Some),
             (writable, _) => writable.map_ok(|()| None),
         });

@@ -7,6 +7,7 @@
 mod admission;
 mod buffers;
 mod connection;
+mod in_memory;
 mod login;
 mod lookahead;
 mod pending_output;
@@ -44,6 +45,7 @@ use read_ahead::InputLimits;
 use transport::Transport;
 
 pub use admission::{Admission, MAX_CLIENTS_REPLY, PROTECTED_MODE_REPLY};
+pub use in_memory::{inject_request, serve_in_memory};
 pub use tls::{refuse_tls, serve_tls};
 use worker::CurrentWorker;
 pub use worker::{IncomingSessions, Worker};

@@ -1,4 +1,4 @@
-//! The socket of a session, with or without TLS. A plain socket pays one branch for each read and write.
+//! The socket of a session: plain, with TLS, or in memory. A plain socket pays one branch for each read and write.
 
 use std::io::{self, ErrorKind, IoSlice, Write};
 use std::pin::Pin;
@@ -9,27 +9,29 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_util::io::poll_read_buf;
 
+use crate::peer::MemorySocket;
 use crate::tls::ServerStream;
 
-/// The socket of a session, plain or with TLS.
+/// The socket of a session.
 pub(super) enum Transport {
     Plain(TcpStream),
     Tls(Box<ServerStream>),
+    Memory(Box<MemorySocket>),
 }
 
 impl Transport {
-    pub(super) fn socket(&self) -> &TcpStream {
+    /// The socket of the system, if there is one.
+    pub(super) fn socket_mut(&mut self) -> Option<&mut TcpStream> {
         match self {
-            Self::Plain(socket) => socket,
-            Self::Tls(stream) => stream.get_ref().0,
+            Self::Plain(socket) => Some(socket),
+            Self::Tls(stream) => Some(stream.get_mut().0),
+            Self::Memory(_) => None,
         }
     }
 
-    pub(super) fn socket_mut(&mut self) -> &mut TcpStream {
-        match self {
-            Self::Plain(socket) => socket,
-            Self::Tls(stream) => stream.get_mut().0,
-        }
+    /// Waits until [`Self::try_write`] may take more.
+    pub(super) fn poll_write_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.socket_mut().map_or(Poll::Ready(Ok(())), |socket| socket.poll_write_ready(context))
     }
 
     /// Appends what has arrived to `input`.
@@ -38,6 +40,7 @@ impl Transport {
         match self {
             Self::Plain(socket) => poll_read_buf(Pin::new(socket), context, input),
             Self::Tls(stream) => poll_decrypt(stream, context, input),
+            Self::Memory(socket) => poll_read_memory(socket, context, input),
         }
     }
 
@@ -46,6 +49,7 @@ impl Transport {
     pub(super) fn try_write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match self {
             Self::Plain(socket) => socket.try_write_vectored(slices),
+            Self::Memory(socket) => slices.iter().map(|slice| socket.send(slice)).sum(),
             Self::Tls(stream) => {
                 try_flush(stream)?;
                 let count = stream.get_mut().1.writer().write_vectored(slices)?;
@@ -67,6 +71,7 @@ impl Transport {
         match self {
             Self::Plain(socket) => socket.shutdown().await,
             Self::Tls(stream) => stream.shutdown().await,
+            Self::Memory(socket) => socket.shutdown().await,
         }
     }
 }
@@ -82,6 +87,15 @@ fn poll_decrypt(
         Poll::Ready(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => Poll::Ready(Ok(0)),
         read => read,
     }
+}
+
+#[cold]
+fn poll_read_memory(
+    socket: &mut MemorySocket,
+    context: &mut Context<'_>,
+    input: &mut impl BufMut,
+) -> Poll<io::Result<usize>> {
+    poll_read_buf(Pin::new(socket), context, input)
 }
 
 fn try_flush(stream: &mut ServerStream) -> io::Result<()> {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::file::{read_file, replace_file};
 use crate::config::check_announced;
+use crate::fsync::SmallFiles;
 use crate::ring::NodeNumber;
 
 /// The name of the file in a node's directory.
@@ -128,9 +129,9 @@ impl AddressFile {
     ///
     /// # Errors
     /// If it cannot be read.
-    pub fn load(directory: &Path, node: NodeNumber) -> Result<Option<Self>, String> {
+    pub fn load(directory: &dyn SmallFiles, node: NodeNumber) -> Result<Option<Self>, String> {
         let parse = |json: &[u8]| serde_json::from_slice::<Self>(json).map_err(|error| error.to_string());
-        let file = read_file(&directory.join(FILE), parse)
+        let file = read_file(directory, FILE, parse)
             .map_err(|error| format!("{error}; if you delete it, the node learns the addresses from the others"))?;
         Ok(file.filter(|file| file.node == node))
     }
@@ -139,7 +140,7 @@ impl AddressFile {
     ///
     /// # Errors
     /// Those of the file system.
-    pub fn save(&self, directory: &Path) -> std::io::Result<()> {
+    pub fn save(&self, directory: &dyn SmallFiles) -> std::io::Result<()> {
         replace_file(directory, FILE, self)
     }
 }

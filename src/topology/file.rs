@@ -2,17 +2,17 @@
 //! keeps it in its directory.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, Settings};
+use crate::checksum;
 use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret};
+use crate::fsync::SmallFiles;
 use crate::ring::NodeNumber;
 use crate::vec_map::VecMap;
-use crate::{checksum, fsync};
 
 /// The name of the file in a node's directory.
 const FILE: &str = "topology.json";
@@ -137,14 +137,14 @@ impl TopologyFile {
     /// # Errors
     ///
     /// If it cannot be read, or its node is no member any more.
-    pub fn load(directory: &Path) -> Result<Option<Self>, String> {
+    pub fn load(directory: &dyn SmallFiles) -> Result<Option<Self>, String> {
         let advice = "restore it, or let the node join again with an empty directory";
-        let file = read_file(&directory.join(FILE), Self::parse).map_err(|error| format!("{error}; {advice}"))?;
+        let file = read_file(directory, FILE, Self::parse).map_err(|error| format!("{error}; {advice}"))?;
         let Some(file) = file else { return Ok(None) };
         match file.state.has_left(file.node()) {
             true => Err(format!(
                 "the node of {} has left its cluster; use `ringkv join` with an empty directory",
-                directory.display()
+                directory.path().display()
             )),
             false => Ok(Some(file)),
         }
@@ -155,28 +155,26 @@ impl TopologyFile {
     /// # Errors
     ///
     /// Those of the file system.
-    pub fn save(&self, directory: &Path) -> io::Result<()> {
+    pub fn save(&self, directory: &dyn SmallFiles) -> io::Result<()> {
         replace_file(directory, FILE, self)
     }
 }
 
-/// What `parse` makes of the file at `path`, if there is one.
-pub(super) fn read_file<T>(path: &Path, parse: impl Fn(&[u8]) -> Result<T, String>) -> Result<Option<T>, String> {
-    let content = match fs::read(path) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-            return Ok(None);
-        }
-        json => json.map_err(|error| error.to_string()).and_then(|json| {
-            checksum::verify(CHECKSUM_LABEL, &json).map_err(|error| error.to_string())?;
-            parse(&json)
-        }),
-    };
-    content.map(Some).map_err(|reason| format!("cannot read {}: {reason}", path.display()))
+/// What `parse` makes of the file `name`, if there is one.
+pub(super) fn read_file<T>(
+    directory: &dyn SmallFiles,
+    name: &str,
+    parse: impl Fn(&[u8]) -> Result<T, String>,
+) -> Result<Option<T>, String> {
+    let unusable = |reason: String| format!("cannot read {}: {reason}", directory.path().join(name).display());
+    let Some(json) = directory.read_file(name).map_err(|error| unusable(error.to_string()))? else { return Ok(None) };
+    checksum::verify(CHECKSUM_LABEL, &json).map_err(|error| unusable(error.to_string()))?;
+    parse(&json).map(Some).map_err(unusable)
 }
 
 /// Replaces a file by the JSON of the struct `content` with a checksum, durably, and so that only its owner can read it.
-pub(super) fn replace_file(directory: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
+pub(super) fn replace_file(directory: &dyn SmallFiles, name: &str, content: &impl Serialize) -> io::Result<()> {
     // The label has the opening brace, and leaves its string open.
     let fields = serde_json::to_string_pretty(content)?.replacen('{', "\",", 1);
-    fsync::replace_file(directory, name, &checksum::prepend(CHECKSUM_LABEL, fields.as_bytes()))
+    directory.replace_file(name, &checksum::prepend(CHECKSUM_LABEL, fields.as_bytes()))
 }

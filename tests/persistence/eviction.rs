@@ -72,7 +72,7 @@ async fn lfu_keeps_what_was_updated_often_with_or_without_a_change() {
     let cluster = start(3, MaxmemoryPolicy::AllKeysLfu).await;
     fill(&cluster, 0).await;
     for _ in 0..300 {
-        cluster.update_all(0, &["INCR counter", "SETNX lock v"]).await;
+        cluster.call_all(0, &["INCR counter", "SETNX lock v"]).await;
     }
     for round in 1..55 {
         for key in fill(&cluster, round).await {
@@ -88,7 +88,7 @@ async fn volatile_policies_keep_what_is_read_at_one_replica_of_three() {
         let (cluster, value) = (start(3, policy).await, "v".repeat(1_100));
         for round in 0..80 {
             let sets: Vec<_> = (0..10).map(|number| format!("SET k{round}-{number} {value} NX EX 9999")).collect();
-            cluster.update_all(0, &sets.iter().map(String::as_str).collect::<Vec<_>>()).await;
+            cluster.call_all(0, &sets.iter().map(String::as_str).collect::<Vec<_>>()).await;
             for number in (0..5).cycle().take(100) {
                 assert_ne!(cluster.get(2, &format!("k0-{number}")).await, ClientReply::nil(), "{policy}, {round}");
             }
@@ -113,7 +113,7 @@ async fn keys_in_use_stay_with_more_nodes_than_replicas_and_with_unequal_limits(
         cluster.indices().for_each(|node| cluster.node(node).local().memory.set_limit(limits[node] as u64));
         for round in 0..12 {
             let sets: Vec<_> = (0..25).map(|number| format!("SET k{round}-{number} {value} NX EX 9999")).collect();
-            cluster.update_all(0, &sets.iter().map(String::as_str).collect::<Vec<_>>()).await;
+            cluster.call_all(0, &sets.iter().map(String::as_str).collect::<Vec<_>>()).await;
             cluster.sleep_ms(600).await;
             let reads = (0..15).cycle().take(300).map(|number| read(&format!("k0-{number}"))).collect();
             let lost = cluster.batch(1, reads).await.iter().filter(|reply| **reply == ClientReply::nil()).count();
@@ -201,7 +201,7 @@ async fn volatile_policies_evict_only_keys_with_an_expiry_and_then_the_node_is_f
         let cluster = start(3, policy).await;
         let (mut lasting, volatile) = (Vec::new(), [fill(&cluster, 100).await, fill(&cluster, 101).await].concat());
         for (number, key) in volatile.iter().enumerate() {
-            cluster.update(0, &format!("EXPIRE {key} {}", 9_000 - number)).await;
+            cluster.call(0, &format!("EXPIRE {key} {}", 9_000 - number)).await;
         }
         for round in 0..25 {
             lasting.extend(fill(&cluster, round).await);

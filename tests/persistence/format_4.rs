@@ -30,12 +30,12 @@ async fn write_snapshot(cluster: &TestCluster) {
 /// The snapshot has two hashes with expiries. The log has deltas of the large one, and a third hash.
 async fn fill(cluster: &TestCluster) {
     let fields: String = (0..100).flat_map(|number| [format!(" f{number}"), format!(" value-{number}")]).collect();
-    cluster.update(0, &format!("HSETEX large PXAT 9000000000001 FIELDS 100{fields}")).await;
-    cluster.update_all(0, &["HSETEX small PXAT 9000000000002 FIELDS 1 a 1", "PEXPIREAT small 9000000000009"]).await;
+    cluster.call(0, &format!("HSETEX large PXAT 9000000000001 FIELDS 100{fields}")).await;
+    cluster.call_all(0, &["HSETEX small PXAT 9000000000002 FIELDS 1 a 1", "PEXPIREAT small 9000000000009"]).await;
     write_snapshot(cluster).await;
-    cluster.update(0, "HPERSIST large FIELDS 1 f1").await;
-    cluster.update(0, "HPEXPIREAT large 9000000000003 FIELDS 1 f2").await;
-    cluster.update(0, "HSETEX logged PXAT 9000000000004 FIELDS 1 a 1").await;
+    cluster.call(0, "HPERSIST large FIELDS 1 f1").await;
+    cluster.call(0, "HPEXPIREAT large 9000000000003 FIELDS 1 f2").await;
+    cluster.call(0, "HSETEX logged PXAT 9000000000004 FIELDS 1 a 1").await;
 }
 
 async fn assert_filled(cluster: &TestCluster) {
@@ -48,7 +48,7 @@ async fn assert_filled(cluster: &TestCluster) {
         ("HPEXPIRETIME logged FIELDS 1 a", "*1\r\n:9000000000004"),
         ("PEXPIRETIME logged", ":-1"),
     ] {
-        assert_eq!(cluster.query(0, query).await, ClientReply::value(expected), "{query}");
+        assert_eq!(cluster.call(0, query).await, ClientReply::value(expected), "{query}");
     }
 }
 
@@ -64,11 +64,11 @@ async fn the_expiries_of_fields_survive_a_power_cut() {
 #[tokio::test(start_paused = true)]
 async fn a_directory_keeps_format_3_until_a_field_expires_and_format_4_from_then_on() {
     let cluster = setup().start().await;
-    cluster.update(0, "HSET h a 1").await;
+    cluster.call(0, "HSET h a 1").await;
     write_snapshot(&cluster).await;
     assert_eq!(formats(&cluster).into_values().collect::<String>(), "33");
 
-    cluster.update(0, "HEXPIRE h 100 FIELDS 1 a").await;
+    cluster.call(0, "HEXPIRE h 100 FIELDS 1 a").await;
     assert_eq!(formats(&cluster).get(MARKER), Some(&'4'));
     cluster.delete(0, "h").await;
     cluster.stop(0);
@@ -84,14 +84,14 @@ async fn no_expiry_of_a_field_is_on_disk_without_the_marker_wherever_the_disk_fa
         let cluster = setup().start().await;
         cluster.directory(0).fail_after(Some(changes));
         tokio::select! {
-            _ = cluster.update(0, "HSETEX h EX 100 FIELDS 1 a 1") => {}
+            _ = cluster.call(0, "HSETEX h EX 100 FIELDS 1 a 1") => {}
             () = cluster.sleep_ms(1000) => {}
         }
         cluster.cut_power(0, changes as u64);
         cluster.directory(0).fail_after(None);
         let is_marked = formats(&cluster).contains_key(MARKER);
         cluster.start(0);
-        let has_hash = cluster.query(0, "HLEN h").await == ClientReply::value(":1");
+        let has_hash = cluster.call(0, "HLEN h").await == ClientReply::value(":1");
         assert!(is_marked || !has_hash, "after {changes} changes");
         outcomes.push(has_hash);
     }

@@ -146,7 +146,7 @@ async fn a_node_that_has_waited_in_vain_and_refused_all_writes_is_let_in() {
     cluster.isolate(0);
     cluster.replace_directory(0, Some(SimulatedDirectory::default()));
     start_until_counting(&cluster, &[0]).await;
-    for reply in [cluster.set(0, "k0", "alone").await, cluster.update(0, "INCR n").await, cluster.flush(0).await] {
+    for reply in [cluster.set(0, "k0", "alone").await, cluster.call(0, "INCR n").await, cluster.flush(0).await] {
         assert!(matches!(reply, ClientReply::NotWritten(_)), "{reply:?}");
     }
     cluster.network.heal_all();

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use ringkv::command::{Libraries, Users};
 use ringkv::config::ClusterConfig;
@@ -62,10 +63,10 @@ fn every_flipped_bit_and_every_lost_end_is_noticed() {
     let machine = Machine::new();
     let dir = upgrade(&machine);
     let readers: [(&str, &dyn Fn() -> bool); 4] = [
-        ("users", &|| Users::new(None).load(&ClusterConfig::single_node(), Some(&dir), false).is_ok()),
+        ("users", &|| Users::new(None).load(&ClusterConfig::single_node(), Some(Arc::new(dir.clone())), false).is_ok()),
         ("topology.json", &|| TopologyFile::load(&dir).is_ok()),
         ("addresses.json", &|| AddressFile::load(&dir, NodeNumber(0)).is_ok()),
-        ("functions", &|| Libraries::default().load(&dir).is_ok()),
+        ("functions", &|| Libraries::default().load(Arc::new(dir.clone())).is_ok()),
     ];
     for (name, is_accepted) in readers {
         let path = dir.join(name);

@@ -52,7 +52,7 @@ async fn a_node_whose_clock_is_wrong_goes_by_those_of_the_others() {
         for node in cluster.indices() {
             assert!(set_for(&cluster, node, "k", Duration::from_secs(10)).await.is_done(), "{skew_ms} at {node}");
             assert_all_show(&cluster, "k", &ClientReply::value("v")).await;
-            assert_eq!(cluster.update(node, "APPEND k w").await, ClientReply::value(":2"));
+            assert_eq!(cluster.call(node, "APPEND k w").await, ClientReply::value(":2"));
         }
         let status = cluster.node(0).replica().clock_status();
         assert_eq!((status.state, clock_state(&cluster, 1)), (ClockState::Off, ClockState::Right));
@@ -98,7 +98,7 @@ async fn what_was_written_while_all_clocks_were_ahead_is_kept_through_restarts()
     cluster.sleep_ms(2_000).await;
     for node in cluster.indices() {
         assert!(cluster.set(node, "after", &format!("by {node}")).await.is_done(), "{node}");
-        assert_eq!(cluster.update(node, "APPEND ahead-0 w").await, ClientReply::value(&format!(":{}", node + 2)));
+        assert_eq!(cluster.call(node, "APPEND ahead-0 w").await, ClientReply::value(&format!(":{}", node + 2)));
     }
     for node in cluster.indices() {
         cluster.start(node);
@@ -200,13 +200,13 @@ async fn an_abandoned_flush_stays_abandoned_when_the_clocks_are_set_back() {
     let cluster = three().start().await;
     cluster.sleep_ms(1_100).await;
     for node in cluster.indices() {
-        ask(&cluster, 2, node, PeerRequest::PausePromises);
+        cluster.ask(2, node, PeerRequest::PausePromises);
     }
     cluster.sleep_ms(2_000).await;
-    assert_eq!(cluster.update(0, "APPEND k v").await, ClientReply::value(":1"));
+    assert_eq!(cluster.call(0, "APPEND k v").await, ClientReply::value(":1"));
     set_clocks(&cluster, -HOUR_MS);
     for length in 2..100 {
-        assert_eq!(cluster.update(0, "APPEND k v").await, ClientReply::value(&format!(":{length}")));
+        assert_eq!(cluster.call(0, "APPEND k v").await, ClientReply::value(&format!(":{length}")));
         cluster.sleep_ms(30).await;
     }
 }
@@ -273,7 +273,7 @@ async fn a_coordinator_follows_the_version_for_which_its_write_was_refused() {
         cluster.node(2).replica().clock.tick(cluster.node(2).replica().wall.now().after(Duration::from_secs(30)));
     let version = Version::new(ahead, index(2), cluster.node(2).replica().incarnation());
     let request = PeerRequest::Write { record: Record::new(b"k", Some(b"ahead"), None), version };
-    ask(&cluster, 2, 0, request);
+    cluster.ask(2, 0, request);
     cluster.crash(2);
     cluster.wait_until("node 1 misses node 2", |cluster| !cluster.is_linked(1, 2)).await;
 
@@ -292,13 +292,13 @@ async fn a_coordinator_refuses_to_follow_a_clock_too_far_ahead_and_names_both() 
     let version = Version::new(ahead, index(0), cluster.node(0).replica().incarnation());
     for node in [0, 2] {
         let write = PeerRequest::Write { record: Record::new(b"k", Some(b"ahead"), None), version };
-        assert_eq!(ask(&cluster, 0, node, write), encoded(&PeerReply::Ok));
+        assert_eq!(cluster.ask(0, node, write), encoded(&PeerReply::Ok));
     }
     let slow = cluster.node(1).replica().wall.now();
 
     // As a replica.
     let write = PeerRequest::Write { record: Record::new(b"k", Some(b"ahead"), None), version };
-    let refusal = String::from_utf8(ask(&cluster, 0, 1, write)).unwrap();
+    let refusal = String::from_utf8(cluster.ask(0, 1, write)).unwrap();
     assert!(refusal.starts_with("-DRIFT ") && refusal.contains(&slow.to_string()), "{refusal}");
     assert!(refusal.contains(&ahead.wall().to_string()), "{refusal}");
 

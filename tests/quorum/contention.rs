@@ -5,7 +5,7 @@ use ringkv::codec::Protocol;
 use ringkv::command::parse_update;
 use ringkv::peer::{OmittedValues, UpdateRequest};
 
-use super::support::cluster::transfers::READ_AND_WRITE;
+use super::support::cluster::transfers::read_and_write;
 use super::*;
 
 fn delay_all(cluster: &TestCluster, millis: u64) {
@@ -34,7 +34,7 @@ async fn a_set_that_was_read_before_an_update_kept_it_from_its_quorum_is_written
         promise(&cluster, &[1, 2], "k");
     });
     assert!(set.is_done(), "{set:?}");
-    assert_eq!(cluster.update(1, "APPEND k w").await, ClientReply::value(":2"));
+    assert_eq!(cluster.call(1, "APPEND k w").await, ClientReply::value(":2"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -43,12 +43,12 @@ async fn an_update_that_was_read_before_another_kept_it_from_its_quorum_takes_ef
     let key = cluster.key_on(&[0, 1, 2]);
     let increment = format!("INCR {key}");
     delay_all(&cluster, 4);
-    let (reply, ()) = tokio::join!(cluster.update(0, &increment), async {
+    let (reply, ()) = tokio::join!(cluster.call(0, &increment), async {
         cluster.sleep_ms(10).await;
         assert_eq!(cluster.get(0, &key).await, ClientReply::value("1"));
         promise(&cluster, &[1, 2], &key);
     });
-    assert_eq!([reply, cluster.update(0, &increment).await], [":1", ":2"].map(ClientReply::value));
+    assert_eq!([reply, cluster.call(0, &increment).await], [":1", ":2"].map(ClientReply::value));
 }
 
 /// Each key has a quorum of promises, but only the proposer could accept both writes, and its clients read them at once.
@@ -58,8 +58,8 @@ async fn a_transaction_of_which_each_replica_refuses_another_key_begins_again() 
     delay_all(&cluster, 4);
     promise(&cluster, &[1], "a");
     promise(&cluster, &[2], "b");
-    let transaction = format!("{READ_AND_WRITE} 2 v a! b!");
-    let (reply, _) = tokio::join!(cluster.update(0, &transaction), async {
+    let transaction = read_and_write(2, "v", "a! b!");
+    let (reply, _) = tokio::join!(cluster.call(0, &transaction), async {
         cluster.sleep_ms(10).await;
         cluster.value_at(0, "a")
     });
@@ -80,7 +80,7 @@ async fn a_transaction_reads_a_key_that_is_set_more_often_than_its_messages_trav
     let sets: Vec<_> = (0..1_500).map(set).collect();
     cluster.sleep_ms(50).await;
     for transaction in ["hot cold", "hot cold!", "hot! cold"] {
-        let reply = cluster.update(0, &format!("{READ_AND_WRITE} 2 v {transaction}")).await;
+        let reply = cluster.call(0, &read_and_write(2, "v", &transaction)).await;
         assert!(matches!(reply, ClientReply::Value(_)), "{transaction}: {reply:?}");
     }
     for set in sets {
@@ -102,7 +102,7 @@ async fn a_node_that_lacks_an_update_of_its_client_does_not_read_its_own_copy() 
     cluster.until_in_sync().await;
     cluster.network.set_delay(index(2), index(0), Duration::from_millis(10));
 
-    assert_eq!(cluster.update(2, &format!("INCR {key}")).await, ClientReply::value(":24"));
+    assert_eq!(cluster.call(2, &format!("INCR {key}")).await, ClientReply::value(":24"));
     cluster.sleep_ms(5_000).await;
     assert_eq!(cluster.get(2, &key).await, ClientReply::value("24"));
     cluster.isolate(2);
@@ -122,7 +122,7 @@ async fn a_script_runs_once_whatever_its_own_error_says() {
             let script = parse_update(words.into(), Protocol::Resp2).unwrap();
             assert_eq!(cluster.node(node).update(vec![script]).await, [format!("-{error}\r\n")]);
             runs += 1;
-            assert_eq!(cluster.update(0, "INCRBY {t}a 0").await, ClientReply::value(&format!(":{runs}")));
+            assert_eq!(cluster.call(0, "INCRBY {t}a 0").await, ClientReply::value(&format!(":{runs}")));
         }
     }
 }

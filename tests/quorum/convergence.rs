@@ -178,7 +178,7 @@ async fn a_huge_slot_is_copied_in_pages() {
     cluster.isolate(2);
     cluster.until_unlinked(2).await;
     set_all(&cluster, 0, &keys[3_000..], "v").await;
-    let page = ask(&cluster, 1, 0, PeerRequest::Keys { slot: slot("{tag}"), from: 0 });
+    let page = cluster.ask(1, 0, PeerRequest::Keys { slot: slot("{tag}"), from: 0 });
     assert!(page.len() < 150_000, "{} bytes", page.len());
 
     cluster.network.heal_all();

@@ -128,8 +128,8 @@ async fn a_write_that_was_read_before_a_flush_does_not_come_again_after_it() {
 
     let late = PeerRequest::Write { record: Record::new(key, value, None), version };
 
-    assert_eq!(ask(&cluster, 0, 1, late.clone()), encoded(&PeerReply::Ok), "it took effect before the flush");
-    assert!(ask(&cluster, 0, 2, late).starts_with(b"-STALE "), "it never was there");
+    assert_eq!(cluster.ask(0, 1, late.clone()), encoded(&PeerReply::Ok), "it took effect before the flush");
+    assert!(cluster.ask(0, 2, late).starts_with(b"-STALE "), "it never was there");
     assert_eq!(cluster.get(0, "k").await, ClientReply::nil());
 }
 
@@ -185,7 +185,7 @@ async fn a_flush_succeeds_between_updates() {
         async move {
             let mut sure = 0;
             for number in 0..600 {
-                let reply = cluster.update(node, &format!("INCR k{}", number % 20)).await;
+                let reply = cluster.call(node, &format!("INCR k{}", number % 20)).await;
                 sure += usize::from(matches!(reply, ClientReply::Value(_)));
             }
             sure
@@ -240,11 +240,11 @@ async fn a_committed_flush_marker_is_taken_whatever_was_promised() {
     let (marker, ballot) = (version_in(&cluster, 1), version_in(&cluster, 2));
     cluster.deliver(0, 1, prepare("k", ballot));
 
-    let refused = ask(&cluster, 0, 1, PeerRequest::Flush { version: marker, is_committed: false });
+    let refused = cluster.ask(0, 1, PeerRequest::Flush { version: marker, is_committed: false });
     assert!(refused.starts_with(b"-PROMISED"), "{}", refused.escape_ascii());
     assert_eq!(cluster.value_at(1, "k").as_deref(), Some("v"));
 
-    let taken = ask(&cluster, 0, 1, PeerRequest::Flush { version: marker, is_committed: true });
+    let taken = cluster.ask(0, 1, PeerRequest::Flush { version: marker, is_committed: true });
     assert_eq!(taken, encoded(&PeerReply::Ok));
     assert_eq!(cluster.value_at(1, "k"), None);
     assert_eq!(cluster.node(1).replica().store.flush_marker(), marker);
@@ -257,11 +257,11 @@ async fn updates_outlast_a_flush_that_waits_for_a_node_that_hangs() {
     let key = cluster.key_on(&[0, 1, 2]);
     let count = format!("INCR {key}");
     cluster.network.freeze(index(2));
-    assert_eq!(cluster.update(1, &count).await, ClientReply::value(":1"), "it needs no more than two");
+    assert_eq!(cluster.call(1, &count).await, ClientReply::value(":1"), "it needs no more than two");
 
     let counting = async {
         cluster.sleep_ms(5).await;
-        cluster.update(1, &count).await
+        cluster.call(1, &count).await
     };
     let (flushed, counted) = tokio::join!(cluster.flush(0), counting);
 

@@ -2,7 +2,8 @@
 
 use ringkv::coordinator::Update;
 
-use super::support::cluster::transfers::{SCRIPT_RUNS, SLOW, update_of};
+use super::probed_engine::{SCRIPT_RUNS, SLOW, probed_engine};
+use super::support::cluster::transfers::{replies_of, script, update_of};
 use super::*;
 
 const DELAY_MS: u64 = 5;
@@ -15,11 +16,6 @@ async fn three_with_delays() -> Arc<TestCluster> {
         cluster.network.set_delay(index(from), index(to), Duration::from_millis(DELAY_MS));
     }
     cluster
-}
-
-/// An open script with one declared key.
-fn script(source: &str, key: &str, argument: &str) -> Update {
-    update_of(&["ROPEN", "0", "REVAL", "RW", "0", source, "1 0", key, argument])
 }
 
 fn count_both(one: &str, other: &str) -> Update {
@@ -46,9 +42,10 @@ async fn scripts_whose_keys_follow_from_earlier_members_run_once() {
     let cluster = three_with_delays().await;
     let jobs = || (0..20).map(|job| script(ADD_JOB, "{q}last", &job.to_string())).collect();
     // The first are tried in one round as well.
-    cluster.update_at_once(0, jobs()).await;
+    let engine = probed_engine(&cluster, 0);
+    replies_of(&engine, jobs()).await;
     SCRIPT_RUNS.set(0);
-    let (replies, round_trips) = timed(&cluster, cluster.update_at_once(0, jobs())).await;
+    let (replies, round_trips) = timed(&cluster, replies_of(&engine, jobs())).await;
     assert_eq!(replies, (21..=40).map(|id| format!(":{id}")).collect::<Vec<_>>());
     assert!(SCRIPT_RUNS.get() == 20 && round_trips <= 3, "{} runs, {round_trips} round trips", SCRIPT_RUNS.get());
     assert_eq!(cluster.get(0, "job:40").await, ClientReply::value("19"));
@@ -77,8 +74,10 @@ async fn a_slow_member_leaves_its_group_and_keeps_its_place() {
     // It shows on which thread it has run.
     let last = update_of(&["ROPEN", "0", "REVAL", "RW", "0", "return redis.call('GET', KEYS[1])", "2 0", "a", "b"]);
     SCRIPT_RUNS.set(0);
-    let replies = cluster.update_at_once(0, vec![append("x"), update_of(&[SLOW, "a", "b"]), append("y"), last]).await;
-    assert_eq!(replies, ["*2 :1 :1", "+OK", "*2 :3 :3", "$3 xsy"]);
+    // It replies with the length of `a`.
+    let slow = update_of(&["BITOP", "OR", "b", "a", SLOW]);
+    let replies = replies_of(&probed_engine(&cluster, 0), vec![append("x"), slow, append("y"), last]).await;
+    assert_eq!(replies, ["*2 :1 :1", ":1", "*2 :2 :2", "$2 xy"]);
     assert_eq!(SCRIPT_RUNS.get(), 1, "it was dragged to the slow thread");
 }
 

@@ -71,7 +71,7 @@ async fn a_disk_that_hangs_at_one_replica_fails_no_request() {
             count += 1;
             let node = count % 3;
             assert!(cluster.set(node, "k", "v").await.is_done());
-            assert_eq!(cluster.update(node, "INCR counter").await, ClientReply::value(&format!(":{count}")));
+            assert_eq!(cluster.call(node, "INCR counter").await, ClientReply::value(&format!(":{count}")));
             while_slow += usize::from(!cluster.node(hanging).replica().is_disk_well());
             cluster.sleep_ms(100).await;
         }

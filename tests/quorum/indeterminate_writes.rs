@@ -41,7 +41,7 @@ async fn an_update_that_changes_nothing_supersedes_a_set() {
             leave_write(&cluster, node, cluster.set(node, &key, "unknown")).await;
             assert_eq!(cluster.value_at(HOLDER, &key).as_deref(), Some("unknown"));
 
-            let reply = cluster.update(node, &command.replace("key", &key)).await;
+            let reply = cluster.call(node, &command.replace("key", &key)).await;
 
             assert!(matches!(reply, ClientReply::Value(_)), "{reply:?}");
             assert_eq!(value_after_repair(&cluster, &key).await, ClientReply::nil(), "{command} at node {node}");
@@ -54,10 +54,10 @@ async fn it_supersedes_an_update_and_keeps_the_value_that_it_has_seen() {
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     assert!(cluster.set(2, "k", "1").await.is_done());
     cluster.sleep_ms(100).await;
-    leave_write(&cluster, 2, cluster.update(2, "INCR k")).await;
+    leave_write(&cluster, 2, cluster.call(2, "INCR k")).await;
     assert_eq!(cluster.value_at(HOLDER, "k").as_deref(), Some("2"));
 
-    assert_eq!(cluster.update(2, "DELIFEQ k 2").await, ClientReply::value(":0"));
+    assert_eq!(cluster.call(2, "DELIFEQ k 2").await, ClientReply::value(":0"));
 
     assert_eq!(value_after_repair(&cluster, "k").await, ClientReply::value("1"));
 }
@@ -72,7 +72,7 @@ async fn its_version_is_above_the_clock_of_the_node_that_has_forwarded_it() {
     let ahead = Hlc::first_of(UnixMs(now.0 + 100));
     node.replica().clock.observe(ahead, now).unwrap();
 
-    assert_eq!(cluster.update(3, &format!("DELIFEQ {key} unknown")).await, ClientReply::value(":0"));
+    assert_eq!(cluster.call(3, &format!("DELIFEQ {key} unknown")).await, ClientReply::value(":0"));
 
     assert!(cluster.version_at(0, &key).unwrap().hlc() > ahead);
 }
@@ -83,14 +83,14 @@ async fn only_the_first_update_that_succeeds_writes_the_key() {
     leave_write(&cluster, 2, cluster.set(2, "k", "unknown")).await;
     cluster.isolate(2);
     cluster.until_unlinked(2).await;
-    assert!(!matches!(cluster.update(2, "DEL k").await, ClientReply::Value(_)));
+    assert!(!matches!(cluster.call(2, "DEL k").await, ClientReply::Value(_)));
     cluster.network.heal_all();
     cluster.isolate(HOLDER);
     cluster.wait_until("two are linked", |cluster| cluster.is_linked(0, 2) && cluster.is_linked(2, 0)).await;
 
-    assert_eq!(cluster.update(2, "DEL k").await, ClientReply::value(":0"));
+    assert_eq!(cluster.call(2, "DEL k").await, ClientReply::value(":0"));
     let tombstone = cluster.version_at(0, "k").expect("a tombstone");
-    assert_eq!(cluster.update_all(2, &["DEL k", "DEL other"]).await, [":0"; 2].map(ClientReply::value));
+    assert_eq!(cluster.call_all(2, &["DEL k", "DEL other"]).await, [":0"; 2].map(ClientReply::value));
 
     assert_eq!((cluster.version_at(0, "k"), cluster.version_at(0, "other")), (Some(tombstone), None));
 }

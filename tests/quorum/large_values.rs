@@ -96,7 +96,7 @@ async fn a_large_value_that_some_replicas_lack_is_deleted_by_a_node_without_a_co
     cluster.isolate(replicas[1]);
     cluster.wait_until("a way to the others", |cluster| cluster.is_linked(without, replicas[2])).await;
 
-    assert_eq!(cluster.update(without, "DEL k").await, ClientReply::value(":1"));
+    assert_eq!(cluster.call(without, "DEL k").await, ClientReply::value(":1"));
 
     cluster.network.heal_all();
     cluster.until_in_sync().await;

@@ -10,17 +10,17 @@ use ringkv::topology::ChangeRequest;
 use tokio_util::sync::CancellationToken;
 
 use super::support::cluster::members::{assert_placed, filled, join, keys, leave, recover, set, set_all, set_quorum};
-use super::support::cluster::{TOTAL, TRANSFER};
+use super::support::cluster::transfers::{TRANSFER, total_of};
 use super::*;
 
 /// Counts, writes, reads and transfers at node 0 until `stop`. No request may fail.
 async fn load(cluster: Arc<TestCluster>, accounts: &'static str, stop: CancellationToken) {
     for count in (1..u64::MAX).take_while(|_| !stop.is_cancelled()) {
-        assert_eq!(cluster.update(0, "INCR counter").await, ClientReply::value(&format!(":{count}")));
+        assert_eq!(cluster.call(0, "INCR counter").await, ClientReply::value(&format!(":{count}")));
         assert!(cluster.set(0, "last", &count.to_string()).await.is_done());
         assert_eq!(cluster.get(0, "last").await, ClientReply::value(&count.to_string()));
-        for command in [format!("{TRANSFER} {accounts} 1"), format!("{TOTAL} {accounts}")] {
-            assert_eq!(cluster.update(0, &command).await, ClientReply::value(":0"));
+        for command in [format!("{TRANSFER} {accounts} 1"), total_of(&accounts)] {
+            assert_eq!(cluster.call(0, &command).await, ClientReply::value(":0"));
         }
         cluster.sleep_ms(2).await;
     }
@@ -67,7 +67,7 @@ async fn a_dead_node_is_replaced_and_transactions_go_on() {
     assert_placed(&cluster, Some("v"));
     cluster.crash(0);
     cluster.until_unlinked(0).await;
-    assert_eq!(cluster.update(3, &format!("{TRANSFER} a b 1")).await, ClientReply::value(":0"));
+    assert_eq!(cluster.call(3, &format!("{TRANSFER} a b 1")).await, ClientReply::value(":0"));
 }
 
 #[tokio::test(start_paused = true)]

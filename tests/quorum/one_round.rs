@@ -19,7 +19,7 @@ async fn with_delays(setup: Setup) -> Arc<TestCluster> {
 /// The reply to a command, and how many round trips it has taken.
 async fn timed(cluster: &TestCluster, node: usize, command: &str) -> (ClientReply, u128) {
     let began = Instant::now();
-    (cluster.update(node, command).await, began.elapsed().as_millis() / (2 * DELAY).as_millis())
+    (cluster.call(node, command).await, began.elapsed().as_millis() / (2 * DELAY).as_millis())
 }
 
 /// How many updates have taken one round, and how many have fallen back.
@@ -51,7 +51,7 @@ async fn an_update_takes_one_round_trip_at_any_replica_and_two_elsewhere() {
 async fn larger_quorums_keep_two_rounds() {
     for setup in [Setup::new(3, (3, 3, 1)), Setup::new(5, (5, 3, 3))] {
         let cluster = setup.start().await;
-        assert_eq!(cluster.update(0, "INCR k").await, ClientReply::value(":1"));
+        assert_eq!(cluster.call(0, "INCR k").await, ClientReply::value(":1"));
         assert_eq!(counts(&cluster), (0, 0));
     }
 }
@@ -83,8 +83,8 @@ async fn an_update_that_changes_nothing_asks_the_second_replica_if_the_first_han
 async fn a_replica_that_gets_two_updates_in_the_wrong_order_is_sent_the_last_one() {
     let cluster = with_delays(three()).await;
     cluster.network.set_delay(index(0), index(2), 6 * DELAY);
-    cluster.update(0, "INCR k").await;
-    assert_eq!(cluster.update(1, "INCR k").await, ClientReply::value(":2"));
+    cluster.call(0, "INCR k").await;
+    assert_eq!(cluster.call(1, "INCR k").await, ClientReply::value(":2"));
     cluster.sleep_ms(100).await;
     assert_eq!(cluster.value_at(2, "k").as_deref(), Some("2"));
 }
@@ -95,7 +95,7 @@ async fn a_replica_that_is_behind_answers_nothing_from_its_copy() {
         let cluster = with_delays(three()).await;
         cluster.network.set_delay(index(0), index(2), 4 * DELAY);
         cluster.set(0, "k", "5").await;
-        assert_eq!(cluster.update(2, command).await, ClientReply::value(reply));
+        assert_eq!(cluster.call(2, command).await, ClientReply::value(reply));
         assert_eq!(counts(&cluster), (0, 1));
     }
 }
@@ -115,7 +115,7 @@ async fn contention_fails_no_update_and_few_are_refused() {
                 for _ in 0..UPDATES {
                     cluster.sleep_ms(rng.within(0..20)).await;
                     let key = format!("k{}", rng.within(0..keys));
-                    let reply = cluster.update(node, &format!("INCR {key}")).await;
+                    let reply = cluster.call(node, &format!("INCR {key}")).await;
                     let sum = sum_of(&reply).unwrap_or_else(|| panic!("{reply:?}"));
                     let read = cluster.get(node, &key).await;
                     assert!(
@@ -141,7 +141,7 @@ async fn contention_fails_no_update_and_few_are_refused() {
 async fn a_large_collection_that_all_nodes_change_has_one_proposer() {
     let cluster = with_delays(three()).await;
     let key = cluster.key_on(&[0, 1, 2]);
-    cluster.update(0, &format!("RPUSH {key}{}", " element".repeat(2000))).await;
+    cluster.call(0, &format!("RPUSH {key}{}", " element".repeat(2000))).await;
     let push = format!("RPUSH {key} e");
     assert_eq!(timed(&cluster, 0, &push).await, (ClientReply::value(":2001"), 1));
     let done = counts(&cluster).0;
@@ -149,12 +149,12 @@ async fn a_large_collection_that_all_nodes_change_has_one_proposer() {
     assert_eq!(counts(&cluster).0, done + 1, "it is forwarded, and then takes one round");
     let push_at = async |node: usize| {
         for _ in 0..20 {
-            let reply = cluster.update(node, &push).await;
+            let reply = cluster.call(node, &push).await;
             assert!(sum_of(&reply).is_some(), "{reply:?}");
             assert_eq!(cluster.version_at(node, &key).unwrap().node(), index(0));
             cluster.sleep_ms(90 * node as u64).await;
         }
     };
     tokio::join!(push_at(0), push_at(1), push_at(2));
-    assert_eq!(cluster.update(1, &push).await, ClientReply::value(":2062"));
+    assert_eq!(cluster.call(1, &push).await, ClientReply::value(":2062"));
 }

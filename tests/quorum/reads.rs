@@ -248,7 +248,7 @@ async fn amid_an_append() -> (Arc<TestCluster>, String, String) {
     assert!(cluster.set(4, &key, &value).await.is_done());
     cluster.sleep_ms(100).await;
     cluster.network.set_delay(index(0), index(1), cluster.config.request_timeout() / 2);
-    assert_eq!(cluster.update(4, &format!("APPEND {key} w")).await, ClientReply::value(":100001"));
+    assert_eq!(cluster.call(4, &format!("APPEND {key} w")).await, ClientReply::value(":100001"));
     (cluster, key, value + "w")
 }
 

@@ -74,14 +74,14 @@ async fn counters_continue_at_nodes_of_either_release() {
         for proposer in cluster.indices() {
             let key = cluster.key_on(&[proposer, (proposer + 1) % 3, (proposer + 2) % 3]);
             for (node, sum) in (0..9).map(|step| (step % 3, step + 1)) {
-                let counted = cluster.update(node, &format!("INCR {key}")).await;
+                let counted = cluster.call(node, &format!("INCR {key}")).await;
                 assert_eq!(
                     counted,
                     ClientReply::value(&format!(":{sum}")),
                     "home {proposer}, at {node}, with {old_node}"
                 );
             }
-            let taken = cluster.update((proposer + 1) % 3, &format!("GETDEL {key}")).await;
+            let taken = cluster.call((proposer + 1) % 3, &format!("GETDEL {key}")).await;
             assert_eq!(taken, ClientReply::value("9"), "home {proposer} with {old_node}");
         }
     }
@@ -155,7 +155,7 @@ async fn a_cluster_that_is_upgraded_node_by_node_and_back_loses_nothing() {
         cluster.set_old_release(step, is_old);
         cluster.start(step);
         cluster.until_in_sync().await;
-        assert_eq!(cluster.update(step, "INCR counter").await, ClientReply::value(&format!(":{}", written.len() / 50)));
+        assert_eq!(cluster.call(step, "INCR counter").await, ClientReply::value(&format!(":{}", written.len() / 50)));
     }
     for (node, key) in cluster.indices().flat_map(|node| written.iter().map(move |key| (node, key))) {
         assert_eq!(cluster.value_at(node, key).as_deref(), Some("v"), "{key} at {node}");

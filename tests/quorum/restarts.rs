@@ -31,9 +31,9 @@ async fn a_restarted_node_does_not_count_until_it_is_in_sync() {
     assert!(matches!(cluster.set(2, "k1", "w").await, ClientReply::NotWritten(_)), "not a write quorum");
     assert!(matches!(cluster.set(1, "k1", "w").await, ClientReply::NotWritten(_)), "not a write quorum");
     let (key, version) = (b"k2", next_version(&cluster, 2));
-    assert_eq!(ask(&cluster, 2, 1, PeerRequest::Read { key }), encoded(&PeerReply::Syncing), "not an answer");
+    assert_eq!(cluster.ask(2, 1, PeerRequest::Read { key }), encoded(&PeerReply::Syncing), "not an answer");
     let revert = PeerRequest::Revert { key, version };
-    assert_eq!(ask(&cluster, 2, 1, revert), encoded(&PeerReply::Syncing), "not a confirmation");
+    assert_eq!(cluster.ask(2, 1, revert), encoded(&PeerReply::Syncing), "not a confirmation");
     assert_eq!(cluster.get(1, "k2").await, ClientReply::value("v"), "another answers");
 
     cluster.network.heal_all();
@@ -106,7 +106,7 @@ async fn catch_up_does_not_miss_the_record_below_a_reverted_write() {
         assert!(cluster.is_syncing(0));
         cluster.wait_until("0 has caught up", |cluster| !cluster.is_syncing(0)).await;
         let revert = PeerRequest::Revert { key, version };
-        let is_kept = ask(&cluster, 2, 1, revert.clone()) == encoded(&PeerReply::NotReverted);
+        let is_kept = cluster.ask(2, 1, revert.clone()) == encoded(&PeerReply::NotReverted);
         cluster.deliver(2, 0, revert);
 
         let expected = if is_kept { "new" } else { "old" };
@@ -134,7 +134,7 @@ async fn a_syncing_node_counts_for_the_slots_that_are_in_sync() {
     let (bytes, value, version) = (key.as_bytes(), Some(b"v".as_slice()), next_version(&cluster, 4));
     for node in [0, 1] {
         let write = PeerRequest::Write { record: Record::new(bytes, value, None), version };
-        assert_eq!(ask(&cluster, 4, node, write), encoded(&PeerReply::Ok), "node {node} counts toward W");
+        assert_eq!(cluster.ask(4, node, write), encoded(&PeerReply::Ok), "node {node} counts toward W");
     }
     cluster.start(0);
     cluster.wait_until("0 counts for the key", |cluster| !cluster.node(0).replica().syncing.contains(slot(&key))).await;

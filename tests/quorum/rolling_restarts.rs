@@ -30,16 +30,13 @@ async fn restart_under_load(cluster: &Arc<TestCluster>, node: usize, keys: [&'st
         clients.spawn(async move {
             let mut replies = Vec::new();
             while !end.is_cancelled() {
-                replies.push(cluster.count_up(at, &keys).await);
+                replies.push(cluster.connect(at).count_up(&keys).await);
             }
             replies
         });
     }
     cluster.sleep_ms(100).await;
-    cluster.node(node).updates.finish_forwarded().await;
-    // A real node waits for the replies to its last messages.
-    cluster.sleep_ms(10).await;
-    cluster.crash(node);
+    cluster.shut_down(node).await;
     cluster.start(node);
     cluster.until_in_sync().await;
     cluster.sleep_ms(1500).await;

@@ -6,7 +6,7 @@ use ringkv::record::Record;
 use ringkv::version::Version;
 
 use super::support::cluster::members::recover;
-use super::support::cluster::{TOTAL, TRANSFER};
+use super::support::cluster::transfers::{TRANSFER, total_of};
 use super::support::rng::SeededRng;
 use super::*;
 
@@ -19,14 +19,14 @@ pub(super) fn next_version(cluster: &TestCluster, node: usize) -> Version {
 }
 
 async fn total(cluster: &TestCluster, node: usize) -> ClientReply {
-    cluster.update(node, &format!("{TOTAL} a b")).await
+    cluster.call(node, &total_of("a b")).await
 }
 
 #[tokio::test(start_paused = true)]
 async fn keys_of_several_slots_change_together_at_any_node() {
     let cluster = three().start().await;
     for node in cluster.indices() {
-        assert_eq!(cluster.update(node, &format!("{TRANSFER} a b 5")).await, ClientReply::value(":0"));
+        assert_eq!(cluster.call(node, &format!("{TRANSFER} a b 5")).await, ClientReply::value(":0"));
     }
     cluster.sleep_ms(100).await;
     for node in cluster.indices() {
@@ -41,7 +41,7 @@ async fn keys_of_several_slots_change_together_at_any_node() {
 async fn what_a_dead_proposer_has_left_is_settled_as_a_whole() {
     for written_at in [vec![], vec![1], vec![2], vec![1, 2]] {
         let cluster = three().start().await;
-        cluster.update(0, &format!("{TRANSFER} a b 5")).await;
+        cluster.call(0, &format!("{TRANSFER} a b 5")).await;
         cluster.sleep_ms(100).await;
         let base = ACCOUNTS.map(|account| cluster.version_at(1, account).unwrap());
         let ballot = next_version(&cluster, 0);
@@ -68,7 +68,7 @@ async fn what_a_dead_proposer_has_left_is_settled_as_a_whole() {
         for node in [1, 2] {
             assert_eq!(total(&cluster, node).await, ClientReply::value(":0"), "written at {written_at:?}");
         }
-        let balance = cluster.update(1, "INCRBY a 0").await;
+        let balance = cluster.call(1, "INCRBY a 0").await;
         let expected: &[ClientReply] = match written_at.len() {
             0 => &[ClientReply::value(":-5")],
             1 => &[ClientReply::value(":-5"), ClientReply::value(":-90")],
@@ -85,8 +85,8 @@ async fn msetnx_in_one_slot_takes_more_keys_than_a_transaction() {
         cluster.node(node).replica().limits.keys_max.store(1600, std::sync::atomic::Ordering::Relaxed);
     }
     let pairs: Vec<String> = (0..1601).map(|key| format!("{{t}}{key} 7")).collect();
-    assert_eq!(cluster.update(0, &format!("MSETNX {}", pairs.join(" "))).await, ClientReply::value(":1"));
-    assert_eq!(cluster.update(1, "INCR {t}1600").await, ClientReply::value(":8"));
+    assert_eq!(cluster.call(0, &format!("MSETNX {}", pairs.join(" "))).await, ClientReply::value(":1"));
+    assert_eq!(cluster.call(1, "INCR {t}1600").await, ClientReply::value(":8"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -97,13 +97,13 @@ async fn msetnx_may_change_more_than_a_large_transaction_only_in_one_slot() {
         let pairs: Vec<String> = (0..1001).map(|key| format!("{prefix}{key} {value}")).collect();
         format!("MSETNX {}", pairs.join(" "))
     };
-    let refusal = format!("{:?}", cluster.update(0, &msetnx("apart")).await);
+    let refusal = format!("{:?}", cluster.call(0, &msetnx("apart")).await);
     assert!(refusal.contains("may change 64 MiB at most"), "{refusal}");
-    assert_eq!(cluster.update(1, "INCR apart0").await, ClientReply::value(":1"));
+    assert_eq!(cluster.call(1, "INCR apart0").await, ClientReply::value(":1"));
 
-    assert_eq!(cluster.update(0, &msetnx("{t}")).await, ClientReply::value(":1"));
+    assert_eq!(cluster.call(0, &msetnx("{t}")).await, ClientReply::value(":1"));
     for key in ["{t}0", "{t}1000"] {
-        assert_eq!(cluster.update(1, &format!("APPEND {key} v")).await, ClientReply::value(":70001"));
+        assert_eq!(cluster.call(1, &format!("APPEND {key} v")).await, ClientReply::value(":70001"));
     }
 }
 
@@ -111,7 +111,7 @@ async fn msetnx_may_change_more_than_a_large_transaction_only_in_one_slot() {
 async fn a_transaction_that_cannot_travel_in_parts_is_refused_with_the_remedy_and_locks_no_key() {
     let keys: Vec<String> = (0..1001).map(|key| key.to_string()).collect();
     let cluster = Setup::new(3, (3, 1, 3)).with(|config| config.request_timeout_ms = 40).start().await;
-    let refusal = format!("{:?}", cluster.update(0, &format!("{TOTAL} {}", keys.join(" "))).await);
+    let refusal = format!("{:?}", cluster.call(0, &total_of(&keys.join(" "))).await);
     assert!(refusal.contains("more than 1000 keys") && refusal.contains("make write_quorum"), "{refusal}");
     assert_eq!(total(&cluster, 0).await, ClientReply::value(":0"));
 }
@@ -130,7 +130,7 @@ async fn flushall_at_any_step_of_a_transaction_takes_all_of_it_or_nothing() {
             }
             let [proposer, flusher] = [(); 2].map(|()| rng.index(nodes.into()));
             let transfers =
-                async { [cluster.update(proposer, &transfer).await, cluster.update(proposer, &transfer).await] };
+                async { [cluster.call(proposer, &transfer).await, cluster.call(proposer, &transfer).await] };
             let flush = async {
                 cluster.sleep_ms(rng.within(0..50)).await;
                 cluster.flush(flusher).await
@@ -138,7 +138,7 @@ async fn flushall_at_any_step_of_a_transaction_takes_all_of_it_or_nothing() {
             let (replies, flushed) = tokio::join!(transfers, flush);
             assert!(flushed.is_done(), "{flushed:?}");
             cluster.sleep_ms(600).await;
-            let total = cluster.update(0, &format!("{TOTAL} {from} {to}")).await;
+            let total = cluster.call(0, &total_of(&format!("{from} {to}"))).await;
             assert_eq!(total, ClientReply::value(":0"), "{nodes} nodes, round {round}: {replies:?}");
         }
     }
@@ -153,7 +153,7 @@ async fn a_transaction_that_a_hung_disk_leaves_undecided_is_not_settled_over_and
     cluster.until_unlinked(2).await;
     cluster.set_disk_hangs(1, true);
     cluster.sleep_ms(3_000).await;
-    assert!(matches!(cluster.update(0, &transfer).await, ClientReply::NotWritten(_)));
+    assert!(matches!(cluster.call(0, &transfer).await, ClientReply::NotWritten(_)));
 
     let abandoned = next_version(&cluster, 0);
     let keys = ACCOUNTS.map(str::as_bytes).into();
@@ -168,7 +168,7 @@ async fn a_transaction_that_a_hung_disk_leaves_undecided_is_not_settled_over_and
 
     cluster.repair_disks().await;
     cluster.wait_until("it is settled", |_| intents(0) + intents(1) == 0).await;
-    assert_eq!(cluster.update(0, &transfer).await, ClientReply::value(":0"));
+    assert_eq!(cluster.call(0, &transfer).await, ClientReply::value(":0"));
 }
 
 /// Five nodes, of which 3 and 4 die during a transaction of a key on the other three and one on these `replicas`.
@@ -187,7 +187,7 @@ async fn two_of_five_die_during_a_transaction(replicas: &[usize]) -> (Arc<TestCl
 #[tokio::test(start_paused = true)]
 async fn keys_whose_replicas_and_commit_record_live_are_released() {
     let (cluster, live, lost) = two_of_five_die_during_a_transaction(&[2, 3, 4]).await;
-    assert_eq!(cluster.update(1, &format!("SET {live} later GET")).await, ClientReply::value("new"));
+    assert_eq!(cluster.call(1, &format!("SET {live} later GET")).await, ClientReply::value("new"));
     assert!(cluster.set(2, &live, "latest").await.is_done());
 
     cluster.change(recover(&[3, 4])).await;
@@ -200,7 +200,7 @@ async fn keys_whose_replicas_and_commit_record_live_are_released() {
 async fn requests_on_keys_that_stay_locked_name_the_dead_nodes_and_the_remedy() {
     let (cluster, live, lost) = two_of_five_die_during_a_transaction(&[0, 3, 4]).await;
     let replies = [
-        cluster.update(1, &format!("APPEND {live} x")).await,
+        cluster.call(1, &format!("APPEND {live} x")).await,
         cluster.set(1, &live, "v").await,
         cluster.get(1, &live).await,
     ];

@@ -19,7 +19,7 @@ async fn an_update_does_not_wait_for_the_replicas_of_another_key() {
         }
         let count = |key: String| async {
             let (key, began) = (key, Instant::now());
-            (cluster.update(0, &format!("INCR {key}")).await, began.elapsed())
+            (cluster.call(0, &format!("INCR {key}")).await, began.elapsed())
         };
         let (slow, quick) = tokio::join!(count(far), count(near));
         assert_eq!((sum_of(&slow.0), sum_of(&quick.0)), (Some(1), Some(1)));
@@ -68,11 +68,11 @@ async fn update_contested_key(cluster: &TestCluster) -> ClientReply {
         let quick = async {
             let began = Instant::now();
             for sum in 1..=10 {
-                assert_eq!(sum_of(&cluster.update(0, &two).await), Some(sum));
+                assert_eq!(sum_of(&cluster.call(0, &two).await), Some(sum));
             }
             began.elapsed()
         };
-        tokio::join!(cluster.update(0, &one), quick)
+        tokio::join!(cluster.call(0, &one), quick)
     };
     let began = Instant::now();
     let (reply, quick) = tokio::select! {
@@ -96,7 +96,7 @@ async fn an_update_right_after_a_restart_gets_its_reply() {
         cluster.start(1);
         cluster.wait_until("it sees the home", |cluster| cluster.is_linked(1, 0)).await;
         let began = Instant::now();
-        let sum = cluster.update(1, &format!("INCR {key}")).await;
+        let sum = cluster.call(1, &format!("INCR {key}")).await;
         assert_eq!(sum_of(&sum), Some(round), "{sum:?}");
         assert!(began.elapsed() < Duration::from_millis(20), "{:?}", began.elapsed());
     }
@@ -111,12 +111,12 @@ async fn another_replica_proposes_when_the_proposer_is_cut_off() {
         cluster.network.cut(index(0), index(other));
     }
     for sum in 1..=3 {
-        assert_eq!(sum_of(&cluster.update(3, &format!("INCR {key}")).await), Some(sum));
+        assert_eq!(sum_of(&cluster.call(3, &format!("INCR {key}")).await), Some(sum));
     }
     cluster.wait_until("it knows", |cluster| !cluster.is_linked(0, 1) && !cluster.is_linked(0, 2)).await;
-    assert_eq!(sum_of(&cluster.update(3, &format!("INCR {key}")).await), Some(4));
+    assert_eq!(sum_of(&cluster.call(3, &format!("INCR {key}")).await), Some(4));
     let commands = [format!("APPEND {key} 0"), format!("INCR {key}"), format!("INCR {key}")];
-    let replies = cluster.update_all(4, &commands.each_ref().map(String::as_str)).await;
+    let replies = cluster.call_all(4, &commands.each_ref().map(String::as_str)).await;
     assert_eq!(replies.iter().map(sum_of).collect::<Vec<_>>(), [Some(2), Some(41), Some(42)], "in order");
 }
 
@@ -136,7 +136,7 @@ async fn concurrent_deletes_count_a_value_once() {
             let (cluster, command) = (&cluster, &command);
             async move {
                 tokio::time::sleep(Duration::from_micros(wait)).await;
-                cluster.update(node, command).await
+                cluster.call(node, command).await
             }
         };
         let mut wait = || rng.within(0..500);
@@ -184,16 +184,16 @@ async fn an_update_of_an_earlier_incarnation_is_refused() {
             ballot,
         })
     };
-    assert_eq!(ask(&cluster, 0, 1, prepare()), encoded(&PeerReply::Missing));
+    assert_eq!(cluster.ask(0, 1, prepare()), encoded(&PeerReply::Missing));
     cluster.start(0);
     cluster.until_in_sync().await;
 
     for request in [accept(), seen(), prepare()] {
-        let reply = ask(&cluster, 0, 1, request);
+        let reply = cluster.ask(0, 1, request);
         assert!(reply.starts_with(b"-ERR the update"), "{:?}", String::from_utf8_lossy(&reply));
     }
     assert_eq!(cluster.version_at(1, &key), None);
-    assert_eq!(sum_of(&cluster.update(0, &format!("INCR {key}")).await), Some(1), "it is in nobody's way");
+    assert_eq!(sum_of(&cluster.call(0, &format!("INCR {key}")).await), Some(1), "it is in nobody's way");
 }
 
 /// A proposer that has a long value names its version. Replicas that hold the same version do not send the value; others do.
@@ -213,16 +213,16 @@ async fn replicas_do_not_send_a_long_value_that_the_proposer_has() {
             omitted: OmittedValues::Known(known),
         })
     };
-    assert_eq!(ask(&cluster, 0, 1, prepare(known)), encoded(&PeerReply::Ok));
-    assert!(ask(&cluster, 0, 1, prepare(Version::default())).len() > long.len());
+    assert_eq!(cluster.ask(0, 1, prepare(known)), encoded(&PeerReply::Ok));
+    assert!(cluster.ask(0, 1, prepare(Version::default())).len() > long.len());
 
     let append = format!("APPEND {key} w");
     for (length, node) in (5001..).zip([0, 1, 2, 0]) {
-        assert_eq!(sum_of(&cluster.update(node, &append).await), Some(length));
+        assert_eq!(sum_of(&cluster.call(node, &append).await), Some(length));
     }
     let delete = format!("PEXPIREAT {key} 0");
-    assert_eq!(sum_of(&cluster.update(2, &delete).await), Some(1));
-    assert_eq!(sum_of(&cluster.update(1, &delete).await), Some(0));
+    assert_eq!(sum_of(&cluster.call(2, &delete).await), Some(1));
+    assert_eq!(sum_of(&cluster.call(1, &delete).await), Some(0));
 }
 
 /// The first delete conflicts with another node's update and goes to the proposer, while those after it are done.
@@ -238,9 +238,9 @@ async fn deletes_of_one_command_all_succeed_despite_a_conflict() {
     for node in 0..3 {
         let request =
             UpdateRequest::Prepare { key: busy.as_bytes(), ballot, force: false, omitted: OmittedValues::Trees };
-        ask(&cluster, 0, node, PeerRequest::Update(request));
+        cluster.ask(0, node, PeerRequest::Update(request));
     }
     let commands = [format!("DEL {busy}"), format!("DEL {free}"), format!("DEL {busy}")];
-    let replies = cluster.update_all(2, &commands.each_ref().map(String::as_str)).await;
+    let replies = cluster.call_all(2, &commands.each_ref().map(String::as_str)).await;
     assert_eq!(replies.iter().map(sum_of).collect::<Vec<_>>(), [Some(1), Some(1), Some(0)]);
 }

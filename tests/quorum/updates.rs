@@ -5,6 +5,8 @@ mod update_rounds;
 
 use std::sync::Arc;
 
+use super::probed_engine::{BUG, probed_engine};
+use super::support::cluster::transfers::{replies_of, update_of};
 use super::*;
 
 pub(crate) fn sum_of(reply: &ClientReply) -> Option<u64> {
@@ -28,7 +30,7 @@ async fn count_up(
         tasks.spawn(async move {
             let mut replies = Vec::new();
             for _ in 0..times {
-                replies.push(cluster.update(node, &command).await);
+                replies.push(cluster.call(node, &command).await);
             }
             replies
         });
@@ -46,7 +48,7 @@ fn bounds(replies: &[ClientReply]) -> (u64, u64) {
 }
 
 async fn counter(cluster: &TestCluster, node: usize, key: &str) -> u64 {
-    sum_of(&cluster.update(node, &format!("INCRBY {key} 0")).await).expect("a whole cluster answers")
+    sum_of(&cluster.call(node, &format!("INCRBY {key} 0")).await).expect("a whole cluster answers")
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,7 +82,7 @@ async fn updates_of_one_pipeline_take_effect_in_order() {
     for node in cluster.indices() {
         let key = format!("k{node}");
         let command = format!("INCR {key}");
-        let replies = cluster.update_all(node, &vec![command.as_str(); 100]).await;
+        let replies = cluster.call_all(node, &vec![command.as_str(); 100]).await;
         let sums: Vec<u64> = replies.iter().filter_map(sum_of).collect();
         assert_eq!(sums, (1..=100).collect::<Vec<u64>>());
     }
@@ -125,13 +127,13 @@ async fn a_proposer_that_dies_loses_no_acknowledged_update() {
 #[tokio::test(start_paused = true)]
 async fn nothing_is_counted_where_too_few_replicas_can_be_reached() {
     let cluster = three().start().await;
-    assert_eq!(sum_of(&cluster.update(0, "INCR k").await), Some(1));
+    assert_eq!(sum_of(&cluster.call(0, "INCR k").await), Some(1));
     for gone in [1, 2] {
         cluster.crash(gone);
         cluster.until_unlinked(gone).await;
     }
     let began = Instant::now();
-    let reply = cluster.update(0, "INCR k").await;
+    let reply = cluster.call(0, "INCR k").await;
     assert_eq!(reply, ClientReply::NotWritten("-NOQUORUM 1 of 2 replicas reachable; nothing was written".to_owned()));
     assert_eq!(began.elapsed(), Duration::ZERO);
 }
@@ -145,7 +147,7 @@ async fn a_write_that_a_late_prepare_meets_is_acknowledged() {
     assert!(cluster.set(0, &key, "before").await.is_done());
     cluster.sleep_ms(1000).await;
     cluster.network.set_delay(index(0), index(2), Duration::from_millis(5));
-    assert_eq!(cluster.update(0, &format!("SETNX {key} v")).await, ClientReply::Value(Some(":0".to_owned())));
+    assert_eq!(cluster.call(0, &format!("SETNX {key} v")).await, ClientReply::Value(Some(":0".to_owned())));
 
     for other in [0, 1] {
         cluster.network.set_delay(index(2), index(other), Duration::from_millis(10));
@@ -165,7 +167,7 @@ async fn an_update_sees_what_was_acknowledged_just_before() {
     for number in 0..30 {
         let key = format!("k{number}");
         assert!(cluster.set(number % 3, &key, "7").await.is_done());
-        let sum = cluster.update((number + 1) % 3, &format!("INCR {key}")).await;
+        let sum = cluster.call((number + 1) % 3, &format!("INCR {key}")).await;
         assert_eq!(sum_of(&sum), Some(8));
     }
 }
@@ -181,7 +183,7 @@ async fn a_write_that_an_update_has_seen_takes_effect_once() {
     }
     let (node, now) = (cluster.node(2), cluster.node(2).replica().wall.now());
     let batch = node.coordinator.start(vec![write(&key, Some("10"))], now);
-    let counted = cluster.update(2, &format!("INCR {key}")).await;
+    let counted = cluster.call(2, &format!("INCR {key}")).await;
     let written = batch.wait().await;
     assert_eq!(written.len(), 1);
 
@@ -198,7 +200,7 @@ async fn a_proposer_that_dies_keeps_a_pipeline_waiting_once() {
     cluster.network.set_delay(index(2), index(0), Duration::from_millis(400));
     let commands = vec![format!("INCR {key}"); 100];
     let words: Vec<&str> = commands.iter().map(String::as_str).collect();
-    let counting = cluster.update_all(1, &words);
+    let counting = cluster.call_all(1, &words);
     let killing = async {
         cluster.sleep_ms(100).await;
         cluster.crash(0);
@@ -215,12 +217,12 @@ async fn a_proposer_that_dies_keeps_a_pipeline_waiting_once() {
 async fn an_update_function_that_panics_does_not_block_its_slot() {
     let cluster = three().start().await;
     let key = cluster.key_on(&[0, 1, 2]);
-    let command = update(&format!("PANIC {key}"));
-    let reply = cluster.node(0).update(vec![command]).await.remove(0);
-    assert!(reply.starts_with(b"-INDETERMINATE"), "{reply:?}");
+    let engine = probed_engine(&cluster, 0);
+    let replies = replies_of(&engine, vec![update_of(&["APPEND", &key, BUG])]).await;
+    assert!(replies[0].starts_with("-INDETERMINATE"), "{replies:?}");
 
-    let next = timeout(10 * cluster.config.request_timeout(), cluster.update(0, &format!("INCR {key}"))).await;
-    assert_eq!(next, Ok(ClientReply::Value(Some(":1".to_owned()))));
+    let next = replies_of(&engine, vec![update_of(&["INCR", &key])]);
+    assert_eq!(timeout(10 * cluster.config.request_timeout(), next).await.unwrap(), [":1"]);
 }
 
 /// An update reaches only one replica and is reverted at its proposer. Then a coordinator whose clock is behind writes a lower
@@ -242,7 +244,7 @@ async fn an_update_that_was_cut_short_does_not_undo_a_later_write() {
         cluster.network.cut(index(0), index(2));
     };
     let command = format!("INCR {key}");
-    let (counted, ()) = tokio::join!(cluster.update(0, &command), cutting);
+    let (counted, ()) = tokio::join!(cluster.call(0, &command), cutting);
     assert!(matches!(counted, ClientReply::Indeterminate(_)), "{counted:?}");
 
     cluster.network.cut(index(3), index(2));
@@ -266,6 +268,6 @@ async fn an_update_waits_for_no_slow_replica_after_a_write() {
     }
     assert!(cluster.set(1, &key, "7").await.is_done());
     let began = Instant::now();
-    assert_eq!(sum_of(&cluster.update(0, &format!("INCR {key}")).await), Some(8));
+    assert_eq!(sum_of(&cluster.call(0, &format!("INCR {key}")).await), Some(8));
     assert!(began.elapsed() < Duration::from_millis(50), "{:?}", began.elapsed());
 }

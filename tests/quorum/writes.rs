@@ -102,11 +102,11 @@ async fn a_write_that_arrives_after_its_revert_is_refused() {
     let cluster = three().start().await;
     let version = next_version(&cluster, 0);
     let key = b"k";
-    assert_eq!(ask(&cluster, 0, 1, PeerRequest::Revert { key, version }), encoded(&PeerReply::Ok));
+    assert_eq!(cluster.ask(0, 1, PeerRequest::Revert { key, version }), encoded(&PeerReply::Ok));
 
     let late = PeerRequest::Write { record: Record::new(key, Some(b"v"), None), version };
 
-    assert_eq!(ask(&cluster, 0, 1, late), encoded(&PeerReply::Aborted));
+    assert_eq!(cluster.ask(0, 1, late), encoded(&PeerReply::Aborted));
     assert_eq!(cluster.get(1, "k").await, ClientReply::nil());
 }
 
@@ -214,7 +214,7 @@ async fn a_record_that_cannot_be_of_this_cluster_is_refused() {
     let foreign = Version::new(right.hlc(), NodeNumber(3), right.incarnation());
     for (version, expires_at) in [(foreign, None), (right, Some(UnixMs(u64::MAX)))] {
         let request = PeerRequest::Write { record: Record::new(b"k", Some(b"v"), expires_at), version };
-        assert!(ask(&cluster, 2, 0, request).starts_with(b"-ERR "), "{version} {expires_at:?}");
+        assert!(cluster.ask(2, 0, request).starts_with(b"-ERR "), "{version} {expires_at:?}");
     }
     assert_eq!(cluster.get(0, "k").await, ClientReply::nil());
 }
@@ -261,13 +261,13 @@ async fn a_write_from_before_a_flush_does_not_go_below_what_was_acknowledged_aft
     let marker = next_version(&cluster, 0);
     for node in [0, 1] {
         let flush = PeerRequest::Flush { version: marker, is_committed: false };
-        assert_eq!(ask(&cluster, 0, node, flush), encoded(&PeerReply::Ok));
+        assert_eq!(cluster.ask(0, node, flush), encoded(&PeerReply::Ok));
     }
     cluster.sleep_ms(100).await;
     let first = next_version(&cluster, 1);
     for node in [0, 1] {
         let write = PeerRequest::Write { record: Record::new(b"k", Some(b"first"), None), version: first };
-        assert_eq!(ask(&cluster, 1, node, write), encoded(&PeerReply::Ok));
+        assert_eq!(cluster.ask(1, node, write), encoded(&PeerReply::Ok));
     }
 
     assert!(cluster.set(2, "k", "second").await.is_done());
@@ -287,7 +287,7 @@ async fn a_restamped_write_was_not_read_before() {
     for node in [1, 2] {
         let (version, value) = (next_version(&cluster, 3), Some(b"fails".as_slice()));
         let write = PeerRequest::Write { record: Record::new(key.as_bytes(), value, None), version };
-        assert_eq!(ask(&cluster, 3, node, write), encoded(&PeerReply::Ok));
+        assert_eq!(cluster.ask(3, node, write), encoded(&PeerReply::Ok));
         failing.push(version);
         cluster.sleep_ms(100).await;
     }
@@ -298,7 +298,7 @@ async fn a_restamped_write_was_not_read_before() {
     });
     cluster.sleep_ms(20).await;
     let revert = PeerRequest::Revert { key: key.as_bytes(), version: failing[0] };
-    assert_eq!(ask(&cluster, 3, 1, revert), encoded(&PeerReply::NotReverted), "it has refused x, and has to go on");
+    assert_eq!(cluster.ask(3, 1, revert), encoded(&PeerReply::NotReverted), "it has refused x, and has to go on");
 
     let read = cluster.get(1, &key).await;
     assert!(cluster.set(1, &key, "y").await.is_done());

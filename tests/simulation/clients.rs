@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::simulation::Simulation;
-use crate::support::cluster::transfers::OPEN_TRANSFER;
-use crate::support::cluster::{self, ClientReply, TOTAL, TRANSFER};
+use crate::support::cluster::ClientReply;
+use crate::support::cluster::transfers::{OPEN_TRANSFER, TRANSFER, total_of};
 use crate::support::history::Action;
 use crate::support::rng::SeededRng;
 use crate::theme::Mix;
@@ -20,6 +20,44 @@ pub(crate) const PADDING: &str = match str::from_utf8(&[b'_'; 4096]) {
     Ok(padding) => padding,
     Err(_) => unreachable!(),
 };
+
+/// The timeout of a client that does not hang up.
+const PATIENT: Duration = Duration::from_hours(1);
+
+/// The command of an action.
+fn command_of(simulation: &Simulation, key: &str, action: &Action) -> String {
+    match action {
+        Action::Read => format!("GET {key}"),
+        Action::Write(Some(value)) => format!("SET {key} {value}"),
+        Action::Write(None) if simulation.has_plain_deletes => format!("SET {key} expired PXAT 1"),
+        Action::Write(None) => format!("DEL {key}"),
+        Action::Swap(Some(value)) => format!("SET {key} {value} GET"),
+        Action::Swap(None) => format!("GETDEL {key}"),
+        Action::Append(value) => format!("APPEND {key} .{value}"),
+    }
+}
+
+/// Sends actions as one pipeline, and records them. After `timeout` the client hangs up.
+async fn send(
+    simulation: &Simulation,
+    (client, node): (usize, usize),
+    actions: Vec<(String, Action)>,
+    timeout: Duration,
+) {
+    let commands: Vec<String> = actions.iter().map(|(key, action)| command_of(simulation, key, action)).collect();
+    let ask = async {
+        let replies = tokio::time::timeout(timeout, simulation.cluster.call_all(node, &commands)).await;
+        assert!(replies.is_ok() || timeout < PATIENT, "node {node} never replies to {commands:?}");
+        let replies = replies.unwrap_or_else(|_| vec![ClientReply::Died; commands.len()]);
+        let outcomes = replies.into_iter().zip(&actions).map(|(reply, (_, action))| match action {
+            Action::Read => reply.of_read(),
+            Action::Write(_) => reply.of_write(),
+            Action::Swap(_) | Action::Append(_) => reply,
+        });
+        outcomes.collect()
+    };
+    simulation.history.record_all((client, node), actions.clone(), ask).await;
+}
 
 pub(crate) struct SimClient {
     simulation: Arc<Simulation>,
@@ -58,6 +96,11 @@ impl SimClient {
 
     async fn ask(&mut self, node: usize) {
         let Mix { reads, flushes, pipelines, short_lived, transfers, .. } = self.simulation.scenario.theme.mix;
+        if let Some(sessions) = &self.simulation.sessions {
+            self.written += 1;
+            let name = format!("c{}v{}", self.number, self.written);
+            return sessions.ask(&self.simulation, self.rng.fork(), node, &name).await;
+        }
         if let Some(shared_keys) = &self.simulation.shared_keys {
             self.written += 1;
             let value = self.unique_value();
@@ -85,7 +128,7 @@ impl SimClient {
         let simulation = Arc::clone(&self.simulation);
         let accounts = &simulation.accounts;
         let command = match self.rng.happens(25) {
-            true => format!("{TOTAL} {}", accounts.join(" ")),
+            true => total_of(&accounts.join(" ")),
             false => {
                 let (from, step) = (self.rng.index(accounts.len()), 1 + self.rng.index(accounts.len() - 1));
                 let to = (from + step) % accounts.len();
@@ -101,7 +144,7 @@ impl SimClient {
         };
         let timeout = self.timeout();
         simulation.history.log(format!("client {} asks {node}: {command}", self.number));
-        let reply = tokio::time::timeout(timeout, simulation.cluster.update(node, &command)).await;
+        let reply = tokio::time::timeout(timeout, simulation.cluster.call(node, &command)).await;
         let reply = reply.unwrap_or(ClientReply::Died);
         simulation.history.log(format!("client {} gets of {node}: {reply:?}", self.number));
         if matches!(&reply, ClientReply::Value(Some(total)) if total != ":0") {
@@ -112,7 +155,7 @@ impl SimClient {
     async fn watch_and_add(&self, node: usize, amounts: &[(&str, i64)]) {
         let Simulation { cluster, history, .. } = &*self.simulation;
         history.log(format!("client {} watches at {node}: {amounts:?}", self.number));
-        let reply = cluster.watch_and_add(node, amounts).await;
+        let reply = cluster.connect(node).watch_and_add(amounts).await;
         history.log(format!("client {} gets of {node}: {reply:?}", self.number));
     }
 
@@ -130,47 +173,20 @@ impl SimClient {
     async fn read_several(&mut self, node: usize, key: String) {
         let simulation = Arc::clone(&self.simulation);
         let keys: Vec<String> = simulation.keys.iter().cloned().chain([key]).collect();
-        let operations = keys.iter().map(|key| cluster::read(key)).collect();
         let actions = keys.into_iter().map(|key| (key, Action::Read)).collect();
-        simulation.history.record_all((self.number, node), actions, simulation.cluster.batch(node, operations)).await;
+        send(&simulation, (self.number, node), actions, PATIENT).await;
     }
 
     async fn write(&mut self, node: usize) {
         let simulation = Arc::clone(&self.simulation);
         let (key, value) = (self.key(), self.value());
         let updates = simulation.scenario.theme.mix.updates;
-        if updates > 0 && self.rng.happens(updates) {
-            return self.update(node, key, value).await;
-        }
-        let operation = cluster::write(&key, value.as_deref());
-        let timeout = self.timeout();
-        let ask = async {
-            // A client that hangs up gets no reply.
-            tokio::time::timeout(timeout, simulation.cluster.single(node, operation)).await.unwrap_or(ClientReply::Died)
+        let action = match value {
+            value if updates == 0 || !self.rng.happens(updates) => Action::Write(value),
+            Some(value) if self.rng.happens(60) => Action::Append(value),
+            value => Action::Swap(value),
         };
-        simulation.history.record((self.number, node), &key, Action::Write(value), ask).await;
-    }
-
-    /// Replaces a value, or appends to it.
-    async fn update(&mut self, node: usize, key: String, value: Option<String>) {
-        let simulation = Arc::clone(&self.simulation);
-        let (command, action) = match value {
-            Some(value) if self.rng.happens(60) => (format!("APPEND {key} .{value}"), Action::Append(value)),
-            Some(value) => (format!("SET {key} {value} GET"), Action::Swap(Some(value))),
-            // A deletion that is proposed locally does not fetch a long value, so it cannot return it.
-            None if simulation.has_long_values => (format!("DEL {key}"), Action::Write(None)),
-            None => (format!("GETDEL {key}"), Action::Swap(None)),
-        };
-        let timeout = self.timeout();
-        let ask = async {
-            match tokio::time::timeout(timeout, simulation.cluster.update(node, &command)).await {
-                Ok(ClientReply::Value(count)) if command.starts_with("DEL ") => {
-                    ClientReply::Done { existed: count.as_deref() == Some(":1") }
-                }
-                reply => reply.unwrap_or(ClientReply::Died),
-            }
-        };
-        simulation.history.record((self.number, node), &key, action, ask).await;
+        send(&simulation, (self.number, node), vec![(key, action)], self.timeout()).await;
     }
 
     /// Writes a value and deletes it at another node.
@@ -180,8 +196,7 @@ impl SimClient {
         self.written += 1;
         let value = Some(self.unique_value());
         for (node, value) in [(node, value), (other, None)] {
-            let ask = async { simulation.cluster.single(node, cluster::write(&key, value.as_deref())).await };
-            simulation.history.record((self.number, node), &key, Action::Write(value.clone()), ask).await;
+            send(&simulation, (self.number, node), vec![(key.clone(), Action::Write(value))], PATIENT).await;
         }
     }
 
@@ -195,11 +210,9 @@ impl SimClient {
         }
         let unwritten = simulation.keys.iter().filter(|key| writes.iter().all(|(written, _)| written != *key));
         let reads: Vec<String> = if count.is_multiple_of(2) { unwritten.cloned().collect() } else { Vec::new() };
-        let written = writes.iter().map(|(key, value)| cluster::write(key, value.as_deref()));
-        let operations = written.chain(reads.iter().map(|key| cluster::read(key))).collect();
         let written = writes.into_iter().map(|(key, value)| (key, Action::Write(value)));
         let actions = written.chain(reads.into_iter().map(|key| (key, Action::Read))).collect();
-        simulation.history.record_all((self.number, node), actions, simulation.cluster.batch(node, operations)).await;
+        send(&simulation, (self.number, node), actions, PATIENT).await;
     }
 
     /// As several clients would: each gets its own reply.
@@ -208,8 +221,7 @@ impl SimClient {
         let ask = |(key, value): (String, Option<String>)| {
             let simulation = Arc::clone(&self.simulation);
             tokio::spawn(async move {
-                let ask = simulation.cluster.single(node, cluster::write(&key, value.as_deref()));
-                simulation.history.record((number, node), &key, Action::Write(value.clone()), ask).await;
+                send(&simulation, (number, node), vec![(key, Action::Write(value))], PATIENT).await;
             })
         };
         let asked: Vec<_> = writes.into_iter().map(ask).collect();
@@ -254,6 +266,6 @@ impl SimClient {
 
     fn timeout(&mut self) -> Duration {
         let hangs_up = self.rng.happens(self.simulation.scenario.theme.mix.hang_ups);
-        if hangs_up { self.rng.millis(0..200) } else { Duration::from_hours(1) }
+        if hangs_up { self.rng.millis(0..200) } else { PATIENT }
     }
 }

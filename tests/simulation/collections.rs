@@ -60,7 +60,7 @@ impl Collections {
             format!("SADD members {}", elements.join(" ")),
             format!("HSET counters {}", pairs.join(" ")),
         ] {
-            let reply = simulation.cluster.update(0, &command).await;
+            let reply = simulation.cluster.call(0, &command).await;
             assert!(matches!(reply, ClientReply::Value(_)), "{reply:?}");
         }
         self.told(|told| told.members.extend(elements.iter().map(|member| (member.clone(), true))));
@@ -142,7 +142,7 @@ impl Collections {
         if is_missed {
             cluster.isolate(last);
         }
-        let replies = cluster.update_all(node, commands).await;
+        let replies = cluster.call_all(node, commands).await;
         if is_missed {
             (0..last).for_each(|other| cluster.network.heal(index(other), index(last)));
         }
@@ -161,7 +161,7 @@ impl Collections {
 
     /// Checks that the set has each member that was added, and none that was removed or refused.
     async fn check_members(&self, simulation: &Simulation) -> Result<(), String> {
-        let reply = simulation.cluster.update(0, "SMEMBERS members").await;
+        let reply = simulation.cluster.call(0, "SMEMBERS members").await;
         let ClientReply::Value(Some(set)) = reply else {
             return Err(format!("a set cannot be read although all is well:\n{reply:?}"));
         };
@@ -182,8 +182,7 @@ impl Collections {
         is_current: bool,
     ) -> Result<(), String> {
         let least = if is_current { self.told(|told| told.counts[counter].0) } else { 0 };
-        let ClientReply::Value(count) = simulation.cluster.query(node, &format!("HGET counters {counter}")).await
-        else {
+        let ClientReply::Value(count) = simulation.cluster.call(node, &format!("HGET counters {counter}")).await else {
             return Ok(());
         };
         let count = count.map_or(0, |count| count.parse::<u64>().unwrap() - FIRST_COUNT);
@@ -201,7 +200,7 @@ impl Collections {
         self.check_members(simulation).await?;
         let mut seen = self.told(|told| told.popped.clone());
         for key in &KEYS[..2] {
-            match simulation.cluster.update(0, &format!("LRANGE {key} 0 -1")).await {
+            match simulation.cluster.call(0, &format!("LRANGE {key} 0 -1")).await {
                 ClientReply::Value(Some(list)) => {
                     seen.extend(list.lines().filter(|line| line.starts_with('e')).map(String::from));
                 }

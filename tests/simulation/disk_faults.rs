@@ -69,6 +69,17 @@ impl FaultInjector {
         }
     }
 
+    /// Starts a node with an empty directory, once in a run.
+    pub(crate) fn lose_directory(&mut self) {
+        let node = self.any_node();
+        if self.phase == 0 && self.try_crash(node) {
+            self.phase += 1;
+            self.log(format!("{node} loses its directory"));
+            self.cluster().replace_directory(node, Some(SimulatedDirectory::default()));
+            self.start_node(node);
+        }
+    }
+
     fn syncs_always(&self) -> bool {
         self.simulation.scenario.theme.disks == Some(AppendFsync::Always)
     }

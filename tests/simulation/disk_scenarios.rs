@@ -145,7 +145,7 @@ async fn writes_go_on_after_all_clocks_were_set_back_while_the_nodes_were_off() 
     start_all(&cluster).await;
     assert_eq!(cluster.get(1, "k").await, ClientReply::value("before"));
     set(&cluster, "k", "after").await;
-    assert_eq!(cluster.update(1, "APPEND k wards").await, ClientReply::value(":10"));
+    assert_eq!(cluster.call(1, "APPEND k wards").await, ClientReply::value(":10"));
     cluster.indices().for_each(|node| cluster.cut_power(node, 2));
     start_all(&cluster).await;
     assert_eq!(cluster.get(2, "k").await, ClientReply::value("afterwards"));
@@ -344,10 +344,10 @@ async fn with_always_a_write_that_the_disk_does_not_get_has_no_reply() {
     for hangs in [false, true] {
         cluster.directory(0).fail_after((!hangs).then_some(0));
         cluster.set_disk_hangs(0, hangs);
-        assert_eq!(cluster.update(0, "INCR n").await, ClientReply::Died);
+        assert_eq!(cluster.call(0, "INCR n").await, ClientReply::Died);
         cluster.sleep_ms(1).await;
-        assert!(matches!(cluster.update(0, "INCR n").await, ClientReply::NotWritten(text) if text.contains("MISCONF")));
+        assert!(matches!(cluster.call(0, "INCR n").await, ClientReply::NotWritten(text) if text.contains("MISCONF")));
         cluster.repair_disks().await;
     }
-    assert_eq!(cluster.update(0, "INCR n").await, ClientReply::value(":3"));
+    assert_eq!(cluster.call(0, "INCR n").await, ClientReply::value(":3"));
 }

@@ -20,7 +20,7 @@ impl FaultInjector {
         self.tasks.spawn(async move {
             for key in simulation.keys.iter().step_by(2).filter(|_| !policy.covers_all_keys()) {
                 if simulation.cluster.is_running(node) {
-                    simulation.cluster.update(node, &format!("EXPIRE {key} 1000000")).await;
+                    simulation.cluster.call(node, &format!("EXPIRE {key} 1000000")).await;
                 }
             }
             // The limit ends even if the faults do first.

@@ -231,7 +231,7 @@ impl FaultInjector {
         let node = self.any_node();
         if self.try_crash(node) {
             let is_old = !self.cluster().is_old_release(node);
-            self.log(format!("{node} is of {} release from now on", if is_old { "the first" } else { "this" }));
+            self.log(format!("{node} is of {} release from now on", if is_old { "the previous" } else { "this" }));
             self.cluster().set_old_release(node, is_old);
             self.start_node(node);
         }
@@ -327,7 +327,8 @@ impl FaultInjector {
     /// Whether all acknowledged writes survive a crash of `node`. Of each key N-W replicas may not count at a time, or one where
     /// all are required, since the others have the write as well.
     fn can_lose(&self, node: usize) -> bool {
-        if self.simulation.scenario.theme.changes_members() {
+        let theme = self.simulation.scenario.theme;
+        if theme.changes_members() || theme.tests_sessions() {
             return self.are_all_others_sound(node);
         }
         let cluster = self.cluster();

@@ -61,7 +61,7 @@ impl Run {
                 false => (format!("HPEXPIREAT {key} {time} GT FIELDS 1 {field}"), "*1\r\n:1"),
             };
             self.change(name, |expiry| expiry.latest = expiry.latest.max(at));
-            if self.cluster.update(node, &command).await == ClientReply::value(success) {
+            if self.cluster.call(node, &command).await == ClientReply::value(success) {
                 self.change(name, |expiry| expiry.earliest = expiry.earliest.max(at));
             }
             self.cluster.sleep_ms(rng.within(1..700)).await;
@@ -76,7 +76,7 @@ impl Run {
         while !self.is_over() {
             let (node, key) = (rng.pick(&self.cluster.running()), rng.pick(&KEYS));
             let (before, began) = (self.fields.borrow().clone(), self.cluster.elapsed_ms());
-            if let ClientReply::Value(Some(reply)) = self.cluster.query(node, &format!("HKEYS {key}")).await {
+            if let ClientReply::Value(Some(reply)) = self.cluster.call(node, &format!("HKEYS {key}")).await {
                 let (shown, ended) = (reply.lines().collect::<Vec<_>>(), self.cluster.elapsed_ms());
                 for (name @ (_, field), expiry) in before.iter().filter(|((other, _), _)| *other == key) {
                     let (must_show, must_lack) =
@@ -151,7 +151,7 @@ async fn run(seed: u64) -> (usize, usize) {
     let disks = Some(rng.pick(&[AppendFsync::Always, AppendFsync::EverySec]));
     let cluster = Setup { disks, ..Setup::new(nodes, (3, 2, 2)) }.seed(seed).skews_ms(&skews).start().await;
     let permanent: String = (0..PERMANENT_FIELDS).flat_map(|number| [format!(" p{number}"), " v".to_owned()]).collect();
-    assert_eq!(cluster.update(0, &format!("HSET large{permanent}")).await, ClientReply::value(":600"));
+    assert_eq!(cluster.call(0, &format!("HSET large{permanent}")).await, ClientReply::value(":600"));
     let run = Run { seed, cluster, fields: RefCell::default(), checks: Cell::default() };
     tokio::join!(
         run.write(0, rng.fork()),
@@ -178,7 +178,7 @@ async fn many_expired_fields_are_freed_by_another_replica_while_the_first_is_dow
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     let key = cluster.key_on(&[0, 1, 2]);
     let fields: String = (0..1700).flat_map(|number| [format!(" f{number}"), " v".to_owned()]).collect();
-    cluster.update_all(1, &[&format!("HSET {key} stays v"), &format!("HSETEX {key} EX 5 FIELDS 1700{fields}")]).await;
+    cluster.call_all(1, &[&format!("HSET {key} stays v"), &format!("HSETEX {key} EX 5 FIELDS 1700{fields}")]).await;
     cluster.crash(0);
     cluster.sleep_ms(5_700).await;
     for node in [1, 2] {

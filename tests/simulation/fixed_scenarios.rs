@@ -15,10 +15,11 @@ use ringkv::ring::Slot;
 use ringkv::store::NewValue;
 use ringkv::version::{Base, Hlc, Version};
 
-use crate::support::cluster::{ClientReply, Setup, TOTAL, TRANSFER, index, slot};
+use crate::support::cluster::transfers::{TRANSFER, total_of};
+use crate::support::cluster::{ClientReply, Setup, index, slot};
 use crate::{
-    disk_scenarios, large_transaction_scenarios, member_scenarios, recorded_delta_scenarios, session_scenarios,
-    shared_key_scenarios, tombstone_scenarios,
+    disk_scenarios, large_transaction_scenarios, member_scenarios, recorded_delta_scenarios, shared_key_scenarios,
+    tombstone_scenarios,
 };
 
 /// Runs the scenario for the rule of a mutation, if there is one.
@@ -43,7 +44,6 @@ pub(crate) fn run(rule: Mutation) -> Option<Result<(), String>> {
         Mutation::ProofOfOneRound => Some(runtime().block_on(old_value_moves_between_two_comparisons())),
         Mutation::ExpiredBaseCounts => Some(runtime().block_on(delta_meets_an_expired_base())),
         Mutation::EvictionAsTombstone => Some(runtime().block_on(replica_that_is_behind_evicts())),
-        Mutation::CancelledPopIsKept => Some(session_scenarios::client_leaves_during_its_pop()),
         _ => None,
     }
 }
@@ -76,7 +76,7 @@ async fn read_meets_an_undecided_transaction() -> Result<(), String> {
         cluster.isolate(0);
     });
     cluster.sleep_ms(2000).await;
-    match cluster.update(1, &format!("{TOTAL} a b")).await {
+    match cluster.call(1, &total_of("a b")).await {
         total if total == ClientReply::value(":0") => Ok(()),
         total => Err(format!("a transaction took effect in part: {total:?}")),
     }
@@ -101,7 +101,7 @@ async fn replica_has_promised_one_key_of_two() -> Result<(), String> {
     }
     cluster.crash(0);
     cluster.sleep_ms(2000).await;
-    match cluster.update(1, &format!("{TOTAL} a b")).await {
+    match cluster.call(1, &total_of("a b")).await {
         total if total == ClientReply::value(":0") => Ok(()),
         total => Err(format!("a transaction took effect in part: {total:?}")),
     }
@@ -142,7 +142,7 @@ async fn settling_ends_with_the_only_commit_record() -> Result<(), String> {
     let intents = |node: usize| cluster.node(node).replica().store.undecided_transactions().len();
     let mute = |from: usize, to: usize| cluster.network.set_delay(index(from), index(to), Duration::from_mins(10));
     let transfer = format!("{TRANSFER} {from} {to} 5");
-    tokio::join!(cluster.update(proposer, &transfer), async {
+    tokio::join!(cluster.call(proposer, &transfer), async {
         until(&|| intents(proposer) == 1).await;
         near[2..].iter().for_each(|&node| mute(proposer, node));
         until(&|| has_commit_record(next)).await;
@@ -154,7 +154,7 @@ async fn settling_ends_with_the_only_commit_record() -> Result<(), String> {
     cluster.sleep_ms(DELAY_MS + 1).await;
     cluster.crash(next);
     cluster.sleep_ms(5_000).await;
-    match cluster.update(cluster.running()[0], &format!("{TOTAL} {from} {to}")).await {
+    match cluster.call(cluster.running()[0], &total_of(&format!("{from} {to}"))).await {
         total if total == ClientReply::value(":0") => Ok(()),
         total => Err(format!("a transaction took effect in part: {total:?}")),
     }
@@ -235,9 +235,9 @@ async fn old_value_moves_between_two_comparisons() -> Result<(), String> {
 async fn delta_meets_an_expired_base() -> Result<(), String> {
     let cluster = Setup::new(3, (3, 2, 2)).with_two_rounds().skews_ms(&[0, 0, 20_000]).start().await;
     let (key, value) = (cluster.key_on(&[0, 1, 2]), "v".repeat(100_000));
-    cluster.update(0, &format!("SET {key} {value} NX EX 25")).await;
+    cluster.call(0, &format!("SET {key} {value} NX EX 25")).await;
     cluster.sleep_ms(10_000).await;
-    assert_eq!(cluster.update(0, &format!("PERSIST {key}")).await, ClientReply::value(":1"));
+    assert_eq!(cluster.call(0, &format!("PERSIST {key}")).await, ClientReply::value(":1"));
     cluster.sleep_ms(10_000).await;
     match cluster.value_at(2, &key) {
         Some(held) if held == value => Ok(()),
@@ -249,7 +249,7 @@ async fn delta_meets_an_expired_base() -> Result<(), String> {
 async fn replica_that_is_behind_evicts() -> Result<(), String> {
     let setup = Setup::new(3, (3, 2, 2)).without_anti_entropy().hint_bytes_max(0);
     let cluster = setup.with(|config| config.maxmemory_policy = MaxmemoryPolicy::VolatileRandom).start().await;
-    cluster.update(0, "SET k volatile NX EX 1000").await;
+    cluster.call(0, "SET k volatile NX EX 1000").await;
     cluster.sleep_ms(100).await;
     cluster.isolate(2);
     cluster.until_unlinked(2).await;

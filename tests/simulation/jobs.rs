@@ -6,7 +6,7 @@ use std::sync::{Mutex, OnceLock};
 
 use crate::simulation::Simulation;
 use crate::support::cluster::ClientReply;
-use crate::support::cluster::transfers::{ENQUEUE, READ_AND_WRITE};
+use crate::support::cluster::transfers::{ENQUEUE, read_and_write};
 use crate::support::rng::SeededRng;
 
 const QUEUES: [&str; 2] = ["mails", "reports"];
@@ -28,10 +28,10 @@ impl Jobs {
     /// Adds one to three jobs at `node`, in one pipeline. No other request has the same `value`.
     pub(crate) async fn add(&self, simulation: &Simulation, rng: &mut SeededRng, node: usize, value: &str) {
         let jobs: Vec<_> = (0..=rng.index(3)).map(|job| (rng.pick(&QUEUES), format!("{value}j{job}"))).collect();
-        let commands: Vec<String> = jobs.iter().map(|(queue, job)| format!("{ENQUEUE} {queue} {job}")).collect();
+        let commands: Vec<String> =
+            jobs.iter().map(|(queue, job)| format!("EVAL \"{ENQUEUE}\" 1 {queue} {job}")).collect();
         let invoked = simulation.history.log_event(format!("node {node} is asked: {commands:?}"));
-        let replies =
-            simulation.cluster.update_all(node, &commands.iter().map(String::as_str).collect::<Vec<_>>()).await;
+        let replies = simulation.cluster.call_all(node, &commands).await;
         simulation.history.log(format!("node {node} replies to {invoked}: {replies:?}"));
         for queue in QUEUES {
             let own = jobs.iter().zip(&replies).filter(|((used, _), _)| *used == queue);
@@ -79,7 +79,7 @@ impl Jobs {
 /// The value of a key, or `-`.
 async fn read(simulation: &Simulation, key: &str) -> Result<String, String> {
     let cluster = &simulation.cluster;
-    match cluster.update(cluster.running()[0], &format!("{READ_AND_WRITE} 1 - {key}")).await {
+    match cluster.call(cluster.running()[0], &read_and_write(1, "-", key)).await {
         ClientReply::Value(Some(value)) => Ok(value),
         reply => Err(format!("a key cannot be read after all faults have ended:\n{key}, {reply:?}")),
     }

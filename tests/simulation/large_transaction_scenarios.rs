@@ -10,8 +10,8 @@ use ringkv::peer::{OmittedValues, Payload, PeerRequest, TransactionRequest, Tran
 use ringkv::record::Record;
 use ringkv::version::Version;
 
-use crate::support::cluster::transfers::READ_AND_WRITE;
-use crate::support::cluster::{ClientReply, Setup, TOTAL, TestCluster, index};
+use crate::support::cluster::transfers::{read_and_write, total_of};
+use crate::support::cluster::{ClientReply, Setup, TestCluster, index};
 
 /// The scenario that fails if this rule is broken.
 pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
@@ -45,7 +45,7 @@ impl Keys {
     /// Gives all keys the value `new` in one transaction.
     async fn write(&self, node: usize) -> ClientReply {
         let (count, written) = (self.names.len(), self.names.join("! "));
-        self.cluster.update(node, &format!("{READ_AND_WRITE} {count} new {written}!")).await
+        self.cluster.call(node, &read_and_write(count, "new", &format!("{written}!"))).await
     }
 
     /// Has node 0 write them, and lets `fault` happen.
@@ -135,12 +135,12 @@ async fn it_may_take_long_while_other_keys_of_its_slot_are_served_and_updates_of
     let cluster = &keys.cluster;
     let others = async {
         for number in 0.. {
-            assert_eq!(cluster.update(2, &format!("DEL {{slot}}missing{number}")).await, ClientReply::value(":0"));
+            assert_eq!(cluster.call(2, &format!("DEL {{slot}}missing{number}")).await, ClientReply::value(":0"));
         }
     };
     let waiting = async {
         cluster.sleep_ms(100).await;
-        cluster.update(2, "SET {slot}00 later GET").await
+        cluster.call(2, "SET {slot}00 later GET").await
     };
     let began = tokio::time::Instant::now();
     tokio::select! {
@@ -241,9 +241,9 @@ async fn a_small_transaction_that_is_settled_with_a_large_one_stays_whole() {
 
     let is_decided = |node| cluster.node(node).replica().store.undecided_transactions().is_empty();
     cluster.wait_until("both are settled", |_| is_decided(0) && is_decided(1)).await;
-    assert_eq!(cluster.update(0, "INCRBY a 0").await, ClientReply::value(":0"));
+    assert_eq!(cluster.call(0, "INCRBY a 0").await, ClientReply::value(":0"));
     cluster.network.heal_all();
     cluster.isolate(1);
     cluster.wait_until("it has settled its own intent", |_| is_decided(2)).await;
-    assert_eq!(cluster.update(0, &format!("{TOTAL} a b")).await, ClientReply::value(":0"));
+    assert_eq!(cluster.call(0, &total_of("a b")).await, ClientReply::value(":0"));
 }

@@ -2,7 +2,7 @@
 
 use ringkv::disk::SimulatedDirectory;
 use ringkv::mutation::Mutation;
-use ringkv::peer::{LocalNode, PeerRequest};
+use ringkv::peer::PeerRequest;
 use ringkv::record::Record;
 use ringkv::version::Version;
 
@@ -53,9 +53,9 @@ async fn a_node_that_was_replaced_while_it_was_cut_off_is_refused_and_told() {
     cluster.request(0, &join(3, Some(2))).await.unwrap();
     cluster.wait_until("it is removed", |cluster| cluster.state().is_stable()).await;
     let (clock, incarnation) = (cluster.node(0).replica().clock.last(), cluster.node(2).replica().incarnation());
-    let (version, mut reply) = (Version::new(clock.next(), index(2), incarnation), Vec::new());
+    let version = Version::new(clock.next(), index(2), incarnation);
     let late = PeerRequest::Write { record: Record::new(b"k0", Some(b"late"), None), version };
-    cluster.node(0).local().handle(index(2), late, &mut reply);
+    let reply = cluster.ask(2, 0, late);
     assert!(reply.starts_with(b"-ERR the nodes are in different epochs"));
     assert_eq!(cluster.value_at(0, "k0").as_deref(), Some("v"));
     cluster.network.heal_all();
@@ -83,10 +83,10 @@ async fn a_first_node_that_has_served_alone_with_a_new_disk_overwrites_nothing()
     cluster.indices().for_each(|node| cluster.stop(node));
     cluster.replace_directory(0, Some(SimulatedDirectory::default()));
     cluster.start(0);
-    assert_eq!(cluster.update(0, "INCR orders").await, ClientReply::value(":1"));
+    assert_eq!(cluster.call(0, "INCR orders").await, ClientReply::value(":1"));
     (1..3).for_each(|node| cluster.start(node));
     cluster.sleep_ms(10_000).await;
-    assert_eq!(cluster.update(1, "INCR orders").await, ClientReply::value(":1001"));
+    assert_eq!(cluster.call(1, "INCR orders").await, ClientReply::value(":1001"));
 
     cluster.replace_directory(0, Some(SimulatedDirectory::default()));
     cluster.start(0);

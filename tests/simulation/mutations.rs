@@ -81,10 +81,10 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::OverdueKeyIsRead
         | Mutation::ReleasedWritesStayRecorded => &[theme::SHARED_KEYS],
         Mutation::PredictionIsNotConfirmed | Mutation::WatchMissesEarlierMember => &[theme::GROUPS],
+        Mutation::CancelledPopIsKept => &["sessions in a healthy cluster"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
         Mutation::DeltaOnAnyBase
         | Mutation::ExpiredBaseCounts
-        | Mutation::CancelledPopIsKept
         | Mutation::IntentIsIgnored
         | Mutation::IntentIsForgotten
         | Mutation::SettlingOnlyReads

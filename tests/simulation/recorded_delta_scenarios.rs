@@ -44,7 +44,7 @@ impl Lists {
         let cluster = setup.without_anti_entropy().start().await;
         let (near, far) = (cluster.key_kept_by(&[0, 1, 2]), cluster.key_kept_by(&[3, 4, 5]));
         for (node, key) in [(0, &near), (3, &far)] {
-            cluster.update(node, &format!("RPUSH {key}{}", " element".repeat(LENGTH))).await;
+            cluster.call(node, &format!("RPUSH {key}{}", " element".repeat(LENGTH))).await;
         }
         cluster.sleep_ms(100).await;
         Self { cluster, near, far }
@@ -79,7 +79,7 @@ impl Lists {
         self.cluster.sleep_ms(3000).await;
         let mut growth = [0; 2];
         for (grown, key) in growth.iter_mut().zip([&self.near, &self.far]) {
-            let reply = self.cluster.query(4, &format!("LLEN {key}")).await;
+            let reply = self.cluster.call(4, &format!("LLEN {key}")).await;
             let ClientReply::Value(Some(length)) = &reply else { panic!("{reply:?}") };
             *grown = length[1..].parse::<i64>().unwrap() - i64::try_from(LENGTH).unwrap();
         }
@@ -111,7 +111,7 @@ async fn a_move_takes_effect_whole_or_not_at_all_at_whichever_step_its_proposer_
             .indices()
             .skip(1)
             .for_each(|to| cluster.network.set_delay(index(0), index(to), Duration::from_millis(10)));
-        tokio::join!(cluster.update(0, &command), async {
+        tokio::join!(cluster.call(0, &command), async {
             cluster.sleep_ms(after_ms).await;
             cluster.crash(0);
         });
@@ -131,7 +131,7 @@ async fn a_move_takes_effect_whole_or_not_at_all_at_whichever_step_the_power_is_
             .indices()
             .skip(1)
             .for_each(|to| cluster.network.set_delay(index(0), index(to), Duration::from_millis(10)));
-        tokio::join!(cluster.update(0, &command), async {
+        tokio::join!(cluster.call(0, &command), async {
             cluster.sleep_ms(after_ms).await;
             cluster.indices().for_each(|node| cluster.cut_power(node, after_ms));
         });
@@ -168,7 +168,7 @@ async fn a_write_that_was_never_acknowledged_does_not_replace_the_base() {
 async fn a_value_whose_expiry_was_put_off_outlives_its_base() {
     let lists = Lists::new().await;
     let (near, far) = (&*lists.near, &*lists.far);
-    lists.cluster.update(3, &format!("PEXPIRE {far} 120")).await;
+    lists.cluster.call(3, &format!("PEXPIRE {far} 120")).await;
     lists.die_after_the_decision(&["REXEC", "0 5 2", "LMOVE", near, far, "LEFT", "RIGHT", "PERSIST", far]).await;
     assert_eq!(lists.growth().await, [-1, 1]);
 }
@@ -179,11 +179,11 @@ async fn a_field_whose_expiry_was_removed_outlives_the_hash_that_was_its_base() 
     let (cluster, near, far) = (&lists.cluster, &*lists.near, &*lists.far);
     let fields: String = (0..100).flat_map(|number| [format!(" f{number}"), " value".to_owned()]).collect();
     cluster.delete(3, far).await;
-    cluster.update(3, &format!("HSETEX {far} PX 120 FIELDS 100{fields}")).await;
+    cluster.call(3, &format!("HSETEX {far} PX 120 FIELDS 100{fields}")).await;
     lists.die_after_the_decision(&["REXEC", "0 2 5", "RPOP", near, "HPERSIST", far, "FIELDS", "1", "f1"]).await;
     cluster.sleep_ms(3000).await;
-    assert_eq!(cluster.query(4, &format!("LLEN {near}")).await, ClientReply::value(":999"));
-    assert_eq!(cluster.query(4, &format!("HLEN {far}")).await, ClientReply::value(":1"));
+    assert_eq!(cluster.call(4, &format!("LLEN {near}")).await, ClientReply::value(":999"));
+    assert_eq!(cluster.call(4, &format!("HLEN {far}")).await, ClientReply::value(":1"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -192,14 +192,14 @@ async fn a_proposer_notices_that_its_cached_value_is_out_of_date() {
     let (cluster, push) = (&lists.cluster, format!("RPUSH {} pushed", lists.far));
     let misses = || cluster.node(0).replica().value_cache.misses.load(Ordering::Relaxed);
     for node in cluster.indices() {
-        assert_eq!(cluster.update(node, &lists.move_one()).await, ClientReply::value("element"));
+        assert_eq!(cluster.call(node, &lists.move_one()).await, ClientReply::value("element"));
         cluster.sleep_ms(10).await;
-        cluster.update(node, &push).await;
+        cluster.call(node, &push).await;
     }
     assert_eq!(misses(), 1, "single updates follow the transactions");
 
     lists.cut(3, 0).await;
-    assert_eq!(cluster.update(3, &push).await, ClientReply::value(&format!(":{}", LENGTH + 13)));
-    cluster.update(0, &lists.move_one()).await;
+    assert_eq!(cluster.call(3, &push).await, ClientReply::value(&format!(":{}", LENGTH + 13)));
+    cluster.call(0, &lists.move_one()).await;
     assert_eq!((lists.growth().await, misses()), ([-7, 14], 2));
 }

@@ -4,14 +4,18 @@ use std::cell::RefCell;
 use std::io::Write as _;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc;
 use std::sync::{Arc, Mutex, Once};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringkv::mutation;
+
 use crate::checker::Violation;
 use crate::simulation::Simulation;
+use crate::support::cluster::transfers::with_names_of_scripts;
 use crate::support::history::History;
+use crate::theme;
 
 /// After how many seeds a long run prints a line.
 const SEEDS_PER_LINE: u64 = 500;
@@ -40,7 +44,7 @@ impl SeedResult {
 }
 
 /// Runs one seed on this thread.
-pub(crate) fn run(seed: u64) -> SeedResult {
+fn run_here(seed: u64) -> SeedResult {
     capture_panics();
     PANICS.set(Some(Vec::new()));
     let history = Arc::new(History::default());
@@ -55,21 +59,25 @@ pub(crate) fn run(seed: u64) -> SeedResult {
         (None, Ok(verdict)) => verdict,
         (None, Err(_)) => Err("a panic".to_owned()),
     };
-    let shorten = |text: String| text.replace(crate::clients::PADDING, "_");
+    let shorten = |text: String| with_names_of_scripts(&text).replace(crate::clients::PADDING, "_");
     SeedResult { seed, history: shorten(history.render()), verdict: verdict.map_err(shorten) }
 }
 
-/// Runs one seed, and names it if it takes so long that it may never end.
-fn run_watched(seed: u64) -> SeedResult {
-    let (running, ended) = mpsc::sync_channel::<()>(0);
+/// Runs one seed with the themes and the mutation of this thread, and names it if it takes so long that it may never end.
+pub(crate) fn run(seed: u64) -> SeedResult {
+    let themes = theme::selection();
+    let broken_rule = mutation::get();
+    let (sender, result) = mpsc::sync_channel(1);
+    // Sessions keep some state for each thread, which must not pass from one seed to the next.
     thread::spawn(move || {
-        if ended.recv_timeout(SEED_TIME_USUAL_MAX) == Err(RecvTimeoutError::Timeout) {
-            print(&format!("seed {seed} has been running for {SEED_TIME_USUAL_MAX:?}"));
-        }
+        theme::select_themes(themes);
+        mutation::set(broken_rule);
+        sender.send(run_here(seed))
     });
-    let result = run(seed);
-    drop(running);
-    result
+    result.recv_timeout(SEED_TIME_USUAL_MAX).unwrap_or_else(|_| {
+        print(&format!("seed {seed} has been running for {SEED_TIME_USUAL_MAX:?}"));
+        result.recv().expect("the panics of a seed are caught")
+    })
 }
 
 /// Keeps the panics of simulated nodes for the verdict, and prints all others as usual.
@@ -106,7 +114,7 @@ pub(crate) fn first_failure(
             {
                 return;
             }
-            let result = run_watched(seed);
+            let result = run(seed);
             progress(seed + 1 - first);
             if result.verdict.is_err() {
                 let mut found = found.lock().expect("no holder panics");

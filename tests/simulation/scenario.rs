@@ -37,8 +37,7 @@ impl Scenario {
         let drawn = rng.index(skews_ms.len());
         let (has_special_node, far) = (theme.special_node != SpecialNode::None, signed(skew_ms_max - 1));
         match theme.special_node {
-            SpecialNode::None | SpecialNode::Busy => {}
-            SpecialNode::Refusing => skews_ms[drawn] = -signed(DRIFT_MS_MAX + 10_000),
+            SpecialNode::None | SpecialNode::Busy | SpecialNode::Refusing => {}
             SpecialNode::ClockBehind => skews_ms[drawn] = -far,
             SpecialNode::ClockAhead => skews_ms[drawn] = far,
         }
@@ -81,7 +80,7 @@ impl Scenario {
         }
     }
 
-    /// The node that refuses all writes of the others, if there is one. It must not restart, because it could not catch up.
+    /// The node that refuses the plain writes of the others, if there is one. It does not restart.
     pub(crate) fn refusing(&self) -> Option<usize> {
         self.special_node.filter(|_| self.theme.special_node == SpecialNode::Refusing)
     }

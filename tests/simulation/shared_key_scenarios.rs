@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringkv::mutation::Mutation;
 use ringkv::peer::{PeerRequest, TransactionRequest};
 
-use crate::support::cluster::transfers::{ENQUEUE, READ_AND_WRITE, update_of};
+use crate::support::cluster::transfers::{ENQUEUE, read_and_write, script, update_of};
 use crate::support::cluster::{ClientReply, Setup, TestCluster, index};
 
 /// The scenario that fails if this rule is broken.
@@ -39,7 +39,7 @@ async fn a_write_is_neither_acknowledged_nor_read_before_the_transaction_that_it
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     let (stop, count) = (cluster.key_on(&[1, 2, 0]), cluster.key_on(&[2, 1, 0]));
     delay(&cluster, 0, &[1, 2], 15);
-    let transaction = format!("{READ_AND_WRITE} 2 1 {stop} {count}!");
+    let transaction = read_and_write(2, "1", &format!("{stop} {count}!"));
     let set = async {
         cluster.sleep_ms(18).await;
         assert!(cluster.set(1, &stop, "1").await.is_done());
@@ -50,7 +50,7 @@ async fn a_write_is_neither_acknowledged_nor_read_before_the_transaction_that_it
         assert_eq!(cluster.get(2, &stop).await, ClientReply::value("1"));
         cluster.get(2, &count).await
     };
-    let replies: [ClientReply; 3] = tokio::join!(cluster.update(0, &transaction), set, read).into();
+    let replies: [ClientReply; 3] = tokio::join!(cluster.call(0, &transaction), set, read).into();
     assert_eq!(replies, ["- -", "1", "1"].map(ClientReply::value));
 }
 
@@ -63,8 +63,8 @@ async fn a_slow_transaction_shows_no_later_write_without_an_earlier_one() {
     cluster.network.cut(index(1), index(0));
     cluster.wait_until("the link is down", |_| !cluster.is_linked(1, 0) && !cluster.is_linked(0, 1)).await;
     delay(&cluster, 0, &[3, 4, 5], 90);
-    let transaction = format!("{READ_AND_WRITE} 2 - {near} {far}");
-    let (found, ()) = tokio::join!(cluster.update(0, &transaction), async {
+    let transaction = read_and_write(2, "-", &format!("{near} {far}"));
+    let (found, ()) = tokio::join!(cluster.call(0, &transaction), async {
         cluster.sleep_ms(20).await;
         let (_, _, keys) = cluster.node(2).replica().store.undecided_transactions().remove(0);
         let keys = keys.iter().map(|key| &key[..]).collect();
@@ -88,7 +88,7 @@ async fn a_write_that_an_update_has_adopted_is_acknowledged() {
     let (set, appended) = tokio::join!(cluster.set(0, &key, "v"), async {
         cluster.sleep_ms(5).await;
         assert_eq!(cluster.get(0, &key).await, ClientReply::value("v"));
-        cluster.update(1, &format!("APPEND {key} x")).await
+        cluster.call(1, &format!("APPEND {key} x")).await
     });
     assert!(set.is_done() && appended == ClientReply::value(":2"), "{set:?}, {appended:?}");
     cluster.sleep_ms(100).await;
@@ -106,7 +106,7 @@ async fn a_write_that_is_repeated_is_not_adopted_as_well() {
     let (set, appended) = tokio::join!(cluster.set(3, &key, "v"), async {
         cluster.sleep_ms(3).await;
         assert_eq!(cluster.get(0, &key).await, ClientReply::value("v"));
-        cluster.update(1, &format!("APPEND {key} x")).await
+        cluster.call(1, &format!("APPEND {key} x")).await
     });
     assert!(set.is_done() && appended == ClientReply::value(":1"), "{set:?}, {appended:?}");
     assert_eq!(cluster.value_at(0, &key).as_deref(), Some("v"));
@@ -124,7 +124,7 @@ async fn a_slow_write_that_was_adopted_and_overwritten_is_not_repeated() {
     let appended = async {
         cluster.sleep_ms(3).await;
         assert_eq!(cluster.get(0, &key).await, ClientReply::value("slow"));
-        cluster.update(1, &append).await
+        cluster.call(1, &append).await
     };
     let second = async {
         cluster.sleep_ms(7).await;
@@ -143,7 +143,7 @@ async fn a_group_that_was_computed_on_an_old_copy_is_computed_again() {
     let counter = cluster.key_on(&[0, 1, 2]);
     delay(&cluster, 1, &[0], 50);
     assert!(cluster.set(1, &counter, "7").await.is_done());
-    let jobs = ["a", "b"].map(|job| update_of(&[ENQUEUE, &counter, job]));
+    let jobs = ["a", "b"].map(|job| script(ENQUEUE, &counter, job));
     assert_eq!(cluster.update_at_once(0, jobs.into()).await, [":8", ":9"]);
 }
 
@@ -177,7 +177,7 @@ async fn a_key_that_was_left_out_does_not_show_its_old_value() {
 #[tokio::test(start_paused = true)]
 async fn a_released_key_is_not_written_again_when_the_others_return() {
     let (cluster, near, far) = split_during_a_transaction().await;
-    assert_eq!(cluster.update(0, &format!("DEL {near}")).await, ClientReply::value(":1"));
+    assert_eq!(cluster.call(0, &format!("DEL {near}")).await, ClientReply::value(":1"));
     cluster.wait_until("its tombstone is gone", |_| (0..3).all(|node| cluster.version_at(node, &near).is_none())).await;
     cluster.network.heal_all();
     // Until then node 2 would settle the other key alone.

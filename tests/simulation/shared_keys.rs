@@ -7,7 +7,7 @@ use crate::checker::serializability::{Access, INITIAL, is_strictly_serializable}
 use crate::jobs::Jobs;
 use crate::simulation::Simulation;
 use crate::support::cluster::ClientReply;
-use crate::support::cluster::transfers::READ_AND_WRITE;
+use crate::support::cluster::transfers::read_and_write;
 use crate::support::rng::SeededRng;
 
 /// The keys whose values are written once each.
@@ -109,8 +109,9 @@ impl Request<'_> {
     }
 
     async fn set(&self, key: &str, value: &str) {
-        let set = async || self.simulation.cluster.set(self.node, key, value).await;
-        self.note(self.send(&format!("SET {key} {value}"), set).await, (&[], &[key]), value);
+        let words = format!("SET {key} {value}");
+        let set = async || self.simulation.cluster.call(self.node, &words).await.of_write();
+        self.note(self.send(&words, set).await, (&[], &[key]), value);
     }
 
     /// A read of one replica may show any old value, but it keeps writes from being reverted like every other.
@@ -125,30 +126,25 @@ impl Request<'_> {
     async fn read_and_write(&self, declared: usize, reads: &[&str], writes: &[&str], value: &str) {
         let marked = |key: &&str| if writes.contains(key) { format!("{key}!") } else { (*key).to_owned() };
         let keys: Vec<String> = reads.iter().map(marked).collect();
-        let words = format!("{READ_AND_WRITE} {declared} {value} {}", keys.join(" "));
-        let sent = self.send(&words, async || self.simulation.cluster.update(self.node, &words).await).await;
+        let words = read_and_write(declared, value, &keys.join(" "));
+        let sent = self.send(&words, async || self.simulation.cluster.call(self.node, &words).await).await;
         self.note(sent, (reads, writes), value);
     }
 
     /// Increments counters in one transaction, and then reads the last one on the same connection.
     async fn count_and_read(&self, counters: &[&str]) {
-        let (cluster, node) = (&self.simulation.cluster, self.node);
-        let process = || cluster.find(node).map(|process| process.replica().incarnation());
-        let (before, key) = (process(), counters[counters.len() - 1]);
+        let mut client = self.simulation.cluster.connect(self.node);
+        let key = counters[counters.len() - 1];
         let words = format!("INCR {}", counters.join(" "));
-        let (ClientReply::Value(count), ..) = self.send(&words, async || cluster.count_up(node, counters).await).await
-        else {
+        let (ClientReply::Value(count), ..) = self.send(&words, async || client.count_up(counters).await).await else {
             return;
         };
-        if process() != before {
-            return;
-        }
-        let read = async || cluster.get_after_update(node, key).await;
+        let read = async || client.call(&format!("GET {key}")).await.of_read();
         let number = |digits: Option<String>| digits.map_or(0, |digits| digits.parse::<u64>().unwrap());
         if let (ClientReply::Value(found), invoked, _) = self.send(&format!("GET {key}"), read).await
             && number(found) < number(count)
         {
-            self.told.missed_update.get_or_init(|| format!("GET {key} at node {node}, event {invoked}"));
+            self.told.missed_update.get_or_init(|| format!("GET {key} at node {}, event {invoked}", self.node));
         }
     }
 }

@@ -15,8 +15,10 @@ use crate::clients::SimClient;
 use crate::fault_injector::FaultInjector;
 use crate::fault_injector::eviction::despite_eviction;
 use crate::scenario::Scenario;
+use crate::sessions::Sessions;
 use crate::shared_keys::{self, SharedKeys};
-use crate::support::cluster::{ClientReply, Setup, TOTAL, TRANSFER, TestCluster, in_database, index, read, write};
+use crate::support::cluster::transfers::{TRANSFER, total_of};
+use crate::support::cluster::{ClientReply, Setup, TestCluster, index};
 use crate::support::equality;
 use crate::support::history::{Action, ClientRequest, FINAL_READER, History, RequestResult};
 use crate::support::rng::SeededRng;
@@ -50,6 +52,12 @@ pub(crate) struct Simulation {
     pub(crate) collections: Option<Collections>,
     /// What clients were told in the themes of shared keys.
     pub(crate) shared_keys: Option<SharedKeys>,
+    /// What clients were told in the themes of sessions.
+    pub(crate) sessions: Option<Sessions>,
+    /// Whether keyspace events are on.
+    pub(crate) has_events: bool,
+    /// Whether keys are deleted by plain writes of values that have expired. DEL is an update with most quorums.
+    pub(crate) has_plain_deletes: bool,
     /// Wakes the clients when a fault has happened or is about to.
     pub(crate) client_wakeup: Notify,
     /// Whether some machine's clock was set wrong.
@@ -63,7 +71,12 @@ impl Simulation {
         let scenario = Scenario::draw(&mut rng);
         history.log(scenario.describe());
         let setup = Setup::new(scenario.nodes, scenario.quorum).seed(rng.next()).skews_ms(&scenario.skews_ms);
-        let setup = setup.old_release(scenario.refusing().as_slice()).with(|config| scenario.configure(config));
+        let mut setup = Setup { refusing: scenario.refusing(), ..setup }.with(|config| scenario.configure(config));
+        // Otherwise plain writes would meet a missing member only in the moment in which it fails.
+        setup.fast_paths.degraded_writes_as_updates = seed % 19 < 7;
+        if seed % 23 == 9 {
+            setup.fast_paths.quick_run_max = Duration::ZERO;
+        }
         // Two rounds would be too rare if only updates that fall back took them.
         let has_two_rounds = seed % 5 < 2 && !scenario.theme.name.contains("one round");
         let setup = if has_two_rounds { setup.with_two_rounds() } else { setup };
@@ -85,13 +98,15 @@ impl Simulation {
             _ => &[0],
         };
         let cluster = Setup { disks: scenario.theme.disks, part_keys, ..setup }.start().await;
-        let has_first_release = scenario.refusing().is_some() || scenario.theme.name.contains("two releases");
         let has_transactions =
             ["transactions", "disks and transfers"].iter().any(|start| scenario.theme.name.starts_with(start));
         let simulation = Arc::new(Self {
             collections: (has_transactions && seed % 2 == 1).then(Collections::default),
-            has_two_databases: seed % 3 == 1 && scenario.theme.mix.flushes > 0 && !has_first_release,
+            has_two_databases: seed % 3 == 1 && scenario.theme.mix.flushes > 0,
             shared_keys: scenario.theme.shares_keys().then(SharedKeys::default),
+            sessions: if scenario.theme.tests_sessions() { Some(Sessions::new().await) } else { None },
+            has_events: if scenario.theme.tests_sessions() { seed % 2 == 1 } else { seed % 29 < 2 },
+            has_plain_deletes: seed % 31 < 20,
             scenario,
             cluster,
             history,
@@ -104,13 +119,7 @@ impl Simulation {
             wrong_total: OnceLock::new(),
             has_undecided_flush: AtomicBool::default(),
         });
-        if let Some(collections) = &simulation.collections {
-            collections.fill(&simulation).await;
-        }
-        if simulation.has_two_databases {
-            let writes = simulation.keys.iter().map(|key| in_database(1, write(key, Some("kept")))).collect();
-            assert!(simulation.cluster.batch(0, writes).await.iter().all(ClientReply::is_done));
-        }
+        simulation.prepare().await;
         simulation.run_under_faults(&mut rng).await;
         if let Some(total) = simulation.wrong_total.get().filter(|_| simulation.keeps_total()) {
             return Err(format!("transactions took effect in part:\n{total}"));
@@ -126,7 +135,34 @@ impl Simulation {
         }
         simulation.check_reads().await?;
         simulation.check_other_database().await?;
-        simulation.check_history()
+        simulation.check_history()?;
+        match &simulation.sessions {
+            Some(sessions) => sessions.check(&simulation).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Makes the settings and the keys that the clients begin with.
+    async fn prepare(&self) {
+        let ok = ClientReply::value("+OK");
+        if self.has_events {
+            assert_eq!(self.cluster.call(0, "CONFIG SET notify-keyspace-events KEA").await, ok);
+            self.cluster.sleep_ms(300).await;
+        }
+        if let Some(collections) = &self.collections {
+            collections.fill(self).await;
+        }
+        if self.has_two_databases {
+            assert_eq!(self.in_other_database(|key| format!("SET {key} kept")).await, vec![ok; self.keys.len()]);
+        }
+    }
+
+    /// The replies to a command for each key, in database 1.
+    async fn in_other_database(&self, command: impl Fn(&String) -> String) -> Vec<ClientReply> {
+        let commands: Vec<String> = ["SELECT 1".to_owned()].into_iter().chain(self.keys.iter().map(command)).collect();
+        let mut replies = self.cluster.call_all(self.cluster.running()[0], &commands).await;
+        assert_eq!(replies.remove(0), ClientReply::value("+OK"));
+        replies
     }
 
     /// Runs the clients while faults are injected.
@@ -169,9 +205,8 @@ impl Simulation {
         cluster.sleep_ms(cluster.config.request_timeout_ms).await;
         cluster.until_in_sync().await;
         if let Some(node) = self.scenario.refusing() {
-            self.history.log(format!("the clock of {node} is set right, and it starts anew"));
-            cluster.set_skew_ms(node, 0);
-            cluster.set_old_release(node, false);
+            self.history.log(format!("{node} starts anew, and accepts writes"));
+            cluster.end_refusals();
             cluster.start(node);
             cluster.until_in_sync().await;
         }
@@ -191,8 +226,8 @@ impl Simulation {
         for node in self.cluster.running() {
             for number in 0..PROBES {
                 let key = format!("probe-{node}-{number}");
-                let written = self.cluster.set(node, &key, "v").await;
-                let updated = self.cluster.update(node, &format!("APPEND {key} w")).await;
+                let written = self.cluster.call(node, &format!("SET {key} v")).await.of_write();
+                let updated = self.cluster.call(node, &format!("APPEND {key} w")).await;
                 if self.scenario.theme.mix.transfers > 0 {
                     self.check_transfers(node).await?;
                 }
@@ -218,10 +253,9 @@ impl Simulation {
             }
         }
         let accounts = &self.accounts;
-        let commands =
-            [format!("{TRANSFER} {} {} 1", accounts[0], accounts[1]), format!("{TOTAL} {}", accounts.join(" "))];
+        let commands = [format!("{TRANSFER} {} {} 1", accounts[0], accounts[1]), total_of(&accounts.join(" "))];
         for command in commands {
-            let reply = self.cluster.update(node, &command).await;
+            let reply = self.cluster.call(node, &command).await;
             if reply != ClientReply::value(":0") && (self.keeps_total() || !matches!(reply, ClientReply::Value(_))) {
                 return Err(format!("a transaction fails although all is well:\nnode {node}: {command}: {reply:?}"));
             }
@@ -272,8 +306,7 @@ impl Simulation {
         {
             return Ok(());
         }
-        let reads = self.keys.iter().map(|key| in_database(1, read(key))).collect();
-        let replies = self.cluster.batch(self.cluster.running()[0], reads).await;
+        let replies = self.in_other_database(|key| format!("GET {key}")).await;
         match replies.iter().all(|reply| *reply == ClientReply::value("kept")) {
             true => Ok(()),
             false => Err(format!("keys of another database are gone:\n{replies:?}")),

@@ -6,6 +6,7 @@
 
 mod disk_themes;
 mod member_themes;
+mod session_themes;
 mod shared_key_themes;
 mod themes;
 
@@ -17,6 +18,7 @@ use crate::fault_injector::FaultAction;
 
 use disk_themes::DISK_THEMES;
 use member_themes::MEMBER_THEMES;
+use session_themes::SESSION_THEMES;
 use shared_key_themes::SHARED_KEY_THEMES;
 use themes::THEMES;
 
@@ -30,6 +32,9 @@ pub(crate) const SKEW_MS_MAX: u64 = 180_000;
 pub(crate) const SHARED_KEYS: &str = "shared keys";
 /// What the names of those among them begin with whose clients are so many that their updates are committed in groups.
 pub(crate) const GROUPS: &str = "shared keys in groups";
+
+/// What the names of the themes of `sessions/` begin with. They have seeds of their own, too.
+pub(crate) const SESSIONS: &str = "sessions";
 
 /// What a scenario may choose from. The entries of a list are equally likely; a double entry is twice as likely.
 pub(crate) struct Theme {
@@ -79,6 +84,11 @@ impl Theme {
         self.name.starts_with(SHARED_KEYS)
     }
 
+    /// Whether its clients are those of `sessions/`.
+    pub(crate) fn tests_sessions(&self) -> bool {
+        self.name.starts_with(SESSIONS)
+    }
+
     /// Whether messages only take their time, so that no request may fail.
     pub(crate) fn is_healthy(&self) -> bool {
         self.name.ends_with("healthy cluster")
@@ -91,7 +101,7 @@ pub(crate) enum SpecialNode {
     None,
     /// It only gets more requests.
     Busy,
-    /// It is of the first release, and its clock is so far behind that it refuses all writes of the others. It is also slow.
+    /// It refuses the plain writes of the others. It is also slow.
     Refusing,
     /// Its clock is far behind those of all others.
     ClockBehind,
@@ -119,7 +129,7 @@ pub(crate) struct Mix {
 
 thread_local! {
     /// Seeds on this thread draw from the themes whose names contain one of these words. If there are none, they draw
-    /// from all but those of shared keys.
+    /// from all but those of shared keys and of sessions.
     static WANTED: Cell<&'static [&'static str]> = const { Cell::new(&[]) };
 }
 
@@ -134,15 +144,20 @@ pub(crate) fn select_themes(words: &'static [&'static str]) {
     WANTED.set(words);
 }
 
+/// The words that [`select_themes`] was given on this thread.
+pub(crate) fn selection() -> &'static [&'static str] {
+    WANTED.get()
+}
+
 /// The themes that seeds on this thread draw from.
 pub(crate) fn themes() -> impl Iterator<Item = &'static Theme> {
     let wanted = WANTED.get();
     all_themes().filter(move |theme| match wanted {
-        [] => !theme.shares_keys(),
+        [] => !theme.shares_keys() && !theme.tests_sessions(),
         words => words.iter().any(|word| theme.name.contains(word)),
     })
 }
 
 fn all_themes() -> impl Iterator<Item = &'static Theme> {
-    THEMES.iter().chain(&DISK_THEMES).chain(&MEMBER_THEMES).chain(&SHARED_KEY_THEMES)
+    THEMES.iter().chain(&DISK_THEMES).chain(&MEMBER_THEMES).chain(&SHARED_KEY_THEMES).chain(&SESSION_THEMES)
 }

@@ -4,20 +4,19 @@
 //! Earlier releases accept no line but a change. So the first line, which has the checksum, is a change from the year 1970 of the
 //! user in the second line. They replace it by that one, and neither keep it nor pass it on.
 
-use std::fs;
-use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 
 use super::rule::SEPARATOR;
 use crate::checksum;
-use crate::fsync::replace_file;
+use crate::fsync::SmallFiles;
 
 const NAME: &str = "users";
 /// With the digits of the checksum, this is a version.
 const LABEL: &[u8] = b"0000000000000000-0000-0000";
 
-pub(super) fn path(directory: &Path) -> PathBuf {
-    directory.join(NAME)
+pub(super) fn path(directory: &dyn SmallFiles) -> PathBuf {
+    directory.path().join(NAME)
 }
 
 /// What the file holds.
@@ -29,11 +28,8 @@ pub(super) struct Stored {
     pub(super) lacks_checksum: bool,
 }
 
-pub(super) fn read(directory: &Path) -> io::Result<Stored> {
-    let file = match fs::read(path(directory)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Stored::default()),
-        read => read?,
-    };
+pub(super) fn read(directory: &dyn SmallFiles) -> io::Result<Stored> {
+    let Some(file) = directory.read_file(NAME)? else { return Ok(Stored::default()) };
     Ok(match checksum::verify(LABEL, &file).map_err(io::Error::other)? {
         Some(content) => {
             let changes = content.splitn(2, |&byte| byte == b'\n').nth(1).unwrap_or_default();
@@ -44,8 +40,8 @@ pub(super) fn read(directory: &Path) -> io::Result<Stored> {
 }
 
 /// Returns once the lines of `changes` are on the disk. Until there is one, no file is needed.
-pub(super) fn write(directory: &Path, changes: &[u8]) -> io::Result<()> {
+pub(super) fn write(directory: &dyn SmallFiles, changes: &[u8]) -> io::Result<()> {
     let Some(first_user) = changes.split(|&byte| byte == SEPARATOR || byte == b'\n').nth(1) else { return Ok(()) };
     let content = [&[SEPARATOR], first_user, &[SEPARATOR], b"off\n", changes].concat();
-    replace_file(directory, NAME, &checksum::prepend(LABEL, &content))
+    directory.replace_file(NAME, &checksum::prepend(LABEL, &content))
 }

@@ -4,7 +4,6 @@
 //! times, and a node that was away cannot bring a deleted user back.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
@@ -20,6 +19,7 @@ use super::user::{Passwords, User};
 use super::{DEFAULT_USER, file};
 use crate::command::errors::CommandError;
 use crate::config::{AclPubsubDefault, ClusterConfig, Secret, UserConfig};
+use crate::fsync::SmallFiles;
 use crate::peer::UserDirectory;
 use crate::task;
 use crate::time::UnixMs;
@@ -74,7 +74,7 @@ pub struct Users {
     pub(super) shared_generation: watch::Sender<u64>,
     /// Whether the node has just started and is still asking its peers.
     is_loading: AtomicBool,
-    directory: OnceLock<PathBuf>,
+    directory: OnceLock<Arc<dyn SmallFiles>>,
     /// The generation that the file has. Locked while the file is written.
     saved: Mutex<u64>,
     pub(super) log: DenialLog,
@@ -105,7 +105,12 @@ impl Users {
     ///
     /// # Errors
     /// A rule is wrong or could be bypassed, or the file cannot be read.
-    pub fn load(&self, cluster: &ClusterConfig, directory: Option<&Path>, has_peers: bool) -> Result<(), UsersError> {
+    pub fn load(
+        &self,
+        cluster: &ClusterConfig,
+        directory: Option<Arc<dyn SmallFiles>>,
+        has_peers: bool,
+    ) -> Result<(), UsersError> {
         self.set_pubsub_default(cluster.acl_pubsub_default);
         for config @ UserConfig { name, file, line, .. } in &cluster.users {
             let mut user =
@@ -128,11 +133,11 @@ impl Users {
         if let Some(directory) = directory {
             let unusable = |why: String| {
                 let advice = "restore it, or remove it to take the users from the configuration and the other nodes";
-                UsersError(format!("cannot read {}: {why}; {advice}", file::path(directory).display()))
+                UsersError(format!("cannot read {}: {why}; {advice}", file::path(&*directory).display()))
             };
-            let stored = file::read(directory).map_err(|error| unusable(error.to_string()))?;
+            let stored = file::read(&*directory).map_err(|error| unusable(error.to_string()))?;
             self.merge(&stored.changes).map_err(unusable)?;
-            self.directory.get_or_init(|| directory.to_owned());
+            self.directory.get_or_init(|| directory);
             // A file without a checksum counts as unsaved, so that it is written again.
             if !stored.lacks_checksum {
                 *self.saved.lock() = self.generation();
@@ -322,7 +327,7 @@ impl Users {
             let mut saved = users.saved.lock();
             let generation = users.generation();
             if *saved != generation {
-                file::write(&directory, &users.changes_since(0))?;
+                file::write(&*directory, &users.changes_since(0))?;
                 *saved = generation;
             }
             Ok(())

@@ -1,7 +1,6 @@
 //! Installs each decided epoch, and runs the background work that depends on the topology.
 
 use std::future::pending;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use super::progress::aims;
 use super::stage::Stage;
 use super::{Proposer, copying, feeds};
 use crate::config::ClusterConfig;
+use crate::fsync::SmallFiles;
 use crate::node::Node;
 use crate::node::repair::tombstone_gc::in_flight_ms;
 use crate::node::repair::{anti_entropy, catch_up};
@@ -29,7 +29,7 @@ pub async fn run(
     local: Arc<Node>,
     peers: Arc<dyn NodeCommunicator>,
     anti_entropy_interval: Option<Duration>,
-    directory: Option<PathBuf>,
+    directory: Option<Arc<dyn SmallFiles>>,
 ) {
     let proposer = Proposer { node: &local, peers: &*peers };
     let installer = Installer {
@@ -37,7 +37,7 @@ pub async fn run(
         replica: &local.replica,
         peers: &peers,
         anti_entropy_interval,
-        directory: directory.as_deref(),
+        directory,
         repairs: JoinSet::new(),
         copying: JoinSet::new(),
     };
@@ -49,7 +49,7 @@ struct Installer<'a> {
     replica: &'a Arc<Replica>,
     peers: &'a Arc<dyn NodeCommunicator>,
     anti_entropy_interval: Option<Duration>,
-    directory: Option<&'a Path>,
+    directory: Option<Arc<dyn SmallFiles>>,
     /// They begin anew with each topology.
     repairs: JoinSet<()>,
     /// It begins anew when the change gets another aim, or other processes.
@@ -167,10 +167,10 @@ impl Installer<'_> {
 
     /// Writes the epoch to the directory. If that fails, the node goes on like one without a directory.
     async fn save(&self, state: &ClusterState, config: &ClusterConfig) {
-        let Some(directory) = self.directory.map(Path::to_owned) else { return };
+        let Some(directory) = self.directory.clone() else { return };
         let file = TopologyFile::new(self.replica.config.first(), self.replica.number, state.clone())
             .with_secret(config.secret.clone());
-        let saved = task::spawn_blocking(move || file.save(&directory)).await;
+        let saved = task::spawn_blocking(move || file.save(&*directory)).await;
         if let Err(error) = saved.unwrap_or_else(|panic| Err(panic.into())) {
             tracing::error!(%error, "cannot save the topology; after a restart this node has to learn it from the others");
         }

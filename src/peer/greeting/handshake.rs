@@ -9,9 +9,9 @@ use subtle::ConstantTimeEq;
 
 use crate::codec::reply;
 use crate::health::verdict::UNSUPPORTED_RELEASE;
+use crate::peer::Hello;
 use crate::peer::messages::wire::excerpt;
-use crate::peer::{Hello, LocalNode};
-use crate::ring::{NodeId, NodeNumber};
+use crate::ring::NodeId;
 use crate::topology::ClusterId;
 
 /// The error code of a refusal on the wire, before the text of the [`HandshakeError`].
@@ -134,26 +134,6 @@ pub enum HandshakeError {
     /// The same for [`Self::SeparateHere`]: the other node holds nothing of this cluster.
     #[error("refused by the peer: {0}")]
     RefusedAsSeparate(String),
-}
-
-/// Replies to a [`Hello`] for `node`: appends a [`HelloReply`](crate::peer::HelloReply) or a refusal to `out`, and returns
-/// the node at the other end of the connection. `args` is the whole command, its name first.
-///
-/// # Errors
-///
-/// The reason for the refusal, for the log. The handshake has failed then, and the connection may be closed.
-pub fn reply_to_hello(node: &dyn LocalNode, args: &[&[u8]], out: &mut Vec<u8>) -> Result<NodeNumber, HandshakeError> {
-    let result = Hello::parse_args(args).and_then(|theirs| node.handshake(&theirs));
-    match result {
-        Ok((from, hello_reply)) => {
-            hello_reply.encode(out);
-            Ok(from)
-        }
-        Err(error) => {
-            refuse(&error, out);
-            Err(error)
-        }
-    }
 }
 
 /// Appends the refusal of a handshake to `out`.

@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::oneshot;
 
 use super::network::ProcessId;
+use super::remote_end::{ExchangeId, RemoteEnd};
 use crate::peer::transport::health::{EXCHANGE_TIMEOUT_TICKS, HEARTBEAT_TICKS, Liveness, LivenessInputs};
 use crate::peer::transport::link_status::LinkStatusCell;
 use crate::peer::transport::links::COALESCED_BYTES_MAX;
 use crate::peer::{Health, LinkFault, LinkState, PeerMessage, PeerReply, PeerResponse};
 use crate::version::Incarnation;
 
-/// Identifies an exchange of one link, across all its connections.
-pub(super) type ExchangeId = u64;
-
 /// A message that is to be sent next.
 #[derive(Debug)]
 pub(super) struct OutboundMessage {
     pub(super) id: ExchangeId,
     pub(super) bytes: Vec<u8>,
+    /// The number of its requests.
+    pub(super) count: usize,
 }
 
 /// The exchanges of one connection.
@@ -27,6 +27,7 @@ pub(super) struct SimConnection {
     incarnation: Incarnation,
     /// The peer's process; a connection does not outlive it.
     pub(super) process_id: ProcessId,
+    pub(super) remote_end: RemoteEnd,
     /// Exchanges that wait for their replies, in the order of queueing.
     pending: BTreeMap<ExchangeId, PendingExchange>,
     /// Messages that are not sent yet.
@@ -53,10 +54,11 @@ struct PendingExchange {
 }
 
 impl SimConnection {
-    pub(super) fn new(incarnation: Incarnation, process_id: ProcessId) -> Self {
+    pub(super) fn new(incarnation: Incarnation, process_id: ProcessId, remote_end: RemoteEnd) -> Self {
         Self {
             incarnation,
             process_id,
+            remote_end,
             pending: BTreeMap::new(),
             outbound: VecDeque::new(),
             bytes: 0,
@@ -95,7 +97,7 @@ impl SimConnection {
         self.bytes += bytes.len();
         self.pending
             .insert(id, PendingExchange { sender, expected_replies, bytes: bytes.len(), unacked, queued_at: self.now });
-        self.outbound.push_back(OutboundMessage { id, bytes });
+        self.outbound.push_back(OutboundMessage { id, bytes, count: expected_replies });
     }
 
     pub(super) fn pop_outbound(&mut self) -> Option<OutboundMessage> {
@@ -104,9 +106,9 @@ impl SimConnection {
         Some(next)
     }
 
-    /// The number of replies that exchange `id` waits for; `None` if it is over.
-    pub(super) fn expected_replies(&self, id: ExchangeId) -> Option<usize> {
-        self.pending.get(&id).map(|pending| pending.expected_replies)
+    /// Whether exchange `id` still waits for its replies.
+    pub(super) fn is_pending(&self, id: ExchangeId) -> bool {
+        self.pending.contains_key(&id)
     }
 
     /// Ends exchange `id` with these replies.

@@ -6,29 +6,26 @@
 
 use std::cmp::Reverse;
 use std::future::pending;
+use std::io::ErrorKind;
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::trace;
 
-use super::connection::{ExchangeId, OutboundMessage, SimConnection};
+use super::connection::{OutboundMessage, SimConnection};
 use super::messages::{MessagesInTransit, Payload, SimMessage};
 use super::network::{Delivery, InMemoryNetwork, ProcessId};
-use crate::codec::{DecodeLimits, ProtocolError, ReplyFrame, RequestDecoder, Requests, reply};
-use crate::peer::messages::reply_reader::{ReadError, ReplyReader};
+use super::remote_end::{ExchangeId, RemoteEnd, Replies};
 use crate::peer::transport::backoff::Backoff;
-use crate::peer::transport::clock_probe::{self, ClockRequest, ClockSample};
+use crate::peer::transport::clock_probe::{self, ClockRequest};
+use crate::peer::transport::dial::{ConnectError, Connection, accept_welcome, greet};
 use crate::peer::transport::link_status::LinkStatusCell;
 use crate::peer::transport::links::PeerLink;
 use crate::peer::transport::ticker::Ticker;
-use crate::peer::{
-    Exchange, HandshakeError, Health, HelloReply, LinkFault, LinkOptions, LinkStatus, LocalNode, PeerMessage,
-    PeerReply, PeerRequest, PeerResponse, reply_to_hello,
-};
+use crate::peer::{Exchange, Health, LinkFault, LinkOptions, LinkStatus, PeerMessage, PeerRequest, PeerResponse};
 use crate::ring::NodeNumber;
 
 /// The link from one node to one peer.
@@ -40,8 +37,7 @@ pub struct MemoryLink {
     status_cell: LinkStatusCell,
     options: LinkOptions,
     queue: Mutex<Queue>,
-    /// Tells the network loop that there is something to send.
-    sender_wakeup: Notify,
+    unsent: Arc<Unsent>,
     /// Tells the connecting loop that the connection is gone.
     closed: Notify,
 }
@@ -52,14 +48,13 @@ struct Queue {
     next_id: ExchangeId,
 }
 
-#[derive(Debug, thiserror::Error)]
-enum DialError {
-    #[error("connection refused")]
-    Refused,
-    #[error("{0}")]
-    Handshake(#[from] HandshakeError),
-    #[error("instead of an answer to the handshake, {0}")]
-    InvalidReply(#[from] ReadError),
+/// What the sessions of the peer share with the network loop.
+#[derive(Default)]
+struct Unsent {
+    /// Replies, each with the process that has made them.
+    replies: Mutex<Vec<(ExchangeId, ProcessId, Replies)>>,
+    /// Tells the network loop that there is something to send, in either direction.
+    wakeup: Notify,
 }
 
 impl MemoryLink {
@@ -78,7 +73,7 @@ impl MemoryLink {
             status_cell,
             options,
             queue,
-            sender_wakeup: Notify::new(),
+            unsent: Arc::default(),
             closed: Notify::new(),
         }
     }
@@ -95,7 +90,7 @@ impl MemoryLink {
         }
         queue.next_id += 1;
         connection.push(queue.next_id, message, sender);
-        self.sender_wakeup.notify_one();
+        self.unsent.wakeup.notify_one();
         Ok(())
     }
 
@@ -106,9 +101,8 @@ impl MemoryLink {
             match tokio::time::timeout(timeout, self.dial()).await {
                 Err(_) => self.status_cell.connect_failed(&format_args!("no welcome within {timeout:?}")),
                 Ok(Err(error)) => self.status_cell.connect_failed(&error),
-                Ok(Ok((hello_reply, process_id, clock))) => {
+                Ok(Ok(())) => {
                     let opened = Instant::now();
-                    self.open(&hello_reply, process_id, clock);
                     self.run_connection().await;
                     backoff.link_closed(opened.elapsed());
                 }
@@ -126,45 +120,43 @@ impl MemoryLink {
         }
     }
 
-    /// Does the handshake with the peer. Both its messages take their time and may be lost.
-    async fn dial(&self) -> Result<(HelloReply, ProcessId, ClockSample), DialError> {
+    /// Does the handshake with the peer, and opens the connection. All its steps together take one round trip, which may be lost.
+    async fn dial(&self) -> Result<(), ConnectError> {
         let peer = self.status_cell.peer();
         let request = ClockRequest::start();
-        let (node, process_id) = self.wait_for_delivery(self.local, peer).await?;
-        // As over TCP, the `Hello` is encoded when there is a connection to this very process.
-        let mut hello = Vec::new();
-        self.status_cell.node().hello().encode(&mut hello);
-        let reply = hello_reply_from(&*node, &hello, self.options.limits);
+        let process_id = self.wait_for_delivery(self.local, peer).await?;
+        let open = || async {
+            let socket = self.network.connect(peer).ok_or_else(refused)?;
+            Ok(Connection::new(socket, &self.options))
+        };
+        let greeted = greet(&self.status_cell, &self.options, open).await;
         self.wait_for_delivery(peer, self.local).await?;
-        let hello_reply = HelloReply::from_frame(read_frame(&reply, self.options.limits)?)
-            .inspect_err(|error| self.status_cell.node().handshake_failed(peer, error))?;
-        let clock = request.finish(hello_reply.wall_clock, &self.options.clock);
-        self.status_cell.node().finish_handshake(peer, &hello_reply)?;
-        Ok((hello_reply, process_id, clock))
+        let (connection, welcome, _) = greeted?;
+        let (hello_reply, clock) = accept_welcome(&self.status_cell, &self.options, welcome, request)?;
+
+        let unsent = Arc::clone(&self.unsent);
+        let remote_end = RemoteEnd::new(connection, move |id, replies| {
+            unsent.replies.lock().push((id, process_id, replies));
+            unsent.wakeup.notify_one();
+        });
+        self.queue.lock().connection = Some(SimConnection::new(hello_reply.incarnation, process_id, remote_end));
+        self.status_cell.connected(&hello_reply, clock);
+        Ok(())
     }
 
     /// Waits until a message has arrived; for ever if it is lost.
-    async fn wait_for_delivery(
-        &self,
-        from: NodeNumber,
-        to: NodeNumber,
-    ) -> Result<(Arc<dyn LocalNode>, ProcessId), DialError> {
+    async fn wait_for_delivery(&self, from: NodeNumber, to: NodeNumber) -> Result<ProcessId, ConnectError> {
         let Some(delay) = self.network.send(from, to).first().copied() else { return pending().await };
         tokio::time::sleep(delay.duration).await;
         loop {
             let changed = self.network.changed();
             match self.network.deliver(from, to) {
-                Delivery::Delivered(node, process_id) => return Ok((node, process_id)),
-                Delivery::Refused => return Err(DialError::Refused),
+                Delivery::Delivered(process_id) => return Ok(process_id),
+                Delivery::Refused => return Err(refused()),
                 Delivery::Lost => return pending().await,
                 Delivery::Held => changed.await,
             }
         }
-    }
-
-    fn open(&self, hello_reply: &HelloReply, process_id: ProcessId, clock: ClockSample) {
-        self.queue.lock().connection = Some(SimConnection::new(hello_reply.incarnation, process_id));
-        self.status_cell.connected(hello_reply, clock);
     }
 
     fn close(&self, fault: &LinkFault) {
@@ -184,9 +176,7 @@ impl MemoryLink {
             let changed = self.network.changed();
             transit.release();
             self.notice_dead_peer();
-            transit
-                .unsent
-                .retain(|(_, reply)| Some(reply.process_id) == self.network.process_id(self.status_cell.peer()));
+            self.send_replies(&mut transit);
             self.send_outbound(&mut transit);
             self.deliver_due(&mut transit);
             let next = transit.in_transit.peek().map(|Reverse(message)| message.at);
@@ -194,11 +184,7 @@ impl MemoryLink {
                 biased;
                 () = ticker.tick(length) => self.tick(),
                 () = changed => {}
-                () = self.sender_wakeup.notified() => {}
-                reply = transit.next_unsent() => match reply {
-                    Some(reply) => self.send(&mut transit, reply.id, reply.process_id, &reply.payload),
-                    None => self.close(&LinkFault::Lost("closed by the peer".to_owned())),
-                },
+                () = self.unsent.wakeup.notified() => {}
                 () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
             }
         }
@@ -233,20 +219,30 @@ impl MemoryLink {
 
     /// Sends everything that is queued, each message after the current watermark.
     fn send_outbound(&self, transit: &mut MessagesInTransit) {
-        while let Some((outbound, process_id)) = self.pop_outbound() {
+        while let Some((outbound, process_id, to)) = self.pop_outbound() {
             let watermark = self.status_cell.node().watermark();
             let mut bytes = Vec::new();
             PeerRequest::Watermark(watermark).encode(&mut bytes);
             bytes.extend_from_slice(&outbound.bytes);
-            self.send(transit, outbound.id, process_id, &Payload::Requests(bytes));
+            let requests = Payload::Requests { to, bytes: bytes.into(), count: outbound.count };
+            self.send(transit, outbound.id, process_id, &requests);
         }
     }
 
-    fn pop_outbound(&self) -> Option<(OutboundMessage, ProcessId)> {
+    fn pop_outbound(&self) -> Option<(OutboundMessage, ProcessId, RemoteEnd)> {
         let queue = &mut *self.queue.lock();
         let connection = queue.connection.as_mut()?;
-        let process_id = connection.process_id;
-        connection.pop_outbound().map(|outbound| (outbound, process_id))
+        Some((connection.pop_outbound()?, connection.process_id, connection.remote_end.clone()))
+    }
+
+    /// Sends the replies of the peer, unless their process has ended.
+    fn send_replies(&self, transit: &mut MessagesInTransit) {
+        let unsent = std::mem::take(&mut *self.unsent.replies.lock());
+        for (id, process_id, replies) in unsent {
+            if self.network.process_id(self.status_cell.peer()) == Some(process_id) {
+                self.send(transit, id, process_id, &Payload::Replies(replies));
+            }
+        }
     }
 
     fn send(&self, transit: &mut MessagesInTransit, id: ExchangeId, process_id: ProcessId, payload: &Payload) {
@@ -261,7 +257,7 @@ impl MemoryLink {
 
     fn endpoints(&self, payload: &Payload) -> (NodeNumber, NodeNumber) {
         match payload {
-            Payload::Requests(_) => (self.local, self.status_cell.peer()),
+            Payload::Requests { .. } => (self.local, self.status_cell.peer()),
             Payload::Replies(_) => (self.status_cell.peer(), self.local),
         }
     }
@@ -277,34 +273,22 @@ impl MemoryLink {
 
     fn deliver(&self, transit: &mut MessagesInTransit, message: SimMessage) {
         let (from, to) = self.endpoints(&message.payload);
-        match (self.network.deliver(from, to), &message.payload) {
-            (Delivery::Held, _) => transit.held.push_back(message),
+        match (self.network.deliver(from, to), message.payload) {
+            (Delivery::Held, payload) => transit.held.push_back(SimMessage { payload, ..message }),
             (Delivery::Lost | Delivery::Refused, _) => {}
-            (Delivery::Delivered(_, process_id), Payload::Requests(_)) if process_id != message.process_id => {
+            (Delivery::Delivered(process_id), Payload::Requests { .. }) if process_id != message.process_id => {
                 trace!(peer = to.0, "requests to an earlier process are lost");
             }
-            (Delivery::Delivered(node, process_id), Payload::Requests(bytes)) => {
-                let replies = handle_all(&*node, self.local, bytes, self.options.limits);
-                match node.reply_hold() {
-                    None if transit.unsent.is_empty() => {
-                        self.send(transit, message.id, process_id, &Payload::Replies(replies));
-                    }
-                    hold => {
-                        transit.unsent.push_back((hold, SimMessage { payload: Payload::Replies(replies), ..message }));
-                    }
-                }
-            }
-            (Delivery::Delivered(..), Payload::Replies(bytes)) => self.handle_replies(message.id, bytes),
+            (Delivery::Delivered(_), Payload::Requests { to, bytes, count }) => to.deliver(message.id, bytes, count),
+            (Delivery::Delivered(_), Payload::Replies(replies)) => self.handle_replies(message.id, replies),
         }
     }
 
     /// Ends the exchange that the replies belong to, if it still waits. If the replies are invalid, closes the
     /// connection.
-    fn handle_replies(&self, id: ExchangeId, bytes: &[u8]) {
+    fn handle_replies(&self, id: ExchangeId, Replies { replies, fault }: Replies) {
         let mut queue = self.queue.lock();
-        let Some(connection) = &mut queue.connection else { return };
-        let Some(expected) = connection.expected_replies(id) else { return };
-        let (replies, fault) = read_replies(bytes, expected, self.options.limits);
+        let Some(connection) = queue.connection.as_mut().filter(|connection| connection.is_pending(id)) else { return };
         connection.finish(id, replies, fault.clone(), &self.status_cell);
         drop(queue);
         if let Some(fault) = fault {
@@ -347,59 +331,6 @@ impl PeerLink for MemoryLink {
     }
 }
 
-fn decode(bytes: &[u8], limits: DecodeLimits) -> Result<Requests, ProtocolError> {
-    let mut requests = Requests::default();
-    RequestDecoder::new(limits).decode_up_to(usize::MAX, &mut BytesMut::from(bytes), &mut requests)?;
-    Ok(requests)
-}
-
-/// The reply of `node` to a `Hello`, as its server would send it.
-fn hello_reply_from(node: &dyn LocalNode, hello: &[u8], limits: DecodeLimits) -> Vec<u8> {
-    let mut out = Vec::new();
-    for request in decode(hello, limits).unwrap_or_default().iter() {
-        let args: Vec<&[u8]> = request.args().collect();
-        // The reply already has the reason for a refusal.
-        drop(reply_to_hello(node, &args, &mut out));
-    }
-    out
-}
-
-/// The replies of `node` to requests, as its server would send them.
-fn handle_all(node: &dyn LocalNode, from: NodeNumber, bytes: &[u8], limits: DecodeLimits) -> Vec<u8> {
-    let mut out = Vec::new();
-    match decode(bytes, limits) {
-        Err(error) => reply::error(&mut out, &format!("ERR Protocol error: {error}")),
-        Ok(requests) => requests.iter().for_each(|request| match PeerRequest::parse(&request) {
-            Ok(request) => node.handle(from, request, &mut out),
-            Err(error) => reply::error(&mut out, &format!("ERR {error}")),
-        }),
-    }
-    out
-}
-
-fn read_frame(bytes: &[u8], limits: DecodeLimits) -> Result<ReplyFrame, DialError> {
-    let mut reader = ReplyReader::new(limits);
-    reader.buffer().extend_from_slice(bytes);
-    reader.next_frame()?.ok_or(DialError::Refused)
-}
-
-/// Reads the reply to a watermark, which is dropped, and `expected` others. Also returns what is wrong with them.
-fn read_replies(bytes: &[u8], expected: usize, limits: DecodeLimits) -> (Vec<PeerReply>, Option<LinkFault>) {
-    let mut reader = ReplyReader::new(limits);
-    reader.buffer().extend_from_slice(bytes);
-    let mut replies = Vec::with_capacity(expected + 1);
-    let fault = loop {
-        match reader.next() {
-            Ok(Some(reply)) => replies.push(reply),
-            Ok(None) => break None,
-            Err(error) => break Some(LinkFault::Lost(error.to_string())),
-        }
-    };
-    let wrong_count = (replies.len() != expected + 1).then(|| {
-        let reason = if replies.len() <= expected { "closed by the peer within a reply" } else { "a reply too many" };
-        LinkFault::Lost(reason.to_owned())
-    });
-    replies.truncate(expected + 1);
-    replies.drain(..replies.len().min(1));
-    (replies, fault.or(wrong_count))
+fn refused() -> ConnectError {
+    ConnectError::Unreachable(ErrorKind::ConnectionRefused.into())
 }

@@ -3,11 +3,11 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BinaryHeap, VecDeque};
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::connection::ExchangeId;
 use super::network::ProcessId;
-use crate::peer::ReplyHold;
+use super::remote_end::{ExchangeId, RemoteEnd, Replies};
 
 /// A message in transit.
 #[derive(Debug)]
@@ -24,10 +24,10 @@ pub(super) struct SimMessage {
 /// The content of a message, which also determines its direction.
 #[derive(Clone, Debug)]
 pub(super) enum Payload {
-    /// A watermark and requests, on their way to the peer.
-    Requests(Vec<u8>),
+    /// A watermark and `count` requests, on their way to a session of the peer.
+    Requests { to: RemoteEnd, bytes: Bytes, count: usize },
     /// The replies to all of these, on their way back.
-    Replies(Vec<u8>),
+    Replies(Replies),
 }
 
 /// The messages in transit, in both directions.
@@ -36,8 +36,6 @@ pub(super) struct MessagesInTransit {
     pub(super) in_transit: BinaryHeap<Reverse<SimMessage>>,
     /// Messages that have arrived, but whose sender or receiver hangs.
     pub(super) held: VecDeque<SimMessage>,
-    /// Replies that the peer has not sent yet, because they or earlier ones wait for its disk.
-    pub(super) unsent: VecDeque<(Option<ReplyHold>, SimMessage)>,
     pub(super) sequence: u64,
     /// For requests and for replies: when the last message arrives that later ones must not overtake.
     latest: [Option<Instant>; 2],
@@ -53,16 +51,6 @@ impl MessagesInTransit {
         let at = latest.map_or(at, |latest| latest.max(at));
         *latest = Some(at);
         at
-    }
-
-    /// Waits for the first unsent reply, for ever if there is none. `None` if it must not be sent.
-    pub(super) async fn next_unsent(&mut self) -> Option<SimMessage> {
-        let may_send = match self.unsent.front_mut() {
-            Some((Some(hold), _)) => hold.await,
-            Some((None, _)) => true,
-            None => std::future::pending().await,
-        };
-        self.unsent.pop_front().map(|(_, message)| message).filter(|_| may_send)
     }
 
     /// Lets the held messages arrive once more, before everything else.

@@ -1,7 +1,7 @@
 //! Nodes within one process: a cluster for a test, in paused time, on links that fail on demand.
 //!
-//! Only the sockets are left out. Every message is encoded, decoded and checked as on TCP, links come up by the same
-//! handshake, messages keep their order, and exchanges end with the same faults after the same time. What TCP hides can
+//! Links come up by the same handshake as on TCP, the peer's real sessions serve their requests, messages keep their order,
+//! and exchanges end with the same faults after the same time. Large values travel whole, not in chunks. What TCP hides can
 //! be seen here: a message may be lost without the link going down, arrive twice, or overtake another one, as if each
 //! were a datagram. Requests to a node that hangs are delivered when it continues, even if their link was closed long
 //! before, as the buffers of a real machine would do.
@@ -13,10 +13,13 @@ mod connection;
 mod link;
 mod messages;
 mod network;
+mod remote_end;
+mod socket;
 
 use std::sync::Arc;
 
 pub use network::{FaultRates, InMemoryNetwork};
+pub use socket::MemorySocket;
 
 use self::link::MemoryLink;
 use super::transport::link_status::LinkStatusCell;
@@ -29,7 +32,7 @@ pub type InMemoryCommunicator = PeerLinks<MemoryLink>;
 
 impl InMemoryCommunicator {
     /// Adds `node` to `network` as node `local`, in place of an earlier process of that node, with links to `peers`.
-    /// All links are down until [`start`](Self::start). An entry for `local` is ignored.
+    /// All links are down until they are started. An entry for `local` is ignored.
     #[must_use]
     pub fn new(
         network: &InMemoryNetwork,
@@ -38,7 +41,7 @@ impl InMemoryCommunicator {
         options: &LinkOptions,
         node: &Arc<dyn LocalNode>,
     ) -> Self {
-        let local_process = network.join(local, Arc::clone(node));
+        let local_process = network.join(local);
         let (network, options, node) = (network.clone(), options.clone(), Arc::clone(node));
         let link = move |peer: NodeNumber| {
             let status_cell = LinkStatusCell::new(peer, format!("in-memory:{}", peer.0), false, Arc::clone(&node));

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-use crate::peer::LocalNode;
+use super::socket::MemorySocket;
 use crate::peer::transport::backoff::Rng;
 use crate::ring::NodeNumber;
 use crate::vec_map::VecMap;
@@ -29,6 +29,9 @@ pub struct FaultRates {
 
 /// Identifies a process of a node: how many times the node has joined the network.
 pub(super) type ProcessId = u64;
+
+/// Starts a session of a node, and returns the other end of its connection; `None` if the node takes no connections.
+type Listener = Arc<dyn Fn() -> Option<MemorySocket> + Send + Sync>;
 
 /// The network that the nodes of a test share. Clones are the same network.
 #[derive(Clone)]
@@ -55,8 +58,8 @@ struct NetworkState {
 /// A node on the network.
 #[derive(Default)]
 struct Endpoint {
-    /// The running process, if there is one.
-    node: Option<Arc<dyn LocalNode>>,
+    is_running: bool,
+    listener: Option<Listener>,
     process_id: ProcessId,
     frozen: bool,
 }
@@ -64,7 +67,7 @@ struct Endpoint {
 /// What happens to a message at its arrival time.
 pub(super) enum Delivery {
     /// It arrives at this process.
-    Delivered(Arc<dyn LocalNode>, ProcessId),
+    Delivered(ProcessId),
     /// It waits until both nodes run.
     Held,
     /// It is lost.
@@ -87,20 +90,32 @@ impl InMemoryNetwork {
         Self(Arc::new(SimNetwork { state: Mutex::new(state), changed: Notify::new() }))
     }
 
-    /// Starts `node` as the process of `index`, in place of the one that ran there, whose links break.
-    pub(super) fn join(&self, index: NodeNumber, node: Arc<dyn LocalNode>) -> ProcessId {
+    /// Starts a process of `index`, in place of the one that ran there, whose links break.
+    pub(super) fn join(&self, index: NodeNumber) -> ProcessId {
         self.change(|state| {
             let endpoint = state.nodes.get_or_insert_default(index);
             let process_id = endpoint.process_id + 1;
-            *endpoint = Endpoint { node: Some(node), process_id, frozen: false };
+            *endpoint = Endpoint { is_running: true, listener: None, process_id, frozen: false };
             process_id
         })
+    }
+
+    /// From now on `accept` is called for each connection that a peer makes to the running process of `node`.
+    pub fn listen(&self, node: NodeNumber, accept: impl Fn() -> Option<MemorySocket> + Send + Sync + 'static) {
+        self.change_endpoint(node, |endpoint| endpoint.listener = Some(Arc::new(accept)));
+    }
+
+    /// A new connection to the process of `node`, if that takes one.
+    pub(super) fn connect(&self, node: NodeNumber) -> Option<MemorySocket> {
+        let accept = self.0.state.lock().nodes.get(&node)?.listener.clone()?;
+        accept()
     }
 
     /// Ends the process of `node` like a `kill -9`: links to and from it break at once, and dialling it is refused.
     pub fn crash(&self, node: NodeNumber) {
         self.change_endpoint(node, |endpoint| {
-            endpoint.node = None;
+            endpoint.is_running = false;
+            endpoint.listener = None;
             endpoint.frozen = false;
         });
     }
@@ -159,7 +174,7 @@ impl InMemoryNetwork {
     pub(super) fn process_id(&self, node: NodeNumber) -> Option<ProcessId> {
         let state = self.0.state.lock();
         let endpoint = state.nodes.get(&node)?;
-        endpoint.node.as_ref().map(|_| endpoint.process_id)
+        endpoint.is_running.then_some(endpoint.process_id)
     }
 
     /// How long each copy of a message from `from` to `to` is in transit, and whether later ones may overtake it. Empty
@@ -180,12 +195,13 @@ impl InMemoryNetwork {
         if state.cuts.contains(&(from, to)) {
             return Delivery::Lost;
         }
-        let Some(endpoint) = state.nodes.get(&to) else { return Delivery::Refused };
-        let Some(node) = &endpoint.node else { return Delivery::Refused };
+        let Some(endpoint) = state.nodes.get(&to).filter(|endpoint| endpoint.is_running) else {
+            return Delivery::Refused;
+        };
         if endpoint.frozen || state.nodes.get(&from).is_some_and(|sender| sender.frozen) {
             return Delivery::Held;
         }
-        Delivery::Delivered(Arc::clone(node), endpoint.process_id)
+        Delivery::Delivered(endpoint.process_id)
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut NetworkState) -> T) -> T {

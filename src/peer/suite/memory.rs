@@ -8,8 +8,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::node::{A, B, TestNode, echo, write};
+use super::tcp::serve_at_once;
 use super::{Harness, LONG_TIMEOUT, Parts, SHORT_TIMEOUT, eventually, message};
-use crate::peer::{FaultRates, InMemoryCommunicator, InMemoryNetwork, LinkFault, LinkOptions, LinkState, LocalNode};
+use crate::peer::{
+    FaultRates, InMemoryCommunicator, InMemoryNetwork, LinkFault, LinkOptions, LinkState, LocalNode, MemorySocket,
+    NodeCommunicator,
+};
 
 /// The seed of all randomness.
 const SEED: u64 = 20;
@@ -39,9 +43,15 @@ impl Harness for MemoryHarness {
     }
 
     async fn start_peer(&self, node: &Arc<TestNode>) {
-        let node: Arc<dyn LocalNode> = Arc::<TestNode>::clone(node);
+        let local: Arc<dyn LocalNode> = Arc::<TestNode>::clone(node);
         // The links of this peer are not started: it only replies.
-        drop(InMemoryCommunicator::new(&self.network, B, &[], &self.options, &node));
+        drop(InMemoryCommunicator::new(&self.network, B, &[], &self.options, &local));
+        let node = Arc::clone(node);
+        self.network.listen(B, move || {
+            let (theirs, ours) = MemorySocket::pair();
+            tokio::spawn(serve_at_once(ours, Arc::clone(&node)));
+            Some(theirs)
+        });
     }
 
     async fn kill_peer(&self) {

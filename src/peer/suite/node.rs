@@ -74,6 +74,29 @@ impl TestNode {
         self.log.lock().iter().filter_map(|entry| entry.strip_prefix("write ").map(str::to_owned)).collect()
     }
 
+    /// Appends the reply to a request.
+    pub(super) fn handle(&self, from: NodeNumber, request: PeerRequest<'_>, out: &mut Vec<u8>) {
+        assert_eq!(from, A);
+        match request {
+            PeerRequest::Read { key: INVALID_REPLY } => out.extend_from_slice(b"?what\r\n"),
+            PeerRequest::Read { key: PARTIAL_REPLY } => out.extend_from_slice(b"*1\r\n$1000\r\nhalf"),
+            PeerRequest::Read { key: OFFERED } => {
+                encode_offer(9, 2 << 20, (Version::default(), None), crate::peer::Format::String, out);
+            }
+            PeerRequest::Read { key } => PeerReply::Record(record(key)).encode(out),
+            PeerRequest::Write { record: Record { key, .. }, .. } => {
+                self.push_log(format!("write {}", String::from_utf8_lossy(key)));
+                PeerReply::Ok.encode(out);
+            }
+            PeerRequest::Heartbeat => PeerReply::Integer(WALL_CLOCK.0).encode(out),
+            PeerRequest::Watermark(Watermark { lowest_uncommitted, .. }) => {
+                self.push_log(format!("mark {}", lowest_uncommitted.0));
+                PeerReply::Ok.encode(out);
+            }
+            _ => PeerReply::Refused("ERR not tested".into()).encode(out),
+        }
+    }
+
     fn push_log(&self, entry: String) {
         self.log.lock().push(entry);
     }
@@ -111,28 +134,6 @@ impl LocalNode for TestNode {
             incarnation: self.hello.incarnation,
             lowest_uncommitted: Hlc(self.watermark.load(Ordering::Relaxed)),
             sync_state: SyncState::InSync,
-        }
-    }
-
-    fn handle(&self, from: NodeNumber, request: PeerRequest<'_>, out: &mut Vec<u8>) {
-        assert_eq!(from, A);
-        match request {
-            PeerRequest::Read { key: INVALID_REPLY } => out.extend_from_slice(b"?what\r\n"),
-            PeerRequest::Read { key: PARTIAL_REPLY } => out.extend_from_slice(b"*1\r\n$1000\r\nhalf"),
-            PeerRequest::Read { key: OFFERED } => {
-                encode_offer(9, 2 << 20, (Version::default(), None), crate::peer::Format::String, out);
-            }
-            PeerRequest::Read { key } => PeerReply::Record(record(key)).encode(out),
-            PeerRequest::Write { record: Record { key, .. }, .. } => {
-                self.push_log(format!("write {}", String::from_utf8_lossy(key)));
-                PeerReply::Ok.encode(out);
-            }
-            PeerRequest::Heartbeat => PeerReply::Integer(WALL_CLOCK.0).encode(out),
-            PeerRequest::Watermark(Watermark { lowest_uncommitted, .. }) => {
-                self.push_log(format!("mark {}", lowest_uncommitted.0));
-                PeerReply::Ok.encode(out);
-            }
-            _ => PeerReply::Refused("ERR not tested".into()).encode(out),
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio_util::codec::Decoder;
@@ -19,7 +19,8 @@ use super::{Harness, LONG_TIMEOUT, Parts, eventually, options};
 use crate::codec::{DecodeLimits, RequestDecoder};
 use crate::peer::testing::decode_requests;
 use crate::peer::{
-    HELLO_COMMAND, HandshakeResponder, LinkOptions, LinkState, LocalNode, PeerRequest, RespCommunicator,
+    HELLO_COMMAND, HandshakeResponder, LinkOptions, LinkState, LocalNode, NodeCommunicator, PeerRequest,
+    RespCommunicator,
 };
 use crate::ring::NodeNumber;
 
@@ -109,8 +110,17 @@ async fn accept(listener: TcpListener, peer: Peer, tasks: &TaskTracker, cancel: 
     }
 }
 
+/// As [`serve`], for a node that is never frozen here.
+pub(super) async fn serve_at_once(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    node: Arc<TestNode>,
+) -> std::io::Result<()> {
+    let (_sender, frozen) = watch::channel(false);
+    serve(stream, Peer { node, frozen, reads: Arc::default() }).await
+}
+
 /// Serves one connection of `b` until it ends or breaks.
-async fn serve(mut stream: TcpStream, mut peer: Peer) -> std::io::Result<()> {
+async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, mut peer: Peer) -> std::io::Result<()> {
     let mut decoder = RequestDecoder::new(DecodeLimits::default());
     // With room for everything: closing a socket with unread bytes could lose the reply.
     let mut buffer = BytesMut::with_capacity(64 << 10);

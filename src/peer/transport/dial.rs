@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
@@ -18,7 +18,7 @@ use crate::tls::{ChannelBinding, ClientStream, channel_binding};
 
 /// Why an attempt to connect failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ConnectError {
+pub(in crate::peer) enum ConnectError {
     #[error("cannot connect: {0}")]
     Unreachable(io::Error),
     #[error("the TLS handshake failed: {0}")]
@@ -36,8 +36,8 @@ pub(super) enum ConnectError {
 }
 
 /// A connection to a peer, and what has arrived on it.
-pub(super) struct Connection {
-    pub(in crate::peer) stream: Either<TcpStream, Box<ClientStream>>,
+pub(in crate::peer) struct Connection<S = Either<TcpStream, Box<ClientStream>>> {
+    pub(in crate::peer) stream: S,
     pub(in crate::peer) reader: ReplyReader,
     binding: Option<ChannelBinding>,
 }
@@ -47,16 +47,44 @@ pub(super) async fn dial(
     link: &LinkStatusCell,
     options: &LinkOptions,
 ) -> Result<(Connection, HelloReply, ClockSample), ConnectError> {
+    let open = || async { Connection::open(&link.address(), options).await };
+    let (connection, frame, request) = greet(link, options, open).await?;
+    let (hello_reply, clock) = accept_welcome(link, options, frame, request)?;
+    Ok((connection, hello_reply, clock))
+}
+
+/// Proves the secret on a connection from `open`, and sends the [`Hello`]. Returns the reply, and when it was asked for.
+pub(in crate::peer) async fn greet<
+    S: AsyncRead + AsyncWrite + Unpin,
+    F: Future<Output = Result<Connection<S>, ConnectError>>,
+>(
+    link: &LinkStatusCell,
+    options: &LinkOptions,
+    open: impl Fn() -> F,
+) -> Result<(Connection<S>, ReplyFrame, ClockRequest), ConnectError> {
     let timeout = options.timeout(link);
-    let pending = link.node().pending_secret();
-    let mut connection = match open_and_prove(link, options, pending.as_deref()).await {
-        Err(ConnectError::Handshake(_)) if pending.is_some() => open_and_prove(link, options, None).await?,
-        proven => proven?,
+    let mut pending = link.node().pending_secret();
+    let mut connection = loop {
+        let mut connection = within(timeout, open()).await?;
+        match within(timeout, connection.prove_secret(link, pending.as_deref())).await {
+            Err(ConnectError::Handshake(_)) if pending.is_some() => pending = None,
+            proven => break proven.map(|()| connection)?,
+        }
     };
     let mut hello = Vec::new();
     Hello { secret: None, ..link.node().hello() }.encode_with(&[[KEY_FIELD, &link.renew_dialback_key()]], &mut hello);
     let request = ClockRequest::start();
     let frame = within(timeout, connection.ask(&hello)).await?;
+    Ok((connection, frame, request))
+}
+
+/// Passes the reply to the [`Hello`] to this node.
+pub(in crate::peer) fn accept_welcome(
+    link: &LinkStatusCell,
+    options: &LinkOptions,
+    frame: ReplyFrame,
+    request: ClockRequest,
+) -> Result<(HelloReply, ClockSample), ConnectError> {
     let changes = HelloReply::users_in(&frame);
     let hello_reply =
         HelloReply::from_frame(frame).inspect_err(|error| link.node().handshake_failed(link.peer(), error))?;
@@ -65,19 +93,7 @@ pub(super) async fn dial(
     if let Some(users) = &options.users {
         users.merge(&changes).map_err(HandshakeError::Malformed)?;
     }
-    Ok((connection, hello_reply, clock))
-}
-
-/// A new connection to the peer of `link`, on which both have proven that they know the secret.
-async fn open_and_prove(
-    link: &LinkStatusCell,
-    options: &LinkOptions,
-    pending: Option<&[u8]>,
-) -> Result<Connection, ConnectError> {
-    let timeout = options.timeout(link);
-    let mut connection = within(timeout, Connection::open(&link.address(), options)).await?;
-    within(timeout, connection.prove_secret(link, pending)).await?;
-    Ok(connection)
+    Ok((hello_reply, clock))
 }
 
 /// Puts a question to the peer of `link`, on a connection of its own.
@@ -112,13 +128,18 @@ impl Connection {
     async fn open(address: &str, options: &LinkOptions) -> Result<Self, ConnectError> {
         let socket = TcpStream::connect(address).await.map_err(ConnectError::Unreachable)?;
         socket.set_nodelay(true)?;
-        let reader = ReplyReader::new(options.limits);
         let Some(connector) = options.tls.as_ref().and_then(|tls| tls.connector()) else {
-            return Ok(Self { stream: Either::Left(socket), reader, binding: None });
+            return Ok(Self::new(Either::Left(socket), options));
         };
         let stream = Box::pin(connector.connect(address, socket)).await.map_err(ConnectError::Tls)?;
         let binding = Some(channel_binding(stream.get_ref().1)?);
-        Ok(Self { stream: Either::Right(Box::new(stream)), reader, binding })
+        Ok(Self { binding, ..Self::new(Either::Right(Box::new(stream)), options) })
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
+    pub(in crate::peer) fn new(stream: S, options: &LinkOptions) -> Self {
+        Self { stream, reader: ReplyReader::new(options.limits), binding: None }
     }
 
     /// Exchanges the proofs of `pending`, or else of the secret in force if there is one.

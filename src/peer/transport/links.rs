@@ -91,7 +91,7 @@ impl LinkTasks {
 }
 
 impl<L: PeerLink> PeerLinks<L> {
-    /// All links are down until [`start`](Self::start).
+    /// All links are down until they are started.
     pub(in crate::peer) fn of(
         links: impl Iterator<Item = L>,
         new_link: impl Fn(&Member) -> L + Send + Sync + 'static,
@@ -107,13 +107,6 @@ impl<L: PeerLink> PeerLinks<L> {
         Self { by_node, joined: Versioned::new(Vec::new()), new_link: Box::new(new_link), tasks: Mutex::default() }
     }
 
-    /// Keeps all links up, in tasks of `tracker` that end with `cancel` or when this node crashes. To be called once.
-    pub fn start(&self, tracker: &TaskTracker, cancel: &CancellationToken) {
-        let tasks = &mut *self.tasks.lock();
-        (tasks.tracker, tasks.cancel_all) = (tracker.clone(), cancel.clone());
-        self.by_node.iter().flatten().for_each(|link| tasks.spawn(Arc::clone(link)));
-    }
-
     fn find(&self, node: NodeNumber) -> Option<&L> {
         self.by_node.get(node.as_usize()).map_or_else(|| self.find_joined(node), Option::as_deref)
     }
@@ -125,6 +118,13 @@ impl<L: PeerLink> PeerLinks<L> {
 }
 
 impl<L: PeerLink> NodeCommunicator for PeerLinks<L> {
+    fn start(&self, tracker: &TaskTracker, cancel: &CancellationToken) {
+        let tasks = &mut *self.tasks.lock();
+        tasks.tracker = tracker.clone();
+        tasks.cancel_all = cancel.clone();
+        self.by_node.iter().flatten().for_each(|link| tasks.spawn(Arc::clone(link)));
+    }
+
     fn exchange(&self, to: NodeNumber, message: PeerMessage) -> Exchange {
         let Some(link) = self.find(to) else { return Exchange::unsent(LinkFault::Down, message) };
         if message.is_empty() {

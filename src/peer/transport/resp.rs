@@ -12,7 +12,7 @@ pub type RespCommunicator = PeerLinks<TcpLink>;
 
 impl RespCommunicator {
     /// Links from node `local` to `peers`, given as indices and addresses (`host:port`). All are down until
-    /// [`start`](Self::start). An entry for `local` is ignored: a node needs no link to itself.
+    /// they are started. An entry for `local` is ignored: a node needs no link to itself.
     #[must_use]
     pub fn new(
         local: NodeNumber,

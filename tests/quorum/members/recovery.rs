@@ -82,13 +82,13 @@ async fn a_transaction_that_the_deaths_have_interrupted_is_settled() {
         let first = names.find(|key| cluster.replicas_of(key).contains(&2)).unwrap();
         let accounts = format!("{first} {}", names.next().unwrap());
         let transfer = format!("{TRANSFER} {accounts} 1");
-        tokio::join!(cluster.update(1, &transfer), async {
+        tokio::join!(cluster.call(1, &transfer), async {
             cluster.sleep_ms(millis).await;
             crash(&cluster, &[1, 2]).await;
         });
         cluster.change(recover(&[1, 2])).await;
-        for command in [transfer, format!("{TOTAL} {accounts}")] {
-            assert_eq!(cluster.update(0, &command).await, ClientReply::value(":0"), "{nodes} nodes, {millis} ms");
+        for command in [transfer, total_of(&accounts)] {
+            assert_eq!(cluster.call(0, &command).await, ClientReply::value(":0"), "{nodes} nodes, {millis} ms");
         }
         let is_settled = |node| cluster.node(node).replica().store.undecided_transactions().is_empty();
         cluster.wait_until("no intent is left", |cluster| cluster.running().into_iter().all(is_settled)).await;

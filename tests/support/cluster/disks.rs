@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use ringkv::config::{AppendFsync, DiskConfig, SaveRules};
 use ringkv::disk::{SimulatedDirectory, Writer};
-use ringkv::node::Node;
-use ringkv::replica::Replica;
-use ringkv::topology::TopologyFile;
+use ringkv::server::NodeDirectory;
 use tokio::time::Instant;
 
 use super::{ClusterNode, TestCluster};
@@ -35,21 +33,24 @@ impl TestDisk {
         Arc::new(Self { directory: Mutex::new(has_directory.then(SimulatedDirectory::default)), ..Self::default() })
     }
 
-    /// The node around `replica`, with what this disk holds.
-    pub(super) fn open(&self, replica: Replica, saved: Option<TopologyFile>, appendfsync: AppendFsync) -> Node {
-        let directory = self.directory.lock().unwrap().clone();
-        let directory = directory.map(|directory| (Box::new(directory) as _, disk_config(appendfsync)));
-        let (node, mut writer) = Node::restore(replica, saved, directory).unwrap();
-        if let Some(writer) = &mut writer {
-            writer.set_part_bytes(PART_BYTES);
-        }
-        *self.writer.lock().unwrap() = writer;
-        node
+    /// The directory for a process that starts.
+    pub(super) fn open(&self, appendfsync: AppendFsync) -> Option<NodeDirectory> {
+        let directory = self.directory.lock().unwrap().clone()?;
+        let config = disk_config(appendfsync);
+        Some(NodeDirectory { data: Box::new(directory.clone()), small_files: Arc::new(directory), config })
     }
 
-    /// Drives the writer until the process ends.
-    pub(super) async fn run(self: Arc<Self>, node: ClusterNode) {
-        while node.local().persistence.disk().is_some() && !node.died.is_cancelled() {
+    /// Drives the writer of a process, if it has one.
+    pub(super) fn start(self: &Arc<Self>, node: &ClusterNode, mut writer: Option<Writer>) {
+        if let Some(writer) = &mut writer {
+            writer.set_part_bytes(PART_BYTES);
+            tokio::spawn(Arc::clone(self).run(node.clone()));
+        }
+        *self.writer.lock().unwrap() = writer;
+    }
+
+    async fn run(self: Arc<Self>, node: ClusterNode) {
+        while !node.died.is_cancelled() {
             if !self.hangs.load(Ordering::Relaxed) {
                 node.local().write_to_disk(self.writer.lock().unwrap().as_mut().unwrap());
             }
@@ -69,7 +70,7 @@ pub(crate) fn disk_config(appendfsync: AppendFsync) -> DiskConfig {
 }
 
 impl ClusterNode {
-    /// Does `work` and waits for the disk, as a session does. `None` if the client gets no reply.
+    /// Does `work` of the coordinator, and waits for the disk. `None` if the process or its disk fails first.
     pub(super) async fn serve<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let began = Instant::now();
         let served = async {
@@ -118,7 +119,9 @@ impl TestCluster {
     pub(crate) fn stop(&self, node: usize) {
         let Some(stopped) = self.find(node) else { return };
         self.crash(node);
-        stopped.local().close_disk(self.disks[node].writer.lock().unwrap().take().unwrap()).unwrap();
+        if let Some(writer) = self.disks[node].writer.lock().unwrap().take() {
+            stopped.local().close_disk(writer).unwrap();
+        }
     }
 
     /// Ends all faults of disks, and waits until the running nodes count for writes.

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use ringkv::config::AppendFsync;
-use ringkv::node::Node;
+use ringkv::config::{AppendFsync, NodeConfig};
 use ringkv::node::membership::Proposer;
 use ringkv::topology::{ChangeOptions, ChangeRequest, ClusterState, NewMember, Setting, TopologyFile};
 
@@ -44,11 +43,8 @@ pub(crate) fn recover(dead: &[usize]) -> ChangeRequest {
     ChangeRequest::Recover(dead.iter().copied().map(name).collect())
 }
 
-/// What a node with a directory has saved there.
-pub(super) fn topology_file(node: &Node) -> TopologyFile {
-    let replica = &node.replica;
-    let state = Arc::unwrap_or_clone(node.membership.state());
-    TopologyFile::new(replica.config.first(), replica.number, state).with_secret(replica.config.secret.clone())
+pub(super) fn config_of(node: usize) -> NodeConfig {
+    NodeConfig { id: name(node).as_str().into(), addr: name(node), announce: None }
 }
 
 impl TestCluster {
@@ -56,19 +52,23 @@ impl TestCluster {
     pub(crate) fn state(&self) -> Arc<ClusterState> {
         let (nodes, saved) = (self.nodes.lock().unwrap(), self.saved_states.lock().unwrap());
         let installed = nodes.iter().flatten().map(|node| node.local().membership.state());
-        let latest =
-            saved.values().map(|file| Arc::new(file.state.clone())).chain(installed).max_by_key(|state| state.epoch);
+        let latest = saved.values().cloned().chain(installed).max_by_key(|state| state.epoch);
         latest.unwrap_or_else(|| Arc::new(ClusterState::initial(&self.config)))
     }
 
-    /// What a process of `node` starts with: the epoch on its disk, or that of a seed if it has joined.
-    pub(super) fn state_at_start(&self, node: usize) -> Option<TopologyFile> {
-        let saved = self.saved_states.lock().unwrap().get(&node).cloned();
-        let seeds = || self.running().into_iter().map(|seed| topology_file(self.node(seed).local()));
-        let secret = || seeds().max_by_key(|file| file.state.epoch)?.secret;
-        let of_seed =
-            || TopologyFile::new(&self.config, index(node), Arc::unwrap_or_clone(self.state())).with_secret(secret());
-        saved.or_else(|| (node >= self.config.nodes.len()).then(of_seed)).filter(|file| file.state.epoch > 0)
+    /// What `ringkv join` gives a node that cluster.toml does not name: the epoch in its directory, or that of a seed.
+    pub(super) fn place_after_joining(&self, node: usize) -> Option<TopologyFile> {
+        if node < self.config.nodes.len() {
+            return None;
+        }
+        let directory = self.disks[node].open(self.appendfsync);
+        let saved = directory.and_then(|directory| TopologyFile::load(&*directory.small_files).unwrap());
+        saved.or_else(|| {
+            let seeds = self.running().into_iter().map(|seed| self.node(seed));
+            let latest = seeds.max_by_key(|seed| seed.local().membership.state().epoch);
+            let secret = latest.and_then(|seed| seed.replica().config.secret.clone());
+            Some(TopologyFile::new(&self.config, index(node), Arc::unwrap_or_clone(self.state())).with_secret(secret))
+        })
     }
 
     pub(crate) fn has_left(&self, node: usize) -> bool {

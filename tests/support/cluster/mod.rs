@@ -1,10 +1,13 @@
-//! A cluster of real nodes (coordinator, replica, store, catch-up) in one process, on a simulated network with faults.
+//! A cluster of whole nodes in one process, on a simulated network with faults.
 //!
-//! Only the sessions are missing: a test uses a node's coordinator as the commands do. All waits are in tokio's paused time, so a
-//! minute of the cluster takes milliseconds, and nothing depends on the speed of the machine.
+//! The nodes come from the product's constructor, and clients and peers talk to real sessions. Tests of single rules may also
+//! call a node's coordinator or update engine. All waits are in tokio's paused time, so a minute of the cluster takes
+//! milliseconds, and nothing depends on the speed of the machine.
 
+pub(crate) mod client;
 pub(crate) mod disks;
 pub(crate) mod members;
+mod refusals;
 mod reply;
 mod setup;
 pub(crate) mod transfers;
@@ -15,32 +18,24 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringkv::codec::Protocol;
-use ringkv::command::{reply_of, run_in_order};
-use ringkv::config::{AppendFsync, ClusterConfig};
-use ringkv::coordinator::{
-    ConsistentHashingKvStore, Operation, OperationKind, QuorumError, Traits, Update, UpdateEngine, run_eviction,
-    run_field_expiry,
-};
+use ringkv::command::{ServerOptions, reply_of, run_in_order};
+use ringkv::config::{AppendFsync, ClusterConfig, ServerConfig};
+use ringkv::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, QuorumError, Update, UpdateEngine};
 use ringkv::database::Database;
-use ringkv::node::history::cluster_id;
-use ringkv::node::{Node, janitor, membership};
-use ringkv::peer::{
-    InMemoryCommunicator, InMemoryNetwork, LinkOptions, LinkState, LocalNode, NodeCommunicator, PeerReply, PeerRequest,
-    Release,
-};
+use ringkv::node::Node;
+use ringkv::peer::{InMemoryCommunicator, InMemoryNetwork, LinkState, LocalNode, PeerReply, PeerRequest, Release};
 use ringkv::replica::{FastPaths, HintStatus, Replica};
 use ringkv::ring::{NodeNumber, Slot};
+use ringkv::server::{Instance, InstanceOptions};
+use ringkv::session::inject_request;
 use ringkv::time::{SimulatedClock, UnixMs, WallClock};
-use ringkv::topology::{Quorum, Topology, TopologyFile};
+use ringkv::topology::{ClusterState, Topology};
 use ringkv::version::Version;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 pub(crate) use reply::ClientReply;
 pub(crate) use setup::Setup;
-pub(crate) use transfers::{TOTAL, TRANSFER};
 
 /// What all clocks show when a test begins, before their skew.
 pub(crate) const EPOCH_MS: i64 = 1_700_000_000_000;
@@ -53,6 +48,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// One running process of a node.
 #[derive(Clone)]
 pub(crate) struct ClusterNode {
+    instance: Arc<Instance>,
     pub(crate) coordinator: Arc<ConsistentHashingKvStore>,
     pub(crate) updates: Arc<UpdateEngine>,
     /// Cancelled when the process ends.
@@ -78,20 +74,21 @@ impl ClusterNode {
 pub(crate) struct TestCluster {
     pub(crate) network: InMemoryNetwork,
     pub(crate) config: ClusterConfig,
-    hint_bytes_max: usize,
+    settings: ServerConfig,
     origin: Instant,
     /// The machines' clocks.
     clocks: Vec<SimulatedClock>,
-    /// Nodes that know only protocol 5 from their next start on.
+    /// Nodes that act as the release before this one from their next start on.
     old_release: Mutex<BTreeSet<usize>>,
     fast_paths: FastPaths,
-    anti_entropy: Option<Duration>,
+    /// The node that refuses the plain writes of its peers from its next start on.
+    refusing: Mutex<Option<usize>>,
     part_keys: &'static [usize],
     nodes: Mutex<Vec<Option<ClusterNode>>>,
     disks: Vec<Arc<disks::TestDisk>>,
     appendfsync: AppendFsync,
     /// The last epoch of each ended process that had a disk.
-    saved_states: Mutex<BTreeMap<usize, TopologyFile>>,
+    saved_states: Mutex<BTreeMap<usize, Arc<ClusterState>>>,
 }
 
 impl TestCluster {
@@ -101,7 +98,7 @@ impl TestCluster {
 
     /// Whether all replicas become equal even if no client reads their keys.
     pub(crate) fn converges(&self) -> bool {
-        self.anti_entropy.is_some()
+        self.settings.anti_entropy_interval().is_some()
     }
 
     /// Starts a process of `node` with what its disk holds, in place of the one that ran, if any.
@@ -110,43 +107,69 @@ impl TestCluster {
         if self.has_left(node) {
             return;
         }
-        let wall = WallClock::Simulated(self.clocks[node].clone());
-        let replica = Replica::new(self.config.clone(), index(node), wall);
-        let release = if self.is_old_release(node) { Release::Third } else { Release::CURRENT };
-        let replica =
-            replica.with_hint_bytes_max(self.hint_bytes_max).with_release(release).with_fast_paths(self.fast_paths);
-        replica.limits.part_keys.store(self.part_keys[node % self.part_keys.len()], Ordering::Relaxed);
-        let local = Arc::new(self.disks[node].open(replica, self.state_at_start(node), self.appendfsync));
-        let replica = &local.replica;
-        let options = LinkOptions::new(self.config.request_timeout(), replica.wall.clone());
-        let others: Vec<NodeNumber> = replica.topology.numbers().collect();
-        let linked: Arc<dyn LocalNode> = local.clone();
-        let peers = Arc::new(InMemoryCommunicator::new(&self.network, index(node), &others, &options, &linked));
-        let died = CancellationToken::new();
-        peers.start(&TaskTracker::new(), &died);
-        let peers: Arc<dyn NodeCommunicator> = peers;
+        let (instance, writer) = Instance::new(self.options_of(node), |local, _, link_options| {
+            let members: Vec<NodeNumber> = local.replica.topology.numbers().collect();
+            let local: Arc<dyn LocalNode> = local.clone();
+            Ok(InMemoryCommunicator::new(&self.network, index(node), &members, link_options, &local))
+        })
+        .unwrap();
+        let process = ClusterNode {
+            coordinator: Arc::clone(&instance.server.coordinator),
+            updates: Arc::clone(&instance.server.updates),
+            instance: Arc::new(instance),
+            died: CancellationToken::new(),
+        };
+        process.replica().limits.part_keys.store(self.part_keys[node % self.part_keys.len()], Ordering::Relaxed);
+        let instance = Arc::downgrade(&process.instance);
+        let refuses_writes = *self.refusing.lock().unwrap() == Some(node);
+        self.network.listen(index(node), move || {
+            let socket = instance.upgrade()?.connect();
+            Some(if refuses_writes { refusals::refusing_writes(socket) } else { socket })
+        });
+        process.instance.start();
+        self.disks[node].start(&process, writer);
+        self.nodes.lock().expect("no test panics with it")[node] = Some(process);
+    }
 
-        spawn_until(&died, janitor::run(Arc::clone(&local)));
-        spawn_until(&died, cluster_id::run(Arc::clone(&local), Arc::clone(&peers)));
-        spawn_until(&died, membership::run(Arc::clone(&local), Arc::clone(&peers), self.anti_entropy, None));
-        let coordinator = Arc::new(ConsistentHashingKvStore::new(local, peers));
-        let updates = Arc::new(UpdateEngine::new(Arc::clone(&coordinator), Arc::new(transfers::TestCommands)));
-        spawn_until(&died, Arc::clone(&updates).run());
-        spawn_until(&died, run_eviction(Arc::clone(&updates)));
-        spawn_until(&died, run_field_expiry(Arc::clone(&updates)));
-        let reads = Arc::clone(&coordinator);
-        spawn_until(&died, async move { reads.run_read_repair().await });
-        self.nodes.lock().expect("no test panics with it")[node] = Some(ClusterNode { coordinator, updates, died });
-        tokio::spawn(Arc::clone(&self.disks[node]).run(self.node(node)));
+    fn options_of(&self, node: usize) -> InstanceOptions {
+        InstanceOptions {
+            cluster: self.config.clone(),
+            number: index(node),
+            clock: WallClock::Simulated(self.clocks[node].clone()),
+            release: if self.is_old_release(node) { Release::Third } else { Release::CURRENT },
+            fast_paths: self.fast_paths,
+            joined: self.place_after_joining(node),
+            directory: self.disks[node].open(self.appendfsync),
+            server: ServerOptions {
+                node_config: members::config_of(node),
+                settings: self.settings.clone(),
+                config_file: None,
+                tls: None,
+                port: 0,
+            },
+        }
+    }
+
+    /// Stops the process of `node` in order, as SIGTERM does.
+    pub(crate) async fn shut_down(&self, node: usize) {
+        self.network.listen(index(node), || None);
+        self.node(node).instance.stop().await;
+        self.stop(node);
+    }
+
+    /// From its next start on, no node refuses the plain writes of its peers.
+    pub(crate) fn end_refusals(&self) {
+        *self.refusing.lock().unwrap() = None;
     }
 
     /// Ends the process of `node` like a `kill -9`; its memory is gone.
     pub(crate) fn crash(&self, node: usize) {
         if let Some(gone) = self.nodes.lock().expect("no test panics with it")[node].take() {
             self.network.crash(index(node));
+            gone.instance.abort();
             gone.died.cancel();
             if gone.local().persistence.disk().is_some() {
-                self.saved_states.lock().unwrap().insert(node, members::topology_file(gone.local()));
+                self.saved_states.lock().unwrap().insert(node, gone.local().membership.state());
             }
         }
     }
@@ -156,12 +179,12 @@ impl TestCluster {
         self.clocks[node].set(epoch(skew_ms));
     }
 
-    /// Whether `node` knows only protocol 5 from its next start on.
+    /// Whether `node` acts as the release before this one from its next start on.
     pub(crate) fn is_old_release(&self, node: usize) -> bool {
         self.old_release.lock().expect("no test panics with it").contains(&node)
     }
 
-    /// From its next start on `node` is of this release, or knows only protocol 5.
+    /// From its next start on `node` is of this release, or of the one before.
     pub(crate) fn set_old_release(&self, node: usize, is_old: bool) {
         let mut earlier = self.old_release.lock().expect("no test panics with it");
         if is_old {
@@ -187,7 +210,7 @@ impl TestCluster {
         self.indices().filter(|&node| self.is_running(node)).collect()
     }
 
-    /// Sends a batch to `node` and waits for all its replies.
+    /// Gives the coordinator of `node` a batch, and waits for all its replies.
     pub(crate) async fn batch(&self, node: usize, operations: Vec<Operation>) -> Vec<ClientReply> {
         let died = vec![ClientReply::Died; operations.len()];
         let Some(node) = self.find(node) else { return died };
@@ -195,7 +218,7 @@ impl TestCluster {
         outcomes.map_or(died, |outcomes| outcomes.into_iter().map(ClientReply::from).collect())
     }
 
-    /// Sends the only operation of a client to `node`, as a session does: coalesced with those of other clients if it may be.
+    /// Gives it a single operation, which is coalesced with others if it may be.
     pub(crate) async fn single(&self, node: usize, operation: Operation) -> ClientReply {
         let Some(process) = self.find(node) else { return ClientReply::Died };
         if !process.coordinator.may_coalesce(&operation) {
@@ -221,86 +244,14 @@ impl TestCluster {
         replies
     }
 
-    /// GET, as the command does it: from the local store if the node may answer alone.
-    pub(crate) async fn get(&self, node: usize, key: &str) -> ClientReply {
-        self.get_with(node, key, |configured| configured).await
-    }
-
-    /// The same on a connection that has just updated the key.
-    pub(crate) async fn get_after_update(&self, node: usize, key: &str) -> ClientReply {
-        self.get_with(node, key, |configured| configured.after_updates(configured)).await
-    }
-
-    /// A read that is passed on has the quorum that `choose` makes of the configured one.
-    async fn get_with(&self, node: usize, key: &str, choose: fn(Quorum) -> Quorum) -> ClientReply {
-        let Some(process) = self.find(node) else { return ClientReply::Died };
-        let coordinator = &process.coordinator;
-        let found = |lookup: ringkv::store::Lookup<'_>| {
-            lookup.live().and_then(|record| Some(text(record.value()?.as_string()?.to_bytes())))
-        };
-        let here = coordinator.read_local(slot(key), key.as_bytes(), coordinator.replica.wall.now(), found);
-        if let Some(value) = here {
-            return process.serve(async { value }).await.map_or(ClientReply::Died, ClientReply::Value);
-        }
-        let pending = coordinator.start_with(
-            choose(coordinator.quorum()),
-            vec![read(key)].into(),
-            coordinator.replica.wall.now(),
-        );
-        let outcomes = process.serve(Box::pin(pending.wait())).await;
-        outcomes.map_or(ClientReply::Died, |mut outcomes| outcomes.remove(0).into())
-    }
-
+    /// A plain write by the coordinator, also where SET would be an update.
     pub(crate) async fn set(&self, node: usize, key: &str, value: &str) -> ClientReply {
         self.single(node, write(key, Some(value))).await
     }
 
+    /// The plain write of a tombstone.
     pub(crate) async fn delete(&self, node: usize, key: &str) -> ClientReply {
         self.single(node, write(key, None)).await
-    }
-
-    /// Sends updates, which may be refused, to `node`. Each command is its words with single spaces.
-    pub(crate) async fn update_all(&self, node: usize, commands: &[&str]) -> Vec<ClientReply> {
-        let node = self.node(node);
-        match node.serve(node.update(commands.iter().map(|command| update(command)).collect())).await {
-            None => vec![ClientReply::Died; commands.len()],
-            Some(replies) => replies.iter().map(|reply| ClientReply::of_update(reply)).collect(),
-        }
-    }
-
-    pub(crate) async fn update(&self, node: usize, command: &str) -> ClientReply {
-        self.update_all(node, &[command]).await.remove(0)
-    }
-
-    /// A command that only reads, as a node answers it that may not read its keys alone.
-    pub(crate) async fn query(&self, node: usize, command: &str) -> ClientReply {
-        let (ClusterNode { coordinator, updates, died }, query) = (self.node(node), update(command));
-        let answer = async {
-            let reads: Vec<Operation> = query.keys.iter().map(|key| read(&text(key))).collect();
-            let outcomes = coordinator.start(reads, coordinator.replica.wall.now()).wait().await;
-            ClientReply::of_update(&reply_of(
-                updates.answer_queries(coordinator.quorum(), vec![(query, &outcomes)]).await.remove(0),
-            ))
-        };
-        died.run_until_cancelled(answer).await.unwrap_or(ClientReply::Died)
-    }
-
-    /// FLUSHALL.
-    pub(crate) async fn flush(&self, node: usize) -> ClientReply {
-        let Some(node) = self.find(node) else { return ClientReply::Died };
-        let Some(flushed) = node.serve(node.coordinator.flush_all()).await else { return ClientReply::Died };
-        flushed.map_or_else(ClientReply::from, |()| ClientReply::Done { existed: false })
-    }
-
-    /// FLUSHDB.
-    pub(crate) async fn flush_database(&self, node: usize, database: u8) -> ClientReply {
-        let (Some(node), database) = (self.find(node), Database::new(database.into()).unwrap()) else {
-            return ClientReply::Died;
-        };
-        let Some(flushed) = node.serve(node.coordinator.flush_database(database)).await else {
-            return ClientReply::Died;
-        };
-        flushed.map_or_else(ClientReply::from, |()| ClientReply::Done { existed: false })
     }
 
     /// DBSIZE.
@@ -337,8 +288,13 @@ impl TestCluster {
 
     /// Hands `node` a request as if it came from the peer `from`, and ignores the reply.
     pub(crate) fn deliver(&self, from: usize, node: usize, request: PeerRequest<'_>) {
-        let node = self.node(node);
-        node.local().serve(index(from), request, None, node.replica().wall.now(), &mut Vec::new());
+        self.ask(from, node, request);
+    }
+
+    /// The reply of `node` to such a request.
+    #[expect(clippy::needless_pass_by_value, reason = "callers make the request in place")]
+    pub(crate) fn ask(&self, from: usize, node: usize, request: PeerRequest<'_>) -> Vec<u8> {
+        inject_request(Arc::clone(&self.node(node).instance.server), index(from), &request)
     }
 
     /// The replicas of a key, in order.
@@ -439,19 +395,6 @@ pub(crate) fn in_database(database: u8, operation: Operation) -> Operation {
     Operation { key: Database::new(database.into()).unwrap().qualify(&operation.key), ..operation }
 }
 
-/// An update in its words. DEL becomes the update that nodes use for it. GETDEL is proposed like DEL, but its reply tells more.
-pub(crate) fn update(command: &str) -> Update {
-    let key = command.strip_prefix("DEL ");
-    let command = key.map_or_else(|| command.to_owned(), |key| format!("PEXPIREAT {key} 0"));
-    let words = command.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    let order = Update::parse(words, Protocol::Resp2, &transfers::TestCommands).expect("a test's updates are offered");
-    if key.is_some() || command.starts_with("GETDEL ") {
-        Update { traits: Traits::PROPOSE_LOCALLY, ..order }
-    } else {
-        order
-    }
-}
-
 /// What a clock that is off by `skew_ms` shows at the beginning.
 fn epoch(skew_ms: i64) -> UnixMs {
     UnixMs(u64::try_from(EPOCH_MS + skew_ms).expect("no clock before 1970"))
@@ -477,9 +420,4 @@ fn bytes(text: &str) -> Bytes {
 
 fn text(value: impl AsRef<[u8]>) -> String {
     String::from_utf8_lossy(value.as_ref()).into_owned()
-}
-
-fn spawn_until(died: &CancellationToken, work: impl Future<Output = ()> + Send + 'static) {
-    let died = died.clone();
-    tokio::spawn(async move { died.run_until_cancelled(work).await });
 }

@@ -30,17 +30,39 @@ impl ClientReply {
         Self::Value(None)
     }
 
-    pub(super) fn of_update(reply: &[u8]) -> Self {
-        let text = String::from_utf8_lossy(reply).trim_end().to_owned();
+    /// What the text of a reply says.
+    pub(crate) fn of(reply: Option<String>) -> Self {
+        let Some(text) = reply else { return Self::Died };
         match text.as_bytes() {
             // Its reason may say that something could not be reverted.
             _ if text.starts_with("-INDETERMINATE ") => Self::Indeterminate(text),
-            [b'-', ..] if text.contains("nothing was written") => Self::NotWritten(text),
+            [b'-', ..] if text.contains("nothing was written") || text.starts_with("-OOM ") => Self::NotWritten(text),
             [b'-', ..] if text.contains("reverted") => Self::Reverted(text),
             [b'-', ..] => Self::Indeterminate(text),
-            b"$-1" => Self::Value(None),
+            b"$-1" | b"*-1" | b"_" => Self::Value(None),
             [b'$', ..] => Self::Value(text.split_once("\r\n").map(|(_, value)| value.to_owned())),
             _ => Self::Value(Some(text)),
+        }
+    }
+
+    /// The same reply to a command that only reads, as the coordinator would give it.
+    pub(crate) fn of_read(self) -> Self {
+        match self {
+            Self::NotWritten(error) | Self::Reverted(error) | Self::Indeterminate(error) => {
+                Self::ReadFailed(error[1..].into())
+            }
+            reply => reply,
+        }
+    }
+
+    /// The same reply to SET, DEL or a flush, as the coordinator would give it.
+    pub(crate) fn of_write(self) -> Self {
+        match self {
+            Self::Value(reply) => Self::Done { existed: reply.as_deref() == Some(":1") },
+            Self::NotWritten(error) => Self::NotWritten(error[1..].into()),
+            Self::Reverted(error) => Self::Reverted(error[1..].into()),
+            Self::Indeterminate(error) => Self::Indeterminate(error[1..].into()),
+            reply => reply,
         }
     }
 

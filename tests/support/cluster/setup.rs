@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ringkv::config::{AppendFsync, ClusterConfig, NodeConfig};
+use ringkv::config::{AppendFsync, ClusterConfig, ServerConfig};
 use ringkv::peer::InMemoryNetwork;
 use ringkv::replica::FastPaths;
-use ringkv::ring::NodeId;
+use ringkv::task::run_threads_in_lockstep;
 use ringkv::time::SimulatedClock;
 use tokio::time::Instant;
 
 use super::disks::TestDisk;
-use super::members::SPARE_MACHINES;
+use super::members::{SPARE_MACHINES, config_of};
 use super::{TestCluster, epoch};
 
 #[derive(Clone, Debug)]
@@ -23,11 +23,13 @@ pub(crate) struct Setup {
     pub(crate) hint_bytes_max: usize,
     /// How far each node's clock is off, in milliseconds.
     pub(crate) skews_ms: Vec<i64>,
-    /// Nodes that know only protocol 5.
+    /// Nodes that act as the release before this one.
     pub(crate) old_release: BTreeSet<usize>,
     pub(crate) fast_paths: FastPaths,
     /// How often replicas are compared, if at all.
     pub(crate) anti_entropy: Option<Duration>,
+    /// A node that refuses the plain writes of its peers.
+    pub(crate) refusing: Option<usize>,
     /// When the nodes sync their logs; `None` if they have no disks.
     pub(crate) disks: Option<AppendFsync>,
     /// Above how many keys the transactions of each node are large; the list is repeated. 0 is as in a real cluster.
@@ -37,8 +39,6 @@ pub(crate) struct Setup {
 impl Setup {
     /// `nodes` nodes with N, W and R, clocks that agree, and a request timeout of 200 ms.
     pub(crate) fn new(nodes: u16, (n, w, r): (u16, u16, u16)) -> Self {
-        let name = |index: u16| format!("node-{}", index + 1);
-        let node = |index| NodeConfig { id: NodeId::from(name(index).as_str()), addr: name(index), announce: None };
         let config = ClusterConfig {
             replication_factor: n,
             write_quorum: w,
@@ -47,7 +47,7 @@ impl Setup {
             request_timeout_ms: 200,
             sync_timeout_ms: 0,
             read_repair_chance: 0.0,
-            nodes: (0..nodes).map(node).collect(),
+            nodes: (0..nodes.into()).map(config_of).collect(),
             ..ClusterConfig::single_node()
         };
         let anti_entropy = Some(Duration::from_secs(1));
@@ -60,6 +60,7 @@ impl Setup {
             old_release: BTreeSet::new(),
             fast_paths: FastPaths::ALL,
             anti_entropy,
+            refusing: None,
             disks: None,
             part_keys: &[0],
         }
@@ -98,7 +99,7 @@ impl Setup {
         self
     }
 
-    /// These nodes run the first release: they know only protocol 5.
+    /// These nodes act as the release before this one.
     pub(crate) fn old_release(mut self, nodes: &[usize]) -> Self {
         self.old_release = nodes.iter().copied().collect();
         self
@@ -111,6 +112,8 @@ impl Setup {
 
     /// The cluster with no node started.
     pub(crate) fn build(mut self) -> Arc<TestCluster> {
+        run_threads_in_lockstep();
+        fastrand::seed(self.seed);
         self.skews_ms.extend([0; SPARE_MACHINES]);
         let nodes = self.skews_ms.iter().map(|_| None).collect();
         let origin = Instant::now();
@@ -120,12 +123,16 @@ impl Setup {
             disks: self.skews_ms.iter().map(|_| TestDisk::new(self.disks.is_some())).collect(),
             appendfsync: self.disks.unwrap_or_default(),
             config: self.config,
-            hint_bytes_max: self.hint_bytes_max,
+            settings: ServerConfig {
+                hint_bytes_max: self.hint_bytes_max,
+                anti_entropy_interval_ms: self.anti_entropy.unwrap_or_default().as_millis().try_into().unwrap(),
+                ..ServerConfig::default()
+            },
             origin,
             clocks: self.skews_ms.iter().map(|&skew_ms| SimulatedClock::new(epoch(skew_ms), origin)).collect(),
             old_release: Mutex::new(self.old_release),
             fast_paths: self.fast_paths,
-            anti_entropy: self.anti_entropy,
+            refusing: Mutex::new(self.refusing),
             part_keys: self.part_keys,
             nodes: Mutex::new(nodes),
         })

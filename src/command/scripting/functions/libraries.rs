@@ -2,9 +2,8 @@
 //!
 //! The file is a line that names its format, an offer with every library, and a checksum. It is replaced whole.
 
-use std::fs;
-use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -15,7 +14,7 @@ use super::offer::Offer;
 use super::running::RunningCalls;
 use super::table::{Edit, FoundFunction, LibraryTable};
 use crate::command::errors::CommandError;
-use crate::fsync::replace_file;
+use crate::fsync::SmallFiles;
 use crate::script::Library;
 use crate::task;
 use crate::version::Version;
@@ -39,7 +38,7 @@ pub struct Libraries {
     pub(super) generation: watch::Sender<u64>,
     /// Whether the node has just started, and has not asked its peers yet for what it has missed.
     is_catching_up: AtomicBool,
-    directory: OnceLock<PathBuf>,
+    directory: OnceLock<Arc<dyn SmallFiles>>,
     /// The generation that the file has. It changes while `writing` is locked.
     saved: AtomicU64,
     writing: Mutex<()>,
@@ -52,19 +51,12 @@ impl Libraries {
     ///
     /// # Errors
     /// The file cannot be read, or is damaged.
-    pub fn load(&self, directory: &Path) -> Result<(), LibrariesError> {
-        let path = directory.join(FILE_NAME);
-        let unusable = |reason: String| LibrariesError { path: path.clone(), reason };
-        match fs::read(&path) {
-            Ok(file) => {
-                self.merge(
-                    &decode_file(&file).ok_or_else(|| unusable("it is damaged, or of a later release".to_owned()))?,
-                );
-            }
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(unusable(error.to_string())),
+    pub fn load(&self, directory: Arc<dyn SmallFiles>) -> Result<(), LibrariesError> {
+        let unusable = |reason: String| LibrariesError { path: directory.path().join(FILE_NAME), reason };
+        if let Some(file) = directory.read_file(FILE_NAME).map_err(|error| unusable(error.to_string()))? {
+            self.merge(&decode_file(&file).ok_or_else(|| unusable("it is damaged, or of a later release".to_owned()))?);
         }
-        self.directory.get_or_init(|| directory.to_owned());
+        self.directory.get_or_init(|| directory);
         self.saved.store(self.generation(), Ordering::Release);
         Ok(())
     }
@@ -136,7 +128,7 @@ impl Libraries {
             let _writing = libraries.writing.lock();
             if !libraries.is_saved() {
                 let generation = libraries.generation();
-                replace_file(&directory, FILE_NAME, &encode_file(&libraries.offer(Some(&Offer::default()))))?;
+                directory.replace_file(FILE_NAME, &encode_file(&libraries.offer(Some(&Offer::default()))))?;
                 libraries.saved.store(generation, Ordering::Release);
             }
             Ok(())

@@ -17,8 +17,6 @@ mod libraries;
 mod offer;
 pub(in crate::command) mod replication;
 mod running;
-#[cfg(test)]
-mod simulation_tests;
 mod table;
 #[cfg(test)]
 mod tests;

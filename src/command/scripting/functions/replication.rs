@@ -100,7 +100,7 @@ pub(in crate::command) fn serve_peer(server: &Server, offer: &[u8]) -> Result<Fl
 }
 
 /// Merges the offer of a peer at once. The future returns this node's offer when the result is saved.
-pub(super) fn answer(libraries: Arc<Libraries>, theirs: &Offer) -> impl Future<Output = io::Result<Offer>> + use<> {
+fn answer(libraries: Arc<Libraries>, theirs: &Offer) -> impl Future<Output = io::Result<Offer>> + use<> {
     libraries.merge(theirs);
     let ours = libraries.offer(Some(theirs));
     async move { libraries.save().await.map(|()| ours) }

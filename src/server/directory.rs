@@ -1,0 +1,73 @@
+//! A node's directory, real or simulated, and the node that is restored from it.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::ServeError;
+use crate::config::{ClusterConfig, DiskConfig};
+use crate::disk::{Directory, LockedDirectory, OpenError, Writer};
+use crate::fsync::SmallFiles;
+use crate::node::Node;
+use crate::replica::Replica;
+use crate::ring::NodeNumber;
+use crate::topology::TopologyFile;
+
+/// A directory that no other node uses meanwhile.
+pub struct NodeDirectory {
+    /// Its logs and snapshots.
+    pub data: Box<dyn Directory>,
+    /// Its files of the topology, the users, the functions and the secret.
+    pub small_files: Arc<dyn SmallFiles>,
+    /// When logs and snapshots are written.
+    pub config: DiskConfig,
+}
+
+impl NodeDirectory {
+    /// Locks the directory of the file system that `config` names.
+    pub(super) fn lock(config: DiskConfig) -> Result<Self, ServeError> {
+        let data = LockedDirectory::open(&config.dir).map_err(|error| unusable(&config.dir, error))?;
+        Ok(Self { data: Box::new(data), small_files: Arc::new(config.dir.clone()), config })
+    }
+}
+
+/// The epoch that a node of cluster.toml has saved in its directory, if the cluster has ever changed.
+pub(super) fn saved_topology(
+    directory: &dyn SmallFiles,
+    cluster: &ClusterConfig,
+    node: NodeNumber,
+) -> Result<Option<TopologyFile>, ServeError> {
+    match TopologyFile::load(directory).map_err(ServeError::Topology)? {
+        Some(file) if !file.is_of(cluster, node) => Err(ServeError::Topology(format!(
+            "the directory {0} is of another node or cluster; start that node with `ringkv --dir {0}`, or this one with its own directory",
+            directory.path().display()
+        ))),
+        file => Ok(file),
+    }
+}
+
+/// The node around `replica`, with what its directory holds. The epoch in which it has `joined` outranks the saved one.
+pub(super) fn restore(
+    replica: Replica,
+    joined: Option<TopologyFile>,
+    directory: Option<NodeDirectory>,
+) -> Result<(Node, Option<Writer>), ServeError> {
+    let began = Instant::now();
+    let topology = match (joined, &directory) {
+        (None, Some(directory)) => saved_topology(&*directory.small_files, &replica.config, replica.number)?,
+        (joined, _) => joined,
+    };
+    let dir = directory.as_ref().map(|directory| directory.config.dir.clone()).unwrap_or_default();
+    let data = directory.map(|directory| (directory.data, directory.config));
+    let (node, writer) = Node::restore(replica, topology, data).map_err(|error| unusable(&dir, error))?;
+    if writer.is_some() {
+        let keys = node.replica.store.counts().live_keys;
+        tracing::info!(dir = %dir.display(), keys, seconds = began.elapsed().as_secs_f64(), "loaded");
+    }
+    Ok((node, writer))
+}
+
+fn unusable(dir: &Path, error: OpenError) -> ServeError {
+    ServeError::Directory { dir: dir.to_owned(), source: Box::new(error) }
+}

@@ -1,0 +1,44 @@
+//! An update engine whose commands can be counted, or made slow or faulty, which no client can do.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use ringkv::command::Commands;
+use ringkv::coordinator::{Action, Executor, Keys, RunScope, Traits, UpdateEngine};
+use ringkv::handler::{Interruption, UpdateContext};
+
+use super::TestCluster;
+
+/// A command with this last argument runs only on a thread that serves no clients.
+pub(crate) const SLOW: &str = "slow";
+/// A command with this last argument panics.
+pub(crate) const BUG: &str = "bug";
+
+thread_local! {
+    /// How often scripts have run on this thread.
+    pub(crate) static SCRIPT_RUNS: Cell<usize> = const { Cell::new(0) };
+}
+
+struct Probed(Commands);
+
+impl Executor for Probed {
+    fn describe(&self, action: &Action) -> Result<(Keys, Traits), String> {
+        self.0.describe(action)
+    }
+
+    fn run(&self, action: Option<&Action>, context: &mut UpdateContext<'_>, scope: Option<RunScope<'_>>) {
+        SCRIPT_RUNS.set(SCRIPT_RUNS.get() + usize::from(matches!(action, Some(Action::Script(_)))));
+        match context.args.last().and_then(|word| str::from_utf8(word).ok()) {
+            Some(BUG) => panic!("a bug"),
+            Some(SLOW) if context.must_be_quick() => context.interruption = Some(Interruption::TooSlow),
+            _ => self.0.run(action, context, scope),
+        }
+    }
+}
+
+/// Such an engine beside that of `node`, for updates which that node proposes itself.
+pub(crate) fn probed_engine(cluster: &TestCluster, node: usize) -> Arc<UpdateEngine> {
+    let engine = Arc::new(UpdateEngine::new(cluster.node(node).coordinator, Arc::new(Probed(Commands::default()))));
+    tokio::spawn(Arc::clone(&engine).run());
+    engine
+}
