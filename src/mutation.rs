@@ -131,6 +131,20 @@ pub enum Mutation {
     ReleasedWritesStayRecorded,
     /// What was popped for a client that has left meanwhile is not put back.
     CancelledPopIsKept,
+    /// A wait queue wakes the client that has come last.
+    LastWaiterIsWoken,
+    /// The clients behind a woken one go on waiting for it after it has been served.
+    TurnOutlastsWaiter,
+    /// An update does not wait for the reads and plain writes before it in its pipeline.
+    UpdateOvertakesWrite,
+    /// A query does not wait for the writes and updates before it in its pipeline.
+    QueryOvertakesUpdate,
+    /// A script lists the keys of the store although earlier updates of its round have changed them.
+    ListingMissesItsRound,
+    /// A script lists keys before its client's writes have reached the copies that it reads.
+    ListingSkipsBarrier,
+    /// A write that becomes an update for its events has the cluster's quorum, and not its connection's.
+    EventsIgnoreOwnQuorum,
     /// A node that has loaded its directory counts without catching up.
     DiskCountsAtOnce,
     /// A node that is syncing does not show what it has loaded.
@@ -240,6 +254,13 @@ impl Mutation {
         Self::OverdueKeyIsRead,
         Self::ReleasedWritesStayRecorded,
         Self::CancelledPopIsKept,
+        Self::LastWaiterIsWoken,
+        Self::TurnOutlastsWaiter,
+        Self::UpdateOvertakesWrite,
+        Self::QueryOvertakesUpdate,
+        Self::ListingMissesItsRound,
+        Self::ListingSkipsBarrier,
+        Self::EventsIgnoreOwnQuorum,
         Self::DiskCountsAtOnce,
         Self::SyncingHoldNothing,
         Self::ReplyBeforeSync,

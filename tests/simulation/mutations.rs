@@ -81,7 +81,14 @@ fn themes_of(mutation: Mutation) -> &'static [&'static str] {
         | Mutation::OverdueKeyIsRead
         | Mutation::ReleasedWritesStayRecorded => &[theme::SHARED_KEYS],
         Mutation::PredictionIsNotConfirmed | Mutation::WatchMissesEarlierMember => &[theme::GROUPS],
-        Mutation::CancelledPopIsKept => &["sessions in a healthy cluster"],
+        Mutation::CancelledPopIsKept
+        | Mutation::LastWaiterIsWoken
+        | Mutation::TurnOutlastsWaiter
+        | Mutation::UpdateOvertakesWrite
+        | Mutation::QueryOvertakesUpdate
+        | Mutation::ListingMissesItsRound
+        | Mutation::ListingSkipsBarrier
+        | Mutation::EventsIgnoreOwnQuorum => &["sessions in a healthy cluster"],
         Mutation::PromiseIsForgotten => &["left where nobody can ask"],
         Mutation::DeltaOnAnyBase
         | Mutation::ExpiredBaseCounts

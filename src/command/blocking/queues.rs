@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::command::catalog::spec::Awaited;
 use crate::handler::CurrentValue;
+use crate::mutation::{Mutation, is_on};
 use crate::ring::NodeNumber;
 use crate::version::Version;
 
@@ -152,7 +153,7 @@ impl Queue {
         let Some(Entry { awaited, .. }) = self.entries.remove(&id) else { return };
         let Some(line) = self.lines.get_mut(&awaited) else { return };
         line.waiting.remove(&id);
-        line.turn.take_if(|(woken, _)| *woken == id);
+        line.turn.take_if(|(woken, _)| *woken == id && !is_on(Mutation::TurnOutlastsWaiter));
         if line.waiting.is_empty() && line.turn.is_none() {
             self.lines.remove(&awaited);
         }
@@ -164,6 +165,10 @@ impl Line {
         self.turn.is_some_and(|(woken, _)| woken == id)
     }
 
+    fn pop_next(&mut self) -> Option<WaiterId> {
+        if is_on(Mutation::LastWaiterIsWoken) { self.waiting.pop_last() } else { self.waiting.pop_first() }
+    }
+
     /// Adds the first client to `woken`, or all if they take nothing. Those whose entries have expired are passed over.
     fn wake(
         &mut self,
@@ -173,7 +178,7 @@ impl Line {
         woken: &mut Vec<WaiterId>,
     ) {
         while self.turn.is_none()
-            && let Some(id) = self.waiting.pop_first()
+            && let Some(id) = self.pop_next()
         {
             let entry = entries.get_mut(&id).expect("a client in a line has an entry");
             entry.is_woken = true;

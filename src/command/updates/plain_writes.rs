@@ -3,6 +3,7 @@
 //! An update has an order among the other updates of its key, and knows what it replaces. But it always uses the
 //! cluster's quorums, while a plain write uses those of its connection.
 
+use crate::mutation::{Mutation, is_on};
 use crate::topology::Quorum;
 
 /// Why an update would serve better than a plain write.
@@ -49,7 +50,9 @@ pub(in crate::command) fn write_way(
     };
     match motive {
         _ if !is_update => WriteWay::Plain,
-        Motive::Events if connection.write > cluster.write => WriteWay::UpdateWithCopies(connection.write),
+        Motive::Events if connection.write > cluster.write && !is_on(Mutation::EventsIgnoreOwnQuorum) => {
+            WriteWay::UpdateWithCopies(connection.write)
+        }
         _ => WriteWay::Update,
     }
 }

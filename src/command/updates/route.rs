@@ -4,6 +4,8 @@
 //! updates are ordered among each other (`chains.rs`), they may wait for its reads and plain writes, a read or a plain write
 //! that follows an update may become one, and all else waits for the next batch.
 
+use crate::mutation::{Mutation, is_on};
+
 /// What is asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::command) enum Kind {
@@ -52,6 +54,8 @@ pub(in crate::command) enum Route {
 pub(in crate::command) fn route(kind: Kind, place: Place, Earlier { reads, writes, updates }: Earlier) -> Route {
     match (kind, place) {
         (_, Place::Nowhere) => Route::Now,
+        (Kind::Update, Place::Cluster) if is_on(Mutation::UpdateOvertakesWrite) => Route::WithBatch,
+        (Kind::Query, Place::Cluster) if is_on(Mutation::QueryOvertakesUpdate) => Route::WithBatch,
         (Kind::Follower, _) if updates && (reads || writes) => Route::AfterOperations,
         (Kind::Follower, _) if updates => Route::WithBatch,
         (Kind::Follower, _) => Route::NextBatch,

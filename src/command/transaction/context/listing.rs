@@ -14,6 +14,7 @@ use crate::command::work::Work;
 use crate::coordinator::{ClusterReader, KeyListing, QuorumError, RunScope, ScanRange};
 use crate::database::{Database, name_of};
 use crate::handler::Change;
+use crate::mutation::{Mutation, is_on};
 use crate::ring::{ScanPosition, Slot};
 
 use super::TransactionContext;
@@ -143,7 +144,7 @@ impl TransactionContext<'_> {
         let has_all_keys = scope.replica.topology.is_fully_replicated() && scope.replica.syncing.count() == 0;
         // Only the copies at the client's own node are sure to have its writes.
         let may_lack_writes = self.origin.is_some_and(|origin| origin != scope.replica.number || !has_all_keys);
-        if may_lack_writes && !self.pass_barrier() {
+        if may_lack_writes && !is_on(Mutation::ListingSkipsBarrier) && !self.pass_barrier() {
             return Ok(None);
         }
         if !has_all_keys {

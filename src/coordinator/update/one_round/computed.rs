@@ -8,6 +8,7 @@ use crate::coordinator::update::prepare::LONG_BYTES;
 use crate::coordinator::update::working_copy::WorkingCopy;
 use crate::coordinator::update::workspace::GROUP_TIME_MAX;
 use crate::coordinator::{KeyListings, RunScope, Traits, UpdateEngine};
+use crate::mutation::{Mutation, is_on};
 use crate::peer::{ConditionalWrite, Format, Payload};
 use crate::record::Record;
 use crate::store::StoredRecord;
@@ -55,7 +56,8 @@ impl Computed {
             let mut has_changed = false;
             command.begin_reply(&mut replies.bytes);
             for (number, member) in command.members().iter().enumerate() {
-                let scope = RunScope { follows_changes: copy.is_changed(), ..engine.scope(false, &listings) };
+                let follows_changes = copy.is_changed() && !is_on(Mutation::ListingMissesItsRound);
+                let scope = RunScope { follows_changes, ..engine.scope(false, &listings) };
                 let result = copy.run(engine, member, scope, now, &mut replies.bytes);
                 // Messages about a key are in order only if one node sends them all.
                 let is_too_long =
