@@ -38,7 +38,7 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
 }
 
 /// Does the slow `work` of a command on a thread that serves no clients.
-pub async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     // The simulations in one process must not wait for each other.
     let _permit = if lockstep::is_on() { None } else { Some(SLOW_THREADS.acquire().await) };
     match spawn_blocking(work).await {

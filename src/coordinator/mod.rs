@@ -53,7 +53,6 @@ pub use update::{
 };
 pub use update::{
     ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, LocalResult, Reading, RunScope, UpdateEngine,
-    off_thread,
 };
 
 pub use cluster::written_slots::WrittenSlots;

@@ -19,10 +19,11 @@ use crate::command::limits::KEYS_BYTES_MAX;
 use crate::command::pattern;
 use crate::command::server::Server;
 use crate::command::work::Work;
-use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange, ScannedKeys, off_thread};
+use crate::coordinator::{ConsistentHashingKvStore, QuorumError, ScanRange, ScannedKeys};
 use crate::database::{Database, name_of};
 use crate::glob::Glob;
 use crate::ring::Slot;
+use crate::task::off_thread;
 use crate::topology::Quorum;
 use crate::value::Kind;
 

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tokio::sync::watch;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::coordinator::ConsistentHashingKvStore;
@@ -25,7 +26,9 @@ const PATIENCE_DIVISOR: u32 = 2;
 pub struct Barriers {
     last_number: AtomicU64,
     /// The highest number that each peer has confirmed, which stands for the lower ones, too.
-    confirmed: watch::Sender<VecMap<NodeNumber, u64>>,
+    confirmed: Mutex<VecMap<NodeNumber, u64>>,
+    /// Wakes the scripts in the order in which they wait. A `watch` would choose a random one, which no seed can repeat.
+    changed: Notify,
 }
 
 impl Barriers {
@@ -36,8 +39,15 @@ impl Barriers {
         for &node in &nodes {
             send(coordinator, node, BarrierRequest::Begin(number));
         }
-        let mut confirmed = self.confirmed.subscribe();
-        let all = confirmed.wait_for(|confirmed| nodes.iter().all(|node| confirmed.get(node) >= Some(&number)));
+        let all = async {
+            loop {
+                let changed = self.changed.notified();
+                if nodes.iter().all(|node| self.confirmed.lock().get(node) >= Some(&number)) {
+                    break;
+                }
+                changed.await;
+            }
+        };
         let patience = coordinator.replica.config.request_timeout() / PATIENCE_DIVISOR;
         if timeout(patience, all).await.is_err() {
             tracing::debug!("a script lists keys without waiting any longer for writes in flight");
@@ -53,14 +63,16 @@ impl Barriers {
     ) {
         match request {
             BarrierRequest::Begin(number) => {
-                drop(tokio::spawn(task::boxed(confirm(Arc::clone(coordinator), peer, number))))
+                drop(tokio::spawn(task::boxed(confirm(Arc::clone(coordinator), peer, number))));
             }
             // It is meant for an earlier process of this node.
             BarrierRequest::Done(number) if number > self.last_number.load(Ordering::Relaxed) => {}
-            BarrierRequest::Done(number) => self.confirmed.send_modify(|confirmed| {
+            BarrierRequest::Done(number) => {
+                let mut confirmed = self.confirmed.lock();
                 let highest = confirmed.get_or_insert_default(peer);
                 *highest = number.max(*highest);
-            }),
+                self.changed.notify_waiters();
+            }
         }
     }
 }

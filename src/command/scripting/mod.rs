@@ -24,11 +24,12 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{Protocol, reply};
-use crate::coordinator::{Action, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update, off_thread};
+use crate::coordinator::{Action, ScriptCall, ScriptCode, ScriptMode, ScriptOrigin, Traits, Update};
 use crate::database::Database;
 use crate::peer::{Exchange, PeerReply, Release, ScriptRequest, ServerRequest};
 use crate::ring::NodeNumber;
 use crate::script::{self, Library, ScriptDigest};
+use crate::task::off_thread;
 
 use super::batch::RequestBatch;
 use super::catalog::spec::{CommandId, CommandSpec};

@@ -76,7 +76,6 @@ use replies::{UnconfirmedReplies, UpdateReply};
 use rewrites::Rewrites;
 use settling::Settling;
 
-pub use crate::task::off_thread;
 pub use executor::{ClusterReader, Executor, GroupKeys, KeyListing, KeyListings, Reading, RunScope};
 pub use local::LocalResult;
 pub use request::{

@@ -12,11 +12,12 @@ use bytes::Bytes;
 
 use super::request::Query;
 use super::result::failed;
-use super::{Action, Executor, Update, UpdateEngine, off_thread};
+use super::{Action, Executor, Update, UpdateEngine};
 use crate::coordinator::{Outcome, QuorumError};
 use crate::handler::{CurrentValue, UpdateContext};
 use crate::peer::{ReadRecord, ReadValue, Reason, UpdateResult};
 use crate::ring::Slot;
+use crate::task::off_thread;
 use crate::time::UnixMs;
 use crate::topology::Quorum;
 
