@@ -107,9 +107,14 @@ impl CatchUpState {
     async fn wait_for_writes_in_flight(&mut self, began: Instant) {
         let deadline = began + self.replica.config.request_timeout();
         let replica = Arc::clone(&self.replica);
+        let mut recorded = None;
         loop {
             let changed = replica.cluster_changed.notified();
-            self.record_empty_nodes();
+            let empty: Vec<_> = replica.topology.numbers().filter(|&node| replica.was_peer_empty(node)).collect();
+            if recorded.as_ref() != Some(&empty) {
+                self.record_empty_nodes(&empty);
+                recorded = Some(empty);
+            }
             if replica.syncing.count() == 0 || timeout_at(deadline, changed).await.is_err() {
                 break;
             }
@@ -119,10 +124,9 @@ impl CatchUpState {
 
     /// Treats nodes that were empty at any time since this one started as empty all the time. So soon after the start
     /// no more than N-W of them could have been empty one after the other, and still have caught up in between.
-    fn record_empty_nodes(&mut self) {
+    fn record_empty_nodes(&mut self, empty: &[NodeNumber]) {
         let all_along = SyncingSpan { incarnation: Incarnation::default(), first_round: 0, last_round: u32::MAX };
         let replica = Arc::clone(&self.replica);
-        let empty: Vec<_> = replica.topology.numbers().filter(|&node| replica.was_peer_empty(node)).collect();
         for slot in self.replica.syncing.iter().collect::<Vec<_>>() {
             for &node in replica.topology.replicas(slot).iter().filter(|node| empty.contains(node)) {
                 *self.source(slot, node) = SourceState::Syncing(all_along);
@@ -207,8 +211,8 @@ impl CatchUpState {
     }
 
     /// Marks `slot` as in sync if enough is known.
-    fn check_in_sync(&mut self, slot: Slot) {
-        let replica = Arc::clone(&self.replica);
+    fn check_in_sync(&self, slot: Slot) {
+        let replica = &self.replica;
         let sources = self.others(slot);
         let needed = replica.topology.quorum.catch_up_quorum();
         if is_in_sync(&sources, needed) {
@@ -241,8 +245,13 @@ impl CatchUpState {
     /// What is known about the other replicas of `slot`.
     fn others(&self, slot: Slot) -> SmallVec<[SourceState; 4]> {
         let replicas = self.replica.topology.replicas(slot);
-        let others = replicas.iter().filter(|&&node| node != self.replica.number && !self.lost.contains(&node));
-        others.map(|&node| self.sources[self.position(slot, node)]).collect()
+        let mut others = SmallVec::new();
+        for (node, &source) in replicas.iter().zip(&self.sources[slot.as_usize() * replicas.len()..]) {
+            if *node != self.replica.number && !self.lost.contains(node) {
+                others.push(source);
+            }
+        }
+        others
     }
 
     fn source(&mut self, slot: Slot, node: NodeNumber) -> &mut SourceState {
