@@ -123,7 +123,7 @@ impl JoinArguments {
                 Ok(json) => return TopologyFile::parse(json.as_bytes()).map_err(failure),
                 // Every supported release knows all of these options.
                 Err(error) if error.message.ends_with("syntax error") => {
-                    errors.push(format!("{seed} {UNSUPPORTED_RELEASE}"))
+                    errors.push(format!("{seed} {UNSUPPORTED_RELEASE}"));
                 }
                 Err(error) => errors.push(error.message),
             }

@@ -35,6 +35,7 @@ impl NodeState {
 
 /// One node's INFO.
 #[derive(Clone, PartialEq, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field of INFO")]
 pub(crate) struct NodeReport {
     pub(crate) id: String,
     pub(crate) cluster: String,

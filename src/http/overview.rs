@@ -19,6 +19,7 @@ use crate::health::node_report::NodeReport;
 use crate::health::verdict::{Assessment, Row, assess};
 use crate::node::membership::Proposer;
 use crate::peer::{PeerMessage, PeerReply, ServerRequest};
+use crate::task;
 use crate::vec_map::VecMap;
 
 use super::Service;
@@ -70,7 +71,7 @@ pub(super) async fn get(service: &Service, mut client: LocalClient) -> Result<Va
             let server = Arc::clone(&service.server);
             let (infos, change) = tokio::join!(ask_peers(&server, &own_info), describe_change(&server));
             // The verdict visits every slot for every node, which clients should not wait for.
-            let overview = tokio::task::spawn_blocking(move || describe(&server, &infos)).await;
+            let overview = task::spawn_blocking(move || describe(&server, &infos)).await;
             let mut overview = overview.map_err(HttpError::internal)??;
             overview["change"] = change.into();
             cache.insert((Instant::now(), overview)).1.clone()

@@ -186,7 +186,7 @@ mod tests {
     async fn sessions_move_to_another_thread_and_back_with_all_their_state() {
         let node = start().await;
         // Sessions that begin from now on belong to these threads, not to the node's own.
-        let (mut workers, incoming) = Workers::new(2, node.sessions.clone());
+        let (mut workers, incoming) = Workers::new(2, node.instance.sessions.clone());
         tokio::spawn(incoming.serve());
         let mut clients = Vec::new();
         for number in 0..CLIENTS {

@@ -80,7 +80,7 @@ async fn a_transaction_reads_a_key_that_is_set_more_often_than_its_messages_trav
     let sets: Vec<_> = (0..1_500).map(set).collect();
     cluster.sleep_ms(50).await;
     for transaction in ["hot cold", "hot cold!", "hot! cold"] {
-        let reply = cluster.call(0, &read_and_write(2, "v", &transaction)).await;
+        let reply = cluster.call(0, &read_and_write(2, "v", transaction)).await;
         assert!(matches!(reply, ClientReply::Value(_)), "{transaction}: {reply:?}");
     }
     for set in sets {

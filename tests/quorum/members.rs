@@ -19,7 +19,7 @@ async fn load(cluster: Arc<TestCluster>, accounts: &'static str, stop: Cancellat
         assert_eq!(cluster.call(0, "INCR counter").await, ClientReply::value(&format!(":{count}")));
         assert!(cluster.set(0, "last", &count.to_string()).await.is_done());
         assert_eq!(cluster.get(0, "last").await, ClientReply::value(&count.to_string()));
-        for command in [format!("{TRANSFER} {accounts} 1"), total_of(&accounts)] {
+        for command in [format!("{TRANSFER} {accounts} 1"), total_of(accounts)] {
             assert_eq!(cluster.call(0, &command).await, ClientReply::value(":0"));
         }
         cluster.sleep_ms(2).await;

@@ -31,6 +31,7 @@ const ACCOUNTS: usize = 4;
 /// For how many `request_timeout`s after the last fault distributed transactions may stay undecided.
 const SETTLE_TIMEOUTS: usize = 5;
 
+#[expect(clippy::struct_excessive_bools, reason = "a seed chooses each of them by itself")]
 pub(crate) struct Simulation {
     pub(crate) scenario: Scenario,
     pub(crate) cluster: Arc<TestCluster>,

@@ -55,7 +55,7 @@ pub(in crate::command) fn serve_peer(
             server.replica.store.awaited_keys.insert(&key);
         }
         WaitQueueRequest::Wake(entry) => {
-            blocked.signal(waiter(entry, server.replica.number), Some(&Bytes::copy_from_slice(entry.key)))
+            blocked.signal(waiter(entry, server.replica.number), Some(&Bytes::copy_from_slice(entry.key)));
         }
         WaitQueueRequest::Lost(entry) => blocked.signal(waiter(entry, server.replica.number), None),
     }

@@ -47,13 +47,13 @@ impl Context<'_> {
     }
 
     /// FLUSHDB, whose options were checked.
-    pub(crate) fn flush_database(&self) -> Result<Flow, CommandError> {
+    pub(crate) fn flush_database(&self) -> Flow {
         let database = self.state.database;
-        Ok(Flow::defer(move |DeferredContext { server, batch, .. }| {
+        Flow::defer(move |DeferredContext { server, batch, .. }| {
             Box::pin(
                 async move { server.coordinator.flush_database(database).await.map(|()| reply::ok(&mut batch.out)) },
             )
-        }))
+        })
     }
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn flush(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         return Err(CommandError::Syntax);
     }
     let is_all = context.request.arg(0).eq_ignore_ascii_case(b"flushall");
-    if is_all { Ok(flush_all()) } else { context.flush_database() }
+    Ok(if is_all { flush_all() } else { context.flush_database() })
 }
 
 /// Whether the arguments from position `first` on are ASYNC, SYNC or none.

@@ -83,7 +83,7 @@ impl Context<'_> {
                     infallible(run_alone(server, call, state.protocol, batch))
                 }));
             }
-            prepared => return self.submit(update_of(server, prepared?, self.state.protocol)),
+            prepared => return Ok(self.submit(update_of(server, prepared?, self.state.protocol))),
         }
         let words = words();
         Ok(Flow::defer(move |DeferredContext { server, state, batch, .. }| {

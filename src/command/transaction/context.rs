@@ -132,12 +132,11 @@ impl<'a> TransactionContext<'a> {
 
     /// Has a message published if the update takes effect, and replies with the number of subscribers. Outside of scripts,
     /// those of other nodes are left to `messages.rs`.
-    fn publish(&mut self, message: Message<'_>, out: &mut Vec<u8>) -> Result<(), CommandError> {
+    fn publish(&mut self, message: Message<'_>, out: &mut Vec<u8>) {
         let here = self.scope.map_or(0, |scope| scope.node.subscriptions.receiver_count(message));
         let elsewhere = if self.is_in_script { self.remote_receivers(message) } else { 0 };
         self.messages.push(message.into());
         reply::count(out, here + elsewhere);
-        Ok(())
     }
 
     /// The version of a key's record; `None` if it has no value, or is no key of the update.
@@ -175,7 +174,8 @@ impl<'a> TransactionContext<'a> {
     ) -> Result<(), MissingKeys> {
         if is_message(spec.id) {
             let message = Message { is_sharded: spec.id == CommandId::SPublish, channel: args[1], payload: args[2] };
-            return self.publish(message, out).or_else(|error| reply_error(out, &error));
+            self.publish(message, out);
+            return Ok(());
         } else if spec.id == CommandId::RTrack {
             self.keys.write_uses(self.now, out);
             return Ok(());

@@ -131,7 +131,7 @@ impl Context<'_> {
             }));
         }
         let (commands, began) = (execution.commands(), Instant::now());
-        let flow = self.submit(execution.into_update(self.state.protocol))?;
+        let flow = self.submit(execution.into_update(self.state.protocol));
         let ends_turn = self.batch.timer.ends_turn(began.elapsed());
         Ok(if ends_turn || commands > COMMANDS_PER_BATCH_MAX { Flow::Yield } else { flow })
     }

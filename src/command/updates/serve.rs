@@ -149,7 +149,7 @@ impl Context<'_> {
     }
 
     /// Serves a transaction or a script.
-    pub(in crate::command) fn submit(&mut self, update: Update) -> Result<Flow, CommandError> {
+    pub(in crate::command) fn submit(&mut self, update: Update) -> Flow {
         let slots = || (!update.is_open()).then(|| update.slots());
         let route = match (update.keys.is_empty(), self.server.replica.topology.is_unreplicated()) {
             (false, _) => self.route_of(update.slot, slots),
@@ -158,7 +158,7 @@ impl Context<'_> {
             (true, false) => route(Kind::Update, Place::Cluster, self.batch.earlier(slots)),
         };
         let local = match route {
-            Route::NextBatch => return Ok(Flow::Barrier),
+            Route::NextBatch => return Flow::Barrier,
             Route::Now if let Some(own_writes) = &mut self.batch.own_writes => {
                 own_writes
                     .run_now(&update, &mut self.batch.out, |update, out| run_now(self.server, update, self.now, out))
@@ -167,11 +167,11 @@ impl Context<'_> {
             Route::WithBatch | Route::AfterOperations => LocalResult::NotHere,
         };
         if self.has_ended(local) {
-            return Ok(Flow::Next);
+            return Flow::Next;
         }
         let may_be_large = update.is_open();
         let flow = self.join_batch(update, route);
-        Ok(if may_be_large && flow == Flow::Next { self.count_large_reply() } else { flow })
+        if may_be_large && flow == Flow::Next { self.count_large_reply() } else { flow }
     }
 
     /// Whether an update that was tried here has ended. Then it has its reply.

@@ -216,7 +216,7 @@ impl SlotTable {
         match marker.database {
             None => self.drop_records(marker.version, max_hlc, hash_state, dropped),
             Some(Database::DEFAULT) if others.is_empty() => {
-                self.drop_records(marker.version, max_hlc, hash_state, dropped)
+                self.drop_records(marker.version, max_hlc, hash_state, dropped);
             }
             Some(database) if database == Database::DEFAULT || others.contains_key(&database) => {
                 self.drop_covered(marker, hash_state, dropped);
