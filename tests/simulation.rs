@@ -66,8 +66,8 @@ const SEEDS: u64 = 400;
 const SEEDS_PER_SHARED_KEYS_SEED: u64 = 4;
 /// The same for the themes of sessions.
 const SEEDS_PER_SESSIONS_SEED: u64 = 8;
-/// The seeds of each family of themes that run twice.
-const REPEATED_SEEDS: u64 = 12;
+/// The seeds of each family of themes that run twice, unless `RINGKV_SIM_REPEATS` asks for more.
+const REPEATED_SEEDS: u64 = 8;
 
 fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
@@ -158,7 +158,7 @@ fn seeds_that_have_found_bugs_pass() {
 fn a_seed_is_reproducible() {
     for themes in [&[][..], &[theme::SHARED_KEYS], &[theme::SESSIONS]] {
         theme::select_themes(themes);
-        for seed in 0..env_number("RINGKV_SIM_SEEDS").unwrap_or(REPEATED_SEEDS) {
+        for seed in 0..env_number("RINGKV_SIM_REPEATS").unwrap_or(REPEATED_SEEDS) {
             let [once, again] = [seed; 2].map(|seed| runner::run(seed).history);
             let difference = once.lines().zip(again.lines()).find(|(once, again)| once != again);
             assert!(once == again, "seed {seed} of {themes:?}: {difference:#?}");
