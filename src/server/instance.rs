@@ -15,7 +15,7 @@ use crate::command::{
     start_notifications, track_remote_keys, wake_clients,
 };
 use crate::config::{ClusterConfig, Secret};
-use crate::coordinator::{run_eviction, run_field_expiry};
+use crate::coordinator::{Executor, run_eviction, run_field_expiry};
 use crate::disk::Writer;
 use crate::fsync::SmallFiles;
 use crate::node::history::cluster_id;
@@ -39,6 +39,8 @@ pub struct InstanceOptions {
     pub release: Release,
     /// Only tests switch some of these off.
     pub fast_paths: FastPaths,
+    /// Makes the executor of updates. Only tests put anything around the commands.
+    pub executor: fn(Commands) -> Arc<dyn Executor>,
     /// The place in its cluster of a node that cluster.toml does not name.
     pub joined: Option<TopologyFile>,
     /// Its directory, if it has one.
@@ -73,8 +75,17 @@ impl Instance {
         options: InstanceOptions,
         connect: impl FnOnce(&Arc<Node>, &mut ServerOptions, &LinkOptions) -> Result<C, ServeError>,
     ) -> Result<(Self, Option<Writer>), ServeError> {
-        let InstanceOptions { cluster, number, clock, release, fast_paths, joined, directory, server: mut options } =
-            options;
+        let InstanceOptions {
+            cluster,
+            number,
+            clock,
+            release,
+            fast_paths,
+            executor,
+            joined,
+            directory,
+            server: mut options,
+        } = options;
         let settings = &options.settings;
         let small_files = directory.as_ref().map(|directory| Arc::clone(&directory.small_files));
         let replica = Replica::new(cluster, number, clock.clone())
@@ -93,7 +104,7 @@ impl Instance {
         };
         let peers = Arc::new(connect(&node, &mut options, &link_options)?);
         let server = Arc::new_cyclic(|server| {
-            let executor = Arc::new(Commands::of_server(Weak::clone(server)));
+            let executor = executor(Commands::of_server(Weak::clone(server)));
             Server::new(node, peers, executor, runtime_config, options)
         });
         apply_settings(&server);

@@ -168,6 +168,7 @@ impl RunningNode {
             clock: WallClock::System,
             release: Release::CURRENT,
             fast_paths: FastPaths::ALL,
+            executor: |commands| Arc::new(commands),
             joined,
             directory: settings.disk().map(NodeDirectory::lock).transpose()?,
             server: ServerOptions { node_config, settings, config_file, tls, port: address.port() },

@@ -2,8 +2,8 @@
 
 use ringkv::coordinator::Update;
 
-use super::probed_engine::{SCRIPT_RUNS, SLOW, probed_engine};
-use super::support::cluster::transfers::{replies_of, script, update_of};
+use super::probed_engine::{SCRIPT_RUNS, SLOW, probed};
+use super::support::cluster::transfers::{script, update_of};
 use super::*;
 
 const DELAY_MS: u64 = 5;
@@ -11,7 +11,7 @@ const DELAY_MS: u64 = 5;
 const ADD_JOB: &str = "local id = redis.call('INCR', KEYS[1]) redis.call('SET', 'job:' .. id, ARGV[1]) return id";
 
 async fn three_with_delays() -> Arc<TestCluster> {
-    let cluster = three().start().await;
+    let cluster = probed(three()).start().await;
     for (from, to) in cluster.indices().flat_map(|from| cluster.indices().map(move |to| (from, to))) {
         cluster.network.set_delay(index(from), index(to), Duration::from_millis(DELAY_MS));
     }
@@ -42,10 +42,9 @@ async fn scripts_whose_keys_follow_from_earlier_members_run_once() {
     let cluster = three_with_delays().await;
     let jobs = || (0..20).map(|job| script(ADD_JOB, "{q}last", &job.to_string())).collect();
     // The first are tried in one round as well.
-    let engine = probed_engine(&cluster, 0);
-    replies_of(&engine, jobs()).await;
+    cluster.update_at_once(0, jobs()).await;
     SCRIPT_RUNS.set(0);
-    let (replies, round_trips) = timed(&cluster, replies_of(&engine, jobs())).await;
+    let (replies, round_trips) = timed(&cluster, cluster.update_at_once(0, jobs())).await;
     assert_eq!(replies, (21..=40).map(|id| format!(":{id}")).collect::<Vec<_>>());
     assert!(SCRIPT_RUNS.get() == 20 && round_trips <= 3, "{} runs, {round_trips} round trips", SCRIPT_RUNS.get());
     assert_eq!(cluster.get(0, "job:40").await, ClientReply::value("19"));
@@ -69,14 +68,14 @@ async fn a_member_that_is_refused_leaves_nothing_and_takes_no_other_along() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_member_leaves_its_group_and_keeps_its_place() {
-    let cluster = three().start().await;
+    let cluster = probed(three()).start().await;
     let append = |letter| update_of(&["REXEC", "0 3 3", "APPEND", "a", letter, "APPEND", "b", letter]);
     // It shows on which thread it has run.
     let last = update_of(&["ROPEN", "0", "REVAL", "RW", "0", "return redis.call('GET', KEYS[1])", "2 0", "a", "b"]);
     SCRIPT_RUNS.set(0);
     // It replies with the length of `a`.
     let slow = update_of(&["BITOP", "OR", "b", "a", SLOW]);
-    let replies = replies_of(&probed_engine(&cluster, 0), vec![append("x"), slow, append("y"), last]).await;
+    let replies = cluster.update_at_once(0, vec![append("x"), slow, append("y"), last]).await;
     assert_eq!(replies, ["*2 :1 :1", ":1", "*2 :2 :2", "$2 xy"]);
     assert_eq!(SCRIPT_RUNS.get(), 1, "it was dragged to the slow thread");
 }

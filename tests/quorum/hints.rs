@@ -162,8 +162,9 @@ async fn at_the_bound_hints_are_dropped_and_counted() {
 /// Tombstone GC relies on this.
 #[tokio::test(start_paused = true)]
 async fn a_hint_is_never_sent_at_the_end_of_its_life() {
-    for (away_ms, arrives) in [(700, true), (1000, false)] {
-        let cluster = without_node_2(three().with(|config| config.hint_ttl_ms = 1000)).await;
+    // The link may take a second to come up again.
+    for (away_ms, arrives) in [(3500, true), (5000, false)] {
+        let cluster = without_node_2(three().with(|config| config.hint_ttl_ms = 5000)).await;
         assert!(cluster.set(0, "k", "v").await.is_done());
         assert_eq!(cluster.hints(0, 2).count, 1);
         cluster.sleep_ms(away_ms).await;

@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use ringkv::command::Commands;
-use ringkv::coordinator::{Action, Executor, Keys, RunScope, Traits, UpdateEngine};
+use ringkv::coordinator::{Action, Executor, Keys, RunScope, Traits};
 use ringkv::handler::{Interruption, UpdateContext};
 
-use super::TestCluster;
+use super::Setup;
 
 /// A command with this last argument runs only on a thread that serves no clients.
 pub(crate) const SLOW: &str = "slow";
@@ -36,9 +36,7 @@ impl Executor for Probed {
     }
 }
 
-/// Such an engine beside that of `node`, for updates which that node proposes itself.
-pub(crate) fn probed_engine(cluster: &TestCluster, node: usize) -> Arc<UpdateEngine> {
-    let engine = Arc::new(UpdateEngine::new(cluster.node(node).coordinator, Arc::new(Probed(Commands::default()))));
-    tokio::spawn(Arc::clone(&engine).run());
-    engine
+/// The same cluster with such engines.
+pub(crate) fn probed(setup: Setup) -> Setup {
+    Setup { executor: |commands| Arc::new(Probed(commands)), ..setup }
 }

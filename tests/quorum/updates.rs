@@ -5,8 +5,7 @@ mod update_rounds;
 
 use std::sync::Arc;
 
-use super::probed_engine::{BUG, probed_engine};
-use super::support::cluster::transfers::{replies_of, update_of};
+use super::probed_engine::{BUG, probed};
 use super::*;
 
 pub(crate) fn sum_of(reply: &ClientReply) -> Option<u64> {
@@ -215,14 +214,13 @@ async fn a_proposer_that_dies_keeps_a_pipeline_waiting_once() {
 /// An update function that panics ends its own round and nothing else.
 #[tokio::test(start_paused = true)]
 async fn an_update_function_that_panics_does_not_block_its_slot() {
-    let cluster = three().start().await;
+    let cluster = probed(three()).start().await;
     let key = cluster.key_on(&[0, 1, 2]);
-    let engine = probed_engine(&cluster, 0);
-    let replies = replies_of(&engine, vec![update_of(&["APPEND", &key, BUG])]).await;
-    assert!(replies[0].starts_with("-INDETERMINATE"), "{replies:?}");
+    let reply = cluster.call(0, &format!("APPEND {key} {BUG}")).await;
+    assert!(matches!(&reply, ClientReply::Indeterminate(error) if error.starts_with("-INDETERMINATE")), "{reply:?}");
 
-    let next = replies_of(&engine, vec![update_of(&["INCR", &key])]);
-    assert_eq!(timeout(10 * cluster.config.request_timeout(), next).await.unwrap(), [":1"]);
+    let next = timeout(10 * cluster.config.request_timeout(), cluster.call(0, &format!("INCR {key}"))).await;
+    assert_eq!(next, Ok(ClientReply::value(":1")));
 }
 
 /// An update reaches only one replica and is reverted at its proposer. Then a coordinator whose clock is behind writes a lower
@@ -251,6 +249,7 @@ async fn an_update_that_was_cut_short_does_not_undo_a_later_write() {
     cluster.wait_until("it is missed", |cluster| !cluster.is_linked(3, 2)).await;
     let written = cluster.set(3, &key, "100").await;
     assert!(written.is_done(), "{written:?}");
+    cluster.network.set_delay(index(0), index(1), Duration::ZERO);
     cluster.network.heal_all();
     cluster.until_linked().await;
     assert_eq!(cluster.get(0, &key).await, ClientReply::value("100"));

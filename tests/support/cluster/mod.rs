@@ -18,9 +18,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringkv::command::{ServerOptions, reply_of, run_in_order};
+use ringkv::command::{Commands, ServerOptions, reply_of, run_in_order};
 use ringkv::config::{AppendFsync, ClusterConfig, ServerConfig};
-use ringkv::coordinator::{ConsistentHashingKvStore, Operation, OperationKind, QuorumError, Update, UpdateEngine};
+use ringkv::coordinator::{
+    ConsistentHashingKvStore, Executor, Operation, OperationKind, QuorumError, Update, UpdateEngine,
+};
 use ringkv::database::Database;
 use ringkv::node::Node;
 use ringkv::peer::{InMemoryCommunicator, InMemoryNetwork, LinkState, LocalNode, PeerReply, PeerRequest, Release};
@@ -81,6 +83,7 @@ pub(crate) struct TestCluster {
     /// Nodes that act as the release before this one from their next start on.
     old_release: Mutex<BTreeSet<usize>>,
     fast_paths: FastPaths,
+    executor: fn(Commands) -> Arc<dyn Executor>,
     /// The node that refuses the plain writes of its peers from its next start on.
     refusing: Mutex<Option<usize>>,
     part_keys: &'static [usize],
@@ -138,6 +141,7 @@ impl TestCluster {
             clock: WallClock::Simulated(self.clocks[node].clone()),
             release: if self.is_old_release(node) { Release::Third } else { Release::CURRENT },
             fast_paths: self.fast_paths,
+            executor: self.executor,
             joined: self.place_after_joining(node),
             directory: self.disks[node].open(self.appendfsync),
             server: ServerOptions {

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ringkv::command::Commands;
 use ringkv::config::{AppendFsync, ClusterConfig, ServerConfig};
+use ringkv::coordinator::Executor;
 use ringkv::peer::InMemoryNetwork;
 use ringkv::replica::FastPaths;
 use ringkv::task::run_threads_in_lockstep;
@@ -26,6 +28,7 @@ pub(crate) struct Setup {
     /// Nodes that act as the release before this one.
     pub(crate) old_release: BTreeSet<usize>,
     pub(crate) fast_paths: FastPaths,
+    pub(crate) executor: fn(Commands) -> Arc<dyn Executor>,
     /// How often replicas are compared, if at all.
     pub(crate) anti_entropy: Option<Duration>,
     /// A node that refuses the plain writes of its peers.
@@ -59,6 +62,7 @@ impl Setup {
             skews_ms,
             old_release: BTreeSet::new(),
             fast_paths: FastPaths::ALL,
+            executor: |commands| Arc::new(commands),
             anti_entropy,
             refusing: None,
             disks: None,
@@ -132,6 +136,7 @@ impl Setup {
             clocks: self.skews_ms.iter().map(|&skew_ms| SimulatedClock::new(epoch(skew_ms), origin)).collect(),
             old_release: Mutex::new(self.old_release),
             fast_paths: self.fast_paths,
+            executor: self.executor,
             refusing: Mutex::new(self.refusing),
             part_keys: self.part_keys,
             nodes: Mutex::new(nodes),

@@ -1,11 +1,10 @@
 //! The transactions of tests. Most are transfers between accounts: updates of two keys whose sum stays the same.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use ringkv::codec::Protocol;
 use ringkv::command::{parse_update, reply_of};
-use ringkv::coordinator::{Update, UpdateEngine};
+use ringkv::coordinator::Update;
 
 use super::client::Client;
 use super::{ClientReply, TestCluster, index};
@@ -112,12 +111,7 @@ impl TestCluster {
 
     /// Gives the engine of `node` several updates at the same time, so that they can form a group.
     pub(crate) async fn update_at_once(&self, node: usize, updates: Vec<Update>) -> Vec<String> {
-        replies_of(&self.node(node).updates, updates).await
+        let results = self.node(node).updates.update(updates).await;
+        results.into_iter().map(|result| super::text(reply_of(result)).trim_end().replace("\r\n", " ")).collect()
     }
-}
-
-/// The replies of an engine to updates that it gets at the same time, each on one line.
-pub(crate) async fn replies_of(engine: &Arc<UpdateEngine>, updates: Vec<Update>) -> Vec<String> {
-    let results = engine.update(updates).await;
-    results.into_iter().map(|result| super::text(reply_of(result)).trim_end().replace("\r\n", " ")).collect()
 }
