@@ -31,14 +31,12 @@ export RUST_BACKTRACE=0
 
 # The test that runs the seeds of the simulation. It reads no real clock, so it may get its processor time whenever there is some.
 SEEDS_TEST=promises_hold_under_random_faults
-# The only test of that binary that has real nodes, and so does read one.
-SCENARIOS_TEST=fixed_scenarios::all_pass
 
 ALL_STAGES=(
     format lints script-lints docs test-build tests rdb-samples earlier-releases release-build
     image smoke upgrade clients job-queue growth dashboard seeds budget
 )
-QUICK_STAGES=(format lints script-lints test-build tests load-tests scenarios doc-tests rdb-samples simulated-tests)
+QUICK_STAGES=(format lints script-lints test-build tests load-tests doc-tests rdb-samples simulated-tests)
 
 QUICK='' FROM='' LIST='' STAGE='' BACKGROUND_PID=''
 # The stages on the command line, and those that have still to pass.
@@ -169,11 +167,10 @@ run_quick_stages() {
     export RINGKV_FAULT_SECONDS=${RINGKV_FAULT_SECONDS:-15}
     check_style
     stage test-build cargo test --locked --no-run
-    start_background_tests simulated-tests "${simulated[@]}" -- --skip "$SCENARIOS_TEST"
+    start_background_tests simulated-tests "${simulated[@]}"
     # Most tests of real nodes spend much of their time waiting, so three of them can share a core.
     stage tests cargo test --locked "${others[@]}" -- --test-threads $((3 * $(nproc)))
     stage load-tests cargo test --locked "${under_load[@]}"
-    stage scenarios cargo test --locked --test simulation "$SCENARIOS_TEST"
     stage doc-tests cargo test --locked --doc
     test_rdb_samples
     await_background_tests simulated-tests
