@@ -6,6 +6,7 @@ use std::thread;
 
 use ringkv::flush::FlushMarkers;
 use ringkv::peer::{HelloReply, SyncState};
+use ringkv::time::WallClock;
 
 use super::*;
 
@@ -191,7 +192,7 @@ fn rubbish_instead_of_replies_costs_no_timeout() {
 }
 
 #[test]
-fn a_peer_whose_clock_is_an_hour_ahead_does_not_move_the_other_clocks() {
+fn a_peer_whose_clock_is_an_hour_ahead_does_not_move_the_time_of_the_others() {
     let (cluster, once) = (two_of_three(), AcceptOnce::default());
     let fake = FakePeer::listen(cluster.ports[2], move |stream, _| {
         let connection = once.accept_with(stream, |caller| {
@@ -201,15 +202,13 @@ fn a_peer_whose_clock_is_an_hour_ahead_does_not_move_the_other_clocks() {
         connection.iter().for_each(stay_silent);
     });
     wait_until("both logs tell", || {
-        [0, 1].iter().all(|&index| cluster.node(index).log().contains("clock is too far ahead"))
+        [0, 1].iter().all(|&index| cluster.node(index).log().contains("the peer's clock is off"))
     });
     // Its clock is ignored, and it falls silent besides.
     assert_served_in_time(&cluster, "ahead", 1);
     for index in [0, 1] {
-        let clock = cluster.node(index).info("clock").unwrap();
-        let now: u64 = cluster.node(index).info("server_time_usec").unwrap().parse().unwrap();
-        let reading: u64 = clock.split('-').next().unwrap().parse().unwrap();
-        assert!(reading < now / 1000 + 60_000, "the clock was carried to {clock}");
+        let micros: u64 = cluster.node(index).info("server_time_usec").unwrap().parse().unwrap();
+        assert!(micros.abs_diff(WallClock::System.now_micros()) < 60_000_000, "the time was carried to {micros}");
     }
     drop(fake);
 }

@@ -87,7 +87,9 @@ async fn a_write_that_ends_after_the_handshake_keeps_the_node_from_following() {
     node.local().handshake(&cluster.node(1).local().hello()).unwrap();
     assert!(replica.topology.is_paused() && !replica.topology.is_unreplicated(), "no further write begins");
     let version = Version::new(replica.clock.tick(replica.wall.now()), index(0), replica.incarnation());
-    cluster.deliver(0, 0, PeerRequest::Write { record: Record::new(b"k0", Some(b"alone"), None), version });
+    // It stands for a write that has begun before, so it does not pass the session's check of the epoch.
+    let write = PeerRequest::Write { record: Record::new(b"k0", Some(b"alone"), None), version };
+    assert!(node.local().serve(index(0), write, None, replica.wall.now(), &mut Vec::new()).is_none());
     assert_kept_out(&cluster, &[0], &[1, 2]).await;
     assert_eq!(node.local().membership.state().epoch, 0);
 }
