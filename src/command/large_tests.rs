@@ -61,9 +61,13 @@ fn a_peers_large_value_is_stored_and_sent_without_a_copy() {
     let requests = array(&["RSET", "k", &large, version]);
     assert_eq!(bench.dispatch_first(&requests, &mut batch), Flow::Next);
     assert_eq!(bench.dispatch_first(&array(&["RGET", "k"]), &mut batch), Flow::Next);
+    let offer = String::from_utf8(std::mem::take(&mut batch.out)).unwrap();
+    assert!(offer.starts_with("+OK\r\n") && offer.contains("VALUE"), "{offer}");
+    let fetch = array(&["RVALUE", "GET", "1", &LARGE_BULK_BYTES.to_string()]);
+    assert_eq!(bench.dispatch_first(&fetch, &mut batch), Flow::Next);
     let (sent, received) = (batch.take_large(), requests.first().arg(2).as_ptr());
     assert_eq!((address_of(&bench, "k"), sent[0].parts().next().unwrap().as_ptr()), (Some(received), received));
     let (head, tail) = batch.out.split_at(sent[0].at);
-    let expected = format!("+OK\r\n*3\r\n$34\r\n{version}\r\n$1\r\n-\r\n${LARGE_BULK_BYTES}\r\n");
+    let expected = format!("*3\r\n$34\r\n{version}\r\n$1\r\n-\r\n${LARGE_BULK_BYTES}\r\n");
     assert_eq!((String::from_utf8_lossy(head).into_owned(), tail), (expected, &b"\r\n"[..]));
 }

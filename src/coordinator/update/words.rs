@@ -328,7 +328,7 @@ mod tests {
             "REXEC|18446744073709551615 1",
             "REXEC|0 18446744073709551615 2|GET",
             "REVAL|RW|1|x|1 0",
-            "REVAL|RW|1|x|0 16",
+            "REVAL|RW|1|x|0 256",
             "REVAL|WO|1|x|0 0",
             "RFCALL|RW|1|f jobs|0 0",
             "ROPEN|x|INCR|a",
