@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::ServeError;
+use super::error::ServeError;
 use crate::config::{ClusterConfig, DiskConfig};
 use crate::disk::{Directory, LockedDirectory, OpenError, Writer};
 use crate::fsync::SmallFiles;

@@ -8,8 +8,9 @@ use std::sync::{Arc, Weak};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
+use super::accept;
 use super::directory::{NodeDirectory, restore};
-use super::{ServeError, accept};
+use super::error::ServeError;
 use crate::command::{
     Commands, KillToken, RuntimeConfig, Server, ServerOptions, apply_settings, replicate_functions, replicate_users,
     start_notifications, track_remote_keys, wake_clients,

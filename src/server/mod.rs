@@ -2,6 +2,7 @@
 
 mod accept;
 mod directory;
+mod error;
 mod instance;
 mod log;
 mod membership;
@@ -17,87 +18,32 @@ mod tests;
 mod workers;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
 
 use crate::cli::ServeOptions;
-use crate::command::{KillToken, LibrariesError, Server, ServerOptions, UsersError};
+use crate::command::{KillToken, Server, ServerOptions};
 use crate::config::ServerConfig;
-use crate::disk::{OpenError, warn_of_redis_files};
+use crate::disk::warn_of_redis_files;
 use crate::http;
 use crate::node::addresses::announce::Announcer;
-use crate::node::{DiskThread, Node, SecretFileError};
-use crate::peer::{HandshakeError, LinkOptions, LocalNode, Release, RespCommunicator, check_members};
+use crate::node::{DiskThread, Node};
+use crate::peer::{LinkOptions, LocalNode, Release, RespCommunicator, check_members};
 use crate::replica::FastPaths;
 use crate::ring::NodeNumber;
 use crate::task;
 use crate::time::WallClock;
-use crate::tls::{Tls, TlsError};
+use crate::tls::Tls;
 
 use accept::{Listeners, SentinelPort};
 pub use directory::NodeDirectory;
 use directory::saved_topology;
+pub use error::ServeError;
 pub use instance::{Instance, InstanceOptions};
 use signals::{IgnoredSignals, StopSignals};
 use supervisor::Supervisor;
 use workers::Workers;
-
-/// Why the node could not start or had to stop.
-#[derive(Debug, thiserror::Error)]
-pub enum ServeError {
-    /// The address cannot be bound: taken, or not of this machine.
-    #[error("cannot listen on {address}: {source}; {advice}")]
-    Bind {
-        /// The address as configured.
-        address: String,
-        /// The error of the system.
-        source: std::io::Error,
-        /// What to do about it.
-        advice: &'static str,
-    },
-    /// A member runs a release that this one does not talk to.
-    #[error("not started, and the directory is unchanged: {0}")]
-    Member(#[from] HandshakeError),
-    /// The certificates cannot be used.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// The users cannot be loaded.
-    #[error(transparent)]
-    Users(#[from] UsersError),
-    /// The libraries of functions cannot be loaded.
-    #[error(transparent)]
-    Libraries(#[from] LibrariesError),
-    /// The secret in the node's directory cannot be loaded.
-    #[error(transparent)]
-    Secret(#[from] SecretFileError),
-    /// The node's directory cannot be used.
-    #[error("cannot use the directory {}: {source}", dir.display())]
-    Directory {
-        /// The directory.
-        dir: PathBuf,
-        /// Why not.
-        source: Box<OpenError>,
-    },
-    /// The topology in the node's directory cannot be used.
-    #[error("{0}")]
-    Topology(String),
-    /// The node has stopped without the snapshot that it should have written.
-    #[error("stopped without saving: {0}")]
-    NotSaved(String),
-    /// The log filter is invalid.
-    #[error("cannot understand the log filter '{filter}': {reason}")]
-    LogFilter {
-        /// The filter as given.
-        filter: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The runtime or the signal handlers could not be set up.
-    #[error("cannot set up the process: {0}")]
-    Setup(#[from] std::io::Error),
-}
 
 /// Serves one node until SIGTERM, SIGINT or SHUTDOWN, then ends within a few seconds.
 ///

@@ -75,9 +75,9 @@ impl TestNode {
     }
 
     /// Appends the reply to a request.
-    pub(super) fn handle(&self, from: NodeNumber, request: PeerRequest<'_>, out: &mut Vec<u8>) {
+    pub(super) fn handle(&self, from: NodeNumber, request: &PeerRequest<'_>, out: &mut Vec<u8>) {
         assert_eq!(from, A);
-        match request {
+        match *request {
             PeerRequest::Read { key: INVALID_REPLY } => out.extend_from_slice(b"?what\r\n"),
             PeerRequest::Read { key: PARTIAL_REPLY } => out.extend_from_slice(b"*1\r\n$1000\r\nhalf"),
             PeerRequest::Read { key: OFFERED } => {

@@ -155,7 +155,7 @@ fn handle_request(
         return;
     }
     let from = from.expect("the handshake comes first");
-    node.handle(from, PeerRequest::parse_args(args).unwrap(), out);
+    node.handle(from, &PeerRequest::parse_args(args).unwrap(), out);
 }
 
 /// Replies to every connection with `bytes` in place of a `HelloReply`. Returns the error that the link reports.

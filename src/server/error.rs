@@ -1,0 +1,64 @@
+//! The errors that end a node's process.
+
+use std::path::PathBuf;
+
+use crate::command::{LibrariesError, UsersError};
+use crate::disk::OpenError;
+use crate::node::SecretFileError;
+use crate::peer::HandshakeError;
+use crate::tls::TlsError;
+
+/// Why the node could not start or had to stop.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// The address cannot be bound: taken, or not of this machine.
+    #[error("cannot listen on {address}: {source}; {advice}")]
+    Bind {
+        /// The address as configured.
+        address: String,
+        /// The error of the system.
+        source: std::io::Error,
+        /// What to do about it.
+        advice: &'static str,
+    },
+    /// A member runs a release that this one does not talk to.
+    #[error("not started, and the directory is unchanged: {0}")]
+    Member(#[from] HandshakeError),
+    /// The certificates cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// The users cannot be loaded.
+    #[error(transparent)]
+    Users(#[from] UsersError),
+    /// The libraries of functions cannot be loaded.
+    #[error(transparent)]
+    Libraries(#[from] LibrariesError),
+    /// The secret in the node's directory cannot be loaded.
+    #[error(transparent)]
+    Secret(#[from] SecretFileError),
+    /// The node's directory cannot be used.
+    #[error("cannot use the directory {}: {source}", dir.display())]
+    Directory {
+        /// The directory.
+        dir: PathBuf,
+        /// Why not.
+        source: Box<OpenError>,
+    },
+    /// The topology in the node's directory cannot be used.
+    #[error("{0}")]
+    Topology(String),
+    /// The node has stopped without the snapshot that it should have written.
+    #[error("stopped without saving: {0}")]
+    NotSaved(String),
+    /// The log filter is invalid.
+    #[error("cannot understand the log filter '{filter}': {reason}")]
+    LogFilter {
+        /// The filter as given.
+        filter: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// The runtime or the signal handlers could not be set up.
+    #[error("cannot set up the process: {0}")]
+    Setup(#[from] std::io::Error),
+}
