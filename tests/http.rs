@@ -86,6 +86,16 @@ fn any_node_serves_any_key_as_text_or_bytes() {
 }
 
 #[test]
+fn a_node_that_closes_connections_without_a_quorum_still_explains_it_over_http() {
+    let mut cluster = start(2);
+    assert_eq!(cluster.node(0).client().ask(&["CONFIG", "SET", "quorum-errors", "close"]), Reply::ok());
+    cluster.kill(1);
+    let (status, body) = Http::of(cluster.node(0)).kv("get", r#"{"key":"k"}"#);
+    assert_eq!(status, 503);
+    assert!(body.to_string().contains("NOQUORUM"), "{body}");
+}
+
+#[test]
 fn bad_requests_are_explained_and_change_nothing() {
     let cluster = start(1);
     let (http, mut client) = (Http::of(cluster.node(0)), cluster.node(0).client());

@@ -12,6 +12,7 @@ use crate::ring::Slot;
 use crate::time::UnixMs;
 
 use super::batch::RequestBatch;
+use super::batch::quorum_errors::EncodedReply;
 use super::blocking::BlockingCommand;
 use super::client::registry::Client;
 use super::client::state::SessionState;
@@ -67,7 +68,7 @@ impl Flow {
     pub(super) fn task(reply: impl Future<Output = impl Into<Bytes>> + Send + 'static) -> Self {
         Self::defer(move |DeferredContext { batch, .. }| {
             Box::pin(async move {
-                batch.push_encoded(&reply.await.into());
+                batch.push_encoded(&EncodedReply::from(reply.await.into()));
                 Ok(())
             })
         })

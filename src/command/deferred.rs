@@ -5,7 +5,6 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use crate::codec::reply;
 use crate::coordinator::QuorumError;
 use crate::topology::Quorum;
 
@@ -48,7 +47,7 @@ impl DeferredCommand {
     /// Does the work, and appends the reply to the batch.
     pub(crate) async fn run(self, context: DeferredContext<'_>) {
         if let Err(error) = (self.0)(DeferredContext { batch: &mut *context.batch, ..context }).await {
-            reply::error(&mut context.batch.out, &error.to_string());
+            context.batch.push_encoded(&error.into());
         }
     }
 }

@@ -143,3 +143,14 @@ choice! {
         Cluster = "cluster",
     }
 }
+
+choice! {
+    /// How a client learns that its request has ended with NOQUORUM or INDETERMINATE.
+    QuorumErrors {
+        /// It gets the error.
+        #[default]
+        Reply = "reply",
+        /// Its connection is closed, which client libraries know from a failover of Redis.
+        Close = "close",
+    }
+}

@@ -33,7 +33,9 @@ use std::time::Duration;
 use crate::ring::{HashRing, Layout, NodeId, NodeNumber};
 use crate::vec_map::VecMap;
 
-pub use choices::{AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, Supervised, TlsAuthClients};
+pub use choices::{
+    AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, QuorumErrors, Supervised, TlsAuthClients,
+};
 pub use consistency::Consistency;
 pub use disk::DiskConfig;
 pub use error::ConfigError;

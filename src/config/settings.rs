@@ -22,7 +22,7 @@ use super::setting::Effect::{
 use super::setting::{Kind, Number, Row, Section, Text};
 use super::{
     AclPubsubDefault, AppendFsync, ClientView, ClusterConfig, EventClasses, MaxmemoryClients, MaxmemoryPolicy,
-    OutputLimits, SaveRules, Secret, Supervised, TlsAuthClients, parse_http_address, parse_move_rate,
+    OutputLimits, QuorumErrors, SaveRules, Secret, Supervised, TlsAuthClients, parse_http_address, parse_move_rate,
 };
 use crate::database::Database;
 use crate::value::limits;
@@ -180,6 +180,9 @@ server_settings! {
     /// What the cluster looks like to clients: one Redis with a slot map, one Redis behind a balancer, or a Redis Cluster.
     client_view: ClientView = ClientView::default(), Kind::Choice(ClientView::WORDS),
         heading(SERVING), page("clients.md#what-the-cluster-looks-like");
+    /// Whether a client gets NOQUORUM and INDETERMINATE as replies, or its connection is closed in their place.
+    quorum_errors: QuorumErrors = QuorumErrors::default(), Kind::Choice(QuorumErrors::WORDS),
+        effect(Live), heading(SERVING), page("errors.md#closing-the-connection-instead");
 
     /// The port for clients in Sentinel mode, such as 26379; 0 is none.
     sentinel_port: Option<u16> = None, Number::of(&SENTINEL_PORT), heading(SENTINEL), page("sentinel.md");

@@ -14,7 +14,7 @@ use tokio_util::codec::Decoder;
 use super::response::HttpError;
 use super::{BODY_BYTES_MAX, Endpoints, READ_TIMEOUT, Service};
 use crate::codec::{DecodeLimits, ProtocolError, ReplyDecoder, ReplyFrame, reply};
-use crate::session::{self, Admission};
+use crate::session;
 use crate::task;
 
 /// The client's end of a session, which ends when this is dropped.
@@ -34,12 +34,7 @@ impl LocalClient {
         let now = server.replica.wall.now();
         // The permits are the limit, so a node that has reached `maxclients` can still be monitored.
         let client = server.clients.connect(remote.to_string(), local.to_string(), now, usize::MAX, &service.stop);
-        service.tasks.spawn(task::boxed(session::serve(
-            Arc::clone(server),
-            client.ok_or_else(busy)?,
-            socket,
-            Admission::Open,
-        )));
+        service.tasks.spawn(task::boxed(session::serve_local(Arc::clone(server), client.ok_or_else(busy)?, socket)));
         Ok(Self { stream, _permit: permit })
     }
 

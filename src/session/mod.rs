@@ -33,6 +33,7 @@ use crate::command::{
     self, BlockingCommand, Client, DeferredCommand, Flow, Invocation, KillToken, LargeValue, PauseScope, ReplyMode,
     RequestBatch, RuntimeConfig, Server, SessionState, Statistics, WaitRequest,
 };
+use crate::config::QuorumErrors;
 use crate::coordinator::SpeculativeRetry;
 use crate::peer::HELLO_COMMAND;
 use crate::time::UnixMs;
@@ -57,6 +58,13 @@ const LONG_BATCH_BYTES: usize = READ_BYTES_MAX / 2;
 /// moves to another thread if this one is too busy.
 pub async fn serve(server: Arc<Server>, client: Arc<Client>, socket: TcpStream, admission: Admission) {
     Session::new(server, client, Transport::Plain(socket), admission).serve().await;
+}
+
+/// As [`serve`], for a client inside the node. It gets every error as a reply, whatever `quorum_errors` says.
+pub(crate) async fn serve_local(server: Arc<Server>, client: Arc<Client>, socket: TcpStream) {
+    let mut session = Session::new(server, client, Transport::Plain(socket), Admission::Open);
+    session.state.quorum_errors = Some(QuorumErrors::Reply);
+    session.serve().await;
 }
 
 /// One connection and its state. Between two batches it may move to another thread.
@@ -271,6 +279,9 @@ impl Session {
             self.await_batch(quorum, began, now).await;
         }
         self.record_metrics(began);
+        if self.closes_for_quorum_error() {
+            end = BatchEnd::Close;
+        }
         match end {
             BatchEnd::Deferred(request) => end = Box::pin(self.run_deferred(*request)).await,
             BatchEnd::Blocked(command) => end = Box::pin(self.block(*command, killed)).await,
@@ -301,6 +312,26 @@ impl Session {
         }
         buffers::release_output(out);
         sent.map(|()| end)
+    }
+
+    /// Whether the connection is to be closed in place of a NOQUORUM or INDETERMINATE among the batch's replies. If so, only
+    /// the replies before that error are left.
+    #[inline]
+    fn closes_for_quorum_error(&mut self) -> bool {
+        self.batch.take_quorum_error().is_some_and(|at| self.closes_at(at))
+    }
+
+    #[cold]
+    fn closes_at(&mut self, error_at: usize) -> bool {
+        let choice = self.state.quorum_errors.unwrap_or_else(|| self.server.runtime_config.quorum_errors());
+        if choice == QuorumErrors::Reply || !self.wants_replies() {
+            return false;
+        }
+        tracing::debug!(client = self.client.id, address = %self.client.address, "closing for lack of a quorum");
+        self.batch.truncate(error_at);
+        // The error may be an element of a long MGET, and a message must not take its place.
+        command::unsubscribe_from_all(&self.server, &self.client, &mut self.state);
+        true
     }
 
     /// Sends the replies of a batch: `out` without its first `taken` bytes, with the large values at their places.
@@ -341,12 +372,17 @@ impl Session {
     }
 
     /// Whether the client wants the replies of the batch that has ended (CLIENT REPLY).
+    fn wants_replies(&self) -> bool {
+        matches!(self.state.reply_mode, ReplyMode::On | ReplyMode::SkipNext)
+    }
+
+    /// Returns the same, and ends a CLIENT REPLY SKIP whose command is complete.
     fn advance_reply_mode(&mut self) -> bool {
-        let replies = self.state.reply_mode;
-        if replies == ReplyMode::Skipping && self.resume_at.is_none() {
+        let wants_replies = self.wants_replies();
+        if self.state.reply_mode == ReplyMode::Skipping && self.resume_at.is_none() {
             self.state.reply_mode = ReplyMode::On;
         }
-        matches!(replies, ReplyMode::On | ReplyMode::SkipNext)
+        wants_replies
     }
 
     /// Whether a pause with this `scope` makes the request wait. A command that has begun continues.

@@ -85,7 +85,7 @@ impl Session {
             command::log_if_slow(&self.server, &self.client, (spec, &request), 0, elapsed);
         }
         self.requests.advance(&self.server.replica.store);
-        BatchEnd::Continue
+        if self.closes_for_quorum_error() { BatchEnd::Close } else { BatchEnd::Continue }
     }
 
     /// Serves a blocking command: until it is done, or the client leaves or is killed. As in Redis, the wait counts
@@ -99,11 +99,11 @@ impl Session {
             return BatchEnd::Close;
         };
         self.batch.record_updates(&self.server.coordinator, &slots);
-        self.server.metrics.add_deferred(self.batch.timer.current().id, Duration::ZERO, &reply);
+        self.server.metrics.add_deferred(self.batch.timer.current().id, Duration::ZERO, &reply.bytes);
         self.client.record_command(self.state.last_command, self.server.replica.wall.now());
-        self.batch.out.extend_from_slice(&reply);
+        self.batch.push_encoded(&reply);
         self.requests.advance(&self.server.replica.store);
-        BatchEnd::Continue
+        if self.closes_for_quorum_error() { BatchEnd::Close } else { BatchEnd::Continue }
     }
 
     /// Serves SYNC, no faster than the client reads. A file that cannot be completed lacks its end.

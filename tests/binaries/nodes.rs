@@ -31,6 +31,8 @@ mod peers;
 mod persistence;
 #[path = "../process_environment.rs"]
 mod process_environment;
+#[path = "../quorum_errors.rs"]
+mod quorum_errors;
 #[path = "../scan_and_wait.rs"]
 mod scan_and_wait;
 #[path = "../scripts.rs"]

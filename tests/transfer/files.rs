@@ -136,7 +136,9 @@ fn with_fewer_databases_neither_an_import_nor_a_backup_leaves_keys_out_silently(
 
 #[test]
 fn without_a_quorum_an_import_waits_and_a_backup_leaves_no_file() {
-    let (redis, cluster) = (Redis::with_all_types(), Cluster::start(&Layout::of(3)));
+    let redis = Redis::with_all_types();
+    // The tools get their errors even from such nodes.
+    let cluster = Cluster::start(&Layout { server: "quorum_errors = 'close'".to_owned(), ..Layout::of(3) });
     let signal = |signal| (1..3).for_each(|index| cluster.node(index).signal(signal));
     signal(Signal::Stop);
     let mut import = import(&redis.save(), "", &cluster);

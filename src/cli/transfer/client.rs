@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::endpoint::{Endpoint, Role, show_all_keys};
+use super::endpoint::{Endpoint, Role, override_client_settings};
 use super::{failure, progress, with_advice};
 use crate::cli::Failure;
 use crate::cli::connection::{Access, Connection, Reply, Request};
@@ -234,7 +234,7 @@ impl Client {
     fn reconnect(&self) -> io::Result<Connection> {
         let mut connection = self.endpoints[0].connect()?;
         if let Some(quorum) = self.read_quorum {
-            show_all_keys(&mut connection)?;
+            override_client_settings(&mut connection)?;
             connection.require(&[b"QUORUM", b"READ", quorum.to_string().as_bytes()])?;
         }
         Ok(connection)

@@ -44,16 +44,18 @@ impl Endpoint {
             connection.require(&[b"READONLY"])?;
         }
         if self.role == Role::Node {
-            show_all_keys(&mut connection)?;
+            override_client_settings(&mut connection)?;
         }
         Ok(connection)
     }
 }
 
-/// Has a node of ringkv list and count the keys of the whole cluster, whatever its `client_view`. A server that refuses
-/// the command has no such setting.
-pub(super) fn show_all_keys(connection: &mut Connection) -> io::Result<()> {
-    connection.call(&[b"CLIENT", b"VIEW", b"mixed"]).map(drop)
+/// Has a node of ringkv list and count the keys of the whole cluster, whatever its `client_view`, and reply with its
+/// errors, whatever its `quorum_errors`. A server that refuses a command has no such setting. If the user may not run
+/// QUORUM, the node may close the connection, and the requests are repeated all the same.
+pub(super) fn override_client_settings(connection: &mut Connection) -> io::Result<()> {
+    connection.call(&[b"CLIENT", b"VIEW", b"mixed"])?;
+    connection.call(&[b"QUORUM", b"ERRORS", b"reply"]).map(drop)
 }
 
 /// Adds the options that help if the certificate of a source is not trusted.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::command::acl::Users;
-use crate::config::{ClientView, MaxmemoryClients, OutputLimit, ServerConfig};
+use crate::config::{ClientView, MaxmemoryClients, OutputLimit, QuorumErrors, ServerConfig};
 
 /// The settings that can change at run time.
 #[derive(Debug)]
@@ -85,6 +85,11 @@ impl RuntimeConfig {
     /// The same for all clients together.
     pub(crate) fn maxmemory_clients(&self) -> MaxmemoryClients {
         self.settings.lock().maxmemory_clients
+    }
+
+    /// What a client that has not chosen otherwise gets for lack of a quorum.
+    pub(crate) fn quorum_errors(&self) -> QuorumErrors {
+        self.settings.lock().quorum_errors
     }
 
     /// The setting `protected-mode`, which has an effect only while there is no password.

@@ -7,6 +7,7 @@
 
 mod multi_key;
 mod queries;
+pub(super) mod quorum_errors;
 pub(super) mod read_window;
 pub(super) mod read_your_writes;
 pub(super) mod recent_updates;
@@ -31,6 +32,7 @@ use crate::time::UnixMs;
 use crate::topology::Quorum;
 use crate::value::Value;
 
+use quorum_errors::{EncodedReply, FirstQuorumError};
 use read_window::ReadWindow;
 use read_your_writes::ReadYourWrites;
 use recent_updates::RecentUpdates;
@@ -39,7 +41,7 @@ use reply_writer::{LargeValue, ReplyWriter, push_encoded, push_large};
 use super::catalog::spec::CommandId;
 use super::client::own_writes::OwnWrites;
 use super::metrics::{BatchTimer, error_code};
-use super::updates::{Earlier, reply_of};
+use super::updates::Earlier;
 
 use multi_key::MultiKeyResult;
 use replies::{PendingReply, ReadTotals, first_failure, render, take_outcomes};
@@ -88,6 +90,8 @@ pub struct RequestBatch {
     /// Large values that belong between the bytes of `out`, in order, and their total size.
     large: Vec<LargeValue>,
     large_bytes: usize,
+    /// The first NOQUORUM or INDETERMINATE in `out`.
+    quorum_error: FirstQuorumError,
     /// The commands of the batch and their times, for the statistics.
     pub(crate) timer: BatchTimer,
     replies: Vec<PendingReply>,
@@ -107,7 +111,7 @@ pub struct RequestBatch {
     pub(super) is_qualified: bool,
     /// Queries whose keys are among the reads, and then their replies.
     queries: Vec<Update>,
-    query_replies: VecDeque<Bytes>,
+    query_replies: VecDeque<EncodedReply>,
     /// Messages that were sent to other nodes, whose subscribers are still to be counted.
     publishes: Vec<PendingPublish>,
     /// The numbers of subscribers that have got these messages.
@@ -208,9 +212,29 @@ impl RequestBatch {
         push_large(&mut self.out, &mut self.large, value);
     }
 
-    /// Adds the encoded reply of a deferred command.
-    pub(crate) fn push_encoded(&mut self, reply: &Bytes) {
-        push_encoded(&mut self.out, &mut self.large, reply);
+    /// Adds the encoded reply of a deferred command. A large one is sent without a copy.
+    pub(crate) fn push_encoded(&mut self, reply: &EncodedReply) {
+        if reply.is_quorum_error {
+            self.note_quorum_error();
+        }
+        push_encoded(&mut self.out, &mut self.large, &reply.bytes);
+    }
+
+    /// Notes that the next reply in [`Self::out`] is NOQUORUM or INDETERMINATE, or has such an element.
+    pub(crate) fn note_quorum_error(&mut self) {
+        self.quorum_error.note(self.out.len());
+    }
+
+    /// Takes the position in [`Self::out`] of the first such reply.
+    #[inline]
+    pub(crate) fn take_quorum_error(&mut self) -> Option<usize> {
+        self.quorum_error.0.take()
+    }
+
+    /// Drops the finished replies from byte `at` on.
+    pub(crate) fn truncate(&mut self, at: usize) {
+        self.out.truncate(at);
+        self.large.retain(|large| large.at < at);
     }
 
     /// Takes the large values, which are sent between the bytes of [`RequestBatch::out`].
@@ -357,7 +381,7 @@ impl RequestBatch {
         self.timer.add_lookups(totals.reads, totals.found);
         self.read_window.adapt(totals.reads, totals.bytes, OPERATIONS_MAX);
         let pending = self.replies.pop().expect("a reply is wanted");
-        render(&pending, outcomes, &mut self.multi_key, &mut self.out, &mut self.large);
+        render(&pending, outcomes, &mut self.multi_key, &mut self.out, &mut self.large, &mut self.quorum_error);
         count_error(&mut self.timer, pending.command, &self.out);
     }
 
@@ -436,7 +460,9 @@ impl RequestBatch {
         let totals = ReadTotals::of(&outcomes);
         self.timer.add_lookups(totals.reads, totals.found);
         let room = self.replies.len() * SHORT_REPLY_BYTES + totals.bytes.min(LARGE_BYTES);
-        let mut writer = ReplyWriter::new(std::mem::take(&mut self.out), std::mem::take(&mut self.large), room);
+        let known_error = self.take_quorum_error();
+        let mut writer =
+            ReplyWriter::new(std::mem::take(&mut self.out), std::mem::take(&mut self.large), known_error, room);
         let (mut outcomes, mut updated) = (outcomes.as_slice(), updated.into_iter());
         let mut pending_replies = std::mem::take(&mut self.replies);
         let used = pending_replies.len();
@@ -453,10 +479,10 @@ impl RequestBatch {
             }
             let reply_at = writer.out.len();
             if pending.kind == ReplyKind::Updated {
-                let reply = reply_of(updated.next().expect("each update has a result"));
-                push_encoded(&mut writer.out, &mut writer.large, &reply);
+                let reply = EncodedReply::from(updated.next().expect("each update has a result"));
+                writer.push_encoded(&reply);
                 if table::spec_of(pending.command).counts_lookup {
-                    self.timer.add_lookup_from_reply(&reply);
+                    self.timer.add_lookup_from_reply(&reply.bytes);
                 }
                 count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
                 continue;
@@ -464,7 +490,7 @@ impl RequestBatch {
             if pending.kind == ReplyKind::Query {
                 take_outcomes(&mut outcomes, pending.operations);
                 let reply = self.query_replies.pop_front().expect("the queries were answered");
-                push_encoded(&mut writer.out, &mut writer.large, &reply);
+                writer.push_encoded(&reply);
                 count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
                 continue;
             }
@@ -473,30 +499,44 @@ impl RequestBatch {
                 reply::integer(&mut writer.out, count.cast_signed());
                 continue;
             }
-            updated.by_ref().take(pending.updates).for_each(|result| self.multi_key.add_update(&result));
+            updated.by_ref().take(pending.updates).for_each(|result| self.multi_key.add_update(result));
             let ReplyKind::Group { end, members } = pending.kind else {
-                let ReplyWriter { out, large, .. } = &mut writer;
-                render(&pending, take_outcomes(&mut outcomes, pending.operations), &mut self.multi_key, out, large);
+                let ReplyWriter { out, large, quorum_error, .. } = &mut writer;
+                render(
+                    &pending,
+                    take_outcomes(&mut outcomes, pending.operations),
+                    &mut self.multi_key,
+                    out,
+                    large,
+                    quorum_error,
+                );
                 count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
                 continue;
             };
             let members: Vec<PendingReply> = replies.by_ref().take(members).collect();
             let mut results = take_outcomes(&mut outcomes, members.iter().map(|member| member.operations).sum());
             if let Some(failure) = first_failure(results) {
-                reply::error(&mut writer.out, &failure.to_string());
+                writer.push_encoded(&failure.clone().into());
                 count_error(&mut self.timer, pending.command, &writer.out[reply_at..]);
                 writer.skip_until(end);
                 continue;
             }
             for member in members {
                 writer.copy_until(member.at);
-                let ReplyWriter { out, large, .. } = &mut writer;
-                render(&member, take_outcomes(&mut results, member.operations), &mut self.multi_key, out, large);
+                let ReplyWriter { out, large, quorum_error, .. } = &mut writer;
+                render(
+                    &member,
+                    take_outcomes(&mut results, member.operations),
+                    &mut self.multi_key,
+                    out,
+                    large,
+                    quorum_error,
+                );
             }
         }
         drop(replies);
         self.keep_capacity(pending_replies, used);
-        (self.out, self.large) = writer.finish();
+        (self.out, self.large, self.quorum_error) = writer.finish();
     }
 
     /// Keeps the emptied list for the next batch, unless its capacity is far larger than what this batch has used.

@@ -1,6 +1,6 @@
 //! The queries of a batch: commands whose replies a handler makes from what was read.
 
-use super::{ReplyKind, RequestBatch, reply_of, take_outcomes};
+use super::{EncodedReply, ReplyKind, RequestBatch, take_outcomes};
 use crate::coordinator::{Outcome, Update, UpdateEngine};
 use crate::ring::Slot;
 use crate::topology::Quorum;
@@ -27,6 +27,6 @@ impl RequestBatch {
             (reply.kind == ReplyKind::Query).then_some(own)
         });
         let queries = std::mem::take(&mut self.queries).into_iter().zip(read).collect();
-        self.query_replies = engine.answer_queries(quorum, queries).await.into_iter().map(reply_of).collect();
+        self.query_replies = engine.answer_queries(quorum, queries).await.into_iter().map(EncodedReply::from).collect();
     }
 }

@@ -1,6 +1,6 @@
 //! Replies that are made from the outcomes of operations.
 
-use crate::codec::{Protocol, reply};
+use crate::codec::Protocol;
 use crate::command::catalog::spec::CommandId;
 use crate::command::key::read_query::{self, ReadQuery};
 use crate::coordinator::{Outcome, QuorumError};
@@ -8,6 +8,7 @@ use crate::peer::{ReadRecord, ReadValue};
 use crate::store::LARGE_BYTES;
 
 use super::multi_key::{MultiKeyResult, PartialReply};
+use super::quorum_errors::FirstQuorumError;
 use super::reply_writer::{LargeValue, push_large};
 
 /// The way in which the outcomes of a command's operations become its reply.
@@ -69,6 +70,7 @@ pub(super) fn render(
     multi_key: &mut MultiKeyResult,
     out: &mut Vec<u8>,
     large: &mut Vec<LargeValue>,
+    quorum_error: &mut FirstQuorumError,
 ) {
     multi_key.count += pending.counted;
     match pending.kind {
@@ -80,20 +82,20 @@ pub(super) fn render(
                 push_large(out, large, value.clone());
             }
             Some(Outcome::Read(found)) => reply_from_quorum(query, found.as_ref(), pending.protocol, out),
-            Some(Outcome::Failed(error)) => reply::error(out, &error.to_string()),
+            Some(Outcome::Failed(error)) => quorum_error.append(out, &error.clone().into()),
             Some(Outcome::Written(_)) | None => unreachable!("a read ends as a read"),
         },
         ReplyKind::Existing => {
             multi_key.add(PartialReply::Existing, outcomes);
-            multi_key.reply_count(out);
+            multi_key.reply_count(out, quorum_error);
         }
         ReplyKind::Deleted => {
             multi_key.add(PartialReply::Deleted, outcomes);
-            multi_key.reply_count(out);
+            multi_key.reply_count(out, quorum_error);
         }
         ReplyKind::Stored => {
             multi_key.add(PartialReply::Stored, outcomes);
-            multi_key.reply_ok(out);
+            multi_key.reply_ok(out, quorum_error);
         }
         ReplyKind::Partial(part) => multi_key.add(part, outcomes),
         ReplyKind::Updated | ReplyKind::Query | ReplyKind::Published | ReplyKind::Group { .. } => {

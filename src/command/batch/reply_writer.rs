@@ -10,6 +10,8 @@ use crate::codec::reply;
 use crate::store::LARGE_BYTES;
 use crate::value::Value;
 
+use super::quorum_errors::{EncodedReply, FirstQuorumError};
+
 /// A large value, which is sent without a copy.
 #[derive(Debug)]
 pub struct LargeValue {
@@ -32,18 +34,35 @@ pub(crate) struct ReplyWriter {
     pub(crate) out: Vec<u8>,
     /// The large values between the bytes of `out`.
     pub(crate) large: Vec<LargeValue>,
+    /// The first NOQUORUM or INDETERMINATE in `out`.
+    pub(super) quorum_error: FirstQuorumError,
     ready: Vec<u8>,
+    /// The same in `ready`.
+    ready_error: Option<usize>,
     ready_large: Peekable<vec::IntoIter<LargeValue>>,
     copied: usize,
 }
 
 impl ReplyWriter {
     /// Starts with the replies known during dispatch; `room` is an estimate of the bytes that the others will add.
-    pub(crate) fn new(mut known: Vec<u8>, known_large: Vec<LargeValue>, room: usize) -> Self {
+    pub(crate) fn new(
+        mut known: Vec<u8>,
+        known_large: Vec<LargeValue>,
+        known_error: Option<usize>,
+        room: usize,
+    ) -> Self {
         // If no reply was known, their buffer is free for the new replies.
         let mut out = if known.is_empty() { std::mem::take(&mut known) } else { Vec::new() };
         out.reserve(known.len() + room);
-        Self { out, large: Vec::new(), ready: known, ready_large: known_large.into_iter().peekable(), copied: 0 }
+        Self {
+            out,
+            large: Vec::new(),
+            quorum_error: FirstQuorumError::default(),
+            ready: known,
+            ready_error: known_error,
+            ready_large: known_large.into_iter().peekable(),
+            copied: 0,
+        }
     }
 
     /// Appends the known replies up to byte `end`.
@@ -61,8 +80,20 @@ impl ReplyWriter {
             let at = self.out.len() + at - self.copied;
             self.large.push(LargeValue { at, value });
         }
+        if let Some(at) = self.ready_error.take_if(|at| *at < end) {
+            self.quorum_error.note(self.out.len() + at - self.copied);
+        }
         self.out.extend_from_slice(&self.ready[self.copied..end]);
         self.copied = end;
+    }
+
+    /// Appends a whole reply.
+    #[inline]
+    pub(super) fn push_encoded(&mut self, reply: &EncodedReply) {
+        if reply.is_quorum_error {
+            self.quorum_error.note(self.out.len());
+        }
+        push_encoded(&mut self.out, &mut self.large, &reply.bytes);
     }
 
     /// Leaves out the known replies up to byte `end`.
@@ -72,9 +103,9 @@ impl ReplyWriter {
     }
 
     /// Appends the rest of the known replies and returns all replies.
-    pub(crate) fn finish(mut self) -> (Vec<u8>, Vec<LargeValue>) {
+    pub(super) fn finish(mut self) -> (Vec<u8>, Vec<LargeValue>, FirstQuorumError) {
         self.copy_until(self.ready.len());
-        (self.out, self.large)
+        (self.out, self.large, self.quorum_error)
     }
 }
 

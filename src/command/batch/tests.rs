@@ -8,7 +8,7 @@ use smallvec::smallvec;
 use super::*;
 use crate::command::key::read_query::ReadQuery;
 use crate::coordinator::{QuorumError, ReplacedRecord};
-use crate::peer::ReadRecord;
+use crate::peer::{ReadRecord, Reason};
 use crate::version::Version;
 
 fn large(byte: u8) -> Bytes {
@@ -92,9 +92,7 @@ fn deletions_by_updates_are_added_up_over_batches_and_fail_together() {
         words
             .iter()
             .map(|&word| match word.split(' ').next() {
-                Some("NOQUORUM") => {
-                    UpdateResult::NotDone { reason: crate::peer::Reason::Unavailable, message: word.into() }
-                }
+                Some("NOQUORUM") => UpdateResult::NotDone { reason: Reason::Unavailable, message: word.into() },
                 Some("INDETERMINATE") => UpdateResult::Unknown { message: word.into() },
                 _ => UpdateResult::unchanged(word),
             })
@@ -341,4 +339,27 @@ fn values_read_from_writes_count_toward_a_full_batch() {
     assert!(!batch.is_full());
     assert!(queue_get_of(&mut batch, b"k") && batch.is_full());
     assert_eq!(batch.room(), OPERATIONS_MAX - 2);
+}
+
+#[test]
+fn the_first_quorum_error_is_found_whether_it_is_known_during_dispatch_or_later() {
+    let failed = || Outcome::Failed(QuorumError::Paused);
+    for (first, expected) in [(found("v".into()), "+OK\r\n$1\r\nv\r\n"), (failed(), "+OK\r\n")] {
+        let mut batch = RequestBatch::default();
+        reply::ok(&mut batch.out);
+        queue_get(&mut batch);
+        batch.push_encoded(&UpdateResult::NotDone { reason: Reason::Contended, message: "NOQUORUM".into() }.into());
+        queue_get(&mut batch);
+        batch.finish(smallvec![first, failed()], Vec::new());
+        let at = batch.take_quorum_error().unwrap();
+        batch.truncate(at);
+        assert_eq!(sent(&mut batch), expected.as_bytes());
+    }
+}
+
+#[test]
+fn an_update_that_would_be_refused_again_has_no_quorum_error() {
+    for reason in [Reason::Refused, Reason::TooLarge, Reason::TooMuchAtOnce] {
+        assert!(!EncodedReply::from(UpdateResult::NotDone { reason, message: "ERR".into() }).is_quorum_error);
+    }
 }

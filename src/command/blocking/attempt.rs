@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use crate::codec::{ErrorCode, ReplyValue};
-use crate::command::updates::reply_of;
+use crate::command::batch::quorum_errors::EncodedReply;
 use crate::peer::UpdateResult;
 
 /// The outcome of an attempt, with the reply for the client if it has one.
@@ -18,17 +18,18 @@ pub(super) enum Attempt {
     /// The command was carried out, and has replied with an error.
     Rejected(ErrorCode, Bytes),
     /// The cluster has not carried it out.
-    NotDone(Bytes),
+    NotDone(EncodedReply),
     /// It may have taken something.
-    Unknown(Bytes),
+    Unknown(EncodedReply),
 }
 
 impl Attempt {
     /// The reply for the client; `None` if the command has to wait.
-    pub(super) fn into_reply(self) -> Option<Bytes> {
+    pub(super) fn into_reply(self) -> Option<EncodedReply> {
         match self {
             Self::Nothing => None,
-            Self::Found(reply) | Self::Rejected(_, reply) | Self::NotDone(reply) | Self::Unknown(reply) => Some(reply),
+            Self::Found(reply) | Self::Rejected(_, reply) => Some(reply.into()),
+            Self::NotDone(reply) | Self::Unknown(reply) => Some(reply),
         }
     }
 }
@@ -41,8 +42,8 @@ impl From<UpdateResult> for Attempt {
                 Some(ReplyValue::Error(code)) => Self::Rejected(code, reply),
                 _ => Self::Found(reply),
             },
-            UpdateResult::NotDone { .. } => Self::NotDone(reply_of(result)),
-            UpdateResult::Unknown { .. } => Self::Unknown(reply_of(result)),
+            UpdateResult::NotDone { .. } => Self::NotDone(result.into()),
+            UpdateResult::Unknown { .. } => Self::Unknown(result.into()),
         }
     }
 }

@@ -31,7 +31,7 @@ pub(super) async fn read(server: &Server, quorum: Quorum, command: &BlockingComm
     };
     let mut outcomes = match records {
         Ok(records) => records.into_iter().map(Outcome::Read),
-        Err(error) => return Attempt::NotDone(reply::encoded_error(&error)),
+        Err(error) => return Attempt::NotDone(error.into()),
     };
     let mut joined = JoinedReply::default();
     for key in command.keys.clone() {
@@ -150,7 +150,7 @@ mod tests {
             (nil, true, &error, "-NOGROUP x\r\n"),
         ] {
             assert_eq!(
-                joined(&[reply], asks_for_new).fail(error.clone().into(), Protocol::Resp2).into_reply().unwrap(),
+                joined(&[reply], asks_for_new).fail(error.clone().into(), Protocol::Resp2).into_reply().unwrap().bytes,
                 expected
             );
         }

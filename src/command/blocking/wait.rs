@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::codec::{ErrorCode, Protocol, reply, strings_of};
+use crate::command::batch::quorum_errors::EncodedReply;
 use crate::command::client::pause::PauseScope;
 use crate::command::client::registry::Client;
 use crate::command::server::Server;
@@ -72,7 +73,7 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
     quorum: Quorum,
     mut command: BlockingCommand,
     left: impl Fn() -> F,
-) -> Option<Bytes> {
+) -> Option<EncodedReply> {
     // A deadline beyond the range of the clock is none.
     let deadline = command.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     if !command.waits() {
@@ -101,7 +102,7 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
                 return None;
             }
             if let Err(error) = acl::check_again(server, client, command.spec, &command.words) {
-                return Some(reply::encoded_error(&error));
+                return Some(reply::encoded_error(&error).into());
             }
             let (position, outcome) = match pop_from_all(server, command, position).await {
                 Some(Attempt::Found(reply)) => (command.key_of(&reply).unwrap_or(position), Attempt::Found(reply)),
@@ -115,17 +116,18 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
                 Attempt::Nothing => continue,
                 Attempt::Found(reply) => reply,
                 Attempt::Rejected(ErrorCode::NoGroup | ErrorCode::WrongType, _) if command.group().is_some() => {
-                    return Some(reply::encoded_error(lost_group(server, quorum, key).await));
+                    return Some(reply::encoded_error(lost_group(server, quorum, key).await).into());
                 }
                 failure => return failure.into_reply(),
             };
             if !is_ready(left()).await {
-                return Some(reply);
+                return Some(reply.into());
             }
             if let Some(words) = command.put_back(key, &reply)
                 && !is_on(Mutation::CancelledPopIsKept)
-                && let Attempt::Rejected(_, error) | Attempt::NotDone(error) | Attempt::Unknown(error) =
-                    attempt(server, quorum, command, words).await
+                && let Attempt::Rejected(_, error)
+                | Attempt::NotDone(EncodedReply { bytes: error, .. })
+                | Attempt::Unknown(EncodedReply { bytes: error, .. }) = attempt(server, quorum, command, words).await
             {
                 tracing::warn!(error = %error.escape_ascii(), "could not put back what a client that has left had popped");
             }
@@ -135,19 +137,19 @@ pub(crate) async fn serve_blocking<F: Future<Output = ()>>(
     };
     Some(match how {
         Unblock::Timeout => nil(command.protocol),
-        Unblock::Error => reply::encoded_error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+        Unblock::Error => reply::encoded_error("UNBLOCKED client unblocked via CLIENT UNBLOCK").into(),
     })
 }
 
 /// The reply of a command that has found nothing.
-fn nil(protocol: Protocol) -> Bytes {
+fn nil(protocol: Protocol) -> EncodedReply {
     let mut out = Vec::new();
     reply::null_array(&mut out, protocol);
-    out.into()
+    Bytes::from(out).into()
 }
 
 /// The reply of a command that need not wait. A pop tries its first key alone, which takes one round.
-async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingCommand) -> Option<Bytes> {
+async fn try_first(server: &Server, quorum: Quorum, command: &mut BlockingCommand) -> Option<EncodedReply> {
     for key in command.keys.clone() {
         let id = key + command.keys.len();
         if key == command.keys.start + 1
@@ -203,7 +205,7 @@ async fn lost_group(server: &Server, quorum: Quorum, key: &Bytes) -> &'static st
 async fn attempt(server: &Server, quorum: Quorum, command: &BlockingCommand, words: Vec<Bytes>) -> Attempt {
     let update = match parse_update(words, command.protocol) {
         Ok(update) => update,
-        Err(error) => return Attempt::NotDone(reply::encoded_error(&error)),
+        Err(error) => return Attempt::NotDone(reply::encoded_error(&error).into()),
     };
     if command.writes() {
         return updates::run(server, update).await.into();
@@ -213,7 +215,7 @@ async fn attempt(server: &Server, quorum: Quorum, command: &BlockingCommand, wor
             let outcomes: Vec<Outcome> = records.into_iter().map(Outcome::Read).collect();
             server.updates.answer_queries(quorum, vec![(update, &outcomes)]).await.remove(0).into()
         }
-        Err(error) => Attempt::NotDone(reply::encoded_error(&error)),
+        Err(error) => Attempt::NotDone(error.into()),
     }
 }
 

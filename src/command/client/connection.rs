@@ -119,7 +119,9 @@ pub(crate) fn quit(context: &mut Context<'_>) -> Result<Flow, CommandError> {
 pub(crate) fn reset(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let configured = context.server.coordinator.quorum();
     context.state.unwatch();
-    let changes_batch = context.state.quorum != configured || context.state.reply_mode != ReplyMode::On;
+    let changes_batch = context.state.quorum != configured
+        || context.state.quorum_errors.is_some()
+        || context.state.reply_mode != ReplyMode::On;
     if changes_batch && !context.batch.is_empty() {
         return Ok(Flow::Barrier);
     }
@@ -128,6 +130,7 @@ pub(crate) fn reset(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         context.state.reply_mode = ReplyMode::On;
     }
     context.state.quorum = configured;
+    context.state.quorum_errors = None;
     context.state.view = context.server.settings.client_view;
     pubsub::reset(context);
     set_protocol(context, Protocol::default());

@@ -11,6 +11,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::errors::CommandError;
 use crate::command::integer::parse_i64;
 use crate::command::pubsub::output::write_messages;
+use crate::config::QuorumErrors;
 use crate::peer::ClientsRequest;
 use crate::topology::Quorum;
 
@@ -120,7 +121,7 @@ pub(crate) fn shutdown(context: &mut Context<'_>) -> Result<Flow, CommandError> 
     Ok(Flow::Close)
 }
 
-/// QUORUM: shows or sets the read and write quorum of this connection, each from 1 to N.
+/// QUORUM: shows or sets the read and write quorum of this connection, each from 1 to N, or sets its `quorum_errors`.
 pub(crate) fn quorum(context: &mut Context<'_>) -> Result<Flow, CommandError> {
     let words: Vec<&[u8]> = context.request.args().skip(1).collect();
     if words.is_empty() {
@@ -128,35 +129,45 @@ pub(crate) fn quorum(context: &mut Context<'_>) -> Result<Flow, CommandError> {
         let fields = [("read", integer(read)), ("write", integer(write)), ("replicas", integer(replicas))];
         return Ok(context.frame(&map(fields)));
     }
-    let chosen = parse_quorum(context.state.chosen_quorum(), &words)?;
+    let (chosen, errors) = parse_quorum(context.state.chosen_quorum(), &words)?;
     // The commands before this one in the batch need the previous quorum.
     if !context.batch.is_empty() {
         return Ok(Flow::Barrier);
     }
+    context.state.quorum_errors = errors.or(context.state.quorum_errors);
     context.state.choose_quorum(chosen, context.server.coordinator.quorum());
     Ok(context.ok())
 }
 
-/// `quorum` with the changes that `words` request.
-fn parse_quorum(mut quorum: Quorum, words: &[&[u8]]) -> Result<Quorum, CommandError> {
+/// `quorum` with the changes that `words` request, and their option ERRORS.
+fn parse_quorum(mut quorum: Quorum, words: &[&[u8]]) -> Result<(Quorum, Option<QuorumErrors>), CommandError> {
     let (pairs, []) = words.as_chunks::<2>() else { return Err(CommandError::Syntax) };
     let (mut read, mut write) = (None, None);
-    for [word, count] in pairs {
-        let field = match word.to_ascii_lowercase().as_slice() {
-            b"read" => &mut read,
-            b"write" => &mut write,
+    let mut errors = None;
+    for [word, value] in pairs {
+        let is_repeated = match word.to_ascii_lowercase().as_slice() {
+            b"read" => read.replace(parse_count(value, quorum.replicas)?).is_some(),
+            b"write" => write.replace(parse_count(value, quorum.replicas)?).is_some(),
+            b"errors" => {
+                let mode = String::from_utf8_lossy(value).parse().map_err(|_| CommandError::Syntax)?;
+                errors.replace(mode).is_some()
+            }
             _ => return Err(CommandError::Syntax),
         };
-        let count = parse_i64(count).ok_or(CommandError::NotAnInteger)?;
-        let legal = u16::try_from(count).ok().filter(|count| (1..=quorum.replicas).contains(count));
-        let legal = legal.ok_or(CommandError::QuorumOutOfRange(quorum.replicas))?;
-        if field.replace(legal).is_some() {
+        if is_repeated {
             return Err(CommandError::Syntax);
         }
     }
     quorum.read = read.unwrap_or(quorum.read);
     quorum.write = write.unwrap_or(quorum.write);
-    Ok(quorum)
+    Ok((quorum, errors))
+}
+
+/// A number from 1 to `replicas`.
+fn parse_count(word: &[u8], replicas: u16) -> Result<u16, CommandError> {
+    let count = parse_i64(word).ok_or(CommandError::NotAnInteger)?;
+    let legal = u16::try_from(count).ok().filter(|count| (1..=replicas).contains(count));
+    legal.ok_or(CommandError::QuorumOutOfRange(replicas))
 }
 
 #[cfg(test)]
@@ -266,6 +277,8 @@ mod tests {
         for (request, error) in [
             ("QUORUM READ", "ERR syntax error"),
             ("QUORUM READ 1 READ 2", "ERR syntax error"),
+            ("QUORUM READ 3 ERRORS never", "ERR syntax error"),
+            ("QUORUM ERRORS reply ERRORS close", "ERR syntax error"),
             ("QUORUM FOO 1", "ERR syntax error"),
             ("QUORUM READ x", "ERR value is not an integer or out of range"),
             ("QUORUM READ 1 WRITE 4", "ERR a quorum is from 1 to 3, the number of replicas of each key"),

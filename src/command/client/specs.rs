@@ -182,6 +182,7 @@ pub(crate) const CONTROL: &[CommandSpec] = &[
     .arguments(&[
         Argument::integer("replicas").token("READ").optional(),
         Argument::integer("replicas").token("WRITE").optional(),
+        Argument::string("mode").token("ERRORS").optional(),
     ]),
 ];
 

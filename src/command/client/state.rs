@@ -10,7 +10,7 @@ use crate::command::pubsub::subscriber::Subscriber;
 use crate::command::server::Server;
 use crate::command::transaction::Watch;
 use crate::command::transaction::state::Transaction;
-use crate::config::ClientView;
+use crate::config::{ClientView, QuorumErrors};
 use crate::database::Database;
 use crate::peer::{ConnectionValues, HandshakeResponder};
 use crate::ring::NodeNumber;
@@ -52,6 +52,8 @@ pub struct SessionState {
     pub reply_mode: ReplyMode,
     /// The quorum of the client's reads and writes.
     pub quorum: Quorum,
+    /// What the client has chosen in place of the node's `quorum_errors`.
+    pub(crate) quorum_errors: Option<QuorumErrors>,
     /// The cluster's quorum when the last batch began.
     configured_quorum: Quorum,
     /// In MONITOR mode: the lines that have not been sent yet.
@@ -85,6 +87,7 @@ impl SessionState {
             view: server.settings.client_view,
             reply_mode: ReplyMode::On,
             quorum,
+            quorum_errors: None,
             configured_quorum: quorum,
             monitor_feed: None,
             subscriber: None,

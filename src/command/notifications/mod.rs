@@ -9,13 +9,13 @@ pub(super) mod specs;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::codec::{count_of, is_error, reply};
-use crate::coordinator::{QuorumError, Traits, Update, UpdateEngine, check_reachable, ensure_copies};
+use crate::coordinator::{Traits, Update, UpdateEngine, check_reachable, ensure_copies};
 use crate::ring::Slot;
 
+use super::batch::quorum_errors::EncodedReply;
 use super::catalog::spec::{CommandId, CommandSpec};
 use super::context::{Context, Flow};
 use super::deferred::DeferredContext;
@@ -93,7 +93,7 @@ impl Context<'_> {
                 match update_each(&server.updates, &each, copies).await {
                     Ok(deleted) if counts_keys => reply::count(&mut batch.out, deleted),
                     Ok(_) => reply::ok(&mut batch.out),
-                    Err(error) => batch.out.extend_from_slice(&error),
+                    Err(error) => batch.push_encoded(&error),
                 }
                 let slots: Vec<_> = each.iter().map(|update| update.slot).collect();
                 batch.record_updates(&server.coordinator, &slots);
@@ -105,22 +105,25 @@ impl Context<'_> {
 
 /// Carries out the updates of a write, with so many `copies` if these are given. Returns the number of deleted keys, or the reply
 /// with the first error.
-async fn update_each(engine: &Arc<UpdateEngine>, updates: &[Update], copies: Option<u16>) -> Result<usize, Bytes> {
+async fn update_each(
+    engine: &Arc<UpdateEngine>,
+    updates: &[Update],
+    copies: Option<u16>,
+) -> Result<usize, EncodedReply> {
     let (coordinator, mut deleted) = (&engine.coordinator, 0);
-    let encode = |error: QuorumError| reply::encoded_error(&error.to_string());
     if let Some(copies) = copies {
-        updates.iter().try_for_each(|update| check_reachable(coordinator, update.slot, copies)).map_err(encode)?;
+        updates.iter().try_for_each(|update| check_reachable(coordinator, update.slot, copies))?;
     }
     for updates in updates.chunks(KEYS_AT_ONCE) {
-        for reply in engine.update(updates.to_vec()).await.into_iter().map(updates::reply_of) {
-            if is_error(&reply) {
+        for reply in engine.update(updates.to_vec()).await.into_iter().map(EncodedReply::from) {
+            if is_error(&reply.bytes) {
                 return Err(reply);
             }
-            deleted += count_of(&reply).unwrap_or(0);
+            deleted += count_of(&reply.bytes).unwrap_or(0);
         }
         if let Some(copies) = copies {
             let keys = updates.iter().map(|update| (update.slot, update.keys[0].clone())).collect();
-            ensure_copies(coordinator, keys, copies).await.map_err(encode)?;
+            ensure_copies(coordinator, keys, copies).await?;
         }
     }
     Ok(deleted)

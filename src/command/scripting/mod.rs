@@ -40,7 +40,7 @@ use super::errors::CommandError;
 use super::integer::parse_i64;
 use super::key::databases::has_flush_mode;
 use super::server::Server;
-use super::updates::{self, reply_of};
+use super::updates;
 
 use functions::FUNCTION_NOT_FOUND;
 
@@ -182,7 +182,7 @@ impl Context<'_> {
 async fn run_alone(server: &Server, call: ScriptCall, protocol: Protocol, batch: &mut RequestBatch) {
     let result = updates::run_tracked(server, update_of(server, call, protocol), batch.own_writes.as_deref_mut()).await;
     batch.record_results(&server.coordinator, SmallVec::new(), std::slice::from_ref(&result));
-    batch.push_encoded(&reply_of(result));
+    batch.push_encoded(&result.into());
 }
 
 /// The update that runs a script.

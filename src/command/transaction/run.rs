@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use crate::codec::{Protocol, Requests, reply, split_array};
 use crate::command::batch::RequestBatch;
+use crate::command::batch::quorum_errors::EncodedReply;
 use crate::command::catalog::spec::CommandId;
 use crate::command::catalog::table;
 use crate::command::client::registry::Client;
@@ -18,7 +19,7 @@ use crate::command::errors::CommandError;
 use crate::command::key::wait;
 use crate::command::scripting;
 use crate::command::server::Server;
-use crate::command::updates::{self, reply_of};
+use crate::command::updates;
 use crate::coordinator::{Action, Outcomes, Transaction, Update, WatchedKey};
 use crate::ring::Slot;
 
@@ -138,7 +139,11 @@ async fn run_update(server: &Server, update: Update, batch: &mut RequestBatch) -
     let slots = (!update.keys.is_empty()).then(|| update.slots());
     let result = updates::run_tracked(server, update, batch.own_writes.as_deref_mut()).await;
     batch.record_results(&server.coordinator, slots.unwrap_or_default(), std::slice::from_ref(&result));
-    reply_of(result)
+    let reply = EncodedReply::from(result);
+    if reply.is_quorum_error {
+        batch.note_quorum_error();
+    }
+    reply.bytes
 }
 
 /// Serves a command as if it had been sent alone, and returns its reply. WAIT and MONITOR differ, because nothing may
@@ -190,6 +195,9 @@ async fn serve_alone(
         let (spec, quorum) = (batch.timer.current(), state.quorum);
         command.run(DeferredContext { server, client, state, quorum, batch: &mut batch }).await;
         server.metrics.add_deferred(spec.id, began.elapsed(), &batch.out);
+    }
+    if batch.take_quorum_error().is_some() {
+        session_batch.note_quorum_error();
     }
     session_batch.recent_updates = batch.recent_updates;
     batch.timer.finish(began.elapsed(), &server.metrics);

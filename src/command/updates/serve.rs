@@ -13,7 +13,7 @@ use crate::store::ascending_slots;
 use crate::time::UnixMs;
 use crate::value::limits::in_place_bytes_max;
 
-use super::execute::{reply_of, run_now};
+use super::execute::run_now;
 use super::executor::traits_of;
 use super::handler::Handler;
 use super::plain_writes::{Motive, WriteWay, write_way};
@@ -179,7 +179,7 @@ impl Context<'_> {
     pub(in crate::command) fn has_ended(&mut self, local: LocalResult) -> bool {
         match local {
             LocalResult::Done => {}
-            LocalResult::Failed(result) => self.batch.out.extend_from_slice(&reply_of(*result)),
+            LocalResult::Failed(result) => self.batch.push_encoded(&(*result).into()),
             LocalResult::NotHere => return false,
         }
         true

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use super::kind::Source;
 use crate::config::{
     AclPubsubDefault, AppendFsync, ClientView, EventClasses, MaxmemoryClients, MaxmemoryPolicy, OutputLimits,
-    SaveRules, Secret, Supervised, TlsAuthClients,
+    QuorumErrors, SaveRules, Secret, Supervised, TlsAuthClients,
 };
 
 /// Shown instead of a password.
@@ -44,7 +44,7 @@ macro_rules! plain_fields {
 }
 
 plain_fields!(u16, u32, u64, usize, i64, f64, String, EventClasses, MaxmemoryClients);
-plain_fields!(AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, Supervised, TlsAuthClients);
+plain_fields!(AclPubsubDefault, AppendFsync, ClientView, MaxmemoryPolicy, QuorumErrors, Supervised, TlsAuthClients);
 
 impl Field for bool {
     fn set(&mut self, value: &[u8], _: Source) -> Result<(), String> {

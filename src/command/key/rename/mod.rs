@@ -93,22 +93,21 @@ impl Context<'_> {
 
 /// Renames or copies by a distributed `transaction`, or else in several steps, and appends the reply to the batch.
 async fn run(server: &Server, task: Move, transaction: Option<Update>, batch: &mut RequestBatch) {
-    let out = &mut batch.out;
     if let Some(transaction) = transaction {
         match updates::run_tracked(server, transaction, batch.own_writes.as_deref_mut()).await {
             UpdateResult::NotDone { reason: Reason::TooLarge, .. } => {}
-            result => return out.extend_from_slice(&updates::reply_of(result)),
+            result => return batch.push_encoded(&result.into()),
         }
     }
     let (mut sequence, mut update) = MoveSequence::begin(task, new_id(server));
     loop {
         let reply = match updates::run(server, update).await {
             UpdateResult::Done { reply, .. } => reply,
-            failure => return out.extend_from_slice(&updates::reply_of(failure)),
+            failure => return batch.push_encoded(&failure.into()),
         };
         match sequence.next(reply) {
             NextStep::Update(next) => update = next,
-            NextStep::Reply(reply) => return out.extend_from_slice(&reply),
+            NextStep::Reply(reply) => return batch.out.extend_from_slice(&reply),
         }
     }
 }

@@ -168,7 +168,7 @@ fn defer_change(edit: impl Future<Output = Result<Edit, CommandError>> + Send + 
             let (edit, ()) = tokio::join!(edit, catch_up(server));
             match async { change(server, edit?).await }.await {
                 Ok(()) => batch.out.extend(success),
-                Err(error) => reply::error(&mut batch.out, &error.to_string()),
+                Err(error) => batch.push_encoded(&error),
             }
         })
     })

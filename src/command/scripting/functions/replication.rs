@@ -15,6 +15,7 @@ use super::libraries::Libraries;
 use super::offer::Offer;
 use super::table::Edit;
 use crate::codec::reply;
+use crate::command::batch::quorum_errors::EncodedReply;
 use crate::command::context::Flow;
 use crate::command::errors::CommandError;
 use crate::command::server::Server;
@@ -60,14 +61,14 @@ pub(in crate::command) async fn catch_up(server: &Server) {
 }
 
 /// Carries out a change, and returns once all nodes that can be reached have stored it. These have to be W at least.
-pub(super) async fn change(server: &Server, edit: Edit) -> Result<(), CommandError> {
+pub(super) async fn change(server: &Server, edit: Edit) -> Result<(), EncodedReply> {
     let replica = &server.replica;
     let sharing = sharing(server);
     let count = |nodes: usize| u16::try_from(nodes).unwrap_or(u16::MAX);
     let needed = server.coordinator.quorum().write;
     let reachable = count(1 + sharing.linked().count());
     if reachable < needed {
-        return Err(CommandError::text(QuorumError::TooFewForWrite { reachable, needed }.to_string()));
+        return Err(QuorumError::TooFewForWrite { reachable, needed }.into());
     }
     let version = Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation());
     let before = server.libraries.generation();
@@ -82,7 +83,7 @@ pub(super) async fn change(server: &Server, edit: Edit) -> Result<(), CommandErr
         Err(error) => Some(format!("{}: cannot save the functions: {error}", name(replica.number))),
         Ok(()) => peers.into_iter().find_map(|(node, result)| Some(format!("{}: {}", name(node), result.err()?))),
     };
-    Err(CommandError::text(QuorumError::Indeterminate { acks, needed, reason }.to_string()))
+    Err(QuorumError::Indeterminate { acks, needed, reason }.into())
 }
 
 /// RFUNCTIONS: merges the offer of a peer, and replies with this node's.
