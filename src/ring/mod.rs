@@ -6,6 +6,7 @@
 //! ([`PreferenceList`]). So a node that joins or leaves moves little more than the slots next to its own positions.
 
 mod bounded;
+mod cache;
 mod crc16;
 mod fingerprint;
 mod hash_ring;
@@ -19,6 +20,7 @@ mod token;
 mod transition;
 mod zones;
 
+pub(crate) use cache::cached_ring;
 pub use crc16::crc16;
 pub use fingerprint::RingFingerprint;
 pub use hash_ring::{HashRing, Share, VirtualNode};

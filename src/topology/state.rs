@@ -9,7 +9,7 @@ use super::sealed_secret::SealedSecret;
 use super::settings::Settings;
 use super::{AddressBook, Member, Quorum, Topology, Versioned};
 use crate::config::{ClusterConfig, NODES_MAX, NodeConfig, Secret};
-use crate::ring::{HashRing, Layout, NodeId, NodeNumber, RingNode};
+use crate::ring::{Layout, NodeId, NodeNumber, RingNode, cached_ring};
 
 /// The cluster in one epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
@@ -332,7 +332,7 @@ impl ClusterState {
         }
         Topology {
             epoch: self.switched_at,
-            ring: HashRing::of(&self.layout()),
+            ring: cached_ring(self.layout()),
             quorum: Quorum { replicas, write, read: read_quorum.unwrap_or(config.read_quorum).min(replicas) },
             numbers: self.members.iter().map(MemberState::number).collect(),
             members: Versioned::new(self.members.iter().map(member).collect()),

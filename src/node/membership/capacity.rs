@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::node::Memory;
 use crate::replica::Replica;
-use crate::ring::{HashRing, NodeNumber, Slot};
+use crate::ring::{NodeNumber, Slot, cached_ring};
 use crate::topology::ClusterState;
 use crate::vec_map::VecMap;
 
@@ -13,7 +13,7 @@ pub(super) type Forecast = BTreeMap<NodeNumber, u64>;
 
 /// This node's forecast for the change that `next` would begin.
 pub(super) fn forecast(replica: &Replica, next: &ClusterState) -> Forecast {
-    let (topology, after) = (&*replica.topology, HashRing::of(&next.switched(0).layout()));
+    let (topology, after) = (&*replica.topology, cached_ring(next.switched(0).layout()));
     let is_asked = |node: &&NodeNumber| next.member(**node).is_some_and(|member| member.process.is_some());
     let mut forecast = Forecast::new();
     for slot in Slot::all().filter(|&slot| topology.replicas(slot).contains(replica.number)) {
