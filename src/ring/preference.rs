@@ -40,6 +40,7 @@ impl<'ring> PreferenceList<'ring> {
 impl Deref for PreferenceList<'_> {
     type Target = [NodeNumber];
 
+    #[inline]
     fn deref(&self) -> &[NodeNumber] {
         self.0
     }

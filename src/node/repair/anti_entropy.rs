@@ -304,7 +304,7 @@ impl AntiEntropy {
     async fn gc_tombstones(&mut self) {
         let now = self.now();
         let mut proven = self.tombstone_gc.advance(now);
-        let has_tombstones = |&slot: &Slot| self.replica.store.record_count(slot) > self.replica.store.live_keys(slot);
+        let has_tombstones = |&slot: &Slot| self.replica.store.tombstones_and_records(slot).0 > 0;
         if self.comparisons.iter().any(|other| other.has_log)
             && proven.iter().any(has_tombstones)
             && !is_on(Mutation::ProofIgnoresDisk)

@@ -47,6 +47,8 @@ use crate::time::UnixMs;
 const IN_FLIGHT_TIMEOUTS: u64 = 12;
 /// A slot is scanned at most so many times per grace period.
 const CHECKS_PER_GRACE: u64 = 8;
+/// In place of a moment of agreement, for a slot that this node shares with no peer.
+const NOT_SHARED: u64 = u64::MAX;
 
 /// How long a message may be in flight, in milliseconds.
 pub(in crate::node) fn in_flight_ms(config: &ClusterConfig) -> u64 {
@@ -124,7 +126,10 @@ impl TombstoneGc {
     /// Counts the agreements so far. Returns the slots with a complete proof in which a grace period may be over.
     pub(super) fn advance(&mut self, (moment, now): (u64, UnixMs)) -> Vec<Slot> {
         let mut proven = Vec::new();
-        for (slot, agreed_at) in self.agreed_by_all() {
+        for (slot, agreed_at) in Slot::all().zip(self.agreed_by_all()) {
+            if agreed_at == NOT_SHARED {
+                continue;
+            }
             let progress = &mut self.progress[slot.as_usize()];
             if progress.rounds < self.rounds_needed && agreed_at >= progress.counts_from && agreed_at > 0 {
                 progress.rounds += 1;
@@ -159,16 +164,16 @@ impl TombstoneGc {
         progress.restart(moment, now);
     }
 
-    /// The slots shared with peers, each with a moment since which every other replica has agreed.
-    fn agreed_by_all(&self) -> Vec<(Slot, u64)> {
-        let mut by_slot = vec![u64::MAX; SLOT_COUNT.into()];
+    /// For each slot a moment since which every other replica has agreed, or [`NOT_SHARED`].
+    fn agreed_by_all(&self) -> Vec<u64> {
+        let mut by_slot = vec![NOT_SHARED; SLOT_COUNT.into()];
         for PeerSlots { slots, agreed_at } in &self.peers {
             for (slot, agreed_at) in slots.iter().zip(agreed_at) {
                 let earliest = &mut by_slot[slot.as_usize()];
                 *earliest = (*earliest).min(*agreed_at);
             }
         }
-        Slot::all().zip(by_slot).filter(|(_, agreed_at)| *agreed_at < u64::MAX).collect()
+        by_slot
     }
 }
 

@@ -37,6 +37,7 @@ impl Replica {
     }
 
     /// The digest of one slot; one that is still syncing has none.
+    #[inline]
     fn digest(&self, slot: Slot, kind: DigestKind, now: UnixMs) -> Digest {
         if self.syncing.contains(slot) {
             return Digest::SYNCING;

@@ -105,6 +105,7 @@ impl SyncingSlots {
     }
 
     /// How many slots are still syncing.
+    #[inline]
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Acquire)
     }

@@ -56,7 +56,12 @@ pub struct RecordPage {
 impl LocalKvStore {
     /// The digest of a slot at `now`. Expired records are turned into tombstones first.
     #[must_use]
+    #[inline]
     pub fn digest(&self, slot: Slot, kind: DigestKind, now: UnixMs) -> SlotDigest {
+        if self.is_unused(slot) { SlotDigest { sum: 0, is_busy: false } } else { self.digest_of_used(slot, kind, now) }
+    }
+
+    fn digest_of_used(&self, slot: Slot, kind: DigestKind, now: UnixMs) -> SlotDigest {
         {
             let table = self.slots[slot.as_usize()].lock();
             if table.pending.is_empty() && !table.stats.may_have_expired(now) {

@@ -25,6 +25,13 @@ impl MaxHlcs {
 }
 
 impl LocalKvStore {
+    /// Whether a slot has had no record since the start or since a flush emptied it, and has no pending writes. It takes no
+    /// lock, so it may miss a write that is under way.
+    #[inline]
+    pub(in crate::store) fn is_unused(&self, slot: Slot) -> bool {
+        self.max_hlcs.of(slot).is_reset() && !self.dirty.contains(slot)
+    }
+
     /// The time of the newest write that no flush has dropped; 0 if there is none. It takes no lock, so it may miss
     /// writes that are under way.
     pub(crate) fn newest_hlc(&self) -> Hlc {
@@ -52,6 +59,7 @@ impl MaxHlc {
     }
 
     /// Whether no record has been noted since the start or the last reset.
+    #[inline]
     pub(super) fn is_reset(&self) -> bool {
         self.0.load(Ordering::Relaxed) == 0
     }

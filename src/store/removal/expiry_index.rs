@@ -119,6 +119,6 @@ impl LocalKvStore {
     }
 
     fn may_have_expired(&self, slot: Slot, now: UnixMs) -> bool {
-        self.slots[slot.as_usize()].lock().stats.may_have_expired(now)
+        !self.is_unused(slot) && self.slots[slot.as_usize()].lock().stats.may_have_expired(now)
     }
 }

@@ -86,6 +86,9 @@ impl LocalKvStore {
 
     /// How many tombstones a slot has, and how many records in all.
     pub(crate) fn tombstones_and_records(&self, slot: Slot) -> (usize, usize) {
+        if self.is_unused(slot) {
+            return (0, 0);
+        }
         let table = self.slots[slot.as_usize()].lock();
         (table.records.len() - table.stats.live as usize, table.records.len())
     }

@@ -30,6 +30,12 @@ impl DirtySlots {
         word.fetch_and(!bit, Ordering::Relaxed);
     }
 
+    #[inline]
+    pub(in crate::store) fn contains(&self, slot: Slot) -> bool {
+        let (word, bit) = self.word_and_bit(slot);
+        word.load(Ordering::Relaxed) & bit != 0
+    }
+
     /// The slots that are dirty when the iteration reaches them.
     pub(in crate::store) fn iter(&self) -> impl Iterator<Item = Slot> {
         (0_u16..).zip(&self.words).flat_map(|(index, word)| {
@@ -42,6 +48,7 @@ impl DirtySlots {
         })
     }
 
+    #[inline]
     fn word_and_bit(&self, slot: Slot) -> (&AtomicU64, u64) {
         (&self.words[slot.as_usize() / 64], 1 << (slot.as_usize() % 64))
     }
