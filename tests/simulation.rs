@@ -60,6 +60,10 @@ use tracing_subscriber::prelude::*;
 
 use runner::SeedResult;
 
+/// The allocator of the product, with which seeds take less time.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Seeds of an ordinary test run.
 const SEEDS: u64 = 400;
 /// The themes of shared keys get one further seed for so many of these.
