@@ -80,6 +80,7 @@ pub use messages::server::{
     BarrierRequest, ClientsRequest, FollowRequest, QueueEntry, ScriptRequest, ServerRequest, TrackingRequest,
     WaitQueueRequest,
 };
+pub(crate) use messages::slot_overview::{SlotContent, SlotOverview};
 pub use messages::transaction_request::{Intent, Question, TransactionRequest, TransactionWrite};
 pub use messages::update_request::{OmittedValues, UpdateRequest};
 pub use messages::update_result::{ChangedSlots, Reason, UpdateResult};

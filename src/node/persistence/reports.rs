@@ -8,7 +8,8 @@ use crate::disk::Health;
 use crate::mutation::{Mutation, is_on};
 use crate::node::Node;
 use crate::peer::{
-    DiskReport, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest,
+    DiskReport, DiskRequest, LinkState, LogState, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, SlotContent,
+    SlotOverview,
 };
 use crate::replica::listed;
 use crate::ring::{NodeNumber, Slot};
@@ -163,6 +164,7 @@ pub(in crate::node) fn serve(local: &Node, from: NodeNumber, request: DiskReques
         DiskRequest::Keys { slot, from: position, since, merged } => {
             held_keys(local, from, (slot, position), (since, merged), now)
         }
+        DiskRequest::Slots => SlotOverview::new(|slot| slot_content(local, from, slot)).into_reply(),
         DiskRequest::Report | DiskRequest::Sync => {
             let report = report(local, from);
             if let Some(disk) = local.persistence.disk().filter(|_| request == DiskRequest::Sync) {
@@ -187,6 +189,18 @@ fn report(local: &Node, to: NodeNumber) -> DiskReport {
     match replica.syncing.count() {
         0 => DiskReport { log, current, durable, yours, is_full: local.memory.is_full(), cluster_id },
         _ => DiskReport { log, yours, cluster_id, ..DiskReport::default() },
+    }
+}
+
+/// What [`held_keys`] would show.
+fn slot_content(local: &Node, to: NodeNumber, slot: Slot) -> SlotContent {
+    let replica = &local.replica;
+    match replica.syncing.contains(slot) {
+        true if !replica.syncing.is_loaded() => SlotContent::Syncing,
+        true if !local.persistence.is_directory_checked_with(to) => SlotContent::Withheld,
+        _ if replica.store.record_count(slot) > 0 => SlotContent::Records,
+        true => SlotContent::Syncing,
+        false => SlotContent::Empty,
     }
 }
 

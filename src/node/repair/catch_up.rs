@@ -1,8 +1,10 @@
 //! Catch-up after a start: fetches what the other replicas hold until every slot is in sync.
 //!
-//! A plain rule (`is_in_sync`) decides which slots are in sync; this task gathers what the rule needs. It compares
-//! lists of versions slot by slot, a few slots at a time, and fetches only what is missing or older here (`fetch/mod.rs`).
+//! A plain rule (`is_in_sync`) decides which slots are in sync; this task gathers what the rule needs. It asks a replica
+//! which slots have records, compares their lists of versions, a few slots at a time, and fetches only what is missing or older
+//! here (`fetch/mod.rs`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::fetch::{FetchResult, Fetcher, Purpose};
 use crate::node::{LogReports, Node};
-use crate::peer::{LinkState, NodeCommunicator, PeerMessage, PeerRequest};
+use crate::peer::{LinkState, NodeCommunicator, PeerMessage, PeerRequest, SlotContent};
 use crate::replica::{Replica, SourceState, SyncingSpan, is_in_sync};
 use crate::ring::{NodeNumber, SLOT_COUNT, Slot};
 use crate::version::Incarnation;
@@ -75,6 +77,9 @@ struct CatchUpState {
     peers: Arc<dyn NodeCommunicator>,
     /// By slot, then in the order of its replicas.
     sources: Vec<SourceState>,
+    /// For each node that was asked, the slots that may still be needed from it. So a round in which this node only waits
+    /// for another one visits no slots.
+    open_slots: BTreeMap<NodeNumber, Vec<Slot>>,
     /// The number of the current round.
     round: u32,
     /// The members that are not waited for: an operator has declared them dead, or they hold nothing of this cluster.
@@ -91,6 +96,7 @@ impl CatchUpState {
         let replicas = replica.topology.ring.replicas();
         Self {
             sources: vec![SourceState::Unfetched; usize::from(SLOT_COUNT) * replicas],
+            open_slots: BTreeMap::new(),
             round: 0,
             lost: Vec::new(),
             progress_at: Instant::now(),
@@ -141,6 +147,7 @@ impl CatchUpState {
         if (LogReports { node: &self.local, peers: &*self.peers }).check_directory().await {
             // What was merged so far may have been dropped as well.
             self.sources.fill(SourceState::Unfetched);
+            self.open_slots.clear();
             self.fetcher.list_everything();
         }
         let (mut changed, replica) = (false, Arc::clone(&self.replica));
@@ -157,19 +164,37 @@ impl CatchUpState {
             {
                 continue;
             }
-            let wanted: Vec<Slot> = self
-                .replica
-                .syncing
-                .iter()
-                .filter(|&slot| topology.replicas(slot).contains(node))
-                .filter(|&slot| self.is_worth_asking(slot, node))
-                .collect();
-            let mut rest = wanted.as_slice();
-            while !rest.is_empty() {
-                let (slots, later) = rest.split_at(self.fetcher.slots_at_once().min(rest.len()));
-                changed |= self.fetch_slots(node, slots).await;
-                rest = later;
+            changed |= self.fetch_from(node).await;
+        }
+        changed
+    }
+
+    /// Merges what is still needed from `node`. Returns whether anything new was learned.
+    async fn fetch_from(&mut self, node: NodeNumber) -> bool {
+        let mut open = self.open_slots.remove(&node).unwrap_or_else(|| self.replica.shared_with(node).to_vec());
+        open.retain(|&slot| self.replica.syncing.contains(slot) && *self.source(slot, node) != SourceState::Merged);
+        let wanted: Vec<Slot> = open.iter().copied().filter(|&slot| self.is_worth_asking(slot, node)).collect();
+        self.open_slots.insert(node, open);
+        if wanted.is_empty() {
+            return false;
+        }
+        let Some((overview, incarnation)) = self.fetcher.fetch_overview(node).await else { return false };
+        let now = Instant::now();
+        let mut changed = false;
+        let mut to_list = Vec::new();
+        for slot in wanted {
+            match overview.content_of(slot) {
+                SlotContent::Empty => changed |= self.record(slot, node, FetchResult::Merged(0), now),
+                SlotContent::Syncing => changed |= self.record(slot, node, FetchResult::Syncing(incarnation), now),
+                SlotContent::Withheld => {}
+                SlotContent::Records => to_list.push(slot),
             }
+        }
+        let mut rest = to_list.as_slice();
+        while !rest.is_empty() {
+            let (slots, later) = rest.split_at(self.fetcher.slots_at_once().min(rest.len()));
+            changed |= self.fetch_slots(node, slots).await;
+            rest = later;
         }
         changed
     }
@@ -195,19 +220,24 @@ impl CatchUpState {
         };
         let wanted: Vec<_> = slots.iter().map(merged).collect();
         for (&slot, result) in slots.iter().zip(self.fetcher.fetch_slots(node, &wanted).await) {
-            let source = match result {
-                FetchResult::Merged(_) => SourceState::Merged,
-                FetchResult::Syncing(incarnation) => self.still_syncing(slot, node, incarnation),
-                FetchResult::Failed => continue,
-            };
-            let before = std::mem::replace(self.source(slot, node), source);
-            self.check_in_sync(slot);
-            if before == SourceState::Unfetched {
-                self.progress_at = Instant::now();
-            }
-            changed |= std::mem::discriminant(&before) != std::mem::discriminant(&source);
+            changed |= self.record(slot, node, result, Instant::now());
         }
         changed
+    }
+
+    /// Notes what `node` has shown of `slot`. Returns whether that is new.
+    fn record(&mut self, slot: Slot, node: NodeNumber, result: FetchResult, now: Instant) -> bool {
+        let source = match result {
+            FetchResult::Merged(_) => SourceState::Merged,
+            FetchResult::Syncing(incarnation) => self.still_syncing(slot, node, incarnation),
+            FetchResult::Failed => return false,
+        };
+        let before = std::mem::replace(self.source(slot, node), source);
+        self.check_in_sync(slot);
+        if before == SourceState::Unfetched {
+            self.progress_at = now;
+        }
+        std::mem::discriminant(&before) != std::mem::discriminant(&source)
     }
 
     /// Marks `slot` as in sync if enough is known.

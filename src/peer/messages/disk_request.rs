@@ -12,6 +12,7 @@ use crate::version::{Hlc, Incarnation, LogPosition};
 const NAME: &[u8] = b"RDISK";
 const REPORT: &[u8] = b"REPORT";
 const SYNC: &[u8] = b"SYNC";
+const SLOTS: &[u8] = b"SLOTS";
 const KEYS: &[u8] = b"KEYS";
 /// The first element of a [`DiskReport`].
 pub(super) const DISK: &[u8] = b"DISK";
@@ -23,6 +24,8 @@ pub enum DiskRequest {
     Report,
     /// The same, and the receiver begins to sync its log. It replies at once: `RDISK SYNC`.
     Sync,
+    /// A node that catches up asks which slots have anything to list: `RDISK SLOTS`. `slot_overview.rs` has the reply.
+    Slots,
     /// A node that catches up lists a slot as by `RKEYS`, but a receiver that is syncing shows what it holds, too:
     /// `RDISK KEYS slot position since merged`. The reply is [`PeerReply::Held`](crate::peer::PeerReply::Held), or `+SYNCING`
     /// if the receiver is syncing and has nothing to show.
@@ -43,6 +46,7 @@ impl DiskRequest {
         match self {
             Self::Report => encode(&[NAME, REPORT], &[], out),
             Self::Sync => encode(&[NAME, SYNC], &[], out),
+            Self::Slots => encode(&[NAME, SLOTS], &[], out),
             Self::Keys { slot, from, since, merged } => {
                 encode(&[NAME, KEYS], &[slot.number().into(), from.into(), since.0, merged.get()], out);
             }
@@ -54,6 +58,7 @@ impl DiskRequest {
         match *args {
             [REPORT] => Ok(Self::Report),
             [SYNC] => Ok(Self::Sync),
+            [SLOTS] => Ok(Self::Slots),
             [KEYS, slot, from, since, merged] => Ok(Self::Keys {
                 slot: parse_slot(slot)?,
                 from: parse_position(from)?,

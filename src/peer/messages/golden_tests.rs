@@ -548,6 +548,7 @@ fn disk_requests() -> Vec<(&'static str, PeerRequest<'static>)> {
         ("keys", PeerRequest::Disk(keys)),
         ("read-held", PeerRequest::ReadHeld { key: b"k" }),
         ("evict", PeerRequest::Evict { horizon: Version::default() }),
+        ("slots", PeerRequest::Disk(DiskRequest::Slots)),
     ]
 }
 

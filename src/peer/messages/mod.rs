@@ -19,6 +19,7 @@ pub(super) mod reply_reader;
 pub(super) mod request;
 pub(super) mod scan;
 pub(super) mod server;
+pub(super) mod slot_overview;
 pub(super) mod transaction_request;
 pub(super) mod update_request;
 pub(super) mod update_result;

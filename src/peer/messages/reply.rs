@@ -99,7 +99,7 @@ pub enum PeerReply {
     /// A number: live keys to RCOUNT, subscribers to RPUBLISH, the hybrid clock's bits to RCLOCK, the wall clock's
     /// milliseconds to RBEAT, awaited results to RSTOP. From 2^63 on it is negative on the wire.
     Integer(u64),
-    /// Text: a bulk string. To RMEMBER, and to INFO, which the dashboard sends over the links.
+    /// Text: a bulk string. To RMEMBER, to RDISK SLOTS, and to INFO, which the dashboard sends over the links.
     Text(Bytes),
     /// Any other error, with its whole text. The receiver did not serve the request and changed nothing.
     Refused(String),

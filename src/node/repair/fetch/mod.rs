@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep_until};
 use super::rate_limiter::RateLimiter;
 use crate::node::Node;
 use crate::peer::{
-    DiskRequest, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse,
-    TransactionRequest,
+    DiskRequest, Intent, ListedRecord, NodeCommunicator, PeerMessage, PeerReply, PeerRequest, PeerResponse, Release,
+    SlotContent, SlotOverview, TransactionRequest,
 };
 use crate::replica::Replica;
 use crate::ring::{NodeNumber, Slot};
@@ -126,6 +126,22 @@ impl Fetcher {
             true => PeerRequest::Disk(DiskRequest::Keys { slot, from, since, merged }),
             false => PeerRequest::Keys { slot, from },
         }
+    }
+
+    /// Which slots `node` has records of, and which of its processes says so; `None` if it does not reply. Its promises and
+    /// intents are taken over as by [`Self::fetch_slots`], since a slot without records may have both.
+    pub(super) async fn fetch_overview(&self, node: NodeNumber) -> Option<(SlotOverview, Incarnation)> {
+        if !self.replica.peer_has(node, Release::Fourth) {
+            return Some((SlotOverview::new(|_| SlotContent::Records), self.peers.incarnation(node)));
+        }
+        let mut batch = PeerMessage::new();
+        batch.push(&PeerRequest::Disk(DiskRequest::Slots));
+        batch.push(&PeerRequest::MaxPromise);
+        let PeerResponse { incarnation, mut replies, .. } = self.peers.exchange(node, batch).await;
+        let PeerReply::Integer(clock) = replies.pop()? else { return None };
+        let overview = SlotOverview::from_reply(replies.pop()?)?;
+        self.replica.restore_promises(Hlc(clock), self.replica.wall.now());
+        self.fetch_intents(node).await.then_some((overview, incarnation))
     }
 
     /// Merges what `node` holds of `slots`. With each comes the incarnation of an earlier [`FetchResult::Syncing`], or 0.
