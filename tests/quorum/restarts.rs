@@ -166,6 +166,8 @@ async fn a_node_that_cannot_take_what_the_others_hold_does_not_count() {
 #[tokio::test(start_paused = true)]
 async fn the_sync_timeout_does_not_run_while_records_are_fetched() {
     let cluster = Setup::new(3, (3, 2, 2)).with(|config| config.sync_timeout_ms = 3_000).start().await;
+    let writes = (0..3_000).map(|number| write(&format!("k{number}"), Some("v"))).collect();
+    assert!(cluster.batch(0, writes).await.iter().all(ClientReply::is_done));
     cluster.isolate(0);
     cluster.until_unlinked(0).await;
     assert!(cluster.set(1, "k", "v").await.is_done());
@@ -176,11 +178,28 @@ async fn the_sync_timeout_does_not_run_while_records_are_fetched() {
     }
     cluster.network.cut(index(1), index(2));
     cluster.start(1);
-    cluster.sleep_ms(27_000).await;
+    cluster.sleep_ms(12_000).await;
     assert!(cluster.is_syncing(1));
 
     cluster.network.heal_all();
     cluster.until_in_sync().await;
 
     assert_eq!(cluster.value_at(1, "k").as_deref(), Some("v"));
+}
+
+/// A node of the release before gives no overview of its slots.
+#[tokio::test(start_paused = true)]
+async fn a_catch_up_lists_empty_slots_only_at_the_release_before() {
+    for old_nodes in [&[][..], &[0, 1]] {
+        let cluster = three().without_anti_entropy().old_release(old_nodes).start().await;
+        assert!(cluster.set(0, "kept", "v").await.is_done());
+        assert!(cluster.delete(0, "deleted").await.is_done());
+        cluster.delay(2, &[0, 1], 10);
+        let began = Instant::now();
+        cluster.start(2);
+        cluster.wait_until("it has caught up", |cluster| !cluster.is_syncing(2)).await;
+
+        assert_eq!(began.elapsed() < Duration::from_secs(1), old_nodes.is_empty(), "{:?}", began.elapsed());
+        assert!(["kept", "deleted"].iter().all(|key| cluster.version_at(2, key).is_some()));
+    }
 }

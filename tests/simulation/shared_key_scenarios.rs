@@ -1,7 +1,6 @@
 //! Fixed scenarios for the rules by which plain requests, updates and transactions share keys.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use ringkv::mutation::Mutation;
 use ringkv::peer::{PeerRequest, TransactionRequest};
@@ -27,18 +26,12 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     }
 }
 
-fn delay(cluster: &TestCluster, from: usize, to: &[usize], millis: u64) {
-    for &to in to {
-        cluster.network.set_delay(index(from), index(to), Duration::from_millis(millis));
-    }
-}
-
 /// Node 0 has read `stop`, and its write of `count` is slow, when `stop` is set. Whoever has set it or read it reads `count`.
 #[tokio::test(start_paused = true)]
 async fn a_write_is_neither_acknowledged_nor_read_before_the_transaction_that_it_follows() {
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     let (stop, count) = (cluster.key_on(&[1, 2, 0]), cluster.key_on(&[2, 1, 0]));
-    delay(&cluster, 0, &[1, 2], 15);
+    cluster.delay(0, &[1, 2], 15);
     let transaction = read_and_write(2, "1", &format!("{stop} {count}!"));
     let set = async {
         cluster.sleep_ms(18).await;
@@ -62,7 +55,7 @@ async fn a_slow_transaction_shows_no_later_write_without_an_earlier_one() {
     // Else node 1 would leave the settling to node 0.
     cluster.network.cut(index(1), index(0));
     cluster.wait_until("the link is down", |_| !cluster.is_linked(1, 0) && !cluster.is_linked(0, 1)).await;
-    delay(&cluster, 0, &[3, 4, 5], 90);
+    cluster.delay(0, &[3, 4, 5], 90);
     let transaction = read_and_write(2, "-", &format!("{near} {far}"));
     let (found, ()) = tokio::join!(cluster.call(0, &transaction), async {
         cluster.sleep_ms(20).await;
@@ -83,8 +76,8 @@ async fn a_slow_transaction_shows_no_later_write_without_an_earlier_one() {
 async fn a_write_that_an_update_has_adopted_is_acknowledged() {
     let cluster = Setup::new(3, (3, 2, 1)).with_two_rounds().start().await;
     let key = cluster.key_on(&[1, 2, 0]);
-    delay(&cluster, 0, &[1, 2], 20);
-    delay(&cluster, 2, &[1], 40);
+    cluster.delay(0, &[1, 2], 20);
+    cluster.delay(2, &[1], 40);
     let (set, appended) = tokio::join!(cluster.set(0, &key, "v"), async {
         cluster.sleep_ms(5).await;
         assert_eq!(cluster.get(0, &key).await, ClientReply::value("v"));
@@ -100,9 +93,9 @@ async fn a_write_that_an_update_has_adopted_is_acknowledged() {
 async fn a_write_that_is_repeated_is_not_adopted_as_well() {
     let cluster = Setup::new(4, (3, 2, 1)).with_two_rounds().start().await;
     let key = cluster.key_on(&[1, 2, 0]);
-    delay(&cluster, 3, &[1, 2], 10);
-    delay(&cluster, 0, &[1], 70);
-    delay(&cluster, 2, &[1], 80);
+    cluster.delay(3, &[1, 2], 10);
+    cluster.delay(0, &[1], 70);
+    cluster.delay(2, &[1], 80);
     let (set, appended) = tokio::join!(cluster.set(3, &key, "v"), async {
         cluster.sleep_ms(3).await;
         assert_eq!(cluster.get(0, &key).await, ClientReply::value("v"));
@@ -118,9 +111,9 @@ async fn a_slow_write_that_was_adopted_and_overwritten_is_not_repeated() {
     let cluster = Setup::new(4, (3, 2, 1)).with_two_rounds().start().await;
     let key = cluster.key_on(&[1, 2, 0]);
     let append = format!("APPEND {key} x");
-    delay(&cluster, 3, &[1, 2], 50);
-    delay(&cluster, 0, &[1], 10);
-    delay(&cluster, 2, &[1], 20);
+    cluster.delay(3, &[1, 2], 50);
+    cluster.delay(0, &[1], 10);
+    cluster.delay(2, &[1], 20);
     let appended = async {
         cluster.sleep_ms(3).await;
         assert_eq!(cluster.get(0, &key).await, ClientReply::value("slow"));
@@ -141,7 +134,7 @@ async fn a_slow_write_that_was_adopted_and_overwritten_is_not_repeated() {
 async fn a_group_that_was_computed_on_an_old_copy_is_computed_again() {
     let cluster = Setup::new(3, (3, 2, 1)).with_two_rounds().start().await;
     let counter = cluster.key_on(&[0, 1, 2]);
-    delay(&cluster, 1, &[0], 50);
+    cluster.delay(1, &[0], 50);
     assert!(cluster.set(1, &counter, "7").await.is_done());
     let jobs = ["a", "b"].map(|job| script(ENQUEUE, &counter, job));
     assert_eq!(cluster.update_at_once(0, jobs.into()).await, [":8", ":9"]);

@@ -23,12 +23,6 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
     }
 }
 
-fn next_version(cluster: &TestCluster, node: usize) -> Version {
-    let node = cluster.node(node);
-    let replica = node.replica();
-    Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation())
-}
-
 /// Gives one replica a record, and the others nothing.
 fn store(cluster: &TestCluster, node: usize, key: &str, value: Option<&[u8]>, version: Version) {
     let (node, record) = (cluster.node(node), Record::new(key.as_bytes(), value.map(NewValue::Copied), None));
@@ -55,7 +49,7 @@ fn is_forgotten(cluster: &TestCluster, key: &str) -> bool {
 async fn a_replica_that_has_missed_the_delete_gets_it_before_the_tombstone_goes() {
     let cluster = Setup::new(3, (3, 2, 2)).without_anti_entropy().start().await;
     let key = cluster.key_on(&[0, 1, 2]);
-    let [old, deleted] = [(); 2].map(|()| next_version(&cluster, 0));
+    let [old, deleted] = [(); 2].map(|()| cluster.next_version(0));
     store(&cluster, 0, &key, None, deleted);
     store(&cluster, 1, &key, None, deleted);
     store(&cluster, 2, &key, Some(b"old"), old);
@@ -91,7 +85,7 @@ async fn a_fetch_in_flight_does_not_bring_the_value_back() {
     let tag = cluster.key_on(&[2, 1, 0]);
     let keys: Vec<_> = (10..70).map(|number| format!("{{{tag}}}{number}")).collect();
     for key in &keys {
-        let version = next_version(&cluster, 2);
+        let version = cluster.next_version(2);
         for node in [1, 2] {
             store(&cluster, node, key, Some(b"old"), version);
         }
@@ -100,7 +94,7 @@ async fn a_fetch_in_flight_does_not_bring_the_value_back() {
     start_repairs(&cluster, 0, 300);
     start_repairs(&cluster, 2, 50);
     for key in &keys {
-        let version = next_version(&cluster, 2);
+        let version = cluster.next_version(2);
         let record = Record::new(key.as_bytes(), None, None);
         cluster.indices().for_each(|node| cluster.deliver(2, node, PeerRequest::Copy { record, version }));
         commit_stamps(&cluster, 2).await;
@@ -118,7 +112,7 @@ async fn a_fetch_in_flight_does_not_bring_the_value_back() {
 async fn late_messages_of_an_older_update_bring_nothing_back() {
     let cluster = Setup::new(3, (3, 2, 2)).start().await;
     assert!(cluster.set(0, "k", "old").await.is_done());
-    let (base, ballot) = (cluster.version_at(0, "k").unwrap(), next_version(&cluster, 0));
+    let (base, ballot) = (cluster.version_at(0, "k").unwrap(), cluster.next_version(0));
     assert!(cluster.delete(0, "k").await.is_done());
     cluster.wait_until("the tombstone has gone", |cluster| is_forgotten(cluster, "k")).await;
 

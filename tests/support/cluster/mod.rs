@@ -378,6 +378,20 @@ impl TestCluster {
         .await;
     }
 
+    /// From now on the messages of `from` to these nodes take so long.
+    pub(crate) fn delay(&self, from: usize, to: &[usize], millis: u64) {
+        for &to in to {
+            self.network.set_delay(index(from), index(to), Duration::from_millis(millis));
+        }
+    }
+
+    /// A version that `node` could stamp now.
+    pub(crate) fn next_version(&self, node: usize) -> Version {
+        let node = self.node(node);
+        let replica = node.replica();
+        Version::new(replica.clock.tick(replica.wall.now()), replica.number, replica.incarnation())
+    }
+
     /// Cuts `node` off from all others.
     pub(crate) fn isolate(&self, node: usize) {
         self.indices().filter(|&other| other != node).for_each(|other| self.network.cut(index(node), index(other)));
