@@ -162,14 +162,15 @@ async fn at_the_bound_hints_are_dropped_and_counted() {
 /// Tombstone GC relies on this.
 #[tokio::test(start_paused = true)]
 async fn a_hint_is_never_sent_at_the_end_of_its_life() {
-    // The link may take a second to come up again.
-    for (away_ms, arrives) in [(3500, true), (5000, false)] {
-        let cluster = without_node_2(three().with(|config| config.hint_ttl_ms = 5000)).await;
+    for (away_ms, arrives) in [(700, true), (1000, false)] {
+        let cluster = without_node_2(three().with(|config| config.hint_ttl_ms = 1000)).await;
         assert!(cluster.set(0, "k", "v").await.is_done());
         assert_eq!(cluster.hints(0, 2).count, 1);
         cluster.sleep_ms(away_ms).await;
         assert_eq!(cluster.hints(0, 2).oldest_age_ms, away_ms);
 
+        // Without the backoff, the link is up within one `request_timeout`, which a lost attempt may still take.
+        cluster.node(0).coordinator.peers.dial_now(index(2));
         heal(&cluster).await;
         cluster.until_hints_delivered(2).await;
 
