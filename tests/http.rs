@@ -164,6 +164,9 @@ fn a_lost_quorum_shows_everywhere() {
     assert_eq!(http.kv("set", write).0, 200);
     assert_metrics(&[
         "ringkv_ready 1",
+        r#"ringkv_slow{cause="disk"} 0"#,
+        r#"ringkv_delay_seconds{cause="disk"} 0"#,
+        r#"ringkv_peer_slow{peer="node-2"} 0"#,
         r#"redis_db_keys{db="db0"} 1"#,
         r#"redis_commands_total{cmd="set"} 1"#,
         r#"redis_commands_latencies_usec_bucket{cmd="set",le="+Inf"} 1"#,

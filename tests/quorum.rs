@@ -48,6 +48,8 @@ mod restarts;
 mod rolling_restarts;
 #[path = "quorum/scans.rs"]
 mod scans;
+#[path = "quorum/slow_nodes.rs"]
+mod slow_nodes;
 mod support;
 #[path = "quorum/tombstones.rs"]
 mod tombstones;

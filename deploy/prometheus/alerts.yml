@@ -24,7 +24,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is not ready"
-          description: "/health/ready says whether it is catching up or reaches too few nodes."
+          description: "/health/ready says whether it is catching up, is very slow, or reaches too few nodes."
 
       - alert: RingkvQuorumFailures
         expr: sum without (outcome) (rate(ringkv_quorum_failures_total[1m])) > 0
@@ -41,6 +41,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}"
           description: "If both nodes run, their logs say why the link fails."
+
+      - alert: RingkvNodeSlow
+        expr: ringkv_slow == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is slow because of its {{ $labels.cause }}"
+          description: "Its own clients wait, and all do if another node fails. INFO ring shows its delays."
 
       - alert: RingkvReplicasLag
         expr: ringkv_peer_lag_seconds > 600 and ringkv_peer_up == 1

@@ -61,6 +61,8 @@ pub(crate) struct NodeReport {
     pub(crate) clock: ReportedClock,
     /// What is wrong with its disk, if that keeps it from counting for writes.
     pub(crate) disk_trouble: Option<String>,
+    /// Why it is slow, if it is.
+    pub(crate) slow_cause: Option<String>,
     /// Whether it has found damaged files at its start.
     pub(crate) has_found_damage: bool,
     /// Whether it is at its `maxmemory` and cannot evict.
@@ -108,6 +110,8 @@ pub(crate) struct PeerView {
     pub(crate) address: String,
     pub(crate) tls_port: Option<u16>,
     pub(crate) state: NodeState,
+    /// Why it is slow, if it is.
+    pub(crate) slow_cause: Option<String>,
     /// How far its clock is ahead of the other one's.
     pub(crate) clock_offset_ms: Option<i64>,
     pub(crate) convergence: Convergence,
@@ -152,6 +156,7 @@ impl NodeReport {
             clock: ReportedClock::of(&fields),
             disk_trouble: (number(&fields, "disk_unwell") == Some(1))
                 .then(|| sanitize(fields.get("disk_error").unwrap_or(&"too slow"))),
+            slow_cause: fields.get("slow_cause").map(|word| sanitize(word)).filter(|word| word != "none"),
             has_found_damage: number::<u64>(&fields, "disk_damage_found").is_some_and(|count| count > 0),
             is_full: number(&fields, "maxmemory_reached") == Some(1),
             maxmemory_policy: fields.get("maxmemory_policy").map(|name| sanitize(name)),
@@ -222,6 +227,7 @@ impl PeerView {
             address: address(about),
             tls_port: number(about, "tls_port"),
             state: state(about.get("health").or(about.get("state")).copied().unwrap_or_default()),
+            slow_cause: about.get("slow").map(|word| sanitize(word)),
             clock_offset_ms: number(about, "clock_offset_ms"),
             convergence: Convergence {
                 slots_differing: number(more, "slots_differing"),
@@ -310,6 +316,7 @@ pub(crate) mod tests {
         assert_eq!((report.replication_factor, report.write_quorum, report.read_quorum), (3, 2, 1));
         let expected = PeerView {
             tls_port: None,
+            slow_cause: None,
             address: "h:7002".to_owned(),
             state: NodeState::Suspect,
             clock_offset_ms: Some(20),

@@ -31,7 +31,7 @@ pub(crate) struct Assessment {
     /// N, W and R.
     pub(crate) quorum: (u16, u16, u16),
     pub(crate) rows: Vec<Row>,
-    /// Problems that do not affect clients but should be fixed.
+    /// Problems that fail no request but should be fixed.
     pub(crate) warnings: Vec<String>,
     pub(crate) verdict: Verdict,
 }
@@ -125,6 +125,7 @@ pub(crate) fn assess(survey: &Survey) -> Option<Assessment> {
         .map(|report| format!("{} {UNSUPPORTED_RELEASE}", report.id));
     let warnings = clock_warnings
         .chain(release_warnings)
+        .chain(rows.iter().filter_map(|row| slow_warning(&reports, row)))
         .chain(policy_warning(&reports))
         .chain(damage_warning(&reports))
         .collect();
@@ -198,6 +199,15 @@ fn clock_warning(report: &NodeReport) -> Option<String> {
             apart(ms)
         )),
     }
+}
+
+/// A slow node may not have replied here in time, but it has told the others.
+fn slow_warning(reports: &[&NodeReport], Row { id, .. }: &Row) -> Option<String> {
+    let cause = match reports.iter().find(|report| report.id == *id) {
+        Some(own) => own.slow_cause.as_ref(),
+        None => reports.iter().find_map(|report| report.peers.get(id)?.slow_cause.as_ref()),
+    }?;
+    Some(format!("{id} is slow because of its {cause}; the other nodes avoid waiting for it, but its own clients wait"))
 }
 
 fn damage_warning(reports: &[&NodeReport]) -> Option<String> {

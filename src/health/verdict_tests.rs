@@ -282,3 +282,17 @@ fn a_node_that_is_a_cluster_of_its_own_is_named_on_both_sides() {
         assert_eq!((text.matches("node-1 has taken writes as a cluster").count(), assessment.quorum), (1, quorum));
     }
 }
+
+#[test]
+fn a_slow_node_is_named_by_its_own_report_or_else_by_those_of_others() {
+    let text = info(1, &[(2, "alive,slow=disk"), (3, "alive")]);
+    for (own, expected) in [
+        ("none", &["node-2 is slow because of its disk"][..]),
+        ("link", &["node-1 is slow because of its link", "node-2 is slow because of its disk"]),
+    ] {
+        let mut survey = Survey::default();
+        survey.reports.insert("1".to_owned(), NodeReport::parse(&format!("{text}slow_cause:{own}")).unwrap());
+        let warnings = assess(&survey).unwrap().warnings;
+        assert_eq!(warnings.iter().filter_map(|warning| warning.split(';').next()).collect::<Vec<_>>(), expected);
+    }
+}

@@ -9,6 +9,7 @@ pub mod history;
 pub mod janitor;
 pub mod membership;
 mod memory;
+pub(crate) mod pace;
 mod password_change;
 mod persistence;
 mod removals;
@@ -31,6 +32,7 @@ pub use addresses::Addresses;
 pub use history::NodeHistory;
 pub use membership::Membership;
 pub use memory::Memory;
+use pace::Pace;
 use password_change::PasswordChange;
 pub use password_change::SecretFileError;
 pub(crate) use persistence::{DISK_UNWELL, LogReports};
@@ -57,6 +59,8 @@ pub struct Node {
     pub history: NodeHistory,
     /// How far it agrees with the other replicas.
     pub repairs: Repairs,
+    /// How late it is, beside the others.
+    pub(crate) pace: Pace,
     /// Which members have a new password, where that is the secret.
     pub(crate) password_change: PasswordChange,
 }
@@ -102,6 +106,7 @@ impl Node {
             membership: Membership::new(Arc::clone(&replica)),
             addresses: Addresses::new(Arc::clone(&replica)),
             repairs: Repairs::new(Arc::clone(&replica)),
+            pace: Pace::new(Arc::clone(&replica)),
             password_change: PasswordChange::new(Arc::clone(&replica)),
             replica,
         }

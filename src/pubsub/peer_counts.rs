@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Message, SubscriptionKind};
+use super::{Message, NameFilter, SubscriberCount, SubscriptionKind, SubscriptionQuery};
 use crate::glob::{Case, matches};
 use crate::version::Incarnation;
 
@@ -37,6 +37,23 @@ impl PeerCounts {
             0 => counts.remove(key),
             _ => counts.insert(Bytes::copy_from_slice(key), count),
         };
+    }
+
+    /// What the node would answer to a query for given names or for all patterns; `None` for any other.
+    pub(crate) fn find(
+        &self,
+        SubscriptionQuery { kind, filter }: &SubscriptionQuery<'_>,
+    ) -> Option<Vec<SubscriberCount>> {
+        let counts = &self.by_kind[*kind as usize];
+        let named =
+            |name: &&[u8]| Some((Bytes::copy_from_slice(name), *counts.get(&Self::key_of(*kind, name))? as u64));
+        match filter {
+            NameFilter::Names(names) => Some(names.iter().filter_map(named).collect()),
+            NameFilter::Any if *kind == SubscriptionKind::Pattern => {
+                Some(counts.iter().map(|(pattern, &count)| (pattern.clone(), count as u64)).collect())
+            }
+            NameFilter::Any | NameFilter::Matching(_) => None,
+        }
     }
 
     /// How many subscribers would get a message.

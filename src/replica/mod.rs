@@ -32,6 +32,7 @@ pub(crate) use hints::MissedWrites;
 pub use hints::{HintStatus, Hints};
 pub use peers::clocks::{ClockState, ClockStatus};
 pub use peers::releases::FastPaths;
+pub use peers::slow_nodes::SlowNodes;
 pub use repair::convergence::Convergence;
 pub use repair::syncing_slots::SyncingSlots;
 pub(crate) use repair::syncing_slots::{SourceState, SyncingSpan, is_in_sync};
@@ -76,6 +77,8 @@ pub struct Replica {
     clocks: Clocks,
     /// Slots that are still syncing and so count toward no quorum.
     pub syncing: SyncingSlots,
+    /// The nodes that requests should not wait for.
+    pub slow_nodes: SlowNodes,
     /// Counters of what it took to keep the replicas equal.
     pub convergence: Convergence,
     /// Writes of this node's coordinator that peers have missed.
@@ -94,7 +97,7 @@ pub struct Replica {
     resolved_ballots: ResolvedBallots,
     /// FLUSHALLs whose flush markers are about to arrive.
     promise_pauses: PromisePauses,
-    /// Notified when a link or a peer's sync state changes, and when this node is in sync.
+    /// Notified when a link, a peer's sync state or the set of slow nodes changes, and when this node is in sync.
     pub cluster_changed: Notify,
     /// The incarnation in new versions. Raised if a peer remembers a higher one of an earlier process of this node.
     incarnation: AtomicU64,
@@ -142,6 +145,7 @@ impl Replica {
             log: None,
             has_later_epoch: AtomicBool::new(false),
             syncing,
+            slow_nodes: SlowNodes::default(),
             clock: HybridClock::default(),
             convergence: Convergence::default(),
             hints: Hints::new(numbers),

@@ -32,7 +32,7 @@ impl Choice {
 /// What a node says of itself and of the master.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Opinion {
-    /// Whether it may be the master: it is ready, and is not leaving.
+    /// Whether it may be the master: it is ready, and is neither leaving nor slow.
     pub(super) is_candidate: bool,
     /// The latest choice that it knows.
     pub(super) choice: Option<Choice>,

@@ -127,7 +127,9 @@ impl Monitor {
     fn check_readiness(&self) {
         let replica = &self.server.replica;
         let role = self.server.node.membership.state().member(replica.number).map(|member| member.role);
-        let is_candidate = role == Some(Role::Active) && not_ready_reason(&self.server).is_none();
+        let is_candidate = role == Some(Role::Active)
+            && not_ready_reason(&self.server).is_none()
+            && self.server.node.pace.avoidable_slowness().is_none();
         let own = &mut self.state.lock().own;
         own.version.1 += u64::from(own.opinion.is_candidate != is_candidate);
         own.opinion.is_candidate = is_candidate;

@@ -20,7 +20,7 @@ use crate::coordinator::{Executor, run_eviction, run_field_expiry};
 use crate::disk::Writer;
 use crate::fsync::SmallFiles;
 use crate::node::history::cluster_id;
-use crate::node::{Node, janitor, membership};
+use crate::node::{Node, janitor, membership, pace};
 use crate::peer::{LinkOptions, MemorySocket, NodeCommunicator, Release};
 use crate::replica::{FastPaths, Replica};
 use crate::ring::NodeNumber;
@@ -134,6 +134,7 @@ impl Instance {
         self.spawn_background(replicate_users(server()));
         self.spawn_background(janitor::run(node()));
         self.spawn_background(cluster_id::run(node(), peers()));
+        self.spawn_background(pace::probe::run(node(), peers()));
         self.spawn_background(wake_clients(server()));
         self.spawn_background(updates().run());
         self.spawn_background(run_eviction(updates()));

@@ -18,5 +18,6 @@ pub(super) async fn sample(server: Arc<Server>, mut workers: Workers) {
         server.metrics.rates.sample(&server.statistics, now - last);
         last = now;
         workers.rebalance();
+        server.node.pace.set_cpu_time(workers.cpu_time());
     }
 }

@@ -43,6 +43,11 @@ impl Workers {
         (Self { sessions, max, threads, rebalancer, measured_at, idle: None }, incoming)
     }
 
+    /// The processor time that the threads have used.
+    pub(super) fn cpu_time(&self) -> Duration {
+        self.threads.iter().map(|thread| thread.clock.read()).sum()
+    }
+
     /// Measures how busy the threads have been since the last call, and moves sessions if that helps.
     pub(super) fn rebalance(&mut self) {
         if self.max == 1 {

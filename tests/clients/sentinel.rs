@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use redis::TypedCommands;
 use redis::sentinel::{SentinelClient, SentinelServerType};
@@ -79,6 +80,24 @@ fn a_hanging_master_is_replaced_and_follows_when_it_goes_on() {
     let new = agreed_master(&cluster, &others, Some(old));
     cluster.node(old).signal(Signal::Continue);
     assert_eq!(agreed_master(&cluster, &[0, 1, 2], Some(old)), new);
+}
+
+#[test]
+fn a_master_that_rarely_gets_a_processor_is_replaced_and_named_by_status() {
+    // The pauses are too short for the node to be down, or not to be ready.
+    let (cluster, old, others) = start(&Layout { request_timeout_ms: 4000, ..layout() });
+    poll("the master is slow", TIMEOUT, || {
+        cluster.node(old).signal(Signal::Stop);
+        thread::sleep(Duration::from_millis(700));
+        cluster.node(old).signal(Signal::Continue);
+        cluster.node(old).info("slow_cause").filter(|cause| cause != "none")
+    });
+
+    agreed_master(&cluster, &[0, 1, 2], Some(old));
+    let address = format!("127.0.0.1:{}", cluster.ports[others[0]]);
+    let status = ringkv_command(None).args(["status", "--addr", &address]).output().unwrap();
+    let warning = format!("warning: {} is slow because of its processor", cluster.node(old).id);
+    assert!(String::from_utf8_lossy(&status.stdout).contains(&warning), "{status:?}");
 }
 
 #[test]

@@ -32,7 +32,7 @@ use crate::command::errors::CommandError;
 use crate::command::server::Server;
 use crate::database::Database;
 use crate::health::placement::Placement;
-use crate::peer::{Health, LinkState, LinkStatus};
+use crate::peer::{Health, LinkState, LinkStatus, SlowCause};
 use crate::pubsub::SubscriptionKind;
 use crate::replica::Replica;
 use crate::ring::NodeNumber;
@@ -277,6 +277,10 @@ impl<'a> Report<'a> {
         self.field("forwarded_requests", self.server.coordinator.forwarded());
         self.field("slots_owned", slots_owned(replica));
         self.field("slots_syncing", replica.syncing.count());
+        self.field("slow_cause", replica.slow_nodes.cause(replica.number).map_or(SlowCause::NONE, SlowCause::word));
+        for cause in SlowCause::ALL {
+            self.field(format_args!("{}_delay_ms", cause.word()), node.pace.frequent_delay_by(cause).as_millis());
+        }
         self.add_peers();
     }
 
@@ -309,10 +313,12 @@ impl<'a> Report<'a> {
             let tls = with_tls
                 .map(|member| format!(",tls_port={}", line::host_and_port(member.address(true)).1))
                 .unwrap_or_default();
+            let cause = coordinator.replica.slow_nodes.cause(*node);
+            let slow = cause.map(|cause| format!(",slow={}", cause.word())).unwrap_or_default();
             // The newest protocol version that the peer supports; 0 means that there was no handshake yet.
             let speaks = coordinator.replica.peer_newest_protocol(*node).unwrap_or_default();
             let line = format!(
-                "id={},host={host},port={port},state={},health={},link_age_ms={},clock_offset_ms={},in_flight={},speaks={speaks}{tls}",
+                "id={},host={host},port={port},state={},health={},link_age_ms={},clock_offset_ms={},in_flight={},speaks={speaks}{tls}{slow}",
                 topology.name(*node),
                 peer_state(status.state, is_syncing),
                 peer_health(status.health, is_syncing),

@@ -14,6 +14,7 @@ use crate::command::context::{Context, Flow};
 use crate::command::server::Server;
 use crate::health::verdict::UNSUPPORTED_RELEASE;
 use crate::node::SyncProgress;
+use crate::node::pace::Slowness;
 use crate::peer::LinkState;
 use crate::ring::{NodeNumber, SLOT_COUNT};
 use crate::topology::{Quorum, Role};
@@ -44,6 +45,9 @@ pub(crate) fn not_ready_reason(server: &Server) -> Option<String> {
     if slots_left > 0 {
         let percent = 100 * slots_total.saturating_sub(slots_left) / slots_total.max(1);
         return Some(format!("LOADING {id} has not caught up with the other nodes yet, {percent} %"));
+    }
+    if let Some(Slowness { cause, delay }) = node.pace.severe_slowness() {
+        return Some(format!("ERR {id} is slow because of its {}, by {} ms or more", cause.word(), delay.as_millis()));
     }
     let counting: Vec<NodeNumber> = topology.numbers().filter(|&node| counts_toward_quorum(server, node)).collect();
     let needed = usize::from(write_quorum.max(read_quorum));

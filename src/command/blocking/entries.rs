@@ -20,7 +20,7 @@ const CLIENTS_AT_ONCE: usize = 512;
 /// The most entries in one message.
 const ENTRIES_PER_MESSAGE: usize = 512;
 
-/// Adds the entries of a client, each at the first live replica of its key, and has them renewed from now on.
+/// Adds the entries of a client, each in the wait queue of its key, and has them renewed from now on.
 pub(super) fn add(server: &Server, wait: &Wait) {
     let mut entries = wait.entries.lock();
     for (position, node) in wait.command.keys.clone().zip(&mut entries.nodes) {
@@ -79,7 +79,7 @@ fn renew(server: &Server, waits: &[Arc<Wait>]) {
 
 /// The node that keeps the wait queue of a key.
 fn queue_node(server: &Server, key: &[u8]) -> Option<NodeNumber> {
-    server.coordinator.first_eligible(Slot::of_key(key))
+    server.coordinator.best_eligible(Slot::of_key(key))
 }
 
 /// Puts the entry for the key at `position` at the node `to`, if any, and removes it from the `node` that had it.

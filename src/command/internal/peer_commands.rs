@@ -79,6 +79,10 @@ fn serve(context: &mut Context<'_>, peer: NodeNumber, request: ServerRequest<'_>
         ServerRequest::Users(changes) => return acl::serve_peer(server, changes),
         ServerRequest::Functions(offer) => return scripting::functions::replication::serve_peer(server, offer),
         ServerRequest::Sentinel(report) => return sentinel::serve_peer(context, peer, report),
+        ServerRequest::Pace(report) => {
+            server.node.pace.serve(peer, report).encode(&mut context.batch.out);
+            return Ok(Flow::Next);
+        }
         ServerRequest::Info(_) => return info::info(context),
     }
     Ok(context.ok())

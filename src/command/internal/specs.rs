@@ -159,6 +159,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     )
     .flags(INTERNAL)
     .arguments(&[Argument::string("report")]),
+    command(CommandId::RPace, "rpace", 3, "Says whether a node is slow, and asks for this node's delay.")
+        .flags(INTERNAL)
+        .arguments(&[Argument::string("cause"), Argument::integer("round-trip")]),
     command(CommandId::RClients, "rclients", -2, "Lists or closes the node's clients, for a client of another node.")
         .flags(INTERNAL)
         .arguments(&[Argument::string("subcommand"), Argument::string("filter").optional().multiple()]),

@@ -2,7 +2,7 @@
 //!
 //! A script needs that number before its message is sent, and a round trip for each would make it slow. So a node whose
 //! scripts publish *follows* its peers: they report their numbers of subscribers, and then each change. A subscription is
-//! confirmed only when the followers know of it. Where no script publishes, none of this happens.
+//! confirmed only when the followers know of it. Where no script publishes, only slow nodes are followed (`node/pace`).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -73,8 +73,9 @@ pub(crate) async fn follow(coordinator: &ConsistentHashingKvStore) {
 /// Waits until the followers that answer in time know of all subscriptions so far; `None` if there are none.
 pub(crate) fn reported(coordinator: &ConsistentHashingKvStore) -> Option<impl Future<Output = ()> + use<>> {
     let followers = &coordinator.node.subscriptions.followers;
-    let reports: Vec<_> =
-        peers::alive(coordinator, Release::Fourth).filter_map(|node| followers.reported_to(node)).collect();
+    let awaited =
+        peers::alive(coordinator, Release::Fourth).filter(|&node| !coordinator.replica.slow_nodes.contains(node));
+    let reports: Vec<_> = awaited.filter_map(|node| followers.reported_to(node)).collect();
     let deadline = Instant::now() + patience(coordinator);
     (!reports.is_empty()).then_some(async move {
         for report in reports {

@@ -42,6 +42,11 @@ impl Batch<'_> {
             }
             read.add_reply(here, found);
         }
+        if read.is_exhaustive && !coordinator.replica.slow_nodes.is_empty() {
+            // The state machine knows when it can do without slow replicas.
+            self.recover_read(operation);
+            return self.advance_read(operation, builder, now);
+        }
         let has_message = |node| builder.has_short_message(node) || coordinator.peers.can_piggyback(node);
         for position in asking_order(replicas.len(), piggyback_mask(replicas, has_message)) {
             if read.asked() >= u32::from(quorum.read) && !read.is_exhaustive {
@@ -123,6 +128,8 @@ impl Batch<'_> {
         let reachable = order.iter().map(|&node| coordinator.is_eligible(node, *slot));
         let mut progress = Box::new(ReadProgress::new(quorum, reachable));
         progress.is_brief = *is_brief;
+        let slow = (0..order.len()).filter(|&replica| coordinator.replica.slow_nodes.contains(order[replica]));
+        progress.set_slow(slow, self.quorum.write.min(coordinator.quorum().write));
         let was_started = *awaited | *replied != 0;
         for (place, node) in self.plan.replicas(*slot).iter().enumerate().filter(|_| was_started) {
             let Some(replica) = order.iter().position(|asked| asked == node) else { continue };
@@ -143,9 +150,11 @@ impl Batch<'_> {
 }
 
 impl ConsistentHashingKvStore {
-    /// Whether `node` is eligible and to be asked before suspects.
+    /// Whether `node` is eligible and to be asked before suspects and slow nodes.
     pub(super) fn is_healthy(&self, node: NodeNumber, slot: Slot) -> bool {
-        self.is_eligible(node, slot) && self.peers.health(node) == Health::Alive
+        self.is_eligible(node, slot)
+            && self.peers.health(node) == Health::Alive
+            && !self.replica.slow_nodes.contains(node)
     }
 
     /// Samples, for read repair, a read that needed no state machine.

@@ -127,6 +127,12 @@ impl ConsistentHashingKvStore {
         self.replica.topology.replicas(slot).iter().copied().find(|&node| self.is_eligible(node, slot))
     }
 
+    /// The same, but slow nodes come last.
+    pub(crate) fn best_eligible(&self, slot: Slot) -> Option<NodeNumber> {
+        let replicas = self.replica.topology.replicas(slot).as_slice().iter().copied();
+        self.replica.slow_nodes.best_of(replicas.filter(|&node| self.is_eligible(node, slot)))
+    }
+
     /// Whether `node` is reachable and may serve `slot`, as far as known here. A peer has to be in sync on all its
     /// slots.
     pub(in crate::coordinator) fn is_eligible(&self, node: NodeNumber, slot: Slot) -> bool {

@@ -3,7 +3,7 @@
 //! A message goes to each node once, on the link that also carries the writes, so a node that keeps a key has every
 //! earlier write of this node when it delivers the message. A node that cannot be reached misses it: messages are not
 //! stored. A publisher learns how many subscribers have got the message, from the nodes that answer soon; a hung one
-//! delays it only until it is known to be suspect.
+//! delays it only until it is known to be suspect. A slow one is not waited for: it reports its numbers of subscribers.
 
 mod removals;
 
@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::codec::LARGE_BULK_BYTES;
 use crate::coordinator::{ConsistentHashingKvStore, WrittenSlots};
 use crate::peer::{Exchange, Health, PeerMessage, PeerReply, PeerRequest};
-use crate::pubsub::{Message, OwnedMessage, SubscriberCount, SubscriptionQuery};
+use crate::pubsub::{Message, OwnedMessage, PeerCounts, SubscriberCount, SubscriptionQuery};
 use crate::ring::{NodeNumber, Slot};
 
 /// How long to wait for other nodes' subscribers to be counted, as a fraction of `request_timeout`.
@@ -30,8 +30,8 @@ const UPDATE_PATIENCE: Duration = Duration::from_millis(10);
 /// A message that has been sent to all nodes. Nothing has to be waited for, unless the number of subscribers is wanted.
 #[derive(Debug)]
 pub struct PendingPublish {
-    /// This node's subscribers.
-    here: u64,
+    /// The subscribers of this node and of slow ones.
+    known: u64,
     sent_at: Instant,
     exchanges: SmallVec<[(NodeNumber, Exchange); 2]>,
     /// How long to wait for the other nodes. `None`: as long as it takes, which is bounded by the links.
@@ -42,7 +42,7 @@ impl PendingPublish {
     /// How many subscribers have got the message, if no other node has to be waited for.
     #[must_use]
     pub fn known_count(&self) -> Option<u64> {
-        self.exchanges.is_empty().then_some(self.here)
+        self.exchanges.is_empty().then_some(self.known)
     }
 }
 
@@ -62,7 +62,7 @@ impl ConsistentHashingKvStore {
         let sent_at = Instant::now();
         let is_large = message.payload.len() >= LARGE_BULK_BYTES;
         let patience = (!is_large).then(|| self.replica.config.request_timeout() / ANSWER_DIVISOR);
-        let mut pending = PendingPublish { here: 0, sent_at, exchanges: SmallVec::new(), patience };
+        let mut pending = PendingPublish { known: 0, sent_at, exchanges: SmallVec::new(), patience };
         let mut encoded = None;
         for node in self.linked_nodes() {
             if self.idle_nodes.contains(node, sent_at) {
@@ -70,12 +70,26 @@ impl ConsistentHashingKvStore {
             }
             let request = encoded.get_or_insert_with(|| encode(message));
             let exchange = self.peers.exchange(node, request.clone());
-            if is_large || self.peers.health(node) == Health::Alive {
+            if !is_large && let Some(there) = self.reported_by_slow_node(node, |counts| Some(counts.receivers(message)))
+            {
+                pending.known += there as u64;
+            } else if is_large || self.peers.health(node) == Health::Alive {
                 pending.exchanges.push((node, exchange));
             }
         }
-        pending.here = self.node.subscriptions.deliver(message);
+        pending.known += self.node.subscriptions.deliver(message);
         pending
+    }
+
+    /// Reads the numbers of subscribers at `node`, if it is slow and has reported them.
+    fn reported_by_slow_node<T>(&self, node: NodeNumber, read: impl FnOnce(&PeerCounts) -> Option<T>) -> Option<T> {
+        if !self.replica.slow_nodes.contains(node) {
+            return None;
+        }
+        let all = self.node.subscriptions.peer_counts.borrow();
+        all.get(&node)
+            .filter(|counts| counts.is_complete && counts.incarnation == self.peers.incarnation(node))
+            .and_then(read)
     }
 
     /// Publishes the messages of an update that this node has carried out. They follow its writes on the same links.
@@ -94,21 +108,26 @@ impl ConsistentHashingKvStore {
         }
     }
 
-    /// Waits until the replicas that can be reached have what updates have written to `slots`, but not for long. An
+    /// Waits until the replicas that can be reached and are not slow have what updates have written to `slots`, but not for long. An
     /// update is carried out by its proposer, on whose links it may be later than a message on those of this node.
     pub async fn wait_for_updates(&self, slots: impl IntoIterator<Item = Slot>) {
         let mut updated = WrittenSlots::default();
-        slots.into_iter().for_each(|slot| updated.insert(slot));
-        let others = self.possible_holders(&self.in_sync_nodes(&[])).saturating_sub(1);
-        if others > 0 {
-            self.wait(&mut updated, others.into(), Some(Instant::now() + UPDATE_PATIENCE)).await;
+        let nodes = self.in_sync_nodes(&self.replica.slow_nodes.all());
+        let mut holders = nodes.len();
+        for slot in slots {
+            updated.insert(slot);
+            holders = holders.min(self.replicas_among(slot, &nodes).count());
+        }
+        let others = holders.saturating_sub(1);
+        if others > 0 && !updated.is_empty() {
+            self.wait(&mut updated, others as u64, Some(Instant::now() + UPDATE_PATIENCE)).await;
         }
     }
 
     /// Waits until the other nodes have counted the subscribers that got a message, but not for long.
     pub async fn count_receivers(&self, pending: PendingPublish) -> u64 {
-        let PendingPublish { here, sent_at, exchanges, patience } = pending;
-        let mut count = here;
+        let PendingPublish { known, sent_at, exchanges, patience } = pending;
+        let mut count = known;
         for (node, exchange) in exchanges {
             let response = match patience {
                 Some(patience) => timeout_at(sent_at + patience, exchange).await.ok(),
@@ -132,14 +151,19 @@ impl ConsistentHashingKvStore {
         let deadline = Instant::now() + self.replica.config.request_timeout() / ANSWER_DIVISOR;
         let mut message = PeerMessage::new();
         message.push(&PeerRequest::Subscriptions(query.clone()));
-        let send = |node| (node, self.peers.exchange(node, message.clone()));
-        let exchanges: Vec<(NodeNumber, Exchange)> = self.linked_nodes().map(send).collect();
         let mut found = BTreeMap::new();
         let mut add = |names: Vec<SubscriberCount>| {
             for (name, count) in names {
                 *found.entry(name).or_default() += count;
             }
         };
+        let mut exchanges = Vec::new();
+        for node in self.linked_nodes() {
+            match self.reported_by_slow_node(node, |counts| counts.find(&query)) {
+                Some(names) => add(names),
+                None => exchanges.push((node, self.peers.exchange(node, message.clone()))),
+            }
+        }
         add(self.node.subscriptions.find(&query).ok_or_else(|| self.name(self.replica.number).to_owned())?);
         for (node, exchange) in exchanges {
             let Ok(response) = timeout_at(deadline, exchange).await else { continue };

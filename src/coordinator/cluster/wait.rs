@@ -118,7 +118,7 @@ impl ConsistentHashingKvStore {
     }
 
     /// The fewest replicas of any slot that are among `nodes`.
-    pub(super) fn possible_holders(&self, nodes: &[NodeNumber]) -> u16 {
+    fn possible_holders(&self, nodes: &[NodeNumber]) -> u16 {
         let replicas = self.quorum().replicas;
         if usize::from(replicas) == self.replica.topology.members().len() {
             return u16::try_from(nodes.len()).unwrap_or(replicas);
@@ -185,7 +185,11 @@ impl ConsistentHashingKvStore {
         digests
     }
 
-    fn replicas_among<'a>(&'a self, slot: Slot, nodes: &'a [NodeNumber]) -> impl Iterator<Item = NodeNumber> + 'a {
+    pub(super) fn replicas_among<'a>(
+        &'a self,
+        slot: Slot,
+        nodes: &'a [NodeNumber],
+    ) -> impl Iterator<Item = NodeNumber> + 'a {
         let replicas = self.replica.topology.replicas(slot).as_slice();
         replicas.iter().copied().filter(|node| nodes.contains(node))
     }

@@ -1,6 +1,7 @@
 //! One read on its way to its quorum, as a plain state machine: no I/O, no clock.
 //!
 //! With R = 1, the first record found is the result, and nil is returned only if no reachable replica has a record.
+//! Slow replicas are not waited for if the others include one of every write quorum.
 //! With R > 1, the newest of R records is the result. Unless a write quorum is known to have it, it is written back
 //! first (Attiya, Bar-Noy, Dolev, "Sharing Memory Robustly in Message-Passing Systems", 1995), so that no later read
 //! can go back in time. A long string is written back only after a check that the others still lack its version: mostly
@@ -117,6 +118,10 @@ pub(crate) struct ReadProgress {
     pub(crate) is_brief: bool,
     quorum: Quorum,
     replicas: SmallVec<[ReplicaState; 5]>,
+    /// The slow replicas.
+    slow: Vec<usize>,
+    /// On how many replicas an acknowledged write is at least.
+    copies_min: u16,
     newest: Option<ReadRecord>,
     /// Replicas that had a newer record than was written back to them: asked first from then on.
     ask_first: SmallVec<[usize; 5]>,
@@ -151,6 +156,8 @@ impl ReadProgress {
             is_brief: false,
             quorum,
             replicas,
+            slow: Vec::new(),
+            copies_min: 1,
             newest: None,
             ask_first: SmallVec::new(),
             found_newer: false,
@@ -203,6 +210,12 @@ impl ReadProgress {
     /// How replicas differ, as far as it has found.
     pub(crate) fn disagreement(&self) -> Disagreement {
         self.disagreement
+    }
+
+    /// Notes which replicas are slow, and on how many replicas an acknowledged write is at least.
+    pub(crate) fn set_slow(&mut self, slow: impl Iterator<Item = usize>, copies_min: u16) {
+        self.slow.extend(slow);
+        self.copies_min = copies_min;
     }
 
     /// Notes that `replica` was asked before.
@@ -287,6 +300,9 @@ impl ReadProgress {
             self.disagreement.stale += u64::from(missing);
             return self.done(ReadOutcome::Record(found));
         }
+        if missing + self.copies_min > self.quorum.replicas && !self.is_undecided && self.are_only_slow_left() {
+            return self.done(ReadOutcome::Record(None));
+        }
         let is_speculating = std::mem::take(&mut self.is_speculating);
         if self.awaited() > 0 && !is_speculating {
             return ReadAction::Wait;
@@ -298,6 +314,14 @@ impl ReadProgress {
             true if missing > 0 && !self.is_undecided => self.done(ReadOutcome::Record(None)),
             true => self.no_quorum(0),
         }
+    }
+
+    /// Whether all replicas that may still reply are slow.
+    fn are_only_slow_left(&self) -> bool {
+        self.replicas.iter().enumerate().all(|(replica, state)| {
+            !matches!(state, ReplicaState::Awaited | ReplicaState::Idle { reachable: true })
+                || self.slow.contains(&replica)
+        })
     }
 
     /// R > 1: the newest of R records is the result.

@@ -263,3 +263,21 @@ fn a_slow_check_gives_way_to_the_write_back_and_its_late_replies_are_ignored() {
     progress.answered(1, 1, ReadReply::Found(long(2)));
     assert_eq!(progress.next_action(), ReadAction::WriteBack(long(2), [0, 2].as_slice().into()));
 }
+
+#[test]
+fn a_key_is_missing_without_a_slow_replica_only_if_the_others_meet_every_write_quorum() {
+    for (slow, copies_min, second, expected) in [
+        (2, 2, ReadReply::Missing, ReadAction::Done),
+        (1, 2, ReadReply::Missing, ReadAction::Wait),
+        (2, 1, ReadReply::Missing, ReadAction::Wait),
+        (2, 2, ReadReply::Uncounted("down".to_owned()), ReadAction::Wait),
+        (2, 3, ReadReply::Undecided, ReadAction::Wait),
+    ] {
+        let mut read = ReadProgress::new(Quorum { replicas: 3, write: 2, read: 1 }, [true; 3].into_iter());
+        read.set_slow([slow].into_iter(), copies_min);
+        read.answered(0, 0, ReadReply::Missing);
+        read.answered(1, 0, second);
+        read.asked(2);
+        assert_eq!(read.next_action(), expected, "replica {slow} is slow, {copies_min} copies");
+    }
+}

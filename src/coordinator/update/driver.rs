@@ -134,6 +134,10 @@ impl Host for UpdateEngine {
         }
     }
 
+    fn is_slow(&self, node: NodeNumber) -> bool {
+        self.replica.slow_nodes.contains(node)
+    }
+
     fn is_degraded(&self) -> bool {
         self.replica.is_degraded()
     }

@@ -99,6 +99,8 @@ struct View<'a> {
     in_transactions: SmallVec<[Slot; 4]>,
     /// The same for the keys that a proposer has announced.
     announced: BTreeMap<&'a Bytes, NodeNumber>,
+    /// The same for the slow nodes.
+    slow: SmallVec<[NodeNumber; 4]>,
 }
 
 impl Proposers for View<'_> {
@@ -109,8 +111,10 @@ impl Proposers for View<'_> {
     fn preferred(&self, update: &Update, refused_by: &[NodeNumber]) -> Option<NodeNumber> {
         let slots = update.slots();
         let is_shared = slots.len() > 1 || self.in_transactions.binary_search(&update.slot).is_ok();
-        let replica =
-            slots.iter().filter_map(|&slot| self.engine.preferred_proposer(slot, is_shared, refused_by)).min()?;
+        let replica = slots
+            .iter()
+            .filter_map(|&slot| self.engine.preferred_proposer(slot, is_shared, refused_by, &self.slow))
+            .min()?;
         let announced = update.keys.iter().filter_map(|key| self.announced.get(key)).copied();
         Some(announced.filter(|node| !refused_by.contains(node)).fold(replica, Ord::min))
     }
@@ -143,8 +147,13 @@ impl UpdateEngine {
             let slots = updates.iter().map(|update| update.slot).filter(|&slot| store.was_in_transaction(slot, now));
             let keys = updates.iter().flat_map(|update| &update.keys);
             let announced = keys.filter_map(|key| Some((key, self.announced_proposer(key)?))).collect();
-            let targets =
-                forwarding.next_attempt(&View { engine: self, in_transactions: ascending_slots(slots), announced });
+            let slow = self.replica.slow_nodes.all();
+            let targets = forwarding.next_attempt(&View {
+                engine: self,
+                in_transactions: ascending_slots(slots),
+                announced,
+                slow,
+            });
             self.attempt(updates, targets, &mut forwarding).await;
             forwarding.end_attempt(Instant::now() >= deadline);
         }
@@ -243,22 +252,32 @@ impl UpdateEngine {
 
     /// The first replica of a slot that is reachable and in sync and has not refused. If the slot `is_shared` with others
     /// in transactions, it is the one with the lowest number, so that updates with some keys in common meet at one node.
-    fn preferred_proposer(&self, slot: Slot, is_shared: bool, refused_by: &[NodeNumber]) -> Option<NodeNumber> {
+    /// The `slow` nodes come last.
+    fn preferred_proposer(
+        &self,
+        slot: Slot,
+        is_shared: bool,
+        refused_by: &[NodeNumber],
+        slow: &[NodeNumber],
+    ) -> Option<NodeNumber> {
         let replicas = self.replica.topology.replicas(slot).as_slice().iter().copied();
-        let mut eligible =
-            replicas.filter(|node| self.coordinator.is_eligible(*node, slot) && !refused_by.contains(node));
-        if is_shared { eligible.min() } else { eligible.next() }
+        let eligible = replicas.filter(|node| self.coordinator.is_eligible(*node, slot) && !refused_by.contains(node));
+        eligible.min_by_key(|node| (slow.contains(node), is_shared.then_some(*node)))
     }
 
-    /// The node that has announced that it proposes the transactions of a key, if it can be reached.
+    /// The node that has announced that it proposes the transactions of a key, if it can be reached and is not slow.
     fn announced_proposer(&self, key: &[u8]) -> Option<NodeNumber> {
-        self.replica.key_proposers.get(key).filter(|&node| self.is_linked(node))
+        self.replica
+            .key_proposers
+            .get(key)
+            .filter(|&node| self.is_linked(node) && !self.replica.slow_nodes.contains(node))
     }
 
     /// Whether other nodes forward the updates of a key to this replica.
     pub(super) fn is_preferred_proposer(&self, slot: Slot, key: &[u8], now: UnixMs) -> bool {
         let own = self.replica.number;
-        self.preferred_proposer(slot, self.replica.store.was_in_transaction(slot, now), &[]) == Some(own)
+        let slow = self.replica.slow_nodes.all();
+        self.preferred_proposer(slot, self.replica.store.was_in_transaction(slot, now), &[], &slow) == Some(own)
             && self.announced_proposer(key).is_none_or(|node| node >= own)
     }
 

@@ -5,6 +5,7 @@ mod names;
 
 use crate::command::catalog::table;
 use crate::command::{Server, not_ready_reason};
+use crate::peer::SlowCause;
 
 use super::info::Fields;
 
@@ -34,6 +35,7 @@ pub(super) fn render(server: &Server, info: &str) -> String {
         &["node_id", "cluster_name", "ringkv_version", "ring_fingerprint"],
     );
     add_fields(&mut out, names::NODE, &info, &[]);
+    add_delays(&mut out, &info);
     for (command, line) in info.lines("cmdstat_") {
         add_fields(&mut out, names::COMMAND, &line, &[("cmd", command)]);
     }
@@ -55,6 +57,8 @@ pub(super) fn render(server: &Server, info: &str) -> String {
         add_fields(&mut out, names::PEER, &line, &[("peer", &id)]);
         if !state.is_empty() {
             out.add("ringkv_peer_up", "Whether the link to a peer works.", &[("peer", &id)], u8::from(state != "down"));
+            let is_slow = !line.text("slow").is_empty();
+            out.add("ringkv_peer_slow", "Whether a peer is slow.", &[("peer", &id)], u8::from(is_slow));
         }
     }
     add_latencies(&mut out, server);
@@ -78,6 +82,17 @@ fn add_fields(out: &mut Exposition, mappings: &[Mapping], fields: &Fields<'_>, l
         };
         if let Some(value) = fields.number(field) {
             out.add(name, help, labels, value / divisor);
+        }
+    }
+}
+
+/// Adds this node's delay by each cause, and whether that makes it slow.
+fn add_delays(out: &mut Exposition, info: &Fields<'_>) {
+    for cause in SlowCause::ALL.map(SlowCause::word) {
+        let labels = [("cause", cause)];
+        out.add("ringkv_slow", "Whether this node is slow.", &labels, u8::from(info.text("slow_cause") == cause));
+        if let Some(millis) = info.number(&format!("{cause}_delay_ms")) {
+            out.add("ringkv_delay_seconds", "The delay that this node often has.", &labels, millis / 1e3);
         }
     }
 }

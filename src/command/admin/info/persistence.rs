@@ -4,6 +4,7 @@
 //! yet. A snapshot is what Redis calls both a save and a rewrite of the log, so it shows under both names.
 
 use crate::disk::{Disk, DiskStatus, Health};
+use crate::peer::SlowCause;
 use crate::time::UnixMs;
 
 use super::{Report, sync_percent};
@@ -44,8 +45,10 @@ impl Report<'_> {
             self.field("aof_buffer_length", disk.map_or(0, Disk::backlog_bytes));
             self.field("aof_delayed_fsync", status.overdue_writes);
         }
+        let replica = &self.server.replica;
         let state = match status.health {
             _ if disk.is_none() => "none",
+            Health::Well if replica.slow_nodes.cause(replica.number) == Some(SlowCause::Disk) => "slow",
             Health::Well => "ok",
             Health::Slow => "slow",
             Health::Failed(_) => "failed",

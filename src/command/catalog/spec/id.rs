@@ -83,5 +83,5 @@ pub enum CommandId {
     RPick,
     RSets, RAgain, RGets, RBrief, RValue, RTxn, RScript, RFunctions, RBarrier, RFollow,
     RPublish, RSubs,
-    RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval, RHExpire,
+    RBlock, RUsers, RDisk, REvict, RNotify, RSentinel, RClients, RTrack, RMember, RRemoval, RHExpire, RPace,
 }

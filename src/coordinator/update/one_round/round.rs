@@ -197,11 +197,12 @@ impl<'a> Round<'a> {
             let slot = if engine.replica.topology.is_fully_replicated() { Slot::FIRST } else { key.slot };
             let others = plan.replicas(slot).iter().copied().filter(|&node| node != engine.replica.number);
             if key.ballot.is_none() && !others.clone().any(|node| Some(node) == checker) {
-                checker = plan
+                let eligible = plan
                     .replicas(key.slot)
                     .iter()
                     .copied()
-                    .find(|&node| node != engine.replica.number && plan.peer(node).is_eligible);
+                    .filter(|&node| node != engine.replica.number && plan.peer(node).is_eligible);
+                checker = engine.replica.slow_nodes.best_of(eligible);
             }
             for (vote, node) in others.enumerate() {
                 let position = self.peers.iter().position(|peer| peer.node == node).unwrap_or_else(|| {

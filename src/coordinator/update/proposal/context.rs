@@ -73,6 +73,9 @@ pub(in crate::coordinator::update) trait Host {
     /// The state of another node.
     fn peer_state(&self, node: NodeNumber) -> PeerState;
 
+    /// Whether a node, which may be this one, is often late.
+    fn is_slow(&self, node: NodeNumber) -> bool;
+
     /// Whether some member does not count toward quorums at present.
     fn is_degraded(&self) -> bool;
 

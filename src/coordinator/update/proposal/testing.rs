@@ -282,6 +282,10 @@ impl Host for TestNode {
         if self.down == Some(node) { PeerState::Unreachable } else { PeerState::InSync }
     }
 
+    fn is_slow(&self, _: NodeNumber) -> bool {
+        false
+    }
+
     fn is_degraded(&self) -> bool {
         self.down.is_some()
     }

@@ -205,8 +205,9 @@ impl Proposal {
         let is_starved = self.attempts.time_used(context.now.instant) >= cluster.request_timeout() / STARVED_DIVISOR;
         let has_several_proposers = !cluster.topology.is_fully_replicated()
             && self.keys.iter().any(|key| context.host.was_in_transaction(key.slot, context.now.wall));
+        let rank = |node| (context.host.is_slow(node), node);
         let is_time = match has_several_proposers {
-            true => other < cluster.own || is_starved,
+            true => rank(other) < rank(cluster.own) || is_starved,
             // Plain writes would be in the way at any proposer.
             false => is_starved && self.attempts.overtaken == 0,
         };

@@ -1,7 +1,8 @@
-//! The requests that are not about records: they concern the receiver's clients, its scripts, or the tables that all nodes
-//! share. They are served whatever epochs the two nodes are in.
+//! The requests that are not about records: they concern the receiver's clients, its scripts, its delays, or the tables
+//! that all nodes share. They are served whatever epochs the two nodes are in.
 
 mod clients;
+mod pace;
 mod scripts;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use crate::codec::reply;
 use crate::config::EventClasses;
 
 pub use clients::{ClientsRequest, TrackingRequest};
+pub use pace::{PaceReport, SlowCause};
 pub use scripts::{BarrierRequest, FollowRequest, ScriptRequest};
 pub use wait_queues::{QueueEntry, WaitQueueRequest};
 
@@ -44,6 +46,8 @@ pub enum ServerRequest<'a> {
     },
     /// The sender's report, as in `sentinel/report.rs`: `RSENTINEL json`. The reply is the receiver's report.
     Sentinel(&'a [u8]),
+    /// Whether the sender is slow: `RPACE`.
+    Pace(PaceReport),
     /// The dashboard asks for these sections by the clients' own command: `INFO [section ..]`.
     Info(Vec<&'a [u8]>),
 }
@@ -67,6 +71,7 @@ impl<'a> ServerRequest<'a> {
                 reply::bulk(out, classes.to_string().as_bytes());
             }
             Self::Sentinel(json) => encode_words(&[b"RSENTINEL"], &[json], out),
+            Self::Pace(report) => report.encode(out),
             Self::Info(sections) => encode_words(&[b"INFO"], sections, out),
         }
     }
@@ -86,6 +91,7 @@ impl<'a> ServerRequest<'a> {
                 Ok(Self::Events { changed_at: number_of("time", time)?, classes: parse_classes(classes)? })
             }
             ("RSENTINEL", [json]) => Ok(Self::Sentinel(json)),
+            ("RPACE", [cause, millis]) => PaceReport::parse(cause, millis).map(Self::Pace),
             ("INFO", sections) => Ok(Self::Info(sections.to_vec())),
             _ => Err(ParseError::WrongArguments(name)),
         }

@@ -1,6 +1,7 @@
 //! The golden bytes of every [`ServerRequest`], and the errors for malformed ones.
 
 use std::num::NonZeroU64;
+use std::time::Duration;
 
 use super::*;
 use crate::codec::Protocol;
@@ -102,6 +103,13 @@ fn tables_and_reports_keep_their_golden_bytes() {
 }
 
 #[test]
+fn reports_of_slowness_keep_their_golden_bytes() {
+    let report = |cause| PaceReport { cause, round_trip: Duration::from_millis(17) };
+    let slow = SlowCause::ALL.into_iter().map(|cause| (cause.word(), report(Some(cause))));
+    assert_golden("pace:", ServerRequest::Pace, slow.chain([("none", report(None))]).collect());
+}
+
+#[test]
 fn the_subcommands_that_the_third_release_passes_on_may_be_in_any_case() {
     assert_eq!(parse("RCLIENTS list").unwrap(), parse("RCLIENTS LIST").unwrap());
     assert_eq!(parse("RCLIENTS Kill ID 5").unwrap(), parse("RCLIENTS KILL ID 5").unwrap());
@@ -124,6 +132,9 @@ fn errors_name_what_is_malformed() {
         ("RFOLLOW SET C k", "wrong arguments for 'RFOLLOW'"),
         ("RFOLLOW SET X k 1", "'X' is not a kind of channel"),
         ("RNOTIFY 1 ?", "'?' is not a list of event classes"),
+        ("RPACE disk", "wrong arguments for 'RPACE'"),
+        ("RPACE memory 1", "'memory' is not a cause"),
+        ("RPACE none -1", "'-1' is not a time"),
         ("rfunctions", "wrong arguments for 'RFUNCTIONS'"),
     ] {
         assert_eq!(parse(line).unwrap_err().to_string(), error, "{line}");
