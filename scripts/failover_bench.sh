@@ -7,12 +7,17 @@
 # cluster-node-timeout of 15000 ms and once with 5000 ms. Each round uses a new cluster. Before the keys are read back, the killed
 # node is restarted and has caught up.
 #
+# A second table shows what the clients of the other nodes notice when one of three or five nodes is killed, hangs or is stopped:
+# errors, wrong counters and the longest wait. It takes about three minutes. After an error or a wrong counter the script exits with 1.
+#
 # Usage: scripts/failover_bench.sh [--quick] [--rounds COUNT] [--valkey PROGRAM] [--out FILE]
+#        scripts/failover_bench.sh --other-nodes
 #
 #   --quick           one round per system instead of three
 #   --rounds COUNT    how many rounds per system (default: 3)
 #   --valkey PROGRAM  a valkey-server to make the cluster of, instead of redis-server
 #   --out FILE        the Markdown file (default: bench/failover.md)
+#   --other-nodes     print only the second table, and write no file
 #   --help            this text
 #
 # Environment: RINGKV_BIN names the binary to measure (default: the release build).
@@ -24,12 +29,12 @@ READY_SECONDS_MAX=40
 # Time limit for the load of one round, and for reading the keys back.
 LOAD_SECONDS_MAX=150
 
-ROUNDS='' QUICK='' VALKEY='' OUT=$ROOT/bench/failover.md
+ROUNDS='' QUICK='' OTHER_NODES='' VALKEY='' OUT=$ROOT/bench/failover.md
 # Process ids and ports of the Redis Cluster of the current round, by position.
 REDIS_PIDS=() REDIS_PORTS=()
 
 parse_arguments() {
-    read_options --quick:QUICK --rounds=ROUNDS --valkey=VALKEY --out=OUT -- "$@"
+    read_options --quick:QUICK --other-nodes:OTHER_NODES --rounds=ROUNDS --valkey=VALKEY --out=OUT -- "$@"
     ROUNDS=${ROUNDS:-$((${QUICK:-0} ? 1 : 3))}
     require_number --rounds "$ROUNDS" 1 100
     OUT=$(results_file "$OUT")
@@ -155,10 +160,8 @@ round_of_redis() {
 
 # ---- the run ----
 
-main() {
+compare_with_redis() {
     local round
-    parse_arguments "$@"
-    prepare_to_measure
     build_example failover_load
     for ((round = 1; round <= ROUNDS; round++)); do
         round_of_ringkv ringkv "$round"
@@ -167,6 +170,23 @@ main() {
     done
     run_interruptible python3 "$ROOT/bench/drivers/failover_bench.py" --figures "$TEMP" --out "$OUT" --command "$COMMAND" \
         ${VALKEY:+--valkey "$VALKEY"}
+}
+
+# measure_other_nodes OPTION...
+measure_other_nodes() {
+    build_example delay_proxy
+    run_interruptible python3 "$ROOT/bench/drivers/other_nodes_bench.py" --directory "$TEMP" --proxy "$EXAMPLE" "$@"
+}
+
+main() {
+    parse_arguments "$@"
+    prepare_to_measure
+    if [[ -n $OTHER_NODES ]]; then
+        measure_other_nodes
+    else
+        compare_with_redis
+        measure_other_nodes --append-to "$OUT"
+    fi
 }
 
 main "$@"

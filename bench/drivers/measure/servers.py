@@ -40,6 +40,8 @@ class Ringkv:
     round_trip_us: int = 0
     # Whether it has a directory and `appendfsync always`, instead of no disk.
     is_synced: bool = False
+    # Whether it has a directory with the default settings, instead of no disk.
+    has_disk: bool = False
 
     def text(self) -> str:
         """Its description in the tables."""
@@ -167,7 +169,7 @@ class Servers:
                 kill_all(self.processes.pop(kind, []))
                 self.processes[kind] = [self.launch_proxy(kind.round_trip_us, range(base, base + kind.nodes), directory)]
             command = [*self.pinned(kind), SCRIPTS / "start_cluster.sh", "--config", config, "--dir", directory]
-            command += [] if kind.is_synced else ["--in-memory"]
+            command += [] if kind.is_synced or kind.has_disk else ["--in-memory"]
             threads = kind.threads if kind.is_unpinned else self.threads
             command += ["--threads", str(threads)] if threads else []
             with open(directory / "start.log", "wb") as log, child(command, stdout=log, stderr=log) as starter:
