@@ -1,0 +1,153 @@
+"""Takes the applications through the faults of scripts/job_queue_soak.sh.
+
+All of them use the last node, because transactions and scripts are mostly carried out by the first. They get their jobs in bursts, so
+they are at full load whenever a node fails or returns, and use little processor time in between.
+"""
+
+import argparse
+import itertools
+import random
+import signal
+import sys
+import time
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+from measure.basics import ask
+from measure.faults import Fault, Node, failed, nodes_of, wait_until_whole
+
+from job_queues.application import Application, Library
+
+HERE = Path(__file__).resolve().parent
+CELERY = Library("Celery", (sys.executable, "-m", "job_queues.celery_app"), burst=30)
+RQ = Library("RQ", (sys.executable, "-m", "job_queues.rq_app"), burst=8)
+BULLMQ = Library("BullMQ", ("node", HERE.parents[1] / "target/bullmq/app.mjs"), burst=100)
+SIDEKIQ = Library("Sidekiq", ("ruby", HERE / "sidekiq_app.rb"), burst=100)
+
+# A node returns before the others take it for down, or after.
+FAULT_SECONDS = (0.3, 2.0)
+OUTAGE_SECONDS = 10
+QUORUM_ERRORS = ("NOQUORUM", "INDETERMINATE")
+WAIT_SECONDS_MAX = 90
+POLL_SECONDS = 0.01
+ERROR_LINES_SHOWN = 15
+JOBS_SHOWN = 10
+
+
+class Scenario:
+    """The applications at the last of these nodes."""
+
+    def __init__(self, applications: list[Application], nodes: list[Node], allows_errors: bool) -> None:
+        self.applications = applications
+        self.nodes = nodes
+        self.port = nodes[-1].port
+        self.others = nodes[:-1]
+        self.allows_errors = allows_errors
+
+    def check(self) -> None:
+        """Ends the program if a process has exited, or has met an error that it must not meet."""
+        for application in self.applications:
+            application.require_running()
+            if not self.allows_errors and application.errors():
+                raise SystemExit(f"{application.library.name} has met an error")
+
+    def order_bursts(self) -> None:
+        """Gives each application further jobs."""
+        for application in self.applications:
+            application.order_burst()
+
+    def wait_for_jobs(self, enough: Callable[[Iterable[bool]], bool]) -> None:
+        """Waits until `any` or `all` jobs of each application's last burst have run."""
+        deadline = time.monotonic() + WAIT_SECONDS_MAX
+        while late := [each.library.name for each in self.applications if not enough(each.burst_progress())]:
+            self.check()
+            if time.monotonic() > deadline:
+                raise SystemExit(f"jobs of {', '.join(late)} have not run within {WAIT_SECONDS_MAX} s")
+            time.sleep(POLL_SECONDS)
+
+    def run_bursts(self) -> None:
+        """Lets each application run further jobs."""
+        self.order_bursts()
+        self.wait_for_jobs(all)
+
+    def fail_in_turn(self, count: int) -> None:
+        """Kills and hangs one node at a time. The jobs have to go on without it."""
+        turns = itertools.cycle(itertools.product(self.others, (Fault.KILL, Fault.HANG)))
+        for number, (node, fault) in enumerate(itertools.islice(turns, count), start=1):
+            print(f"{number} of {count}: {fault.name.lower()} {node.name}", flush=True)
+            self.order_bursts()
+            self.wait_for_jobs(any)
+            with failed(node, fault):
+                time.sleep(random.uniform(*FAULT_SECONDS))
+                self.wait_for_jobs(all)
+                self.order_bursts()
+            wait_until_whole(self.nodes)
+            self.wait_for_jobs(all)
+        self.run_bursts()
+
+    def lose_quorum(self) -> None:
+        """Kills one of the other nodes and hangs the rest. New jobs have to run once they are back."""
+        ask(self.port, "CONFIG", "SET", "quorum-errors", "close")
+        self.order_bursts()
+        self.wait_for_jobs(any)
+        with ExitStack() as faults:
+            faults.enter_context(failed(self.others[0], Fault.KILL))
+            for node in self.others[1:]:
+                faults.enter_context(failed(node, Fault.HANG))
+            self.order_bursts()
+            time.sleep(OUTAGE_SECONDS)
+        wait_until_whole(self.nodes)
+        began = time.monotonic()
+        self.run_bursts()
+        print(f"After {OUTAGE_SECONDS} s without a quorum, all workers have run new jobs within {time.monotonic() - began:.1f} s.")
+
+    def finish(self) -> None:
+        """Prints what has become of the jobs, and ends the program if that is not allowed."""
+        self.check()
+        complaints = []
+        for application in self.applications:
+            name = application.library.name
+            problems = application.finish()
+            print(f"{name}: {len(application.ordered)} jobs; " + ", ".join(f"{len(jobs)} {what}" for what, jobs in problems.items()))
+            if not self.allows_errors:
+                complaints += [f"jobs of {name} were {what}: {jobs[:JOBS_SHOWN]}" for what, jobs in problems.items() if jobs]
+            if any(code in line for line in application.errors() for code in QUORUM_ERRORS):
+                complaints.append(f"{name} has got a quorum error")
+        # This includes errors that a library has passed over in silence.
+        counted = [line for line in str(ask(self.port, "INFO", "errorstats")).split() if any(code in line for code in QUORUM_ERRORS)]
+        if bool(counted) != self.allows_errors:
+            complaints.append(f"the node has counted {counted or 'no quorum error'}")
+        if complaints:
+            raise SystemExit("\n".join(complaints))
+
+
+def main() -> None:
+    """Runs one scenario, and shows the applications' errors if it fails."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--state", type=Path, required=True)
+    parser.add_argument("--faults", type=int, required=True)
+    parser.add_argument("--outage", action="store_true")
+    arguments = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    nodes = nodes_of(arguments.state)
+    libraries = [CELERY, RQ, BULLMQ, SIDEKIQ] if arguments.outage else [CELERY, RQ, BULLMQ]
+    with ExitStack() as stack:
+        applications = [stack.enter_context(closing(Application(library, nodes[-1].port, arguments.state))) for library in libraries]
+        scenario = Scenario(applications, nodes, allows_errors=arguments.outage)
+        try:
+            scenario.run_bursts()
+            if arguments.outage:
+                scenario.lose_quorum()
+            else:
+                scenario.fail_in_turn(arguments.faults)
+            scenario.finish()
+        except BaseException:
+            for application in applications:
+                for line in application.errors()[-ERROR_LINES_SHOWN:]:
+                    print(f"{application.library.name}: {line}", file=sys.stderr)
+            raise
+
+
+if __name__ == "__main__":
+    main()
