@@ -3,7 +3,8 @@
 # the release build, the files of the Docker image (scripts/image.sh),
 # the smoke test with redis-cli, redis-benchmark and redis-py (scripts/smoke.sh), the upgrade of a running cluster from
 # the previous release (scripts/upgrade.sh), client libraries (scripts/clients.sh), BullMQ while nodes are killed (scripts/job_queue_faults.sh)
-# and while nodes join and leave (scripts/job_queue_growth.sh), the dashboard in a browser (scripts/dashboard.sh), and the budget of
+# and while nodes join and leave (scripts/job_queue_growth.sh), Celery, RQ and BullMQ while other nodes fail
+# (scripts/job_queue_soak.sh), the dashboard in a browser (scripts/dashboard.sh), and the budget of
 # instructions per operation (scripts/budget.sh).
 # Stops at the first stage that fails, and prints the command that goes on from there.
 #
@@ -17,8 +18,9 @@
 #
 # Besides the Rust toolchain the tests need gcc, make, redis-tools, redis-server, python3 with venv, node, npm, openssl, haproxy,
 # chromium and valgrind. As root on Debian, the script installs missing tools. Elsewhere it names the first missing tool and fails before the
-# first stage. redis-py is installed into target/venv, ioredis and node-redis into target/clients, BullMQ into target/bullmq; the previous release
-# is built once, in target/upgrade. The script can run from any directory, without standard input, and several times at once.
+# first stage. redis-py is installed into target/venv, ioredis and node-redis into target/clients, BullMQ into target/bullmq, Celery and RQ into
+# target/job_queues; the previous release is built once, in target/upgrade.
+# The script can run from any directory, without standard input, and several times at once.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -34,7 +36,7 @@ SEEDS_TEST=promises_hold_under_random_faults
 
 ALL_STAGES=(
     format lints script-lints docs test-build tests rdb-samples earlier-releases release-build
-    image smoke upgrade clients job-queue growth dashboard seeds budget
+    image smoke upgrade clients job-queue workers growth dashboard seeds budget
 )
 QUICK_STAGES=(format lints script-lints test-build tests load-tests doc-tests rdb-samples simulated-tests)
 
@@ -206,6 +208,7 @@ run_all_stages() {
     stage upgrade "$ROOT/scripts/upgrade.sh"
     stage clients "$ROOT/scripts/clients.sh"
     stage job-queue "$ROOT/scripts/job_queue_faults.sh"
+    stage workers "$ROOT/scripts/job_queue_soak.sh" --faults 6
     stage growth "$ROOT/scripts/job_queue_growth.sh"
     stage dashboard "$ROOT/scripts/dashboard.sh"
     await_background_tests seeds
