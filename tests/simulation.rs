@@ -33,6 +33,8 @@ mod large_transaction_scenarios;
 mod member_scenarios;
 #[path = "simulation/mutations.rs"]
 mod mutations;
+#[path = "simulation/quorum_scenarios.rs"]
+mod quorum_scenarios;
 #[path = "simulation/recorded_delta_scenarios.rs"]
 mod recorded_delta_scenarios;
 #[path = "simulation/runner.rs"]
@@ -41,6 +43,8 @@ mod runner;
 mod scenario;
 #[path = "simulation/sessions/mod.rs"]
 mod sessions;
+#[path = "simulation/settling_scenarios.rs"]
+mod settling_scenarios;
 #[path = "simulation/shared_key_scenarios.rs"]
 mod shared_key_scenarios;
 #[path = "simulation/shared_keys.rs"]
@@ -52,6 +56,8 @@ mod support;
 mod theme;
 #[path = "simulation/tombstone_scenarios.rs"]
 mod tombstone_scenarios;
+#[path = "simulation/update_scenarios.rs"]
+mod update_scenarios;
 
 use std::sync::LazyLock;
 
@@ -126,36 +132,6 @@ fn replay(seed: u64) {
     let result = runner::run(seed);
     runner::print(&result.history);
     assert_eq!(result.verdict, Ok(()));
-}
-
-#[test]
-fn seeds_that_have_found_bugs_pass() {
-    let members = &["members that come and go", "members with"];
-    let transactions = &["transactions", "disks and transfers"];
-    let seeds: [(&[&str], u64); 18] = [
-        (transactions, 137),
-        (transactions, 613),
-        (transactions, 2044),
-        (&[theme::SHARED_KEYS], 86),
-        (&[theme::SHARED_KEYS], 956),
-        (&["transactions"], 185),
-        (members, 91),
-        (members, 266),
-        (&[], 99),
-        (&[], 884),
-        (&[], 1187),
-        (&[], 1354),
-        (&[], 2224),
-        (&["members"], 107),
-        (&["disks and transfers"], 172),
-        (&["disks and transfers"], 199),
-        (&["disks and transfers"], 160),
-        (&["transactions across replicas"], 895),
-    ];
-    for (themes, seed) in seeds {
-        theme::select_themes(themes);
-        assert_eq!(runner::run(seed).verdict, Ok(()), "seed {seed} of {themes:?}");
-    }
 }
 
 #[test]

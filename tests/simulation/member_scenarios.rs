@@ -1,5 +1,7 @@
 //! Fixed scenarios for rules of membership that random faults meet too rarely, and a cluster too large for them.
 
+use std::sync::Arc;
+
 use ringkv::disk::SimulatedDirectory;
 use ringkv::mutation::Mutation;
 use ringkv::peer::PeerRequest;
@@ -17,6 +19,7 @@ pub(crate) fn scenario_of(mutation: Mutation) -> Option<fn()> {
         Mutation::NoFence => Some(a_node_that_was_replaced_while_it_was_cut_off_is_refused_and_told),
         Mutation::LeftoversStay => Some(deleted_keys_do_not_return_with_their_slots),
         Mutation::SeparateNodeIsMerged => Some(a_first_node_that_has_served_alone_with_a_new_disk_overwrites_nothing),
+        Mutation::SwitchWithoutDraining => Some(writes_in_flight_at_the_pause_reach_the_next_replicas),
         _ => None,
     }
 }
@@ -73,6 +76,43 @@ async fn deleted_keys_do_not_return_with_their_slots() {
     cluster.wait_until("no tombstone is left", |cluster| cluster.node(1).replica().store.counts().keys == 0).await;
     cluster.change(leave(1)).await;
     assert_placed(&cluster, None);
+}
+
+/// Each key has one replica. Node 2 sends a slow write to node 1 every millisecond, while that leaves.
+#[tokio::test(start_paused = true)]
+async fn writes_in_flight_at_the_pause_reach_the_next_replicas() {
+    let cluster = Setup::new(3, (1, 1, 1)).start().await;
+    cluster.delay(2, &[1], 20);
+    cluster.request(0, &leave(1)).await.unwrap();
+    let mut keys = (0..100_000).map(|number| format!("k{number}")).filter(|key| cluster.replicas_of(key) == [1]);
+    let mut writes = Vec::new();
+    while cluster.state().change.is_some() {
+        let key = keys.next().expect("the change ends in time");
+        let writer = Arc::clone(&cluster);
+        writes.push((key.clone(), tokio::spawn(async move { writer.set(2, &key, "v").await })));
+        cluster.sleep_ms(1).await;
+    }
+    for (key, write) in writes {
+        assert!(write.await.unwrap().is_done(), "{key}");
+        assert_eq!(cluster.get(0, &key).await, ClientReply::value("v"), "{key}");
+    }
+}
+
+/// Only node 2 remembers the former process of node 1, whose clock was ahead. They meet when node 0 is linked already.
+#[tokio::test(start_paused = true)]
+async fn a_node_copies_from_a_process_that_has_raised_its_incarnation_since_their_handshake() {
+    let cluster = filled(3, (3, 2, 1)).await;
+    cluster.sleep_ms(10).await;
+    cluster.isolate(2);
+    cluster.set_skew_ms(1, -20_000);
+    cluster.start(0);
+    cluster.start(1);
+    cluster.wait_until("nodes 0 and 1 are linked", |cluster| cluster.is_linked(0, 1)).await;
+    cluster.network.heal_all();
+    cluster.until_in_sync().await;
+    assert!(cluster.node(0).coordinator.peers.incarnation(index(1)) < cluster.node(1).replica().incarnation());
+    cluster.change(set_quorum((3, 3, 1))).await;
+    assert_placed(&cluster, Some("v"));
 }
 
 /// The others do not wait for it either: this cluster has no `sync_timeout_ms`.

@@ -1,0 +1,118 @@
+//! Fixed scenarios in which the settling of transactions has to come to an end.
+
+use std::collections::BTreeSet;
+
+use ringkv::database::Database;
+use ringkv::peer::{OmittedValues, PeerReply, PeerRequest, TransactionRequest, UpdateRequest};
+use ringkv::record::Record;
+use ringkv::ring::Slot;
+use ringkv::version::Version;
+
+use crate::support::cluster::{Setup, TestCluster, encoded};
+
+fn begin<'a>(ballot: Version, keys: &[&'a [u8]]) -> PeerRequest<'a> {
+    PeerRequest::Transaction(TransactionRequest::Begin { ballot, settles: false, keys: keys.into() })
+}
+
+/// All keys of a large transaction in one part.
+fn begin_large<'a>(ballot: Version, settles: bool, keys: &[&'a [u8]]) -> PeerRequest<'a> {
+    let part = TransactionRequest::Part { ballot, settles, before: 0, total: keys.len(), keys: keys.into() };
+    PeerRequest::Transaction(part)
+}
+
+/// The ballots of the intents of all running nodes.
+fn ballots(cluster: &TestCluster) -> BTreeSet<Version> {
+    let intents = |node| cluster.node(node).replica().store.undecided_transactions();
+    cluster.running().into_iter().flat_map(intents).map(|(ballot, _, _)| ballot).collect()
+}
+
+async fn until_settled(cluster: &TestCluster) {
+    cluster.wait_until("no intent is left", |cluster| ballots(cluster).is_empty()).await;
+}
+
+/// Attempts of several nodes would interrupt each other.
+#[tokio::test(start_paused = true)]
+async fn one_node_settles_what_all_replicas_find_abandoned() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    let abandoned = cluster.next_version(0);
+    for node in cluster.indices() {
+        cluster.delay(node, &[0, 1, 2], 20);
+        cluster.deliver(0, node, begin(abandoned, &[b"a", b"b"]));
+    }
+    let is_settled = |cluster: &TestCluster| {
+        let ballots = ballots(cluster);
+        assert!(ballots.iter().all(|ballot| ballot.node() == abandoned.node()), "{ballots:?}");
+        ballots.is_empty()
+    };
+    cluster.wait_until("no intent is left", is_settled).await;
+}
+
+/// Its intent would keep every change of members from ending.
+#[tokio::test(start_paused = true)]
+async fn a_proposer_that_keeps_none_of_the_keys_learns_that_they_are_settled() {
+    let cluster = Setup::new(4, (3, 2, 2)).start().await;
+    let one = cluster.key_kept_by(&[0, 1, 2]);
+    let other = format!("{{{one}}}other");
+    let abandoned = cluster.next_version(3);
+    for node in cluster.indices() {
+        cluster.deliver(3, node, begin(abandoned, &[one.as_bytes(), other.as_bytes()]));
+    }
+    until_settled(&cluster).await;
+}
+
+/// Node 2 has promised a later ballot, so it refuses a copy of the tombstone and has the key refreshed.
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_has_missed_the_deletion_of_a_commit_record_gets_it() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    let key = &*Database::INTERNAL.qualify(b"1");
+    let [written, deleted, ballot] = [0; 3].map(|node| cluster.next_version(node));
+    cluster.deliver(0, 2, PeerRequest::Write { record: Record::new(key, Some(b""), None), version: written });
+    for node in [0, 1] {
+        cluster.deliver(0, node, PeerRequest::Write { record: Record::new(key, None, None), version: deleted });
+    }
+    let prepare = UpdateRequest::Prepare { key, ballot, force: true, omitted: OmittedValues::Trees };
+    cluster.deliver(0, 2, PeerRequest::Update(prepare));
+    let has_record = || cluster.node(2).replica().store.live_keys(Slot::of_key(key)) > 0;
+    assert!(has_record());
+    cluster.wait_until("it is deleted", |_| !has_record()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_transaction_is_left_to_the_node_that_is_settling_it() {
+    let cluster = Setup { part_keys: &[2], ..Setup::new(3, (3, 2, 2)) }.start().await;
+    let keys = [&*Database::INTERNAL.qualify(b"large:1"), b"a", b"b"];
+    let ballot = cluster.next_version(2);
+    for node in cluster.indices() {
+        cluster.deliver(2, node, begin_large(ballot, true, &keys));
+    }
+    // From now on an attempt of node 0 would have the larger ballot.
+    cluster.sleep_ms(5).await;
+    cluster.deliver(1, 0, PeerRequest::Transaction(TransactionRequest::Settle { keys: keys[..2].into() }));
+    cluster.sleep_ms(20).await;
+    assert_eq!(ballots(&cluster), [ballot].into());
+    // Node 2 does not renew its attempt.
+    until_settled(&cluster).await;
+}
+
+/// Node 0 settles and needs node 1, where an earlier attempt has left an intent with one more key.
+#[tokio::test(start_paused = true)]
+async fn a_large_transaction_is_settled_with_the_further_keys_of_an_earlier_attempt() {
+    let cluster = Setup { part_keys: &[2], ..Setup::new(3, (3, 2, 2)) }.start().await;
+    let keys = [&*Database::INTERNAL.qualify(b"large:1"), b"a", b"b", b"further"];
+    let abandoned = cluster.next_version(2);
+    for node in [0, 1] {
+        cluster.deliver(2, node, begin_large(abandoned, false, &keys[..3]));
+    }
+    cluster.deliver(2, 1, begin_large(cluster.next_version(2), true, &keys));
+    cluster.crash(2);
+    until_settled(&cluster).await;
+}
+
+/// It cannot name all small transactions of these keys yet.
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_catches_up_takes_no_part_in_settling_a_large_transaction() {
+    let cluster = Setup::new(3, (3, 2, 2)).start().await;
+    cluster.start(1);
+    let keys = [&*Database::INTERNAL.qualify(b"large:1"), b"a", b"b"];
+    assert_eq!(cluster.ask(0, 1, begin_large(cluster.next_version(0), true, &keys)), encoded(&PeerReply::Syncing));
+}
