@@ -64,6 +64,7 @@ impl Machine {
             "notify_keyspace_events" => "AKE",
             "supervised" => "auto",
             "client_view" => "single",
+            "quorum_errors" => "close",
             "sentinel_master_name" => "other",
             "acl_pubsub_default" => "allchannels",
             "read_repair_chance" => "0.5",
