@@ -80,6 +80,7 @@ BACKGROUND = tuple(
     f"ringkv::{task}"
     for task in (
         "node::janitor::run",
+        "node::pace::probe::run",
         "node::repair::anti_entropy::run",
         "replica::hints::delivery::run",
         "node::repair::catch_up::run",
